@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from ovenbird.agent.access import OwnAccess
     from ovenbird.agent.certificate import OwnCertificate
     from ovenbird.agent.encryption import Encryption
+    from ovenbird.agent.sections import Section
     from ovenbird.controller.service import ControllerService
     from ovenbird.host.gateway.bird import Bird
     from ovenbird.host.gateway.fitness import Fitness
@@ -259,14 +260,16 @@ class Agent:
 
         orders = Orders(self._host.name, self.chassis, self._layout, client, self._marks, news)
         self._add("orders", orders.run)
-        add_workloads = self._add_workloads(client)
+        sections = self._add_sections(client)
 
         async def look() -> HostFacts:
             whom = (self.tier, self.chassis, fitness, self.southbound, strain, outside, bird)
             facts = await gather_facts(*whom, leaving=shutdown.is_near)
             if self.access is not None and isinstance(self.tier, CentralTier):
                 facts = replace(facts, access=self.access.report(self.tier.open_to_all))
-            facts = add_workloads(orders.answered(facts))
+            facts = orders.answered(facts)
+            for section in sections:
+                facts = section.add_facts(facts)
             acting = self._service.told() if self._service and self._service.leadership.is_leader else None
             return replace(facts, acting=acting, certificate=certificate.report, repairs=repairs.latest())
 
@@ -286,23 +289,20 @@ class Agent:
         if self._cluster.tls:
             self._add("monitors", monitored.run_port)
 
-    def _add_workloads(self, client: Client) -> Callable[[HostFacts], HostFacts]:
-        """Look after this host's workloads; return what adds to the facts what is known of them."""
+    def _add_sections(self, client: Client) -> list[Section]:
+        """Look after this chassis' workloads, tunnels and external addresses."""
         if self.chassis is None:
-            return lambda facts: facts
-        from ovenbird.host.workload.attachments import Attachments
-        from ovenbird.host.workload.guests import Guests
-        from ovenbird.host.workload.next_hops import WorkloadHops
-        from ovenbird.host.workload.stray_guests import StrayGuests
+            return []
+        from ovenbird.agent.address_parts import address_parts
+        from ovenbird.agent.tunnel_parts import tunnel_parts
+        from ovenbird.agent.workload_parts import workload_parts
 
-        hops, strays = WorkloadHops(self.chassis, client, self._cluster.underlay_mtu), StrayGuests(self.chassis)
-        self._add("attachments", Attachments(self._cluster, self._host.name, self.chassis, client, self._layout).run)
-        self._add("guests", Guests(self._layout).run)
-        self._add("workload-hops", hops.run)
-        self._add("stray-guests", strays.run)
-        return lambda facts: replace(
-            facts, workload_hops=hops.report, stray_guests=strays.report, guest_macs=strays.macs
-        )
+        given = (self._cluster, self._host, self._layout, self.chassis, client)
+        sections = [make(*given) for make in (workload_parts, tunnel_parts, address_parts)]
+        for section in sections:
+            for name, run in section.parts.items():
+                self._add(name, run)
+        return sections
 
     def _add_certificate(self, client: Client, news: asyncio.Event) -> OwnCertificate | Encryption:
         """Look after this host's certificate; where the databases speak plain TCP, wait for one."""
@@ -376,7 +376,8 @@ class Agent:
 
 
 def _import_late_parts(*, central: bool, encrypted: bool) -> None:
-    names = ["ovenbird.agent.facts", "ovenbird.agent.reporter", "ovenbird.host.workload.attachments"]
+    names = ["ovenbird.agent.facts", "ovenbird.agent.reporter"]
+    names += [f"ovenbird.agent.{each}_parts" for each in ("workload", "tunnel", "address")]
     if encrypted:
         names.append("ovenbird.agent.certificate")
     if central:

@@ -26,9 +26,10 @@ from ovenbird.api.hosts.members import (
 from ovenbird.api.northd_progress import NorthdProgress
 from ovenbird.api.pausing import pause_json, pause_of
 from ovenbird.api.render import matters, rendered
+from ovenbird.api.running import observe_running
 from ovenbird.api.southbound import Binding, Southbound, read_southbound
 from ovenbird.api.stray_guests import stray_guests
-from ovenbird.api.targets import silent_targets
+from ovenbird.api.targets import load_balancer_views, silent_targets
 from ovenbird.central.backups import Backups
 from ovenbird.controller.declared.nb_watch import NbChange
 from ovenbird.controller.declared.records import NodeRecord as Node
@@ -61,6 +62,7 @@ from ovenbird.plan.cluster.observation import (
     Northd,
     NotLearnt,
     Problem,
+    Report,
     RouterView,
     Snapshot,
 )
@@ -133,7 +135,7 @@ class StatusReporter:
             ask_members(service.cluster), ask_own(self.layout), self.own_northd()
         )
         views = await with_lists(views, service.cluster, own)
-        seen, why = await self._southbound(views)
+        (seen, why), running = await asyncio.gather(self._southbound(views), observe_running(service))
         now_s = time.time()
         nodes = {node.name: node for node in service.store.nodes()}
         centrals = [nodes[host.name].facts for host in service.cluster.centrals if host.name in nodes]
@@ -154,6 +156,15 @@ class StatusReporter:
             cluster=service.cluster.name,
             observer=service.node,
             at_s=now_s,
+            hosts=service.cluster.hosts,
+            underlay_mtu=service.cluster.underlay_mtu,
+            reports={
+                name: Report(facts=node.facts, host_now_s=node.heartbeat_s + node.age_s(now_s))
+                for name, node in nodes.items()
+                if node.age_s(now_s) <= HEARTBEAT_STALE_S
+            },
+            running=running,
+            load_balancers=load_balancer_views(service),
             databases=with_terms(views, terms),
             pacemaker=pacemaker,
             pacemaker_answers=pacemaker is not None or not service.cluster.has_backups,

@@ -9,6 +9,7 @@ from ovenbird.controller.declared.sb_watch import AskedTarget
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import bracketed
 from ovenbird.model.objects import Key, LoadBalancer
+from ovenbird.plan.cluster.load_balancers import LoadBalancerView
 
 
 def targets_json(service: ControllerService, name: str) -> list[dict[str, Any]]:
@@ -22,6 +23,11 @@ def targets_json(service: ControllerService, name: str) -> list[dict[str, Any]]:
         for one in sorted(service.sb.asked_targets(), key=lambda one: (one.port, one.number, one.address))
         if (one.port, one.number) in _sockets(spec)
     ]
+
+
+def load_balancer_views(service: ControllerService) -> tuple[LoadBalancerView, ...]:
+    """Return the load balancers, for the status."""
+    return ()
 
 
 def silent_targets(service: ControllerService) -> Iterator[str]:

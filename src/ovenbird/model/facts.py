@@ -12,12 +12,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
+from ovenbird.model.address_facts import AddressesReport
 from ovenbird.model.cluster import Access, Database
 from ovenbird.model.echoes import EchoReport
 from ovenbird.model.flow_counts import FlowCountReport
 from ovenbird.model.foreign_json import read_object
 from ovenbird.model.lenient_json import NOT_KNOWN, from_json, to_json
 from ovenbird.model.log_requests import LogReport
+from ovenbird.model.tunnel_facts import TunnelsReport
+from ovenbird.model.workload_facts import WorkloadsReport
 
 NORTHD = "ovn-northd"
 MEMBER = "cluster member"
@@ -346,6 +349,12 @@ class HostFacts:
     """Ports that guests are plugged in as and do not get, or lose again and again."""
     guest_macs: Mapping[str, str] = field(default_factory=dict)
     """Port -> MAC address of the guest that is plugged in as it, where libvirt tells it."""
+    workloads: WorkloadsReport | None = None
+    """None on a host that is not a chassis, and from older agents."""
+    tunnels: TunnelsReport | None = None
+    """None on a host that is not a chassis, and from older agents."""
+    addresses: AddressesReport | None = None
+    """None on a host that is not a chassis, and from older agents."""
     repairs: tuple[RepairReport, ...] = field(default_factory=tuple)
     """The latest, oldest first."""
 

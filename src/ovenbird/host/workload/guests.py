@@ -26,7 +26,8 @@ _log = logging.getLogger(__name__)
 class Guests:
     """Looks at interfaces that come and change; `run` until cancelled."""
 
-    def __init__(self, layout: Layout) -> None:
+    def __init__(self, layout: Layout, client: Client) -> None:
+        self._client = client
         self._remotes = [layout.ovs_socket]
 
     async def run(self) -> None:

@@ -66,9 +66,13 @@ from dataclasses import dataclass
 from ovenbird.model.facts import NorthdState
 from ovenbird.plan.cluster.bfd_sessions import sessions_needed
 from ovenbird.plan.cluster.certificates import troubles
+from ovenbird.plan.cluster.health_addresses import address_rules
 from ovenbird.plan.cluster.health_databases import database_rules
 from ovenbird.plan.cluster.health_gateways import gateway_findings
+from ovenbird.plan.cluster.health_load_balancers import load_balancer_rules
 from ovenbird.plan.cluster.health_pacemaker import pacemaker_rules
+from ovenbird.plan.cluster.health_tunnels import tunnel_rules
+from ovenbird.plan.cluster.health_workloads import workload_rules
 from ovenbird.plan.cluster.observation import Chassis, Controller, Northd, RouterView, Snapshot
 from ovenbird.plan.cluster.verdict import Reason, Verdict, because, degraded, down
 from ovenbird.plan.gateways.death import Watcher, dead_peers
@@ -378,6 +382,10 @@ RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (
     bfd_rules,
     router_rules,
     gateway_rules,
+    tunnel_rules,
+    address_rules,
+    workload_rules,
+    load_balancer_rules,
     certificate_rules,
     problem_rules,
 )

@@ -10,8 +10,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
-from ovenbird.model.facts import CertificateReport, NorthdState
+from ovenbird.model.cluster import Host
+from ovenbird.model.facts import CertificateReport, HostFacts, NorthdState
+from ovenbird.plan.cluster.load_balancers import LoadBalancerView
 from ovenbird.plan.cluster.quorum import majority
+from ovenbird.plan.cluster.running import Running
 from ovenbird.plan.pacemaker.report import PacemakerReport
 
 
@@ -231,6 +234,19 @@ class Drift:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Report:
+    """A recent report of a host's agent."""
+
+    facts: HostFacts
+    host_now_s: float
+    """The present time by that host's clock, in Unix seconds."""
+
+    def lasted_s(self, since_s: float) -> float:
+        """Return how long ago a time in the facts was, however wrong the host's clock is."""
+        return max(0.0, self.host_now_s - since_s)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Snapshot:
     """Everything that was seen."""
 
@@ -239,6 +255,13 @@ class Snapshot:
     """Central host that looked."""
     at_s: float
     """Unix seconds."""
+    hosts: tuple[Host, ...] = ()
+    """All hosts of the cluster."""
+    underlay_mtu: int = 1500
+    reports: Mapping[str, Report] = field(default_factory=dict)
+    """By host; only those whose last heartbeat is recent."""
+    running: Running = field(default_factory=Running)
+    load_balancers: tuple[LoadBalancerView, ...] = ()
     databases: tuple[DatabaseView, ...] = ()
     pacemaker: PacemakerReport | None = None
     """The observer's own, beside active-backup databases; None where it was not asked, or did not answer."""

@@ -5,6 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import Enum
 
+UNKNOWN_GRACE_S = 15.0
+"""A measurement may be missing for this long, as after a start or a change, before it degrades the cluster."""
+
 
 class Verdict(Enum):
     """How it is; the values are what people read."""
@@ -25,6 +28,8 @@ class Reason:
     """What it is about: a database, a host, a router."""
     message: str
     hint: str = ""
+    is_unknown: bool = False
+    """Whether evidence is missing, as opposed to evidence of a fault."""
 
     @property
     def section(self) -> str:
@@ -35,6 +40,11 @@ class Reason:
 def degraded(rule: str, subject: str, message: str, hint: str = "") -> Reason:
     """Return a reason that makes it degraded."""
     return Reason(verdict=Verdict.DEGRADED, rule=rule, subject=subject, message=message, hint=hint)
+
+
+def unknown(rule: str, subject: str, message: str, hint: str = "") -> Reason:
+    """Return a reason for missing evidence: it degrades, and never makes anything down."""
+    return Reason(verdict=Verdict.DEGRADED, rule=rule, subject=subject, message=message, hint=hint, is_unknown=True)
 
 
 def down(rule: str, subject: str, message: str, hint: str = "") -> Reason:

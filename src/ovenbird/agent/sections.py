@@ -1,0 +1,16 @@
+"""A group of an agent's tasks that fills in one section of the host's facts."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+
+from ovenbird.model.facts import HostFacts
+
+
+@dataclass(frozen=True, slots=True)
+class Section:
+    """Tasks to run, by name, and a function that adds their results to the facts."""
+
+    parts: Mapping[str, Callable[[], Awaitable[None]]]
+    add_facts: Callable[[HostFacts], HostFacts]

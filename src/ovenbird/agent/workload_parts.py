@@ -1,0 +1,30 @@
+"""Wires the tasks that look after a chassis' workloads."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from ovenbird.agent.sections import Section
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.workload.attachments import Attachments
+from ovenbird.host.workload.guests import Guests
+from ovenbird.host.workload.next_hops import WorkloadHops
+from ovenbird.host.workload.stray_guests import StrayGuests
+from ovenbird.model.cluster import Cluster, Host
+from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import Client
+
+
+def workload_parts(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
+    """Return the tasks, and what they report."""
+    hops, strays = WorkloadHops(chassis, client, cluster.underlay_mtu), StrayGuests(chassis)
+    parts = {
+        "attachments": Attachments(cluster, host.name, chassis, client, layout).run,
+        "guests": Guests(layout, client).run,
+        "workload-hops": hops.run,
+        "stray-guests": strays.run,
+    }
+    return Section(
+        parts,
+        lambda facts: replace(facts, workload_hops=hops.report, stray_guests=strays.report, guest_macs=strays.macs),
+    )
