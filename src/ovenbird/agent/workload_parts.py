@@ -11,20 +11,26 @@ from ovenbird.host.workload.guests import Guests
 from ovenbird.host.workload.next_hops import WorkloadHops
 from ovenbird.host.workload.stray_guests import StrayGuests
 from ovenbird.model.cluster import Cluster, Host
+from ovenbird.model.facts import HostFacts
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
 
 
 def workload_parts(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
     """Return the tasks, and what they report."""
-    hops, strays = WorkloadHops(chassis, client, cluster.underlay_mtu), StrayGuests(chassis)
+    hops, strays = WorkloadHops(chassis, client, cluster.underlay_mtu), StrayGuests(chassis, layout)
+    attachments = Attachments(cluster, host.name, chassis, client, layout)
     parts = {
-        "attachments": Attachments(cluster, host.name, chassis, client, layout).run,
+        "attachments": attachments.run,
         "guests": Guests(layout, client).run,
         "workload-hops": hops.run,
         "stray-guests": strays.run,
     }
-    return Section(
-        parts,
-        lambda facts: replace(facts, workload_hops=hops.report, stray_guests=strays.report, guest_macs=strays.macs),
-    )
+
+    def add_facts(facts: HostFacts) -> HostFacts:
+        report = strays.report and replace(strays.report, unattached=attachments.unattached())
+        return replace(
+            facts, workload_hops=hops.report, stray_guests=strays.ports, guest_macs=strays.macs, workloads=report
+        )
+
+    return Section(parts, add_facts)

@@ -8,4 +8,4 @@ from ovenbird.plan.cluster.running import Running
 
 async def observe_running(service: ControllerService) -> Running:
     """Return what runs where, for the status. Never raises: what cannot be read is unknown."""
-    return Running()
+    return service.running.now()

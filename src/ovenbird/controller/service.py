@@ -34,6 +34,7 @@ from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.reconcile import AUDIT_EVERY_S, Reconciler
 from ovenbird.controller.reconcile.state_events import StateEvents
 from ovenbird.controller.reconcile.upgrade import Upgrade
+from ovenbird.controller.running import RunningView
 from ovenbird.controller.supervisor import keep_running
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.facts import ActingReport
@@ -73,6 +74,7 @@ class ControllerService:
         self.gateways = GatewayView(
             cluster, self.store, self.sb, self.realisation.heartbeat_age_s, unfit=lambda: self.fitness.unfit
         )
+        self.running = RunningView(cluster, self.store, self.nb, self.sb, away=self.gateways.away)
         self.reconciler = Reconciler(
             self.store,
             self.nb,
@@ -153,7 +155,7 @@ class ControllerService:
 
     async def __aenter__(self) -> Self:
         async with contextlib.AsyncExitStack() as parts:
-            for part in (self.store, self.pulses, self.nb, self.sb):
+            for part in (self.store, self.pulses, self.nb, self.sb, self.running):
                 await parts.enter_async_context(part)
             self._parts = parts.pop_all()
         runs = {
@@ -166,6 +168,7 @@ class ControllerService:
             "neighbors": self.neighbors.run,
             "dead-targets": self.dead_targets.run,
             "left-hosts": self.left_hosts.run,
+            "running": self.running.run,
             "upgrade": self.upgrade.run,
             "state-events": self.state_events.run,
         }

@@ -14,14 +14,14 @@ def strays(*looks: tuple[float, dict[str, str]]) -> set[str]:
 
 
 def test_a_guest_may_wait_for_its_port_for_a_while() -> None:
-    assert strays((0, {"web": ""}), (9, {"web": ""})) == set()
-    assert strays((0, {"web": ""}), (9, {"web": ""}), (11, {"web": ""})) == {"web"}
-    assert strays((0, {"web": ""}), (11, {"web": "1"})) == set()
-    assert strays((0, {"web": ""}), (11, {})) == set()
+    assert strays((0, {"web": ""}), (14, {"web": ""})) == set()
+    assert strays((0, {"web": ""}), (14, {"web": ""}), (16, {"web": ""})) == {"web"}
+    assert strays((0, {"web": ""}), (16, {"web": "1"})) == set()
+    assert strays((0, {"web": ""}), (16, {})) == set()
 
 
 def test_a_port_that_is_lost_again_and_again_is_claimed_elsewhere_too() -> None:
     looks = [(float(now_s), {"web": str(now_s), "calm": "1" if now_s < 3 else "3"}) for now_s in range(4)]
     assert strays(*looks[:3]) == set()
     assert strays(*looks) == {"web"}
-    assert strays(*looks, (70, {"web": "3"})) == set()
+    assert strays(*looks, (20, {"web": "3"})) == set()

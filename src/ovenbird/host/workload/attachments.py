@@ -34,6 +34,7 @@ from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
 from ovenbird.ovsdb.signal import Signal
 from ovenbird.plan.declared.port_settings import PortSettings
 from ovenbird.plan.host.attaching import why_not_interface
+from ovenbird.plan.host.stray_guests import MOST, PATIENCE_S
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, Datapath
 
 ATTACHED = "attachment.attached"
@@ -73,6 +74,12 @@ class Attachments:
         """port -> (spec, the task that makes and keeps it)"""
         self._declared = DeclaredPorts(client, self._rows.keys, cluster.underlay_mtu)
         self._declared_change = Signal()
+        self._failing_since_s: dict[str, float] = {}
+
+    def unattached(self) -> tuple[str, ...]:
+        """Return the first ports that have long been failing to attach, other than because their machine is off."""
+        before_s = time.monotonic() - PATIENCE_S
+        return tuple(sorted(port for port, since_s in self._failing_since_s.items() if since_s <= before_s))[:MOST]
 
     async def run(self) -> None:
         """Follow the rows until cancelled."""
@@ -150,8 +157,15 @@ class Attachments:
                 status = await self._attach_interface(workload)
             else:
                 raise Refused(f"unknown type of attachment {kind!r}", code="unknown_attachment_type", subject=port)
+            # A pending interface waits for its own machine.
+            is_failing = status["state"] != "attached" and kind == "namespace"
         except (OvenbirdError, OSError, ValueError) as error:
             status = {"state": "failed", "address": "", "detail": str(error)}
+            is_failing = not (isinstance(error, Refused) and error.code == "no_interface")
+        if is_failing:
+            self._failing_since_s.setdefault(port, time.monotonic())
+        else:
+            self._failing_since_s.pop(port, None)
         had = self._record.settings(port)
         return {**status, "settings": had.to_json()} if had else status
 
@@ -256,6 +270,7 @@ class Attachments:
         if task is not None:
             task.cancel()
             await asyncio.wait([task])
+        self._failing_since_s.pop(port, None)
         made = self._record.made.get(port)
         self._chassis.detach(ends.mark_of(port))
         if made and made["type"] == "namespace":

@@ -2,9 +2,111 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import Enum
+
+
+class Kind(Enum):
+    """Who plugged a workload in, and whose port it has."""
+
+    ATTACHMENT = "attachment"
+    """By `ovenbird port attach`."""
+    GUEST = "guest"
+    """By libvirt, Incus, LXC or a script; the port is declared, or does not exist."""
+    FOREIGN = "foreign"
+    """Its port was created by others, such as Neutron or Incus."""
+
+
+class State(Enum):
+    """Whether a workload has its network."""
+
+    ATTACHED = "attached"
+    PENDING = "pending"
+    WAITING = "waiting"
+    """On the target host of a live migration: OVN blocks the port there until the guest sends a RARP."""
+    FAILED = "failed"
+    UNKNOWN = "unknown"
+    """Its host is down, or SB cannot be read."""
+
+
+class Fault(Enum):
+    """Why a running workload has no network."""
+
+    UNBOUND = "unbound"
+    CONTESTED = "contested"
+    WRONG_HOST = "wrong_host"
+    NOT_ACTIVATED = "not_activated"
+    ATTACH_FAILED = "attach_failed"
+    NO_UPLINK = "no_uplink"
+    PORT_DELETED = "port_deleted"
+    NO_PORT = "no_port"
+    WRONG_MAC = "wrong_mac"
+
+    @property
+    def is_guests_own(self) -> bool:
+        """Whether the cause is in the guest's own configuration: a warning, not a reason against the cluster."""
+        return self in (Fault.NO_PORT, Fault.WRONG_MAC)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Workload:
+    """One port on one host. A port that migrates, or that two guests claim, is on two hosts."""
+
+    port: str
+    host: str
+    kind: Kind
+    state: State
+    fault: Fault | None = None
+    detail: str = ""
+    """The cause of a fault or of a state other than attached."""
+    cure: str = ""
+    physnets: frozenset[str] = frozenset()
+    """Physical networks to which it needs an uplink on its own host."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GatewayPort:
+    """The gateway port of a router that others created. Ovenbird does not move it."""
+
+    port: str
+    """Its logical port in SB."""
+    router: str
+    host: str = ""
+    """The chassis that has claimed it; "" for none."""
+    physnet: str = ""
+    """"" if it does not lead to a physical network."""
+    unclaimed_s: float = 0.0
+    """How long it has been seen without a chassis."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Running:
     """What runs where."""
+
+    by_host: Mapping[str, tuple[Workload, ...]] = field(default_factory=dict)
+    """Sorted by port; hosts without workloads are absent."""
+    gateway_ports: tuple[GatewayPort, ...] = ()
+    down: Mapping[str, str] = field(default_factory=dict)
+    """Host that is dead, cut off or silent -> the evidence. Its workloads are the last known, in state unknown."""
+    plugged: Mapping[str, int] = field(default_factory=dict)
+    """Host -> workloads in its switch, by a recent report of its agent."""
+    unregistered: frozenset[str] = frozenset()
+    """Hosts without a chassis in SB, which therefore lists none of their guests."""
+    unreadable: str = ""
+    """Why SB cannot be read; "" if it can. Guests and gateway ports are then the last known, and may be incomplete."""
+    unreadable_s: float = 0.0
+    """For how long."""
+
+    def workloads(self) -> Iterator[Workload]:
+        """Yield all workloads."""
+        for there in self.by_host.values():
+            yield from there
+
+    def on(self, host: str) -> tuple[Workload, ...]:
+        """Return the workloads of a host."""
+        return self.by_host.get(host, ())
+
+    def gateway_ports_on(self, host: str) -> tuple[GatewayPort, ...]:
+        """Return others' gateway ports that a host has claimed."""
+        return tuple(each for each in self.gateway_ports if each.host == host)

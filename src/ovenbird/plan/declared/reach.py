@@ -6,7 +6,7 @@ Floating IPs and load balancers stand on the first. It must never say why there 
 from __future__ import annotations
 
 from ovenbird.model.cluster import Host, Role
-from ovenbird.model.objects import ExternalNetwork, Network, Port, Router
+from ovenbird.model.objects import ExternalNetwork, FloatingIP, Network, Port, Router
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.packet_sizes import is_bridged
 
@@ -50,3 +50,23 @@ def why_not_on(host: Host, port: str, inventory: InventoryView) -> tuple[str, st
     if Role.GATEWAY in host.roles:
         return f"{host.name} is a gateway", f"{why}: a standby gateway would send with the active one's MAC address"
     return None
+
+
+def uplinks_needed(inventory: InventoryView) -> dict[str, frozenset[str]]:
+    """Return the ports that need uplinks on their own host, each with the physical networks."""
+    needs: dict[str, frozenset[str]] = {}
+    for declared in inventory.of_kind("Network").values():
+        network = declared.spec
+        if isinstance(network, Network) and network.physnet is not None:
+            router = inventory.spec(Router, network.router)
+            leg = router.external if router is not None and is_bridged(router) else None
+            external = inventory.spec(ExternalNetwork, leg.network) if leg else None
+            physnets = frozenset((network.physnet, external.physnet) if external else (network.physnet,))
+            needs.update((user.name, physnets) for user in inventory.users(declared.key) if user.kind == "Port")
+    for declared in inventory.of_kind("FloatingIP").values():
+        floating = declared.spec
+        if isinstance(floating, FloatingIP) and floating.distributed:
+            external = inventory.spec(ExternalNetwork, floating.network)
+            if external is not None:
+                needs[floating.port] = needs.get(floating.port, frozenset()) | {external.physnet}
+    return needs

@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-PATIENCE_S = 10.0
+PATIENCE_S = 15.0
 """A guest that starts or moves may be without its port for so long."""
 LOSSES, MEMORY_S = 3, 60.0
 """A port that is lost so often within this time is claimed elsewhere, too."""
+MOST = 30
+"""Ports that a host reports; more have a common cause."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,9 +27,13 @@ class Guest:
     losses_s: tuple[float, ...] = ()
     """When it lost its port, lately."""
 
+    def is_flapping(self, now_s: float) -> bool:
+        """Whether it keeps losing its port."""
+        return len(self.losses_s) >= LOSSES and now_s - self.losses_s[-1] < PATIENCE_S
+
     def is_stray(self, now_s: float) -> bool:
         """Whether it has no steady network."""
-        return len(self.losses_s) >= LOSSES or (not self.in_force and now_s - self.since_s >= PATIENCE_S)
+        return self.is_flapping(now_s) or (not self.in_force and now_s - self.since_s >= PATIENCE_S)
 
 
 def looked(before: Mapping[str, Guest], in_force: Mapping[str, str], now_s: float) -> dict[str, Guest]:

@@ -1,0 +1,90 @@
+"""SB's port bindings as the inventory of workloads needs them: hot copies, and what follows from their rows."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+
+from ovenbird.controller.declared.sb_watch import CARRIERS
+from ovenbird.ovsdb import Client, Replica, Row
+from ovenbird.plan.cluster.running import GatewayPort
+from ovenbird.plan.cluster.running_on_host import NO_PHYSNETS, Binding
+from ovenbird.plan.declared.rows import OWNER
+
+BINDINGS = "Port_Binding"
+DATAPATHS = "Datapath_Binding"
+
+
+def bound_ports(client: Client) -> Replica:
+    """Return a copy of the ports that some chassis has claimed: declared ports that nobody uses cost nothing."""
+    columns = ("logical_port", "type", "chassis", "additional_chassis", "up", "datapath", "options")
+    claimed = [("chassis", "!=", None), ("additional_chassis", "!=", frozenset[str]())]
+    return Replica(client, {BINDINGS: columns}, where={BINDINGS: claimed})
+
+
+def router_ports(client: Client) -> Replica:
+    """Return a copy of the gateway ports, and of what joins them to physical networks."""
+    tables = {
+        BINDINGS: ("logical_port", "type", "chassis", "datapath", "options", "external_ids"),
+        DATAPATHS: ("external_ids",),
+    }
+    return Replica(client, tables, where={BINDINGS: [("type", "==", one) for one in (*CARRIERS, "patch", "localnet")]})
+
+
+def by_chassis(bound: Replica) -> dict[str, list[Row]]:
+    """Return the rows of workloads by the UUID of each chassis that has claimed them."""
+    found = defaultdict[str, list[Row]](list)
+    for row in bound.table(BINDINGS).values():
+        if not row["type"]:
+            for chassis in (row["chassis"], *row["additional_chassis"]):
+                if chassis:
+                    found[chassis].append(row)
+    return found
+
+
+def binding_of(row: Row, chassis: Row, physnets: Mapping[str, frozenset[str]]) -> Binding:
+    """Return a row as one of its chassis sees it; `physnets` as `localnets` returns them."""
+    needed = physnets.get(row["datapath"], NO_PHYSNETS)
+    if row["chassis"] == chassis.uuid:
+        return Binding(is_up=bool(row["up"]), physnets=needed)
+    options = row["options"]
+    activated = options.get("additional-chassis-activated", "").split(",")
+    is_blocked = "activation-strategy" in options and chassis["name"] not in activated
+    return Binding(is_blocked=is_blocked, has_main=bool(row["chassis"]), physnets=needed)
+
+
+def mapped_physnets(chassis: Row) -> frozenset[str]:
+    """Return the physical networks in a chassis' bridge mappings."""
+    mappings = chassis["other_config"].get("ovn-bridge-mappings", "")
+    return frozenset(each.partition(":")[0] for each in mappings.split(",") if each)
+
+
+def localnets(routers: Replica) -> dict[str, frozenset[str]]:
+    """Return the physical networks of each switch that has any, by its datapath's UUID."""
+    found: dict[str, frozenset[str]] = {}
+    for row in routers.table(BINDINGS).values():
+        if row["type"] == "localnet" and (name := row["options"].get("network_name")):
+            found[row["datapath"]] = found.get(row["datapath"], NO_PHYSNETS) | {name}
+    return found
+
+
+def foreign_gateway_ports(routers: Replica, hosts: Mapping[str, str]) -> Iterator[GatewayPort]:
+    """Yield the gateway ports of others' routers; `hosts`: chassis names by UUID."""
+    rows, datapaths = routers.table(BINDINGS).values(), routers.table(DATAPATHS)
+    by_name, physnets = {row["logical_port"]: row for row in rows}, localnets(routers)
+    by_router = defaultdict[str, list[tuple[Row, str]]](list)
+    for row in rows:
+        if row["type"] in CARRIERS and row["datapath"] in datapaths and OWNER not in row["external_ids"]:
+            port = by_name.get(row["options"].get("distributed-port"), row)
+            peer = by_name.get(port["options"].get("peer"))
+            by_router[row["datapath"]].append((row, min(physnets.get(peer["datapath"], [""])) if peer else ""))
+    for uuid, ports in by_router.items():
+        ids = datapaths[uuid]["external_ids"]
+        if "logical-router" not in ids:
+            continue
+        # Every port of a gateway router is bound to its chassis: list those that face outwards, or else one.
+        ports.sort(key=lambda each: str(each[0]["logical_port"]))
+        outward = [(row, physnet) for row, physnet in ports if physnet or row["type"] == "chassisredirect"]
+        for row, physnet in outward or ports[:1]:
+            router, host = ids.get("name2") or ids.get("name", ""), hosts.get(row["chassis"] or "", "")
+            yield GatewayPort(port=row["logical_port"], router=router, host=host, physnet=physnet)

@@ -1,0 +1,178 @@
+"""The inventory of what runs on which host, for the status and for every command that could cut off a workload.
+
+It follows SB by deltas and rebuilds only the hosts whose evidence changed, so a look costs little. It never writes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from typing import Self
+
+from ovenbird.controller.declared import sb_ports
+from ovenbird.controller.declared.nb_watch import NbWatch
+from ovenbird.controller.declared.sb_watch import SbWatch
+from ovenbird.controller.declared.store import Store
+from ovenbird.model.cluster import Cluster, Host
+from ovenbird.model.facts import NO_FACTS, HostFacts
+from ovenbird.ovsdb import OvsdbError, Row, Transaction
+from ovenbird.plan.cluster.running import GatewayPort, Running, Workload
+from ovenbird.plan.cluster.running_on_host import Binding, Evidence, workloads_on
+from ovenbird.plan.declared.reach import uplinks_needed
+
+LOOK_S = 1.0
+CONFIRM_S = 3.0
+
+
+class RunningView:
+    """An async context manager; `run` keeps the ages of what is unreadable or unclaimed."""
+
+    def __init__(
+        self, cluster: Cluster, store: Store, nb: NbWatch, sb: SbWatch, *, away: Callable[[], Mapping[str, str]]
+    ) -> None:
+        """`away` returns the hosts that are down, each with the evidence."""
+        self._cluster, self._store, self._nb, self._sb, self._away = cluster, store, nb, sb, away
+        self._bound, self._routers = sb_ports.bound_ports(sb.client), sb_ports.router_ports(sb.client)
+        self._life = AsyncExitStack()
+        self._readable_s = time.monotonic()
+        self._routers_key: object = None
+        self._gateway_ports: tuple[GatewayPort, ...] = ()
+        self._unclaimed_since_s: dict[str, float] = {}
+        self._physnets: dict[str, frozenset[str]] = {}
+        self._bound_key: object = None
+        self._bindings: dict[str, tuple[list[Row], dict[str, Binding]]] = {}
+        self._needs: tuple[int | None, dict[str, frozenset[str]]] = None, {}
+        self._hosts: dict[str, tuple[Evidence, tuple[Workload, ...]]] = {}
+
+    async def __aenter__(self) -> Self:
+        for replica in (self._bound, self._routers):
+            await self._life.enter_async_context(replica)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._life.aclose()
+
+    async def run(self) -> None:
+        """Look until cancelled."""
+        while True:
+            self._follow_routers()
+            await asyncio.sleep(LOOK_S)
+
+    async def confirmed(self) -> Running:
+        """Return the inventory after a round trip to SB: a guard must not trust a copy whose server has gone silent."""
+        txn = Transaction()
+        txn.select("SB_Global", columns=["nb_cfg"])
+        try:
+            for replica in (self._sb.replica, self._bound, self._routers):
+                await replica.wait_until(lambda each: each.synced, timeout_s=CONFIRM_S)
+            await self._sb.client.transact(txn, timeout_s=CONFIRM_S)
+        except OvsdbError as error:
+            return replace(self.now(), unreadable=str(error))
+        return self.now()
+
+    def now(self) -> Running:
+        """Return the inventory as the copies have it."""
+        self._follow_routers()
+        self._follow_bindings()
+        if self._needs[0] != self._store.revision:
+            self._needs, self._hosts = (self._store.revision, uplinks_needed(self._store.inventory)), {}
+        now_s, down, chassis = time.monotonic(), self._away(), self._sb.chassis()
+        nodes = self._store.state.nodes if self._store.synced else {}
+        facts = {name: node.facts for name, node in nodes.items()}
+        self._follow_hosts(chassis, facts, down)
+        since_s, is_readable = self._unclaimed_since_s, self._is_readable
+        return Running(
+            by_host={name: there for name, (_, there) in self._hosts.items() if there},
+            gateway_ports=tuple(
+                each if each.host else replace(each, unclaimed_s=now_s - since_s.get(each.port, now_s))
+                for each in self._gateway_ports
+            ),
+            down=down,
+            plugged={name: one.workloads.plugged for name, one in facts.items() if one.workloads and name not in down},
+            unregistered=frozenset(host.name for host in self._cluster.hosts if host.name not in chassis),
+            unreadable="" if is_readable else "no connection to a member that has a quorum",
+            unreadable_s=0.0 if is_readable else now_s - self._readable_s,
+        )
+
+    @property
+    def _is_readable(self) -> bool:
+        return self._sb.synced and self._bound.synced and self._routers.synced
+
+    def _chassis_names(self) -> dict[str, str]:
+        return {row.uuid: name for name, row in self._sb.chassis().items()}
+
+    def _follow_routers(self) -> None:
+        now_s, names = time.monotonic(), self._chassis_names()
+        if self._is_readable:
+            self._readable_s = now_s
+        if self._routers_key != (key := (self._routers.version, names)):
+            self._routers_key = key
+            found = sb_ports.foreign_gateway_ports(self._routers, names)
+            self._gateway_ports = tuple(sorted(found, key=lambda each: (each.router, each.port)))
+            self._unclaimed_since_s = {
+                each.port: self._unclaimed_since_s.get(each.port, now_s)
+                for each in self._gateway_ports
+                if not each.host
+            }
+            if (physnets := sb_ports.localnets(self._routers)) != self._physnets:
+                self._physnets, self._bindings, self._bound_key = physnets, {}, None
+
+    def _follow_bindings(self) -> None:
+        if self._bound_key == (key := (self._bound.version, self._chassis_names())):
+            return
+        self._bound_key, before, self._bindings = key, self._bindings, {}
+        claimed = sb_ports.by_chassis(self._bound)
+        for name, chassis in self._sb.chassis().items():
+            rows = claimed.get(chassis.uuid, [])
+            if name in before and before[name][0] == rows:
+                self._bindings[name] = before[name]
+            else:
+                bindings = {row["logical_port"]: sb_ports.binding_of(row, chassis, self._physnets) for row in rows}
+                self._bindings[name] = rows, bindings
+
+    def _follow_hosts(
+        self, chassis: Mapping[str, Row], facts: Mapping[str, HostFacts], down: Mapping[str, str]
+    ) -> None:
+        attached = defaultdict[str, dict[str, tuple[str, str]]](dict)
+        for each in self._store.attachments():
+            attached[each.node][each.port] = str(each.status.get("state", "")), str(each.status.get("detail", ""))
+        declared = {host.name: host for host in self._cluster.hosts}
+        before, self._hosts = self._hosts, {}
+        for name in sorted({*declared, *chassis, *attached}):
+            seen = Evidence(
+                host=declared.get(name) or Host(name=name, address="", roles=frozenset()),
+                bindings=self._bindings[name][1] if name in self._bindings else {},
+                attachments=attached.get(name, {}),
+                mapped=sb_ports.mapped_physnets(chassis[name]) if name in chassis else frozenset(),
+                is_down=name in down,
+                is_sb_readable=self._is_readable,
+            )
+            seen = self._with_report(seen, facts.get(name, NO_FACTS))
+            if name in before and before[name][0] == seen:
+                self._hosts[name] = before[name]
+            else:
+                self._hosts[name] = seen, workloads_on(seen, self._store.inventory, self._needs[1])
+
+    def _with_report(self, seen: Evidence, facts: HostFacts) -> Evidence:
+        """Add what the host's switch shows."""
+        if facts.workloads is None:  # older agents also report the leftovers of stopped guests as strays
+            return replace(seen, macs=facts.guest_macs)
+        types = {
+            port: [row.columns.get("type") for row in self._nb.index.named("Logical_Switch_Port", port)]
+            for port in facts.stray_guests
+        }
+        # A localport, such as Neutron's metadata port, is plugged in on every host and bound to none.
+        strays = tuple(port for port, found in types.items() if "localport" not in found)
+        others = [bindings for name, (_, bindings) in self._bindings.items() if name != seen.host.name]
+        return replace(
+            seen,
+            report=facts.workloads,
+            macs=facts.guest_macs,
+            strays=strays,
+            in_nb=frozenset(port for port in strays if types[port]),
+            bound_elsewhere=frozenset(port for port in strays if any(port in each for each in others)),
+        )
