@@ -15,6 +15,8 @@ from tests.core.join.test_own_authority import RSA_KEY, pem, site
 from tests.waiting import eventually_sync
 
 from ovenbird.api.client import Client
+from ovenbird.join.authority import Authority, new_key, request
+from ovenbird.join.key_files import write_host
 from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node, restart_agent, start_agent
@@ -62,9 +64,17 @@ def token(lab: Lab, host: str) -> str:
 
 
 def is_healthy(lab: Lab, hosts: int) -> bool:
-    done = ovenbird(lab.node("c1"), "status", "-o", "json")
-    told = json.loads(done.stdout) if done.ok else {}
-    return len(told.get("chassis", ())) == hosts
+    """Whether so many chassis are there, and nothing is wrong except that two Raft members tolerate no failure."""
+    seen = status(lab)
+    if len(seen.get("chassis", ())) != hosts:
+        return False
+    expected = ["database.two_members"] if len(seen["databases"]["nb"]["members"]) == 2 else []
+    assert [one["rule"] for one in seen["reasons"]] == expected, seen["reasons"]
+    return True
+
+
+def status(lab: Lab) -> dict:
+    return json.loads(ovenbird(lab.node("c1"), "status", "-o", "json").stdout or "{}")
 
 
 def test_three_hosts_become_one_encrypted_cluster(bare: Lab) -> None:
@@ -164,6 +174,46 @@ def test_settings_of_hosts_change_everywhere_by_one_command(bare: Lab) -> None:
     assert "address of a host cannot change" in moved.stdout
     deleted = ovenbird(first, "delete", "host", "g1", "-o", "json")
     assert "ovenbird host remove g1" in deleted.stdout
+
+
+def test_an_uplink_that_the_host_does_not_have_is_refused(bare: Lab) -> None:
+    first = bare.node("c1")
+    declared = ovenbird(first, "get", "host", "g1", "-o", "yaml").checked(subject="get").stdout
+    done = first.run([OVENBIRD, "apply", "-f", "-"], stdin=declared.replace("eth1", "eht1"))
+    assert (done.ok, "eht1" in done.stderr, "did you mean 'eth1'" in done.stderr) == (False, True, True), done.stderr
+    assert ovenbird(first, "get", "host", "g1", "-o", "yaml").stdout == declared
+
+
+def test_hosts_with_certificates_of_another_ca_are_not_called_powered_off(bare: Lab) -> None:
+    """As after a snapshot from before `cert rotate-ca` was restored: a central host, and one that is not."""
+    former, names = Authority.new("blue"), ("c2", "g1")
+    for name in names:
+        node, key = bare.node(name), new_key()
+        certificate = former.sign(request(key, name), name, node.address)
+        write_host(node.path("/etc/ovenbird/tls"), key=key, certificate=certificate, trusted=former.certificate)
+        bare.power_off(name)
+
+    def titles() -> set[str]:
+        return {one["title"].partition(" (")[0] for one in status(bare).get("matters", ())}
+
+    eventually_sync(lambda: titles() >= {f"{name} is off or cut off" for name in names}, within_s=30, every_s=0.5)
+    for name in names:
+        bare.power_on(name)
+        bare.node(name).disk("/etc/ovenbird/cluster.yaml").unlink()  # which labs give their nodes
+        start_agent(bare.node(name))
+    rejected = {f"{name} is reachable, but its certificate is rejected" for name in names}
+    eventually_sync(lambda: titles() == rejected, within_s=30, every_s=0.5)
+    listed = asked(bare.node("c1"), "cert", "list")["certificates"]
+    assert {one["host"] for one in listed if not one["current"]} == set(names)
+
+    for name in names:  # as the status and `join` advise
+        node, word, move = bare.node(name), token(bare, name), "mv /etc/ovenbird/tls /etc/ovenbird/tls.old"
+        assert move in ovenbird(node, "join", word).stderr
+        node.run(move.split()).checked(subject="mv")
+        ovenbird(node, "join", word).checked(subject="join")
+        restart_agent(node)
+        node.run(["rm", "-r", "/etc/ovenbird/tls.old"]).checked(subject="rm")
+    eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
 
 
 def test_a_host_that_missed_where_the_databases_went_asks_the_central_hosts(bare: Lab) -> None:

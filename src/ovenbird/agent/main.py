@@ -237,9 +237,10 @@ class Agent:
 
     def _add_reporting(self, client: Client) -> None:
         from ovenbird.agent.facts import gather_facts
+        from ovenbird.agent.health_parts import health_parts
         from ovenbird.agent.orders import Orders
         from ovenbird.agent.repairs import repairs
-        from ovenbird.agent.reporter import Reporter
+        from ovenbird.agent.reporter import REPORTER, Reporter
 
         logging.getLogger("ovenbird").addHandler(repairs)
         news = self.chassis.news if self.chassis else asyncio.Event()
@@ -261,6 +262,7 @@ class Agent:
         orders = Orders(self._host.name, self.chassis, self._layout, client, self._marks, news)
         self._add("orders", orders.run)
         sections = self._add_sections(client)
+        own_health = self._add_section(health_parts(self._host, self._layout, self.chassis))
 
         async def look() -> HostFacts:
             whom = (self.tier, self.chassis, fitness, self.southbound, strain, outside, bird)
@@ -271,10 +273,11 @@ class Agent:
             for section in sections:
                 facts = section.add_facts(facts)
             acting = self._service.told() if self._service and self._service.leadership.is_leader else None
-            return replace(facts, acting=acting, certificate=certificate.report, repairs=repairs.latest())
+            facts = replace(facts, acting=acting, certificate=certificate.report, repairs=repairs.latest())
+            return own_health.add_facts(facts)
 
         reporter = Reporter(self._host, client, look, news=news)
-        self._add("reporter", reporter.run)
+        self._add(REPORTER, reporter.run)
         self._add("shutdown", shutdown.run)
         self._add_monitored(client, reporter.latest)
 
@@ -298,11 +301,12 @@ class Agent:
         from ovenbird.agent.workload_parts import workload_parts
 
         given = (self._cluster, self._host, self._layout, self.chassis, client)
-        sections = [make(*given) for make in (workload_parts, tunnel_parts, address_parts)]
-        for section in sections:
-            for name, run in section.parts.items():
-                self._add(name, run)
-        return sections
+        return [self._add_section(make(*given)) for make in (workload_parts, tunnel_parts, address_parts)]
+
+    def _add_section(self, section: Section) -> Section:
+        for name, run in section.parts.items():
+            self._add(name, run)
+        return section
 
     def _add_certificate(self, client: Client, news: asyncio.Event) -> OwnCertificate | Encryption:
         """Look after this host's certificate; where the databases speak plain TCP, wait for one."""
@@ -377,7 +381,7 @@ class Agent:
 
 def _import_late_parts(*, central: bool, encrypted: bool) -> None:
     names = ["ovenbird.agent.facts", "ovenbird.agent.reporter"]
-    names += [f"ovenbird.agent.{each}_parts" for each in ("workload", "tunnel", "address")]
+    names += [f"ovenbird.agent.{each}_parts" for each in ("workload", "tunnel", "address", "health")]
     if encrypted:
         names.append("ovenbird.agent.certificate")
     if central:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import importlib
+import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ovenbird.api.server import listen, remove, serve_tls
-from ovenbird.model.cluster import Cluster, Database, Host
+from ovenbird.api.server import listen, remove, serve_tls, server_context
+from ovenbird.model.cluster import DOOR_PORT, Cluster, Database, Host
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from ovenbird.api.metrics import ChassisSeen
 
 TOKEN_POLL_S = 2.0
+DISCONNECTED_S = 8.0
 
 
 class Monitored:
@@ -35,11 +37,30 @@ class Monitored:
 
     async def run_port(self) -> None:
         """Serve over TLS, from the moment that this host has the monitors' token."""
+        connected_s = time.monotonic()
         while not self._layout.monitor_token.exists():
+            if self._client.connected:
+                connected_s = time.monotonic()
+            elif time.monotonic() - connected_s > DISCONNECTED_S:
+                await self._show_certificate()
             await asyncio.sleep(TOKEN_POLL_S)
         module = await asyncio.to_thread(importlib.import_module, "ovenbird.api.chassis_monitors")
         app = module.chassis_app(self._look, self._layout.monitor_token)
         await serve_tls(app, self._host.address, Path(self._cluster.tls))
+
+    async def _show_certificate(self) -> None:
+        """While the databases cannot be reached, complete TLS handshakes and nothing else.
+
+        That lets a central host see whether this host's certificate is the cause.
+        """
+        try:
+            context = server_context(Path(self._cluster.tls))
+            server = await asyncio.start_server(_close, self._host.address, DOOR_PORT, ssl=context)
+        except OSError:  # unusable keys are logged by the task that renews them
+            return
+        async with server:
+            while not (self._client.connected or self._layout.monitor_token.exists()):
+                await asyncio.sleep(TOKEN_POLL_S)
 
     async def run_socket(self) -> None:
         """Write the metrics to whoever connects on this host: `ovenbird metrics`."""
@@ -67,3 +88,7 @@ class Monitored:
             reached={Database.OVENBIRD.short: self._client.connected, Database.SB.short: facts.is_connected},
             expiry_s=read_expiry_s(self._cluster),
         )
+
+
+def _close(_reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    writer.transport.abort()

@@ -1,4 +1,4 @@
-"""Keeps the agent's parts going: one that fails is logged and run again after a pause; the others do not notice."""
+"""Supervises the agent's tasks: one that fails is logged, reported and restarted; the others are not affected."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import time
 from collections.abc import Awaitable, Callable
 
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.process.tasks import in_own_task
+from ovenbird.process.task_health import causes_of, describe, task_health
 
 PART_FAILED = "part.failed"
 PART_ENDED = "part.ended"
@@ -20,34 +20,30 @@ _log = logging.getLogger(__name__)
 
 
 async def keep_part(name: str, run: Callable[[], Awaitable[None]]) -> None:
-    """Run a part for ever. A part that failed is run again with a growing pause; one that ended by itself is done."""
-    delay_s = FIRST_DELAY_S
-    said = ""
-    while True:
-        began = time.monotonic()
-        try:
-            await in_own_task(run())
-        except Exception as error:  # a supervisor: whatever a part fails with must not take the other parts along
-            causes = _leaves(error)
-            text = "; ".join(f"{type(cause).__name__}: {cause}" for cause in causes)
-            # What a person must fix stays the same at every attempt: say it once.
-            if text != said:
-                expected = all(isinstance(cause, OvenbirdError) for cause in causes)
-                hints = [cause.hint for cause in causes if isinstance(cause, OvenbirdError) and cause.hint]
-                fields = {"part": name, "error": text, "hints": hints}
-                _log.error(PART_FAILED, extra=fields, exc_info=None if expected else error)
-                said = text
-        else:
-            _log.info(PART_ENDED, extra={"part": name})
-            return
-        if time.monotonic() - began > STABLE_S:
-            delay_s, said = FIRST_DELAY_S, ""
-        await asyncio.sleep(delay_s)
-        delay_s = min(LONGEST_DELAY_S, delay_s * 2)
+    """Run a task until it returns. After a failure it is restarted with a growing delay."""
+    delay_s, logged = FIRST_DELAY_S, ""
+    with task_health.supervising(name) as task:
+        while True:
+            began = time.monotonic()
+            try:
+                await task.attempt(run)
+            except Exception as error:  # a supervisor: whatever a task fails with must not affect the others
+                # An error that an operator must fix is the same at every attempt: log it once.
+                if describe(error) != logged:
+                    logged = describe(error)
+                    _log_failure(name, error)
+            else:
+                _log.info(PART_ENDED, extra={"part": name})
+                return
+            if time.monotonic() - began > STABLE_S:
+                delay_s, logged = FIRST_DELAY_S, ""
+            await asyncio.sleep(delay_s)
+            delay_s = min(LONGEST_DELAY_S, delay_s * 2)
 
 
-def _leaves(error: BaseException) -> list[BaseException]:
-    """Return the failures inside nested exception groups."""
-    if isinstance(error, BaseExceptionGroup):
-        return [leaf for inner in error.exceptions for leaf in _leaves(inner)]
-    return [error]
+def _log_failure(name: str, error: Exception) -> None:
+    causes = causes_of(error)
+    expected = all(isinstance(cause, OvenbirdError) for cause in causes)
+    hints = [cause.hint for cause in causes if isinstance(cause, OvenbirdError) and cause.hint]
+    fields = {"part": name, "error": describe(error), "hints": hints}
+    _log.error(PART_FAILED, extra=fields, exc_info=None if expected else error)

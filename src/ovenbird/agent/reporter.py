@@ -18,7 +18,10 @@ from ovenbird.model.facts import NO_FACTS, HostFacts
 from ovenbird.ovsdb import Client, OvsdbError, Transaction, TransactionError
 from ovenbird.plan.cluster.hearsay import FRESH_S
 from ovenbird.plan.declared.rows import row_uuid
+from ovenbird.process.task_health import task_health
 
+REPORTER = "reporter"
+"""Name of the task that runs it."""
 REPORT_FAILED = "report.failed"
 LOUD_REFUSALS = 10
 """A new cluster says only after a moment what hosts may write."""
@@ -64,6 +67,7 @@ class Reporter:
         """Look and report until cancelled."""
         began = time.monotonic()
         written, written_at = "", 0.0
+        await self._report_own_failure()
         while True:
             looked = time.monotonic()
             seen = await self._look()
@@ -81,6 +85,13 @@ class Reporter:
                     await self._news.wait()
                 await asyncio.sleep(max(0.0, looked + PAUSE_S - time.monotonic()))
             self._news.clear()
+
+    async def _report_own_failure(self) -> None:
+        """While gathering the facts keeps failing, report that error: silence would look like a dead agent."""
+        tasks = task_health.report()
+        if REPORTER in tasks and self._client.connected:
+            with suppress(OvsdbError):
+                await self._write(HostFacts(tasks=tasks, held=None).to_text())
 
     def _tell(self, why: str, *, is_refused: bool) -> None:
         """Log why a report was not written; loudly once it seems that none will be, as with a wrong certificate."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import deque
 
 from ovenbird.controller.declared.nb_watch import NbChange
 from ovenbird.controller.service import ControllerService
@@ -32,6 +33,10 @@ class NorthdProgress:
         self._owes: tuple[int, float] | None = None
         """SB's number while it is behind, and since when it has been that."""
         self.nb_cfg: int | None = None
+        self._published: deque[tuple[float, int]] = deque()
+        """When each recent number was first seen in SB, oldest first."""
+        self.due = 0
+        """The newest number that SB has had for longer than a chassis may take to confirm it."""
 
     def note(self, change: NbChange) -> None:
         """Take notice of a change of NB."""
@@ -58,10 +63,22 @@ class NorthdProgress:
         row = next(iter(self._service.nb.replica.table("NB_Global").values()), None) if known else None
         self.nb_cfg = row["nb_cfg"] if row is not None else None
         there = self._service.sb.nb_cfg
+        self._follow_published(there)
         if self.nb_cfg is None or there is None or there >= self.nb_cfg:
             self._owes = None
         elif self._owes is None or self._owes[0] != there:
             self._owes = (there, time.monotonic())
+
+    def _follow_published(self, number: int | None) -> None:
+        now_s = time.monotonic()
+        latest = self._published[-1][1] if self._published else self.due
+        if number is None or number < latest:  # SB cannot be read, or was rebuilt
+            self._published.clear()
+            self.due = 0
+        elif number > latest:
+            self._published.append((now_s, number))
+        while self._published and now_s - self._published[0][0] > self.patience_s:
+            self.due = self._published.popleft()[1]
 
     @property
     def patience_s(self) -> float:

@@ -12,6 +12,7 @@ from typing import Any
 from ovenbird.model.facts import NorthdState
 from ovenbird.plan.cluster.advice import advise
 from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S, Health, lives, unfit
+from ovenbird.plan.cluster.health_gateways import gateway_is_fit
 from ovenbird.plan.cluster.observation import DatabaseView, Member, MemberState, RouterView, Snapshot
 
 
@@ -30,12 +31,14 @@ def rendered(snapshot: Snapshot, health: Health) -> dict[str, Any]:
                 "subject": reason.subject,
                 "message": reason.message,
                 "hint": reason.hint,
+                "unknown": reason.is_unknown,
             }
             for reason in health.reasons
         ],
         "databases": {view.name: _database(view, health) for view in snapshot.databases},
         "northd": _northd(snapshot),
         "controller": _controller(snapshot),
+        "contacts": {name: {"reach": one.reach.value, "why": one.why} for name, one in snapshot.contacts.items()},
         "sb_cfg": snapshot.sb_cfg,
         "chassis": [_chassis(snapshot, health, index) for index in range(len(snapshot.chassis))],
         "bfd": [
@@ -149,10 +152,17 @@ def _routers(snapshot: Snapshot, health: Health) -> list[dict[str, Any]] | None:
     if snapshot.routers is None:
         return None
     live = lives(snapshot)
-    return [_router(snapshot, health, each, live) for each in snapshot.routers]
+    fit = {name: gateway_is_fit(snapshot, name) for name in live}
+    return [_router(snapshot, health, each, live, fit) for each in snapshot.routers]
 
 
-def _router(snapshot: Snapshot, health: Health, router: RouterView, live: Mapping[str, bool | None]) -> dict[str, Any]:
+def _router(
+    snapshot: Snapshot,
+    health: Health,
+    router: RouterView,
+    live: Mapping[str, bool | None],
+    fit: Mapping[str, bool | None],
+) -> dict[str, Any]:
     return {
         "name": router.name,
         "verdict": health.about("router", router.name).value,
@@ -165,6 +175,7 @@ def _router(snapshot: Snapshot, health: Health, router: RouterView, live: Mappin
                 "priority": priority,
                 "alive": live[name],
                 "unfit": unfit(snapshot, router, name),
+                "fit": fit[name],
             }
             for name, priority in router.gateways
         ],

@@ -94,6 +94,12 @@ async def serve_tls(app: Any, address: str, keys: Path) -> None:
     """
     uvicorn = await asyncio.to_thread(importlib.import_module, "uvicorn")
     connections = await asyncio.to_thread(importlib.import_module, "ovenbird.api.connections")
+    with socket.create_server((address, DOOR_PORT), family=_family(address), backlog=BACKLOG) as listener:
+        await _run(uvicorn, app, listener, tls=server_context(keys), http=connections.Connection)
+
+
+def server_context(keys: Path) -> ssl.SSLContext:
+    """Return a context that shows a host's certificate, read again for each connection. Raises OSError."""
     trusted, certificate, key = (keys / name for name in KEY_FILES)
 
     def present() -> ssl.SSLContext:
@@ -108,8 +114,7 @@ async def serve_tls(app: Any, address: str, keys: Path) -> None:
 
     first = present()
     first.sni_callback = renew  # called for each connection, whether it names a server or not
-    with socket.create_server((address, DOOR_PORT), family=_family(address), backlog=BACKLOG) as listener:
-        await _run(uvicorn, app, listener, tls=first, http=connections.Connection)
+    return first
 
 
 def _family(address: str) -> socket.AddressFamily:

@@ -13,6 +13,7 @@ from dataclasses import asdict, replace
 from typing import Any
 
 from ovenbird.api.hosts.certificates import told_certificates
+from ovenbird.api.hosts.contact import contact_hosts
 from ovenbird.api.hosts.copies import with_copies
 from ovenbird.api.hosts.members import (
     CONTROL_TIMEOUT_S,
@@ -54,6 +55,7 @@ from ovenbird.plan.cluster.observation import (
     BadDisk,
     Bfd,
     Chassis,
+    Contact,
     Controller,
     DatabaseView,
     Drift,
@@ -131,8 +133,8 @@ class StatusReporter:
     async def look(self) -> Snapshot:
         """Return what is to be seen now; takes 3 s at most, when half of what is asked hangs."""
         service = self._service
-        views, own, local_northd = await asyncio.gather(
-            ask_members(service.cluster), ask_own(self.layout), self.own_northd()
+        views, own, local_northd, contacts = await asyncio.gather(
+            ask_members(service.cluster), ask_own(self.layout), self.own_northd(), self._contacts()
         )
         views = await with_lists(views, service.cluster, own)
         (seen, why), running = await asyncio.gather(self._southbound(views), observe_running(service))
@@ -163,6 +165,7 @@ class StatusReporter:
                 for name, node in nodes.items()
                 if node.age_s(now_s) <= HEARTBEAT_STALE_S
             },
+            contacts=contacts,
             running=running,
             load_balancers=load_balancer_views(service),
             databases=with_terms(views, terms),
@@ -177,6 +180,7 @@ class StatusReporter:
             northd_patience_s=self._northd.patience_s,
             sb_cfg=sb_cfg,
             sb_cfg_age_s=sb_cfg_age_s,
+            sb_cfg_due=self._northd.due,
             disks=tuple(
                 BadDisk(host=node.name, directory=directory, trouble=trouble)
                 for node in nodes.values()
@@ -208,6 +212,12 @@ class StatusReporter:
             ),
             drift=self._drift() if service.leadership.is_leader else None,
         )
+
+    async def _contacts(self) -> dict[str, Contact]:
+        service, now_s = self._service, time.time()
+        heard = {node.name for node in service.store.nodes() if node.age_s(now_s) <= HEARTBEAT_STALE_S}
+        silent = [host for host in service.cluster.hosts if host.name not in heard and host.name != service.node]
+        return await contact_hosts(service.cluster, sorted(silent, key=lambda host: not host.is_central))
 
     def _problems(self) -> tuple[Problem, ...]:
         found = self._service.problems
@@ -364,6 +374,7 @@ class StatusReporter:
         spec, external = inventory.spec(Router, leg.router), inventory.spec(ExternalNetwork, leg.network)
         bindings = seen.bindings if seen is not None else {}
         binding, group = bindings.get(leg.binding, NOWHERE), bindings.get(leg.group_binding, NOWHERE)
+        need = self._service.fitness.needs_of(self._service.store.state).get(leg.name)
         return RouterView(
             name=leg.name,
             mode=spec.gateways.mode if spec is not None else "",
@@ -372,6 +383,7 @@ class StatusReporter:
             gateways=group.gateways,
             physnet=external.physnet if external is not None else "",
             peers=group.peers,
+            measured=need.next_hops | need.routes if need is not None else frozenset(),
             lacking=lacking,
             why=why if seen is None else "",
         )

@@ -97,7 +97,7 @@ def as_text(seen: Mapping[str, Any]) -> str:
             one["issuer"],
             "unknown" if one["days_left"] is None else one["days_left"] if one["days_left"] >= 0 else "ENDED",
             "yes" if one["signs"] else "",
-            one["trouble"],
+            one["trouble"] if one.get("current", True) else "unknown: its agent does not report; see `ovenbird status`",
         ]
         for one in seen["certificates"]
     ]

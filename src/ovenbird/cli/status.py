@@ -215,6 +215,8 @@ def _tasks(seen: Status) -> str:
 
 def _gateway(one: Mapping[str, Any]) -> str:
     state = {True: "", False: " DEAD", None: " unknown"}[one["alive"]]
+    if one["alive"] and one.get("fit", True) is None:
+        state = " unknown"
     return f"{one['chassis']} ({one['priority']}){state}{' UNFIT' if one.get('unfit') else ''}"
 
 

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from ovenbird.controller.events import TASK_FAILED, Events
-from ovenbird.process.tasks import in_own_task
+from ovenbird.process.task_health import task_health
 
 RESTART_S = 1.0
 """Pause before a part that failed starts again."""
@@ -17,9 +17,10 @@ RESTART_S = 1.0
 
 async def keep_running(name: str, run: Callable[[], Awaitable[None]], events: Events) -> None:
     """Run until cancelled. `run` must begin from scratch each time."""
-    while True:
-        try:
-            await in_own_task(run())
-        except Exception as error:
-            events.emit(TASK_FAILED, task=name, error=repr(error))
-        await asyncio.sleep(RESTART_S)
+    with task_health.supervising(name) as task:
+        while True:
+            try:
+                await task.attempt(run)
+            except Exception as error:
+                events.emit(TASK_FAILED, task=name, error=repr(error))
+            await asyncio.sleep(RESTART_S)

@@ -142,7 +142,12 @@ def is_certified(layout: Layout, door: Door) -> bool:
         raise UserError(f"the token is for {token.host}, and this host is {own}", code="another_host", hint=hint)
     if stranger:
         message = f"{own} trusts another authority than cluster {token.cluster} has now"
-        raise Refused(message, code="another_authority", subject=own, hint=FORGET)
+        hint = (
+            f"if `ovenbird get hosts` on a central host still lists {own}, as after a snapshot was restored: "
+            f"`mv {layout.keys} {layout.keys}.old`, the same command again, then `systemctl restart ovenbird`. "
+            f"Otherwise, {FORGET}"
+        )
+        raise Refused(message, code="another_authority", subject=own, hint=hint)
     return False
 
 

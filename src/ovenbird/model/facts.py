@@ -138,6 +138,8 @@ class Finding:
     evidence: str = ""
     since_s: float = 0.0
     """Unix seconds by that host's clock; 0: not told."""
+    unanswered_probes: int | None = None
+    """Set for a next hop that has never answered, once it has ignored this many probes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -304,6 +306,16 @@ class PackagesReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class TaskReport:
+    """A task of the agent that does not work."""
+
+    error: str = ""
+    """Why it keeps failing."""
+    waits_for: str = ""
+    """What it is stuck on."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class HostFacts:
     """All that an agent reports. Sections that the host's roles do not have are empty."""
 
@@ -355,6 +367,14 @@ class HostFacts:
     """None on a host that is not a chassis, and from older agents."""
     addresses: AddressesReport | None = None
     """None on a host that is not a chassis, and from older agents."""
+    tasks: Mapping[str, TaskReport] = field(default_factory=dict)
+    """Only those that keep failing or are stuck, by name."""
+    unknown: Mapping[str, str] = field(default_factory=dict)
+    """Required measurement that has been missing for longer than the grace period -> why."""
+    switch: Mapping[str, Finding] = field(default_factory=dict)
+    """The flows of br-int, and the uplinks of a host that is not a gateway."""
+    interfaces: tuple[str, ...] | None = None
+    """Those that could be an uplink. None: not known, or too many."""
     repairs: tuple[RepairReport, ...] = field(default_factory=tuple)
     """The latest, oldest first."""
 

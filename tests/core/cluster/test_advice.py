@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from tests.core.cluster.test_health import DEAD_G1, A, D, F, L, U, database, healthy, router, told
@@ -11,7 +12,7 @@ from tests.core.cluster.test_health_pacemaker import FINE
 
 from ovenbird.plan.cluster.advice import ALIKE, Matter, advise
 from ovenbird.plan.cluster.health import judge
-from ovenbird.plan.cluster.observation import Northd, Snapshot
+from ovenbird.plan.cluster.observation import Contact, Northd, Reach, Snapshot
 from ovenbird.plan.cluster.verdict import Verdict
 
 ADDRESSES = {"g1": "10.0.0.11", "c3": "10.0.0.3"}
@@ -104,3 +105,21 @@ def test_a_fence_that_failed_is_told_before_all_that_follows_from_it():
     found = matters(replace(well, databases=views, pacemaker=report, northds=northds))
     matter = next(each for each in found if each.title == "c2 is off or cut off")
     assert "c2 could not be switched off" in matter.effects[1]
+
+
+@pytest.mark.parametrize(
+    ("reach", "title"),
+    [
+        (Reach.NO_ANSWER, "n2 is off or cut off"),
+        (Reach.REACHABLE, "the agent of n2 is silent"),
+        (Reach.REJECTED, "n2 is reachable, but its certificate is rejected"),
+    ],
+)
+def test_a_silent_host_is_diagnosed_by_what_a_connection_to_it_shows(reach: Reach, title: str) -> None:
+    seen = replace(chassis("n2", heartbeat_age_s=60.0), contacts={"n2": Contact(reach=reach)})
+    assert [one.title for one in matters(seen)] == [title]
+
+
+def test_a_silent_host_that_others_see_by_bfd_is_not_called_off() -> None:
+    seen = replace(chassis("n1", heartbeat_age_s=60.0), contacts={"n1": Contact(reach=Reach.NO_ANSWER)})
+    assert [one.title for one in matters(seen)] == ["the agent of n1 is silent"]

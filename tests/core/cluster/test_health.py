@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.model.facts import CertificateReport
+from ovenbird.model.cluster import Host, Role
+from ovenbird.model.facts import CertificateReport, Finding, FitnessReport, HostFacts, State, TaskReport
 from ovenbird.plan.cluster.certificates import DAY_S
 from ovenbird.plan.cluster.health import (
     CONFIRM_STALE_S,
@@ -25,6 +28,7 @@ from ovenbird.plan.cluster.observation import (
     BadDisk,
     Bfd,
     Chassis,
+    Contact,
     Controller,
     DatabaseView,
     GatewayFitness,
@@ -33,9 +37,12 @@ from ovenbird.plan.cluster.observation import (
     Northd,
     NorthdState,
     Problem,
+    Reach,
+    Report,
     RouterView,
     Snapshot,
 )
+from ovenbird.plan.cluster.verdict import UNKNOWN_GRACE_S
 
 L, F, D, A, U = (
     MemberState.LEADER,
@@ -157,7 +164,27 @@ def certificate(left_days, life_days=365, **changes):
     return healthy(certificates={"n2": replace(one, **changes)})
 
 
+def reporting(**facts):
+    """Return a healthy snapshot with a recent report of g1."""
+    host = Host(name="g1", address="10.0.0.11", roles=frozenset({Role.GATEWAY}))
+    return healthy(hosts=(host,), reports={"g1": Report(facts=HostFacts(**facts), host_now_s=100.0)})
+
+
+def unanswered(for_s, needed="next hop of public"):
+    finding = Finding(State.UNKNOWN, "it has never answered", 100.0 - for_s)
+    seen = reporting(fitness=FitnessReport(physnets={"ext": {"next hop of public": finding}}))
+    return replace(seen, routers=(router(measured=frozenset({needed})),))
+
+
 TRIGGERS = {
+    "database.two_members": (healthy(databases=(database(states=(L, F)),)), Verdict.DEGRADED),
+    "agent.task_failed": (reporting(tasks={"switch": TaskReport(error="no such device")}), Verdict.DEGRADED),
+    "agent.task_stuck": (reporting(tasks={"switch": TaskReport(waits_for="bridges")}), Verdict.DEGRADED),
+    "host.unknown": (reporting(unknown={"flows": "not measured"}), Verdict.DEGRADED),
+    "host.no_flows": (reporting(switch={"flows": Finding(State.BAD)}), Verdict.DEGRADED),
+    "host.uplink": (reporting(switch={"uplink of ext": Finding(State.BAD)}), Verdict.DEGRADED),
+    "host.certificate_rejected": (healthy(contacts={"n2": Contact(reach=Reach.REJECTED)}), Verdict.DEGRADED),
+    "gateway.unknown": (unanswered(UNKNOWN_GRACE_S), Verdict.DEGRADED),
     "database.no_quorum": (nb(D, A, A), Verdict.DOWN),
     "database.cut_off": (nb(D, U, U), Verdict.DOWN),
     "database.no_leader": (nb(F, F, F), Verdict.DEGRADED),
@@ -217,6 +244,14 @@ TRIGGERS = {
 }
 
 NEAR_MISSES = {
+    "database.two_members": healthy(databases=(replace(database(states=(L, F)), has_backups=True),)),
+    "agent.task_failed": reporting(tasks={"switch": TaskReport(waits_for="bridges")}),
+    "agent.task_stuck": reporting(tasks={"switch": TaskReport(error="no such device")}),
+    "host.unknown": reporting(switch={"flows": Finding(State.UNKNOWN)}),
+    "host.no_flows": reporting(switch={"uplink of ext": Finding(State.BAD)}),
+    "host.uplink": reporting(switch={"uplink of ext": Finding(State.OK)}),
+    "host.certificate_rejected": healthy(contacts={"n2": Contact(reach=Reach.REACHABLE)}),
+    "gateway.unknown": unanswered(UNKNOWN_GRACE_S - 1),
     "database.no_quorum": nb(L, F, A),
     "database.cut_off": nb(D, F, U),
     "database.no_leader": nb(F, F, U),
@@ -290,12 +325,24 @@ def test_rule_keeps_quiet_at_a_near_miss(rule):
     assert rule not in {reason.rule for reason in judge(NEAR_MISSES[rule]).reasons}
 
 
-def test_every_rule_of_the_table_has_an_example_and_a_near_miss():
-    from ovenbird.plan.cluster import health
+def test_every_rule_is_documented_and_has_an_example_and_a_near_miss():
+    root = Path(__file__).parents[3]
+    documented = set(re.findall(r"^\| `([a-z_.]+)` \|", (root / "docs/health.md").read_text(), re.MULTILINE))
+    sources = {path.stem: path.read_text() for path in (root / "src/ovenbird/plan/cluster").glob("health*.py")}
+    rules = {name: set(re.findall(r'"([a-z_]+\.[a-z_]+)"', text)) for name, text in sources.items()}
+    assert set().union(*rules.values(), TRIGGERS) - documented == set()
+    here = rules["health"] | rules["health_databases"] | rules["health_hosts"] | rules["health_gateways"]
+    assert here - {"gateway.not_learnt"} <= set(TRIGGERS) == set(NEAR_MISSES)
 
-    lines = [line for line in (health.__doc__ or "").splitlines() if line.startswith("| ")]
-    table = {line.split("|")[1].strip() for line in lines} - {"rule"}
-    assert table == set(TRIGGERS) == set(NEAR_MISSES)
+
+def test_a_next_hop_that_no_router_uses_may_stay_unknown():
+    assert "gateway.unknown" not in {one.rule for one in judge(unanswered(60, "next hop of other")).reasons}
+
+
+def test_a_chassis_that_confirms_nothing_is_found_while_changes_keep_coming():
+    stuck = replace(chassis("n2", nb_cfg=3), sb_cfg_age_s=1.0, sb_cfg_due=4)
+    assert [(one.rule, one.subject) for one in judge(stuck).reasons] == [("chassis.lagging", "n2")]
+    assert judge(replace(stuck, sb_cfg_due=3)).reasons == ()
 
 
 def no_quorum(*states, former=0):

@@ -13,6 +13,7 @@ from ovenbird.plan.gateways.fitness import (
     Policy,
     Sight,
     Verdict,
+    corroborated,
     is_waiting,
     judge,
     lacking,
@@ -314,3 +315,18 @@ def test_only_a_gateway_with_something_bad_falls(story):
             if was.is_fit and not now.is_fit:
                 assert fresh
                 assert BAD in (up, hop)
+
+
+def test_a_next_hop_that_never_answered_is_bad_only_beside_a_gateway_that_it_answers():
+    def states(mine, theirs, *, is_fresh=True):
+        seen = [
+            Sight(name="g1", is_fresh=True, physnets={"ext": {"next hop of public": mine}}),
+            Sight(name="g2", is_fresh=is_fresh, physnets={"ext": {"next hop of public": theirs}}),
+        ]
+        return corroborated(seen)[0].physnets["ext"]["next hop of public"].state
+
+    silent = Finding(State.UNKNOWN, "never answered", unanswered_probes=5)
+    assert states(silent, Finding(State.OK)) is State.BAD
+    assert states(silent, silent) is State.UNKNOWN
+    assert states(silent, Finding(State.OK), is_fresh=False) is State.UNKNOWN
+    assert states(Finding(State.UNKNOWN, "just started"), Finding(State.OK)) is State.UNKNOWN

@@ -36,8 +36,17 @@ def listed(service: ControllerService) -> dict[str, Any]:
         "cluster": service.cluster.name,
         "observer": service.node,
         "encrypted": bool(service.cluster.tls),
-        "certificates": [_shown(host.name, told.get(host.name), now_s) for host in service.cluster.hosts],
+        "certificates": [
+            _shown(host.name, told.get(host.name), now_s) | {"current": _is_current(service, host.name)}
+            for host in service.cluster.hosts
+        ],
     }
+
+
+def _is_current(service: ControllerService, host: str) -> bool:
+    """Whether the host's agent still reports; otherwise the host may have another certificate by now."""
+    age_s = service.realisation.heartbeat_age_s(host)
+    return age_s is not None and age_s <= HEARTBEAT_STALE_S
 
 
 def _shown(host: str, told: CertificateReport | None, now_s: float) -> dict[str, Any]:

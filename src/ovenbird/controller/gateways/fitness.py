@@ -57,7 +57,7 @@ class GatewayFitness:
         self._looked_s = now_s
         seen, before = sights(self._cluster, state.nodes, time.time()), self.verdicts
         self.seen = {one.name: one for one in seen}
-        needs = dict.fromkeys((self._needs_of(state) if anew else self._needs[1]).values())
+        needs = dict.fromkeys((self.needs_of(state) if anew else self._needs[1]).values())
         self._found = fitness.judge(seen, needs, self._found, now_s, self._policy)
         self.verdicts = _by_physnet(self._found, seen)
         for gateway, physnet in sorted(before.keys() | self.verdicts.keys()):
@@ -82,20 +82,21 @@ class GatewayFitness:
         """
         seen = sights(self._cluster, state.nodes, time.time())
         known: dict[Need, dict[str, str]] = {}
-        for need in dict.fromkeys(self._needs_of(state).values()):
+        for need in dict.fromkeys(self.needs_of(state).values()):
             told = {one.name: "; ".join(fitness.lacking(one, need)) for one in seen}
             told |= {
                 name: why for name in told for where in need.physnets if (why := unfit.get(name, {}).get(where, ""))
             }
             told |= {name: why for name in told if (why := self._found.get((name, need), Verdict()).why)}
             known[need] = {name: why for name, why in told.items() if why}
-        return {leg: known[need] for leg, need in self._needs_of(state).items() if known[need]}
+        return {leg: known[need] for leg, need in self.needs_of(state).items() if known[need]}
 
     def forget(self) -> None:
         """Start anew: another controller acts now."""
         self._found, self.verdicts = {}, {}
 
-    def _needs_of(self, state: DeclaredState) -> dict[str, Need]:
+    def needs_of(self, state: DeclaredState) -> dict[str, Need]:
+        """Return what each router's gateway port needs of its gateway."""
         if self._needs[0] != state.revision:
             self._needs = (state.revision, fitness_needs(state.inventory))
         return self._needs[1]
@@ -122,4 +123,4 @@ def sights(cluster: Cluster, nodes: Mapping[str, NodeRecord], now_s: float) -> t
             physnets = {physnet: told.get(physnet, {}) for physnet in sorted(host.physnets)}
             fresh = node is not None and node.age_s(now_s) <= FRESH_S
             found.append(Sight(name=host.name, is_fresh=fresh, physnets=physnets))
-    return tuple(found)
+    return fitness.corroborated(found)

@@ -13,7 +13,7 @@ import time
 
 from ovenbird.host.chassis import daemons
 from ovenbird.host.chassis.datapath import choose_datapath, remember_datapath
-from ovenbird.host.chassis.link import give_to_userspace, has_interface, keep_in_userspace
+from ovenbird.host.chassis.link import give_to_userspace, has_interface, interface_indexes, keep_in_userspace
 from ovenbird.host.chassis.provider_ports import ProviderPorts
 from ovenbird.host.chassis.reach import answering, is_lost, others
 from ovenbird.host.chassis.rebuilt import is_filled
@@ -52,6 +52,7 @@ from ovenbird.process.hands_off import hands_off
 from ovenbird.process.keys import tls_of
 from ovenbird.process.ruleset import RulesetNews
 from ovenbird.process.supervisor import Kept
+from ovenbird.process.task_health import task_health
 
 SWITCH_SET = "switch.set"
 SWITCH_REPAIRED = "switch.repaired"
@@ -85,6 +86,8 @@ class Chassis:
         self._remembered = layout.state_dir / "underlay.json"
         self._attached: dict[str, WantedPort] = {}
         self._absent: set[str] = set()
+        self._uplinks: dict[str, int] = {}
+        """Uplink -> its interface index when it was last set up."""
         self._southbound = ""
         self._has_southbound = asyncio.Event()
         self._changed = asyncio.Event()
@@ -171,7 +174,8 @@ class Chassis:
 
     async def run_switch(self) -> None:
         """Keep the settings as wanted; ovs-vswitchd is started after the first time."""
-        await self._database.up.wait()
+        with task_health.step("ovsdb-server to start"):
+            await self._database.up.wait()
         remember_datapath(self.datapath, self._layout)
         remotes = [self._layout.ovs_socket]
         reached = await self._reached()
@@ -198,7 +202,8 @@ class Chassis:
 
     async def run_controller(self) -> None:
         """Keep ovn-controller, started once it has something to work with."""
-        await self.settled.wait()
+        with task_health.step("ovs-vswitchd to set up the bridges"):
+            await self.settled.wait()
         running = daemon.find(self.controller_spec)
         if running is not None and not daemon.is_as_described(self.controller_spec, running):
             await daemons.give_keys(self._cluster, self._layout)
@@ -213,6 +218,8 @@ class Chassis:
         provider_ports = ProviderPorts(closed, self._host.address)
         with RulesetNews() as news:
             while True:
+                if interface_indexes(self._host.uplinks.values()) != self._uplinks:
+                    await self._assert_links()
                 is_changed = news.heard()
                 await provider_ports.keep(is_filtered=not is_changed)
                 if is_changed and self.datapath is Datapath.NETDEV:
@@ -283,7 +290,8 @@ class Chassis:
                 await hands_off.over()
                 continue
             if steps:
-                await client.transact(transaction_of(steps, view))
+                with task_health.step("ovsdb-server to commit the switch's settings"):
+                    await client.transact(transaction_of(steps, view))
                 took_ms = round((time.monotonic() - began) * 1000)
                 _log.info(SWITCH_SET, extra={"steps": [type(step).__name__ for step in steps], "took_ms": took_ms})
                 if not asked:
@@ -355,7 +363,8 @@ class Chassis:
         else:
             await self._hold.narrow()
             await self._assert_links()
-            await self._hold.release(running)
+            with task_health.step("ovn-controller to install its flows; the tunnels stay closed until then"):
+                await self._hold.release(running)
             if daemon.find(self.vswitchd_spec) != running:
                 return
             await self._hold.rearm(running)
@@ -371,13 +380,16 @@ class Chassis:
     async def _assert_links(self) -> None:
         """Bring links and addresses into place; safe to repeat."""
         began = time.monotonic()
-        up = [provider_bridge(physnet) for physnet in self._host.physnets] + list(self._host.uplinks.values())
+        # A missing uplink is reported by its measurement. It must not keep the rest of the host out of service.
+        uplinks = interface_indexes(self._host.uplinks.values())
+        up = [*map(provider_bridge, self._host.physnets), *uplinks]
         if up:
             await run("ip", "-batch", "-", stdin="".join(f"link set {name} up\n" for name in up))
         if self.datapath is Datapath.NETDEV:
-            await give_to_userspace(*self._taken)
+            await give_to_userspace(*filter(has_interface, self._taken))
         if self._underlay is not None:
             await place(self._underlay, self._remembered)
+        self._uplinks = uplinks
         self.settled.set()
         _log.info(SWITCH_READY, extra={"took_ms": round((time.monotonic() - began) * 1000)})
 

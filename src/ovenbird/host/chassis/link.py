@@ -6,12 +6,15 @@ import fcntl
 import json
 import socket
 import struct
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
 from ovenbird.process.command import CommandFailed, run
 
 NFT_TABLE = "ovenbird"
+SYSFS = Path("/sys/class/net")
+MOST_INTERFACES = 100
 _SIOCGIFADDR = 0x8915
 
 
@@ -45,7 +48,31 @@ async def keep_in_userspace(*interfaces: str) -> tuple[str, ...]:
 
 def has_interface(name: str) -> bool:
     """Whether this host has an interface of that name now."""
-    return Path("/sys/class/net", name).exists()
+    return (SYSFS / name).exists()
+
+
+def interface_indexes(names: Iterable[str]) -> dict[str, int]:
+    """Return the index of each of these interfaces that exists; one that is created again has another."""
+    found = {}
+    for name in names:
+        with suppress(OSError):
+            found[name] = socket.if_nametoindex(name)
+    return found
+
+
+def possible_uplinks(of_workloads: Collection[str]) -> tuple[str, ...] | None:
+    """Return the interfaces that Open vSwitch could take as uplinks; None if there are too many to report."""
+    names = (name for _, name in socket.if_nameindex() if name != "lo" and name not in of_workloads)
+    found = tuple(sorted(name for name in names if _master(name) in ("", "ovs-system")))
+    return found if len(found) <= MOST_INTERFACES else None
+
+
+def _master(interface: str) -> str:
+    """Return the Linux bridge or bond that an interface belongs to; "ovs-system" is the kernel datapath."""
+    try:
+        return (SYSFS / interface / "master").readlink().name
+    except OSError:
+        return ""
 
 
 def first_address(interface: str) -> str:

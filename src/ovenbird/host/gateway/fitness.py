@@ -12,10 +12,12 @@ import json
 import logging
 import time
 from collections.abc import Mapping
-from pathlib import Path
+from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.uplinks import ProviderBridges, carrier
 from ovenbird.host.wire.arp_probe import Target
 from ovenbird.host.wire.next_hops import NextHops
 from ovenbird.model.cluster import Host
@@ -27,7 +29,7 @@ from ovenbird.plan.gateways.probing import USUAL_S
 from ovenbird.plan.host.next_hop_answers import Upstream
 from ovenbird.plan.host.switch import provider_bridge
 from ovenbird.process import daemon
-from ovenbird.process.daemon import small_file
+from ovenbird.process.task_health import task_health
 from ovenbird.process.working import Working
 
 if TYPE_CHECKING:
@@ -38,7 +40,8 @@ CONTROLLER_ENDED = "fitness.hung_controller_ended"
 DAEMON_LOOK_S = 0.5
 REPEATED_S = 30.0
 """An ovn-controller that hung twice within this time is not trusted for as long."""
-SYSFS = Path("/sys/class/net")
+SETTLE_S = 5.0
+"""Measuring starts after this time even if the switch is not set up: that is when it is needed most."""
 NETWORKS = {"Object": ("kind", "name", "spec")}
 
 _log = logging.getLogger(__name__)
@@ -55,8 +58,7 @@ class Fitness:
         self._client = client
         self._daemons = {OVS_VSWITCHD: Working(chassis.vswitchd_spec), OVN_CONTROLLER: Working(chassis.controller_spec)}
         self._next_hops = {physnet: NextHops(provider_bridge(physnet)) for physnet in host.uplinks}
-        self._bridges: dict[str, tuple[Replica, int, Finding]] = {}
-        """Physical network -> what its bridge was like in which version of Open vSwitch's database."""
+        self._bridges = ProviderBridges()
         self._found: dict[tuple[str, str], Finding] = {}
         """(physical network or "" for the host, measurement) -> what it says."""
         self._hops: dict[str, dict[str, Hop]] = {}
@@ -111,7 +113,8 @@ class Fitness:
 
     async def run(self) -> None:
         """Measure until cancelled."""
-        await self._chassis.settled.wait()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._chassis.settled.wait(), SETTLE_S)
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch_wires())
@@ -126,10 +129,10 @@ class Fitness:
     def _note(self, physnet: str, what: str, finding: Finding) -> None:
         """Keep a finding; a new state or new evidence is told at once."""
         before = self._found.get((physnet, what), Finding())
-        if (physnet, what) in self._found and (before.state, before.evidence) == (finding.state, finding.evidence):
+        if (physnet, what) in self._found and replace(before, since_s=0.0) == finding:
             return
         since_s = before.since_s if before.state is finding.state and before.since_s else time.time()
-        self._found[physnet, what] = Finding(finding.state, finding.evidence, since_s)
+        self._found[physnet, what] = replace(finding, since_s=since_s)
         fields = {"physnet": physnet, "what": what, "state": finding.state.value, "evidence": finding.evidence}
         _log.info(FITNESS_CHANGED, extra=fields)
         self._chassis.news.set()
@@ -142,17 +145,22 @@ class Fitness:
             late = time.monotonic() - last_s > 2 * USUAL_S
             last_s = time.monotonic()
             for physnet, interface in self._host.uplinks.items():
-                self._note(physnet, UPLINK, _carrier(interface))
-                self._note(physnet, BRIDGE, self._bridge(physnet, interface))
+                self._note(physnet, UPLINK, carrier(interface))
+                self._note(physnet, BRIDGE, self._bridges.check(self._chassis.replica, physnet, interface))
                 # Answers that came while this process did not run are read first; silence then proves nothing.
-                found = self._next_hops[physnet].tick(count_silence=not late, switch_turned_s=self._turned_s)
+                # Nor does it while a new ovs-vswitchd is held back, which forwards nothing.
+                is_held = self._next_hops[physnet].doubts and self._chassis.held is not False
+                found = self._next_hops[physnet].tick(
+                    count_silence=not (late or is_held), switch_turned_s=self._turned_s
+                )
                 for name, finding in found.items():
                     self._note(physnet, name, finding)
             self._note_macs()
             if self._bird is not None:
                 for physnet in self._host.routed:
                     self._note(physnet, UPLINK, self._bird.finding)
-                    self._note(physnet, BRIDGE, self._bridge(physnet, provider_bridge(physnet)))
+                    bridge = self._bridges.check(self._chassis.replica, physnet, provider_bridge(physnet))
+                    self._note(physnet, BRIDGE, bridge)
             if any(probes.doubts for probes in self._next_hops.values()):
                 self._doubted.set()
             await asyncio.sleep(min((probes.pause_s for probes in self._next_hops.values()), default=USUAL_S))
@@ -172,16 +180,6 @@ class Fitness:
             asked_s = time.monotonic()
             if await daemon.answers(self._chassis.vswitchd_spec):
                 self._turned_s = asked_s
-
-    def _bridge(self, physnet: str, interface: str) -> Finding:
-        """Return whether ovs-vswitchd has that port in the provider bridge, and OVN is told of it."""
-        replica = self._chassis.replica
-        if replica is None or not replica.synced:
-            return Finding(State.UNKNOWN, "Open vSwitch's database cannot be read")
-        known = self._bridges.get(physnet)
-        if known is None or known[0] is not replica or known[1] != replica.version:
-            known = self._bridges[physnet] = (replica, replica.version, _bridge(replica, physnet, interface))
-        return known[2]
 
     async def _watch_networks(self) -> None:
         """Keep the next hops those of what is declared; what cannot be read stays as it was."""
@@ -206,7 +204,8 @@ class Fitness:
     async def _watch_daemon(self, name: str) -> None:
         working = self._daemons[name]
         while True:
-            finding = await working.look()
+            with task_health.step(f"the check of {name}"):
+                finding = await working.look()
             if name == OVN_CONTROLLER:
                 if finding.state is State.BAD and working.end_hung():
                     self._ended_s = [*self._ended_s[-9:], time.monotonic()]
@@ -220,34 +219,6 @@ class Fitness:
         if finding.state is State.OK and len(lately) > 1:
             return Finding(State.BAD, f"it hung {len(lately)} times within {REPEATED_S:.0f} s")
         return finding
-
-
-def _bridge(replica: Replica, physnet: str, interface: str) -> Finding:
-    bridge = provider_bridge(physnet)
-    there = next((row for row in replica.table("Bridge").values() if row["name"] == bridge), None)
-    if there is None:
-        return Finding(State.BAD, f"{bridge} does not exist")
-    ports = {row["name"]: row for uuid in there["ports"] if (row := replica.table("Port").get(uuid)) is not None}
-    if interface not in ports:
-        return Finding(State.BAD, f"{bridge} has no port {interface}")
-    errors = (row["error"] for uuid in ports[interface]["interfaces"] if (row := replica.table("Interface").get(uuid)))
-    if error := next((str(error) for error in errors if error), ""):
-        return Finding(State.BAD, error)
-    root = next(iter(replica.table("Open_vSwitch").values()), None)
-    mappings = root["external_ids"].get("ovn-bridge-mappings", "").split(",") if root is not None else []
-    if f"{physnet}:{bridge}" not in mappings:
-        return Finding(State.BAD, f"{physnet} is not mapped to {bridge}")
-    return Finding(State.OK)
-
-
-def _carrier(interface: str) -> Finding:
-    try:
-        carrier = small_file(f"{SYSFS}/{interface}/carrier").strip()
-    except FileNotFoundError:
-        return Finding(State.BAD, f"{interface} does not exist")
-    except OSError:  # EINVAL: the interface is switched off by the host itself
-        return Finding(State.BAD, f"{interface} is switched off")
-    return Finding(State.OK, interface) if carrier == "1" else Finding(State.BAD, f"{interface} has no carrier")
 
 
 def _spec(text: str) -> Mapping[str, Any]:

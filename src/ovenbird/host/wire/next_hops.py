@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from ovenbird.host.wire.arp_probe import BROADCAST, ArpSocket, Target
 from ovenbird.model.facts import Finding, State
-from ovenbird.plan.gateways.probing import CLOSE_S, USUAL_S, Probing
+from ovenbird.plan.gateways.probing import CLOSE_S, TRIES_TO_LEAVE, USUAL_S, Probing
 
 EARLY_S = 0.005
 """A tick may come this much before a question is due."""
@@ -76,8 +76,9 @@ class NextHops:
 
     @property
     def doubts(self) -> bool:
-        """Whether one that answered does not, so far."""
-        return any(hop.probing.state is State.OK and hop.probing.missed for hop in self._hops.values())
+        """Whether one has missed a probe, and not yet so many that it counts as silent."""
+        probings = (hop.probing for hop in self._hops.values())
+        return any(each.state is not State.BAD and 0 < each.missed < TRIES_TO_LEAVE for each in probings)
 
     def tick(self, *, count_silence: bool, switch_turned_s: float) -> dict[str, Finding]:
         """Read the answers, ask those that are due, and return what is known. To be called every `pause_s`.
@@ -128,4 +129,5 @@ def _finding(hop: _NextHop) -> Finding:
         case State.BAD:
             return Finding(State.BAD, f"{address} does not answer {how}")
         case _:
-            return Finding(State.UNKNOWN, f"{address} has never answered {how}")
+            unanswered = TRIES_TO_LEAVE if hop.probing.missed >= TRIES_TO_LEAVE else None
+            return Finding(State.UNKNOWN, f"{address} has never answered {how}", unanswered_probes=unanswered)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from ovenbird.model.cluster import Database
 from ovenbird.plan.cluster.health import SEVERITY, Health
-from ovenbird.plan.cluster.observation import MemberState, Snapshot
+from ovenbird.plan.cluster.observation import MemberState, Reach, Snapshot
 from ovenbird.plan.cluster.state_changes import HEARD_S
 from ovenbird.plan.cluster.verdict import Reason, Verdict
 
@@ -30,11 +30,13 @@ _STEPS = {
     "problem": "`ovenbird describe {subject}` shows all that is known of it",
     "controller": "On a central host, `journalctl -u ovenbird` says why",
     "northd": "On its host, `journalctl -u ovenbird` says why",
+    "host": "On {subject}, `journalctl -u ovenbird` says why",
     "chassis": "On {subject}, `journalctl -u ovenbird` says why",
 }
 """Section -> what to do where a reason does not say it."""
 _OF_DATABASES = ("database", "northd", "controller")
 """Sections that have nothing to tell while a database has no majority."""
+_REJECTED = "host.certificate_rejected"
 _PAIR = "one central host is left, and no other can take over from it"
 
 
@@ -56,7 +58,7 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
     """Return what is wrong, worst first. `addresses` of hosts by name."""
     found, left = _without_majority(snapshot, health.reasons, addresses)
     centrals = {one.host for one in snapshot.northds}
-    hosts = {reason.subject: True for reason in left if reason.rule == "chassis.dead"} if found else None
+    hosts = {reason.subject: True for reason in left if reason.rule in ("chassis.dead", _REJECTED)} if found else None
     # Apart from what else is said of their hosts: agents seem silent while the Ovenbird database refuses writes.
     causes = [reason for reason in left if reason.rule == "database.inconsistent"]
     found += [Matter(verdict=each.verdict, title=each.message, steps=_steps(each)) for each in causes]
@@ -67,10 +69,14 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
         for reason in left:
             (about if names.search(f"{reason.subject} {reason.message}") else others).append(reason)
         left = others
-        if is_off:
+        if any(reason.rule == _REJECTED for reason in about if reason.subject == host):
+            found.append(_rejected(host, about, _margin(snapshot) if host in centrals else ""))
+        elif is_off and not is_reachable(snapshot, host):
             found.append(_off(host, about, addresses.get(host, host), _margin(snapshot) if host in centrals else ""))
+        elif is_off:
+            found.append(_isolated(host, about, _margin(snapshot) if host in centrals else ""))
         else:
-            found.append(_silent(host, about))
+            found.append(_silent(host, about, snapshot))
     problems = [reason for reason in left if reason.rule == "problem"]
     found += [_unrealised(problems)] if problems else []
     alike: dict[tuple[str, tuple[str, ...]], list[Reason]] = {}
@@ -90,7 +96,7 @@ def lost_hosts(snapshot: Snapshot, health: Health) -> dict[str, bool]:
     found = {reason.subject: True for reason in health.reasons if reason.rule == "chassis.dead"}
     found |= dict.fromkeys(unheard_centrals(snapshot), True)
     for reason in health.reasons:
-        if reason.rule == "chassis.agent_silent":
+        if reason.rule in ("chassis.agent_silent", _REJECTED):
             found.setdefault(reason.subject, False)
     return found
 
@@ -121,7 +127,8 @@ def _without_majority(
     others = [
         reason
         for reason in reasons
-        if reason.section not in _OF_DATABASES and not (is_blind and reason.verdict is Verdict.DEGRADED)
+        if (reason.section not in _OF_DATABASES and not (is_blind and reason.verdict is Verdict.DEGRADED))
+        or reason.rule == _REJECTED
     ]
     view = next(each for each in snapshot.databases if each.name == names[0])
     off = [member.host for member in view.having(MemberState.UNKNOWN, MemberState.ABSENT)]
@@ -148,8 +155,27 @@ def _off(host: str, about: Sequence[Reason], address: str, margin: str) -> Matte
     return _host(about, f"{host} is off or cut off", steps, margin)
 
 
-def _silent(host: str, about: Sequence[Reason]) -> Matter:
-    steps = (f"On {host}: `systemctl restart ovenbird`. What the host carries goes on meanwhile",)
+def is_reachable(snapshot: Snapshot, host: str) -> bool:
+    """Whether a host whose agent does not report has answered a connection attempt: it is powered on."""
+    return host in snapshot.contacts and snapshot.contacts[host].reach is not Reach.NO_ANSWER
+
+
+def _rejected(host: str, about: Sequence[Reason], margin: str) -> Matter:
+    cause = next(reason for reason in about if reason.rule == _REJECTED and reason.subject == host)
+    return _host(about, cause.message, (cause.hint,), margin)
+
+
+def _isolated(host: str, about: Sequence[Reason], margin: str) -> Matter:
+    steps = (f"On {host}: `systemctl status ovenbird`, and check that no firewall blocks it from the other hosts",)
+    return _host(about, f"{host} is reachable, but its agent and daemons do not respond", steps, margin)
+
+
+def _silent(host: str, about: Sequence[Reason], snapshot: Snapshot) -> Matter:
+    is_seen = any(one.up and one.peer == host and one.age_s <= HEARD_S for one in snapshot.bfd)
+    if host in snapshot.contacts and not (is_seen or is_reachable(snapshot, host)):
+        address = next((each.address for each in snapshot.hosts if each.name == host), host)
+        return _off(host, about, address, "")
+    steps = (f"On {host}: `systemctl restart ovenbird`. Its workloads and routers are not interrupted",)
     return _host(about, f"the agent of {host} is silent", steps, "")
 
 

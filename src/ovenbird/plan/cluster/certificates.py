@@ -95,6 +95,14 @@ def cure(host: str) -> str:
     return f"`ovenbird host add {host}` on a central host, then `ovenbird join TOKEN` on {host}: it keeps all it has"
 
 
+def cure_for_other_ca(host: str) -> str:
+    """Return what brings back a host whose certificate or CA is not the cluster's any more."""
+    return (
+        f"Run `ovenbird host add {host}` on a central host. Then, on {host}: "
+        "`mv /etc/ovenbird/tls /etc/ovenbird/tls.old`, the join command that it printed, `systemctl restart ovenbird`"
+    )
+
+
 def troubles(
     certificates: Mapping[str, CertificateReport], now_s: float, own_keys: str = ""
 ) -> Iterator[tuple[str, str, str, str]]:

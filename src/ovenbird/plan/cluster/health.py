@@ -1,59 +1,6 @@
 """Is the cluster healthy, and if not, where? One verdict from one snapshot, by rules that each stand alone. Pure.
 
-| rule | triggers when | verdict |
-|---|---|---|
-| database.no_quorum | so many members are disconnected or not serving that no majority can be left | down |
-| database.cut_off | every member that answers says it is disconnected; the others cannot be asked | down |
-| database.no_leader | members answer that they are in a quorum, none leads | degraded |
-| database.two_leaders | two members call themselves leader (normal for one election timer) | degraded |
-| database.two_clusters | members belong to different clusters | degraded |
-| database.member_missing | a member is not serving or disconnected, a majority is left | degraded |
-| database.member_unknown | a member could not be asked | degraded |
-| database.member_gone | the database counts a former member of a host that lost its file | degraded |
-| database.member_undeclared | the database counts a member that no declared central host has | degraded |
-| database.inconsistent | a member could not apply a change, and refuses writes | degraded; down if it leads |
-| database.disk | a disk under databases has too little room, or is too slow | degraded |
-| northd.none_active | every ovn-northd is known, none is active: no change reaches a chassis | down |
-| northd.taking_over | none says it is active; a standby, by what its agent last told, may be by now | degraded |
-| northd.unknown_active | none is known to be active, some could not be asked | degraded |
-| northd.two_active | two say they are active (normal for a moment) | degraded |
-| northd.missing | one does not run or is paused | degraded |
-| northd.unknown | one could not be asked, another is active | degraded |
-| northd.hangs | the process of one is there and does not answer | degraded |
-| northd.behind | NB has long asked for something that SB does not get | degraded |
-| controller.none | nobody acts as controller | degraded |
-| controller.unknown | who acts could not be asked | degraded |
-| controller.fence | NB is fenced with another epoch than the acting controller's | degraded |
-| controller.silent | no NB write was confirmed for `CONFIRM_STALE_S` | degraded |
-| controller.behind | NB holds an older revision than is declared | degraded |
-| chassis.dead | most of those that watch a chassis by BFD hear it no more | degraded |
-| chassis.unregistered | a declared chassis has no record in SB | degraded |
-| chassis.unknown | SB could not be asked about a declared chassis | degraded |
-| chassis.agent_silent | its agent gave no sign for `HEARTBEAT_STALE_S` (the daemons may well live) | degraded |
-| chassis.agent_unknown | its agent never gave a sign, or could not be asked for one | degraded |
-| chassis.lagging | it has not confirmed SB's nb_cfg within `LAG_GRACE_S` | degraded |
-| chassis.daemon_dead | its agent, heard just now, says that a daemon does not run | degraded |
-| chassis.disconnected | its agent, heard just now, says that ovn-controller is not connected to SB | degraded |
-| chassis.undeclared | SB has a chassis that nobody declared | degraded |
-| bfd.down | a session that a gateway group needs is down at an end that reports | degraded |
-| bfd.unknown | neither end of such a session reports it | degraded |
-| router.no_gateway | no live gateway carries it | degraded; down if it holds for all gateway routers |
-| router.unknown | who carries it could not be asked | degraded |
-| router.moved | another gateway than the most wanted one carries it | degraded |
-| router.last_gateway | it should have standbys, and none is left alive | degraded |
-| router.drained_standby | all that would take it over are drained gateways | degraded |
-| gateway.bad | the agent of a gateway, heard lately, finds its uplink, next hop or daemons bad | degraded |
-| gateway.held_down | a gateway was unfit, is good again and waits for its hold-down | degraded |
-| gateway.needs_central | a gateway has no SB of its own to fail over by when the central tier is away | degraded |
-| gateway.on_copy | a gateway reaches no SB member and works on its copy | degraded |
-| gateway.apart | two gateways had to be parted (`ovenbird.plan.gateways.partition`) | degraded |
-| certificate.unusable | a host's key or certificate cannot be used | degraded |
-| certificate.ended | a host's certificate has ended | degraded |
-| certificate.ending | one ends soon, though its agent should have renewed it long ago | degraded |
-| certificate.other_host | a host has another one's certificate | degraded |
-| problem | the controller reports a problem | degraded |
-
-Rules of Pacemaker are in `health_pacemaker.py`.
+docs/health.md lists the rules. Those of databases, hosts, gateways and the data path are in `health_*.py`.
 
 "Could not ask" alone never makes anything down: `tests/core/cluster/test_health.py` holds this as a property.
 """
@@ -68,13 +15,14 @@ from ovenbird.plan.cluster.bfd_sessions import sessions_needed
 from ovenbird.plan.cluster.certificates import troubles
 from ovenbird.plan.cluster.health_addresses import address_rules
 from ovenbird.plan.cluster.health_databases import database_rules
-from ovenbird.plan.cluster.health_gateways import gateway_findings
+from ovenbird.plan.cluster.health_gateways import gateway_findings, unanswered_next_hops
+from ovenbird.plan.cluster.health_hosts import host_rules
 from ovenbird.plan.cluster.health_load_balancers import load_balancer_rules
 from ovenbird.plan.cluster.health_pacemaker import pacemaker_rules
 from ovenbird.plan.cluster.health_tunnels import tunnel_rules
 from ovenbird.plan.cluster.health_workloads import workload_rules
 from ovenbird.plan.cluster.observation import Chassis, Controller, Northd, RouterView, Snapshot
-from ovenbird.plan.cluster.verdict import Reason, Verdict, because, degraded, down
+from ovenbird.plan.cluster.verdict import Reason, Verdict, because, degraded, down, unknown
 from ovenbird.plan.gateways.death import Watcher, dead_peers
 
 HEARTBEAT_STALE_S = 15.0
@@ -119,15 +67,15 @@ def northd_rules(snapshot: Snapshot) -> Iterator[Reason]:
     by_state: dict[NorthdState, list[Northd]] = {state: [] for state in NorthdState}
     for northd in snapshot.northds:
         by_state[northd.state].append(northd)
-    active, unknown = by_state[NorthdState.ACTIVE], by_state[NorthdState.UNKNOWN]
+    active, unasked = by_state[NorthdState.ACTIVE], by_state[NorthdState.UNKNOWN]
     told = ", ".join(f"{northd.host} {northd.state.value}{_told(northd.age_s)}" for northd in snapshot.northds)
-    if not active and not unknown and any(northd.age_s is not None for northd in by_state[NorthdState.STANDBY]):
+    if not active and not unasked and any(northd.age_s is not None for northd in by_state[NorthdState.STANDBY]):
         yield degraded("northd.taking_over", "northd", f"no ovn-northd says that it is active yet: {told}")
-    elif not active and not unknown:
+    elif not active and not unasked:
         hint = "no change reaches a chassis; packets still flow"
         yield down("northd.none_active", "northd", f"no ovn-northd is active: {told}", hint)
     elif not active:
-        yield degraded("northd.unknown_active", "northd", f"no ovn-northd is known to be active: {told}")
+        yield unknown("northd.unknown_active", "northd", f"no ovn-northd is known to be active: {told}")
     if len(active) > 1:
         yield degraded("northd.two_active", "northd", f"more than one ovn-northd says it is active: {told}")
     for northd in snapshot.northds:
@@ -143,7 +91,7 @@ def _northd(northd: Northd, *, is_covered: bool) -> Iterator[Reason]:
         yield degraded("northd.hangs", "northd", message, hint)
     elif northd.state is NorthdState.UNKNOWN and is_covered:
         message = f"ovn-northd on {northd.host} could not be asked{because(northd.why)}"
-        yield degraded("northd.unknown", "northd", message)
+        yield unknown("northd.unknown", "northd", message)
 
 
 def progress_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -175,7 +123,7 @@ def controller_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Judge the controller."""
     seen = snapshot.controller
     if seen.holder is None or seen.epoch is None:
-        yield degraded("controller.unknown", "controller", f"who acts as controller is not known{because(seen.why)}")
+        yield unknown("controller.unknown", "controller", f"who acts as controller is not known{because(seen.why)}")
         return
     if not seen.holder:
         yield degraded("controller.none", "controller", "nobody acts as controller: declared changes wait")
@@ -184,7 +132,7 @@ def controller_rules(snapshot: Snapshot) -> Iterator[Reason]:
         message = f"NB is fenced with epoch {seen.nb_epoch}, but {seen.holder} acts with epoch {seen.epoch}"
         yield degraded("controller.fence", "controller", f"{message}: a take-over is under way")
     if seen.nb_epoch is None:
-        yield degraded("controller.unknown", "controller", f"what NB holds is not known{because(seen.why)}")
+        yield unknown("controller.unknown", "controller", f"what NB holds is not known{because(seen.why)}")
     if seen.confirmed_age_s is not None and seen.confirmed_age_s > CONFIRM_STALE_S:
         age = f"{seen.confirmed_age_s:.0f} s"
         message = f"{seen.holder} has had no write to NB confirmed for {age}{because(seen.why)}"
@@ -203,15 +151,15 @@ def chassis_rules(snapshot: Snapshot) -> Iterator[Reason]:
             yield degraded("chassis.undeclared", name, message, "remove it, or declare the host")
             continue
         if chassis.registered is None:
-            yield degraded("chassis.unknown", name, f"whether {name} is registered is not known{because(chassis.why)}")
+            yield unknown("chassis.unknown", name, f"whether {name} is registered is not known{because(chassis.why)}")
         elif not chassis.registered:
             yield degraded("chassis.unregistered", name, f"{name} is not registered in SB")
         if chassis.heartbeat_age_s is None:
             message = f"whether the agent of {name} lives is not known{because(chassis.heartbeat_why)}"
-            yield degraded("chassis.agent_unknown", name, message)
+            yield unknown("chassis.agent_unknown", name, message)
         elif chassis.heartbeat_age_s > HEARTBEAT_STALE_S:
             age = f"{chassis.heartbeat_age_s:.0f} s"
-            yield degraded("chassis.agent_silent", name, f"the agent of {name} has given no sign for {age}")
+            yield unknown("chassis.agent_silent", name, f"the agent of {name} has given no sign for {age}")
         else:
             yield from _daemons(chassis)
         if chassis.registered and _lags(snapshot, chassis.nb_cfg):
@@ -230,9 +178,10 @@ def _daemons(chassis: Chassis) -> Iterator[Reason]:
 
 
 def _lags(snapshot: Snapshot, nb_cfg: int | None) -> bool:
-    if snapshot.sb_cfg is None or (snapshot.sb_cfg_age_s is not None and snapshot.sb_cfg_age_s <= LAG_GRACE_S):
+    if snapshot.sb_cfg is None:
         return False
-    return (nb_cfg or 0) < snapshot.sb_cfg
+    is_recent = snapshot.sb_cfg_age_s is not None and snapshot.sb_cfg_age_s <= LAG_GRACE_S
+    return (nb_cfg or 0) < (snapshot.sb_cfg_due if is_recent else snapshot.sb_cfg)
 
 
 def dead_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -260,7 +209,7 @@ def bfd_rules(snapshot: Snapshot) -> Iterator[Reason]:
         ends = [told[pair] for pair in ((first, second), (second, first)) if pair in told]
         subject = f"{first}-{second}"
         if not ends:
-            yield degraded("bfd.unknown", subject, f"BFD between {first} and {second} is not known")
+            yield unknown("bfd.unknown", subject, f"BFD between {first} and {second} is not known")
         elif not all(ends):
             yield degraded("bfd.down", subject, f"BFD between {first} and {second} is down")
 
@@ -291,7 +240,7 @@ def lives(snapshot: Snapshot) -> dict[str, bool | None]:
 def router_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Judge each router with an external leg."""
     if snapshot.routers is None:
-        yield degraded(
+        yield unknown(
             "router.unknown", "routers", f"who carries the routers is not known{because(snapshot.routers_why)}"
         )
         return
@@ -303,7 +252,7 @@ def router_rules(snapshot: Snapshot) -> Iterator[Reason]:
             yield _stranded(router, verdict)
         elif router.active is None:
             message = f"which gateway carries {router.name} is not known{because(router.why)}"
-            yield degraded("router.unknown", router.name, message)
+            yield unknown("router.unknown", router.name, message)
         else:
             yield from _gateways(router, live, snapshot.drained)
 
@@ -311,6 +260,7 @@ def router_rules(snapshot: Snapshot) -> Iterator[Reason]:
 def gateway_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Judge gateways as such: their fitness, their ways to SB, and their sight of each other."""
     yield from (degraded(*found) for found in gateway_findings(snapshot))
+    yield from (unknown(*found) for found in unanswered_next_hops(snapshot))
 
 
 def unfit(snapshot: Snapshot, router: RouterView, name: str) -> str:
@@ -373,6 +323,7 @@ def problem_rules(snapshot: Snapshot) -> Iterator[Reason]:
 
 RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (
     dead_rules,
+    host_rules,
     database_rules,
     pacemaker_rules,
     northd_rules,

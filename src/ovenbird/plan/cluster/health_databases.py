@@ -11,7 +11,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.plan.cluster.health_copies import copy_rules
 from ovenbird.plan.cluster.observation import DatabaseView, Member, MemberState, Snapshot
 from ovenbird.plan.cluster.quorum import majority
-from ovenbird.plan.cluster.verdict import Reason, because, degraded, down
+from ovenbird.plan.cluster.verdict import Reason, because, degraded, down, unknown
 
 RUNS = (MemberState.LEADER, MemberState.FOLLOWER, MemberState.DISCONNECTED)
 
@@ -26,10 +26,20 @@ def database_rules(snapshot: Snapshot) -> Iterator[Reason]:
         yield from _members(database)
         yield from _list(database)
         yield from _consistency(database)
+    yield from _two_members(snapshot)
     for disk in snapshot.disks:
         message = f"the disk under {disk.host}'s databases ({disk.directory}) is in trouble: {disk.trouble}"
         hint = "they end before it is full, and go on by themselves when there is room; a slow one delays every change"
         yield degraded("database.disk", disk.host, message, hint)
+
+
+def _two_members(snapshot: Snapshot) -> Iterator[Reason]:
+    """Two Raft members fail twice as often as one, and tolerate no failure either."""
+    view = next(iter(snapshot.databases), None)
+    if view is not None and not view.has_backups and len(view.members) == 2:
+        message = f"the databases have two Raft members ({_hosts(view.members)}): if either fails, quorum is lost"
+        hint = "`ovenbird host add NAME` adds a third central host; `ovenbird databases active-backup` works with two"
+        yield degraded("database.two_members", "databases", message, hint)
 
 
 def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
@@ -37,19 +47,19 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
     connected = database.having(MemberState.LEADER, MemberState.FOLLOWER)
     disconnected = database.having(MemberState.DISCONNECTED)
     lost = [one for one in voters if one.state not in (MemberState.LEADER, MemberState.FOLLOWER, MemberState.UNKNOWN)]
-    unknown = [one for one in voters if one.state is MemberState.UNKNOWN]
+    unasked = [one for one in voters if one.state is MemberState.UNKNOWN]
     leaders = database.having(MemberState.LEADER)
     if not connected and len(voters) - len(lost) < database.quorum:
         yield down("database.no_quorum", name, f"{name} has no quorum: {_states(lost)}", cure(database))
-    elif not connected and disconnected and unknown:
+    elif not connected and disconnected and unasked:
         yield down(
             "database.cut_off",
             name,
             f"{name} has no quorum as seen from {observer}: {_states(disconnected)}; "
-            f"{_hosts(unknown)} could not be asked",
+            f"{_hosts(unasked)} could not be asked",
             f"{cure(database)}; if only {observer} is cut off, ask another central host",
         )
-    elif connected and not leaders and not unknown:
+    elif connected and not leaders and not unasked:
         yield degraded("database.no_leader", name, f"{name} has no leader at this moment: an election is under way")
     if len(leaders) > 1:
         former = min(leaders, key=lambda one: one.term or 0).host
@@ -89,7 +99,7 @@ def _members(database: DatabaseView) -> Iterator[Reason]:
     for member in database.having(MemberState.DISCONNECTED, MemberState.ABSENT):
         yield degraded("database.member_missing", name, f"{name}: {_states([member])}", _way_back(member))
     for member in database.having(MemberState.UNKNOWN):
-        yield degraded(
+        yield unknown(
             "database.member_unknown",
             name,
             f"{name}: {member.host} could not be asked{because(member.why)}",

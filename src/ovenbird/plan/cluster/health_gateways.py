@@ -7,7 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from ovenbird.model.facts import State
 from ovenbird.plan.cluster.observation import Snapshot
+from ovenbird.plan.cluster.verdict import UNKNOWN_GRACE_S
 from ovenbird.plan.gateways.partition import Why, read
 
 Found = tuple[str, str, str, str]
@@ -21,10 +23,34 @@ def gateway_findings(snapshot: Snapshot) -> Iterator[Found]:
     yield from _not_learnt(snapshot)
 
 
+def unanswered_next_hops(snapshot: Snapshot) -> Iterator[Found]:
+    """Yield the next hops that routers depend on and of which a gateway has had no sign for the grace period."""
+    needed = {what for router in snapshot.routers or () for what in router.measured}
+    bad = {one.name for one in snapshot.fitness if one.bad}
+    for name, report in sorted(snapshot.reports.items()):
+        for physnet, findings in report.facts.fitness.physnets.items() if name not in bad else ():
+            for what in sorted(needed & findings.keys()):
+                found = findings[what]
+                if found.state is State.UNKNOWN and report.lasted_s(found.since_s) >= UNKNOWN_GRACE_S:
+                    message = f"gateway {name} on physical network {physnet}: {what} is unknown: {found.evidence}"
+                    hint = "Check the next hop's address and VLAN in `ovenbird get externalnetworks`, and the cabling"
+                    yield "gateway.unknown", name, message, hint
+
+
+def gateway_is_fit(snapshot: Snapshot, name: str) -> bool | None:
+    """Return whether a gateway is measured to be healthy; None when evidence is missing."""
+    if any(one.name == name for one in snapshot.fitness):
+        return False
+    report = snapshot.reports.get(name)
+    if report is None or report.facts.unknown or report.facts.tasks:
+        return None
+    return None if any(subject == name for _, subject, _, _ in unanswered_next_hops(snapshot)) else True
+
+
 def _fitness(snapshot: Snapshot) -> Iterator[Found]:
     for gateway in snapshot.fitness:
         place = f"{gateway.name} on physical network {gateway.physnet}"
-        hint = "its routers are carried by others while others are better" if gateway.unfit else ""
+        hint = "declared routers fail over to a healthier gateway, if there is one" if gateway.unfit else ""
         for what in gateway.bad:
             yield "gateway.bad", gateway.name, f"gateway {place}: {what}", hint
         if gateway.unfit and not gateway.bad:

@@ -166,6 +166,8 @@ class RouterView:
     """Physical network of its external leg; "" when not known."""
     peers: frozenset[str] = frozenset()
     """Chassis that need to see its gateways' liveness: those with workloads behind it (`ref_chassis`)."""
+    measured: frozenset[str] = frozenset()
+    """Names of the next hops' measurements that it depends on."""
     lacking: Mapping[str, str] | None = None
     """Gateway -> what it lacks of what this router needs, or for what it is held down; None: not known."""
     why: str = ""
@@ -233,6 +235,22 @@ class Drift:
     detail: str
 
 
+class Reach(Enum):
+    """What a connection to the agent's port of a host showed."""
+
+    NO_ANSWER = "no answer"
+    REACHABLE = "reachable"
+    REJECTED = "certificate rejected"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Contact:
+    """The result of connecting to a host whose agent does not report."""
+
+    reach: Reach
+    why: str = ""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
     """A recent report of a host's agent."""
@@ -260,6 +278,8 @@ class Snapshot:
     underlay_mtu: int = 1500
     reports: Mapping[str, Report] = field(default_factory=dict)
     """By host; only those whose last heartbeat is recent."""
+    contacts: Mapping[str, Contact] = field(default_factory=dict)
+    """By host; only those whose agents do not report."""
     running: Running = field(default_factory=Running)
     load_balancers: tuple[LoadBalancerView, ...] = ()
     databases: tuple[DatabaseView, ...] = ()
@@ -282,6 +302,8 @@ class Snapshot:
     """The nb_cfg that ovn-northd has put before the chassis (`NB_Global.sb_cfg`)."""
     sb_cfg_age_s: float | None = None
     """For how long it has been there."""
+    sb_cfg_due: int = 0
+    """An earlier `sb_cfg` that every chassis has had time to confirm, however many changes followed."""
     disks: tuple[BadDisk, ...] = ()
     """Only of agents that were heard lately."""
     certificates: Mapping[str, CertificateReport] = field(default_factory=dict)

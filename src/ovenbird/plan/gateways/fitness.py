@@ -124,6 +124,32 @@ Told = Mapping[str, Mapping[str, Finding]]
 _FIT = Verdict()
 
 
+def corroborated(sights: Sequence[Sight]) -> tuple[Sight, ...]:
+    """Return the sights, with a next hop that has never answered one gateway as bad if it answers another one.
+
+    On its own such silence proves nothing: the next hop may ignore probes. Beside an answer it shows a wrong uplink.
+    """
+    answered = {
+        (physnet, what): sight.name
+        for sight in sights
+        for physnet, findings in sight.physnets.items()
+        for what, finding in findings.items()
+        if sight.is_fresh and finding.state is State.OK
+    }
+
+    def judged(physnet: str, what: str, finding: Finding) -> Finding:
+        if finding.unanswered_probes is None or (physnet, what) not in answered:
+            return finding
+        return Finding(State.BAD, f"{finding.evidence}, but answers {answered[physnet, what]}", finding.since_s)
+
+    def of(sight: Sight) -> dict[str, dict[str, Finding]]:
+        return {
+            net: {what: judged(net, what, one) for what, one in all_.items()} for net, all_ in sight.physnets.items()
+        }
+
+    return tuple(replace(sight, physnets=of(sight)) for sight in sights)
+
+
 def judge(
     sights: Sequence[Sight], needs: Iterable[Need], before: Verdicts, now_s: float, policy: Policy | None = None
 ) -> dict[Spot, Verdict]:

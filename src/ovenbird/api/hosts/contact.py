@@ -1,0 +1,41 @@
+"""Finds out why a host's agent does not report: the host does not answer, or its certificate is rejected."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+from collections.abc import Sequence
+
+from ovenbird.model.cluster import DOOR_PORT, Cluster, Host
+from ovenbird.ovsdb.remotes import describe
+from ovenbird.plan.cluster.observation import Contact, Reach
+from ovenbird.process.keys import tls_of
+
+CONNECT_S = 1.0
+MOST_HOSTS = 32
+"""Hosts that are contacted for one status: when more are silent, the cause is not in their certificates."""
+
+
+async def contact_hosts(cluster: Cluster, hosts: Sequence[Host]) -> dict[str, Contact]:
+    """Connect to the agent's port of each host; takes at most `CONNECT_S`."""
+    asked, tls = hosts[:MOST_HOSTS], tls_of(cluster)
+    try:
+        context = tls.context() if tls is not None and asked else None
+    except OSError:  # this host's own keys cannot be read, which is reported by itself
+        return {}
+    found = await asyncio.gather(*(_contact(host.address, context) for host in asked))
+    return {host.name: contact for host, contact in zip(asked, found, strict=True)}
+
+
+async def _contact(address: str, context: ssl.SSLContext | None) -> Contact:
+    try:
+        async with asyncio.timeout(CONNECT_S):
+            _, writer = await asyncio.open_connection(address, DOOR_PORT, ssl=context)
+    except ssl.SSLCertVerificationError as error:
+        return Contact(reach=Reach.REJECTED, why=error.verify_message)
+    except (ConnectionError, ssl.SSLError) as error:  # refused or reset: the host's kernel runs
+        return Contact(reach=Reach.REACHABLE, why=describe(error))
+    except OSError as error:
+        return Contact(reach=Reach.NO_ANSWER, why=describe(error))
+    writer.transport.abort()
+    return Contact(reach=Reach.REACHABLE)

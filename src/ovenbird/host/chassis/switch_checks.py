@@ -1,0 +1,74 @@
+"""Checks what no other task of a chassis would notice: br-int without flows, and the uplinks of a compute host."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.uplinks import ProviderBridges, carrier
+from ovenbird.host.wire.openflow import Change, Connection
+from ovenbird.model.cluster import Host, Role
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.facts import Finding, State
+from ovenbird.model.layout import Layout
+from ovenbird.plan.host.evidence import FLOWS, uplink_name
+from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
+
+RECONNECT_S = 0.5
+EMPTY_S = 10.0
+"""How long br-int may be without flows: an ovn-controller that starts deletes all flows before it installs them."""
+SAVE_INPORT_TABLE = 64
+"""ovn-controller always has a flow here, and few of them (ovn-architecture(7), "Architectural Physical Life Cycle")."""
+
+
+class SwitchChecks:
+    """The checks of one chassis."""
+
+    def __init__(self, host: Host, chassis: Chassis, layout: Layout) -> None:
+        self._chassis = chassis
+        self._socket = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
+        self._uplinks = {} if Role.GATEWAY in host.roles else host.uplinks  # a gateway measures them more often
+        self._bridges = ProviderBridges()
+        self._flows: set[bytes] | None = None
+        """None while they cannot be read."""
+        self._empty_since_s = 0.0
+
+    def report(self) -> dict[str, Finding]:
+        """Return the results, for the host's facts."""
+        found = {FLOWS: self._flows_finding()}
+        for physnet, interface in self._uplinks.items():
+            link = carrier(interface)
+            bridge = self._bridges.check(self._chassis.replica, physnet, interface)
+            found[uplink_name(physnet)] = bridge if link.state is State.OK else link
+        return found
+
+    def _flows_finding(self) -> Finding:
+        if self._flows is None:
+            return Finding(State.UNKNOWN, f"{INTEGRATION_BRIDGE} does not answer OpenFlow requests")
+        if self._flows:
+            return Finding(State.OK)
+        if time.monotonic() - self._empty_since_s < EMPTY_S:
+            return Finding(State.UNKNOWN, f"{INTEGRATION_BRIDGE} has no flows yet")
+        return Finding(State.BAD, f"{INTEGRATION_BRIDGE} has none of OVN's flows, so it drops every packet")
+
+    async def run(self) -> None:
+        """Follow the flows until cancelled, across restarts of ovs-vswitchd."""
+        while True:
+            with suppress(OSError, EOFError, OvenbirdError):
+                await self._follow_flows()
+            await asyncio.sleep(RECONNECT_S)
+
+    async def _follow_flows(self) -> None:
+        async with Connection(self._socket) as bridge:
+            bridge.follow(SAVE_INPORT_TABLE)
+            self._flows, self._empty_since_s = set(), time.monotonic()
+            try:
+                while True:
+                    changes, _ = await bridge.next_changes()
+                    for each in changes:
+                        (self._flows.discard if each.change is Change.GONE else self._flows.add)(each.identity)
+                        self._empty_since_s = time.monotonic()
+            finally:
+                self._flows = None

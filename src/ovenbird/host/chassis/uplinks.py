@@ -1,0 +1,54 @@
+"""Measures whether an uplink can carry traffic: its link, and its port in the provider bridge."""
+
+from __future__ import annotations
+
+from ovenbird.host.chassis.link import SYSFS
+from ovenbird.model.facts import Finding, State
+from ovenbird.ovsdb import Replica
+from ovenbird.plan.host.switch import provider_bridge
+from ovenbird.process.daemon import small_file
+
+
+class ProviderBridges:
+    """The state of a host's provider bridges, computed again only when Open vSwitch's database has changed."""
+
+    def __init__(self) -> None:
+        self._known: dict[str, tuple[Replica, int, Finding]] = {}
+
+    def check(self, replica: Replica | None, physnet: str, interface: str) -> Finding:
+        """Return whether ovs-vswitchd has that port in the provider bridge, and the bridge is mapped for OVN."""
+        if replica is None or not replica.synced:
+            return Finding(State.UNKNOWN, "Open vSwitch's database cannot be read")
+        known = self._known.get(physnet)
+        if known is None or known[0] is not replica or known[1] != replica.version:
+            known = self._known[physnet] = (replica, replica.version, _bridge(replica, physnet, interface))
+        return known[2]
+
+
+def _bridge(replica: Replica, physnet: str, interface: str) -> Finding:
+    bridge = provider_bridge(physnet)
+    there = next((row for row in replica.table("Bridge").values() if row["name"] == bridge), None)
+    if there is None:
+        return Finding(State.BAD, f"{bridge} does not exist")
+    ports = {row["name"]: row for uuid in there["ports"] if (row := replica.table("Port").get(uuid)) is not None}
+    if interface not in ports:
+        return Finding(State.BAD, f"{bridge} has no port {interface}")
+    errors = (row["error"] for uuid in ports[interface]["interfaces"] if (row := replica.table("Interface").get(uuid)))
+    if error := next((str(error) for error in errors if error), ""):
+        return Finding(State.BAD, error)
+    root = next(iter(replica.table("Open_vSwitch").values()), None)
+    mappings = root["external_ids"].get("ovn-bridge-mappings", "").split(",") if root is not None else []
+    if f"{physnet}:{bridge}" not in mappings:
+        return Finding(State.BAD, f"{physnet} is not mapped to {bridge}")
+    return Finding(State.OK)
+
+
+def carrier(interface: str) -> Finding:
+    """Return whether an interface exists, is up and has a carrier."""
+    try:
+        carrier = small_file(f"{SYSFS}/{interface}/carrier").strip()
+    except FileNotFoundError:
+        return Finding(State.BAD, f"{interface} does not exist")
+    except OSError:  # EINVAL: the interface is switched off by the host itself
+        return Finding(State.BAD, f"{interface} is switched off")
+    return Finding(State.OK, interface) if carrier == "1" else Finding(State.BAD, f"{interface} has no carrier")

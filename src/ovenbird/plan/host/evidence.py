@@ -1,0 +1,60 @@
+"""The measurements that a host of given roles must have before it counts as healthy, and which of them are missing.
+
+A measurement with a bad result is not missing: other rules report it. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+
+from ovenbird.model.cluster import Host, Role
+from ovenbird.model.facts import NORTHD, Finding, HostFacts, State
+from ovenbird.plan.gateways.fitness import BRIDGE, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
+
+FLOWS = "flows"
+NOT_MEASURED = Finding(State.UNKNOWN, "it has not been measured")
+
+
+def missing_evidence(host: Host, facts: HostFacts) -> dict[str, str]:
+    """Return what is not known about a host, each with the reason."""
+    # The status has rules of its own for ovn-northd, which is silent for long while it computes a large network.
+    silent = (name for name, daemon in facts.daemons.items() if daemon.alive is None and name != NORTHD)
+    found = dict.fromkeys(silent, "it does not answer on its control socket")
+    if host.is_chassis:
+        found = dict(_of_chassis(host, facts)) | found
+    return found
+
+
+def _of_chassis(host: Host, facts: HostFacts) -> Iterator[tuple[str, str]]:
+    if facts.running.get(OVN_CONTROLLER) and facts.is_connected is None:
+        yield OVN_CONTROLLER, "it does not report whether it is connected to SB"
+    required = {FLOWS: facts.switch.get(FLOWS, NOT_MEASURED)} if facts.running.get(OVS_VSWITCHD) else {}
+    if Role.GATEWAY in host.roles:
+        for physnet in sorted(host.physnets):
+            measured = facts.fitness.physnets.get(physnet, {})
+            required |= {f"{what} of {physnet}": measured.get(what, NOT_MEASURED) for what in (UPLINK, BRIDGE)}
+        if facts.southbound is None or facts.southbound.works_alone is None:
+            why = facts.southbound.why if facts.southbound is not None else ""
+            yield "failover without the central hosts", why or NOT_MEASURED.evidence
+    else:
+        required |= {name: facts.switch.get(name, NOT_MEASURED) for name in map(uplink_name, host.uplinks)}
+    yield from ((what, finding.evidence) for what, finding in required.items() if finding.state is State.UNKNOWN)
+
+
+def uplink_name(physnet: str) -> str:
+    """Return the name of the measurement of a compute host's uplink."""
+    return f"{UPLINK} of {physnet}"
+
+
+@dataclass(slots=True)
+class Grace:
+    """Passes on only what has been missing without interruption for the grace period."""
+
+    period_s: float
+    _since_s: dict[str, float] = field(default_factory=dict)
+
+    def overdue(self, missing: Mapping[str, str], now_s: float) -> dict[str, str]:
+        """Take in what is missing now; return the part that has been missing for too long."""
+        self._since_s = {what: self._since_s.get(what, now_s) for what in missing}
+        return {what: why for what, why in missing.items() if now_s - self._since_s[what] >= self.period_s}

@@ -1,0 +1,132 @@
+"""Which of this process's tasks keep failing or are stuck, for the host's facts. One per process, which is one agent.
+
+Supervisors record attempts and failures. A task marks the steps that must finish with `step`; nothing is cancelled
+when one takes too long, it is only reported.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass
+
+from ovenbird.model.facts import TaskReport
+from ovenbird.process.tasks import in_own_task
+
+STEP_S = 20.0
+"""A step that takes longer is stuck. With the reporter's delay, the status shows it within 30 s."""
+RECOVERED_S = (5.0, 60.0)
+"""Least and most time for which a restarted task must run before it counts as working again."""
+LONGEST_TEXT = 300
+
+
+class TaskCancelled(RuntimeError):
+    """A task was cancelled although its supervisor was not."""
+
+
+@dataclass(eq=False, slots=True)
+class _Step:
+    what: str
+    due_s: float
+
+
+class SupervisedTask:
+    """The record of one task that a supervisor restarts."""
+
+    def __init__(self, name: str, clock: Callable[[], float]) -> None:
+        self.name = name
+        self.steps: list[_Step] = []
+        self._clock = clock
+        self._failures = 0
+        """Since it last worked."""
+        self._error = ""
+        self._started_s: float | None = None
+        """None between two attempts."""
+        self._proof_s = 0.0
+        """How long the present attempt must last to prove that the task works."""
+
+    async def attempt(self, run: Callable[[], Awaitable[None]]) -> None:
+        """Run the task once. Its errors are recorded and raised."""
+        self._started_s = began_s = self._clock()
+        try:
+            await _unless_cancelled(run())
+        except Exception as error:  # for a supervisor
+            self._failures = 1 if self._has_recovered() else self._failures + 1
+            self._error, self._started_s = describe(error), None
+            # A task that fails by a timeout needs that long to fail again.
+            self._proof_s = min(RECOVERED_S[1], RECOVERED_S[0] + 2 * (self._clock() - began_s))
+            raise
+
+    def _has_recovered(self) -> bool:
+        return self._started_s is not None and self._clock() - self._started_s >= self._proof_s
+
+    def report(self) -> TaskReport | None:
+        """Return what is wrong with it. One failure that a restart cures is only logged."""
+        if self._failures > 1 and not self._has_recovered():
+            return TaskReport(error=self._error[:LONGEST_TEXT])
+        late = next((step for step in reversed(self.steps) if self._clock() > step.due_s), None)
+        return None if late is None else TaskReport(waits_for=late.what)
+
+
+class TaskHealth:
+    """The records of all supervised tasks."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._tasks: list[SupervisedTask] = []
+        self._current: ContextVar[SupervisedTask | None] = ContextVar("supervised task", default=None)
+
+    @contextmanager
+    def supervising(self, name: str) -> Iterator[SupervisedTask]:
+        """Keep a record for as long as a supervisor runs; steps of the tasks that it starts belong to it."""
+        task = SupervisedTask(name, self._clock)
+        self._tasks.append(task)
+        self._current.set(task)
+        try:
+            yield task
+        finally:
+            self._tasks.remove(task)
+
+    @contextmanager
+    def step(self, waits_for: str, within_s: float = STEP_S) -> Iterator[None]:
+        """Report the calling task as stuck while this block takes longer than `within_s`."""
+        task, step = self._current.get(), _Step(waits_for, self._clock() + within_s)
+        steps = task.steps if task is not None else []
+        steps.append(step)
+        try:
+            yield
+        finally:
+            steps.remove(step)
+
+    def report(self) -> dict[str, TaskReport]:
+        """Return the tasks that keep failing or are stuck, by name."""
+        return {task.name: found for task in self._tasks if (found := task.report()) is not None}
+
+
+async def _unless_cancelled(work: Awaitable[None]) -> None:
+    """Await the work. A cancellation that came from inside it would end the supervisor silently: it is an error."""
+    try:
+        await in_own_task(work)
+    except asyncio.CancelledError:
+        supervisor = asyncio.current_task()
+        if supervisor is None or supervisor.cancelling():
+            raise
+        raise TaskCancelled("something that the task waited for was cancelled") from None
+
+
+def causes_of(error: BaseException) -> list[BaseException]:
+    """Return the failures inside nested exception groups."""
+    if isinstance(error, BaseExceptionGroup):
+        return [leaf for inner in error.exceptions for leaf in causes_of(inner)]
+    return [error]
+
+
+def describe(error: BaseException) -> str:
+    """Return a failure in one line."""
+    return "; ".join(f"{type(cause).__name__}: {cause}" for cause in causes_of(error))
+
+
+task_health = TaskHealth()
