@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from dataclasses import replace
 
 from ovenbird.agent.sections import Section
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.link import possible_uplinks
+from ovenbird.host.chassis.link import possible_uplinks, watch_links
 from ovenbird.host.chassis.switch_checks import SwitchChecks
 from ovenbird.model.cluster import Host
 from ovenbird.model.facts import HostFacts
@@ -17,7 +18,7 @@ from ovenbird.plan.host.evidence import Grace, missing_evidence
 from ovenbird.process.task_health import task_health
 
 
-def health_parts(host: Host, layout: Layout, chassis: Chassis | None) -> Section:
+def health_parts(host: Host, layout: Layout, chassis: Chassis | None, news: asyncio.Event) -> Section:
     """Return the tasks, and what they report. This section comes last: it judges the others."""
     checks, grace = SwitchChecks(host, chassis, layout) if chassis is not None else None, Grace(UNKNOWN_GRACE_S)
 
@@ -27,4 +28,6 @@ def health_parts(host: Host, layout: Layout, chassis: Chassis | None) -> Section
         unknown = grace.overdue(missing_evidence(host, facts), time.monotonic())
         return replace(facts, tasks=task_health.report(), unknown=unknown)
 
-    return Section({"switch-checks": checks.run} if checks else {}, add_facts)
+    # An interface that a script has just created is reported before that script's `apply` names it.
+    parts = {"links": lambda: watch_links(news)}
+    return Section(parts | ({"switch-checks": checks.run} if checks else {}), add_facts)

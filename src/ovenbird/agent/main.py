@@ -262,7 +262,7 @@ class Agent:
         orders = Orders(self._host.name, self.chassis, self._layout, client, self._marks, news)
         self._add("orders", orders.run)
         sections = self._add_sections(client)
-        own_health = self._add_section(health_parts(self._host, self._layout, self.chassis))
+        own_health = self._add_section(health_parts(self._host, self._layout, self.chassis, news))
 
         async def look() -> HostFacts:
             whom = (self.tier, self.chassis, fitness, self.southbound, strain, outside, bird)

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from tests.core.cluster.test_health import DEAD_G1, A, D, F, L, U, database, healthy, router, told
+from tests.core.cluster.test_health import DEAD_G1, A, D, F, L, U, chassis, database, healthy, router, told
 from tests.core.cluster.test_health_pacemaker import FINE
 
 from ovenbird.plan.cluster.advice import ALIKE, Matter, advise

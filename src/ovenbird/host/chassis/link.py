@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import fcntl
 import json
 import socket
@@ -16,6 +17,7 @@ NFT_TABLE = "ovenbird"
 SYSFS = Path("/sys/class/net")
 MOST_INTERFACES = 100
 _SIOCGIFADDR = 0x8915
+_RTMGRP_LINK = 1
 
 
 async def give_to_userspace(*interfaces: str) -> None:
@@ -65,6 +67,17 @@ def possible_uplinks(of_workloads: Collection[str]) -> tuple[str, ...] | None:
     names = (name for _, name in socket.if_nameindex() if name != "lo" and name not in of_workloads)
     found = tuple(sorted(name for name in names if _master(name) in ("", "ovs-system")))
     return found if len(found) <= MOST_INTERFACES else None
+
+
+async def watch_links(changed: asyncio.Event) -> None:
+    """Set an event whenever an interface comes, goes or changes (rtnetlink(7)), until cancelled."""
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE) as events:
+        events.bind((0, _RTMGRP_LINK))
+        while True:
+            with suppress(OSError):  # ENOBUFS: events were dropped, which is a change too
+                await asyncio.get_running_loop().sock_recv(events, 1)
+            changed.set()
+            await asyncio.sleep(0)
 
 
 def _master(interface: str) -> str:

@@ -11,6 +11,7 @@ from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.declared_cluster import cluster_of
 from ovenbird.model.documents import Document, bad_input
 from ovenbird.model.errors import Problem, UserError
+from ovenbird.model.explain import did_you_mean
 from ovenbird.model.objects import OF_HOSTS, Host, Key
 from ovenbird.model.objects import Cluster as Settings
 from ovenbird.plan.admission.findings import Findings, Place
@@ -28,9 +29,11 @@ def check_hosts(
     *,
     cluster: Cluster,
     joining: Collection[str],
+    interfaces: Mapping[str, Collection[str] | None] | None = None,
 ) -> tuple[Problem, ...]:
     """Return the warnings of a call's hosts and settings; `joining`: hosts that may be new.
 
+    `interfaces`: by host, those that could be uplinks; None for a host that does not report, or to check none.
     Raises UserError with all that is wrong.
     """
     ours = {each.key: each for each in documents if each.kind in HOST_KINDS}
@@ -39,6 +42,8 @@ def check_hosts(
     found = Findings(view, ours)
     for key in ours:
         _check_change(key, base, view, found, cluster, joining)
+        if interfaces is not None and key.kind == "Host" and key.name not in joining:
+            _check_uplinks(key, base.spec(Host, key.name), view.spec(Host, key.name), interfaces.get(key.name), found)
     if not found.problems:
         _check_whole(view, found, cluster)
     if found.problems:
@@ -96,6 +101,25 @@ def _check_change(
             found.problem(f"the address of a host cannot change; it is {old}", Place(key, ("address",)), hint=hint)
         case (Settings() as old, Settings() as new):
             _check_settings(key, old, new, found, len(_centrals(base)))
+
+
+def _check_uplinks(
+    key: Key, before: Host | None, after: Host | None, present: Collection[str] | None, found: Findings
+) -> None:
+    """Refuse a new uplink that the host does not have. One that has disappeared must not block other changes."""
+    if before is None or after is None:
+        return
+    for physnet, interface in after.uplinks.items():
+        if before.uplinks.get(physnet) == interface:
+            continue
+        place = Place(key, ("uplinks", physnet))
+        if present is None:
+            hint = "if the interface does not exist, `ovenbird status` names it once the host reports"
+            found.warn(f"{key.name} does not report its interfaces, so {interface} was not checked", place, hint=hint)
+        elif interface not in present:
+            message = f"{key.name} has no interface {interface}, or it is a member of a bond or Linux bridge"
+            hint = f"{did_you_mean(interface, present)} (`--force` accepts an interface that will exist later)"
+            found.problem(message, place, hint=hint.strip())
 
 
 def _check_settings(key: Key, old: Settings, new: Settings, found: Findings, centrals: int) -> None:

@@ -19,7 +19,7 @@ ALIKE = 3
 """So many like reasons are told one by one."""
 SIGNS = 20
 """So many signs of a lost host are."""
-_EFFECTS = ("router", "problem", "certificate", "pacemaker")
+_EFFECTS = ("router", "workload", "load_balancer", "foreign_router", "problem", "certificate", "pacemaker")
 """Sections whose reasons say what a lost host means; others are signs that it is lost."""
 _STEPS = {
     "database": "`ovenbird host list` tells how many more may fail",
