@@ -22,6 +22,7 @@ from ovenbird.plan.admission.findings import Findings, Place
 from ovenbird.plan.admission.gateways import GatewayChecks
 from ovenbird.plan.admission.hosts import refusals
 from ovenbird.plan.admission.objects import Checks
+from ovenbird.plan.admission.probed import Probed, check, prepare
 from ovenbird.plan.admission.routed import RoutedChecks, RoutedPhysnets
 from ovenbird.plan.admission.topology import TopologyChecks
 from ovenbird.plan.capabilities import LEAST, Capabilities
@@ -46,6 +47,8 @@ class Surroundings:
     """Availability zones that have a gateway."""
     routed: RoutedPhysnets | None = None
     capabilities: Capabilities = LEAST
+    probed: Probed | None = None
+    """Which external addresses other machines use."""
 
 
 UNKNOWN = Surroundings()
@@ -92,12 +95,19 @@ def admit(
         RoutedChecks(view=draft, found=found, routed=around.routed).check_all(changing)
     if found.problems:
         raise bad_input(file, found.problems)
-    for key in allocate(draft, (*changing, *followers)):
-        found.problem(_exhausted(key, draft), Place(key))
+    allocated = _allocate(draft, (*changing, *followers), found, around.probed)
     if found.problems:
         raise bad_input(file, found.problems)
     changes = tuple(change_of(key, base.get(key), draft.get(key)) for key in (*asked, *followers))
-    return Admission(changes=changes, warnings=tuple(found.warnings), view=draft)
+    return Admission(changes=changes, warnings=(*found.warnings, *allocated), view=draft)
+
+
+def _allocate(draft: Draft, keys: Sequence[Key], found: Findings, probed: Probed | None) -> list[Problem]:
+    """Give the objects their addresses and return warnings. Raises `Unprobed`."""
+    lacking = prepare(draft, keys, probed) if probed else ()
+    for key in allocate(draft, keys):
+        found.problem(_exhausted(key, draft, probed or Probed()), Place(key))
+    return check(draft, lacking, probed) if probed and not found.problems else []
 
 
 def admit_delete(base: Inventory, keys: Iterable[Key]) -> Admission:
@@ -230,7 +240,7 @@ def _routers_around(draft: Draft, declared: Declared) -> Iterable[str]:
     return ()
 
 
-def _exhausted(key: Key, draft: Draft) -> str:
+def _exhausted(key: Key, draft: Draft, probed: Probed) -> str:
     declared = draft.get(key)
     space, ranges = room_for(declared.spec, draft) if declared else (key, ())
     if declared and isinstance(declared.spec, Router) and declared.assigned.address:
@@ -247,7 +257,9 @@ def _exhausted(key: Key, draft: Draft) -> str:
         space = Key("Network", lacking[0])
         ranges = room_for(Port(network=lacking[0]), draft)[1]
     count = sum(last - first + 1 for first, last in ranges)
-    return f"no address is free in {space}: all {count} of {', '.join(map(str, ranges))} are used"
+    taken = probed.taken(space.name) if space.kind == "ExternalNetwork" else ()
+    foreign = f", {len(taken)} of them by other machines" if taken else ""
+    return f"no address is free in {space}: all {count} of {', '.join(map(str, ranges))} are used{foreign}"
 
 
 def _not_found(key: Key, base: Inventory | None) -> Problem:

@@ -172,6 +172,10 @@ class _Indexed(ABC):
             self._add(term, key)
             self._use(term)
 
+    def reserve(self, space: Key, address: int) -> None:
+        """Keep `lowest_free` from returning an address that no object has."""
+        self._use((ADDRESS, space, address))
+
     def _use(self, term: Term) -> None:
         """Mark an address as used."""
         _, space, number = cast("tuple[str, Key, int]", term)

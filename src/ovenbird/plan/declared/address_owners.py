@@ -1,0 +1,36 @@
+"""Which declared objects have the external addresses that gateways report conflicts for. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from ovenbird.model.facts import HostFacts
+from ovenbird.model.objects import Declared, FloatingIP, Key, LoadBalancer
+from ovenbird.plan.declared.addressing6 import addresses6_of
+from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.declared.legs import legs_of
+from ovenbird.plan.declared.names import localnet_port
+
+
+def address_owners(view: InventoryView, reports: Iterable[HostFacts]) -> dict[tuple[str, str], str]:
+    """Return Kind/name by localnet port and IP address, or a router's MAC address; nothing without a conflict."""
+    conflicts = [each for facts in reports if facts.addresses for each in facts.addresses.conflicts]
+    if not conflicts:
+        return {}
+    networks = {localnet_port(name): Key("ExternalNetwork", name) for name in view.of_kind("ExternalNetwork")}
+    wanted = {(each.localnet, address) for each in conflicts for address in (each.address, each.mac)}
+    return {
+        (localnet, address): str(user)
+        for localnet in networks.keys() & {each.localnet for each in conflicts}
+        for user in view.users(networks[localnet])
+        if (declared := view.get(user)) is not None
+        for address in _addresses(declared, networks[localnet].name, view)
+        if (localnet, address) in wanted
+    }
+
+
+def _addresses(declared: Declared, network: str, view: InventoryView) -> list[str]:
+    if isinstance(declared.spec, FloatingIP | LoadBalancer):
+        return [declared.assigned.address, declared.spec.address6 or ""]
+    legs = [leg for leg in legs_of(declared) if leg.network == network]
+    return [*(leg.address for leg in legs), *(leg.mac for leg in legs), *addresses6_of(declared, view)]
