@@ -52,7 +52,7 @@ def cluster_of(count: int) -> Cluster:
     cluster = describe(3)
     hosts = list(cluster.centrals)
     for number in range(1, count - len(hosts) + 1):
-        host = Host(name=f"n{number}", address=f"192.0.2.{number}", roles=frozenset({Role.COMPUTE}))
+        host = Host(name=f"n{number}", address=f"127.251.0.{number}", roles=frozenset({Role.COMPUTE}))
         if number <= len(GATEWAYS):
             host = replace(host, name=f"g{number}", roles=frozenset({Role.GATEWAY}), uplinks={"ext": "eth1"})
         hosts.append(host)
