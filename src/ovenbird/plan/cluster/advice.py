@@ -76,7 +76,7 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
         elif is_off:
             found.append(_isolated(host, about, _margin(snapshot) if host in centrals else ""))
         else:
-            found.append(_silent(host, about, snapshot))
+            found.append(_silent(host, about))
     problems = [reason for reason in left if reason.rule == "problem"]
     found += [_unrealised(problems)] if problems else []
     alike: dict[tuple[str, tuple[str, ...]], list[Reason]] = {}
@@ -97,8 +97,13 @@ def lost_hosts(snapshot: Snapshot, health: Health) -> dict[str, bool]:
     found |= dict.fromkeys(unheard_centrals(snapshot), True)
     for reason in health.reasons:
         if reason.rule in ("chassis.agent_silent", _REJECTED):
-            found.setdefault(reason.subject, False)
+            found.setdefault(reason.subject, _shows_no_life(snapshot, reason.subject))
     return found
+
+
+def _shows_no_life(snapshot: Snapshot, host: str) -> bool:
+    is_seen = any(one.up and one.peer == host and one.age_s <= HEARD_S for one in snapshot.bfd)
+    return host in snapshot.contacts and not (is_seen or is_reachable(snapshot, host))
 
 
 def unheard_centrals(snapshot: Snapshot) -> frozenset[str]:
@@ -170,11 +175,7 @@ def _isolated(host: str, about: Sequence[Reason], margin: str) -> Matter:
     return _host(about, f"{host} is reachable, but its agent and daemons do not respond", steps, margin)
 
 
-def _silent(host: str, about: Sequence[Reason], snapshot: Snapshot) -> Matter:
-    is_seen = any(one.up and one.peer == host and one.age_s <= HEARD_S for one in snapshot.bfd)
-    if host in snapshot.contacts and not (is_seen or is_reachable(snapshot, host)):
-        address = next((each.address for each in snapshot.hosts if each.name == host), host)
-        return _off(host, about, address, "")
+def _silent(host: str, about: Sequence[Reason]) -> Matter:
     steps = (f"On {host}: `systemctl restart ovenbird`. Its workloads and routers are not interrupted",)
     return _host(about, f"the agent of {host} is silent", steps, "")
 
