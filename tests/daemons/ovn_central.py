@@ -9,8 +9,9 @@ from types import TracebackType
 
 from tests.waiting import eventually
 
+from ovenbird.controller.reconcile.steps import add_steps
 from ovenbird.ovsdb import Client, Replica, Transaction
-from ovenbird.plan.declared.rows import Delete, Insert, Mutate, Plan, Update
+from ovenbird.plan.declared.rows import Plan
 from ovenbird.plan.northbound.index import NbIndex
 from ovenbird.plan.northbound.view import WATCHED_COLUMNS
 
@@ -112,18 +113,7 @@ class OvnCentral:
     async def execute(self, plan: Plan) -> None:
         """Commit a plan as one transaction."""
         transaction = Transaction("test")
-        for step in plan.steps:
-            match step:
-                case Insert():
-                    transaction.insert(step.table, step.columns, uuid=step.uuid)
-                case Update():
-                    transaction.update(step.table, step.columns, uuid=step.uuid)
-                case Mutate():
-                    for mutator, members in (("delete", step.delete), ("insert", step.insert)):
-                        if members:
-                            transaction.mutate(step.table, step.column, mutator, members, uuid=step.uuid)
-                case Delete():
-                    transaction.delete(step.table, uuid=step.uuid)
+        add_steps(transaction, plan.steps)
         await self.client.transact(transaction, timeout_s=DEADLINE_S)
 
     def index(self) -> NbIndex:

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from tests.core.samples import BLUE, CONTEXT, FIP1, FIP2, PUBLIC, R1, SAMPLE, VM1, VM2, declared
 from tests.daemons.ovn_central import DEADLINE_S, OvnCentral
+from tests.waiting import eventually
 
 from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, Network, Port, Route, Router, RouterExternal
 from ovenbird.plan.declared.inventory import Inventory
@@ -52,6 +53,16 @@ async def test_the_external_leg_is_a_gateway_port_over_the_group(ovn):
     assert ovn.binding("public_localnet", "options") == "network_name=ext"
     assert flows(ovn, "r1", "lr_in_ip_routing", "ip4.dst == 0.0.0.0/0", "172.16.0.254", 'outport = "r1_public"')
     assert ovn.complaints() == []
+
+
+async def test_a_key_that_others_write_between_plan_and_commit_stays(ovn):
+    await declare(ovn, *SAMPLE)
+    ovn.nbctl("set", "Logical_Switch_Port", "public_localnet", "options:network_name=wrong", "options:a=1")
+    plan = await eventually(lambda: audit(Inventory(SAMPLE), CONTEXT, ovn.index()).steps, within_s=DEADLINE_S)
+    ovn.nbctl("set", "Logical_Switch_Port", "public_localnet", "options:a=2", "options:b=3")
+    await ovn.execute(Plan(plan))
+    options = ovn.nbctl("--bare", "--columns=options", "list", "Logical_Switch_Port", "public_localnet")
+    assert options.split() == ["a=2", "b=3", "network_name=ext"]
 
 
 async def test_snat_and_both_kinds_of_floating_ip_coexist(ovn):

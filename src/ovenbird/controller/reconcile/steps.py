@@ -16,8 +16,8 @@ def add_step(txn: Transaction, step: Step) -> int:
     match step:
         case Insert(table=table, uuid=uuid, columns=columns):
             txn.insert(table, columns, uuid=uuid)
-        case Update(table=table, uuid=uuid, columns=columns):
-            txn.update(table, columns, uuid=uuid)
+        case Update():
+            return _add_update(txn, step)
         case Delete(table=table, uuid=uuid):
             txn.delete(table, uuid=uuid)
         case Mutate(table=table, uuid=uuid, column=column):
@@ -28,6 +28,17 @@ def add_step(txn: Transaction, step: Step) -> int:
                 txn.mutate(table, column, "insert", step.insert, uuid=uuid)
             return bool(step.delete) + bool(step.insert)
     return 1
+
+
+def _add_update(txn: Transaction, step: Update) -> int:
+    if plain := {column: value for column, value in step.columns.items() if column not in step.maps_read}:
+        txn.update(step.table, plain, uuid=step.uuid)
+    for column, read in step.maps_read.items():
+        wanted = step.columns[column]
+        written = {key: value for key, value in wanted.items() if read.get(key) != value}
+        txn.mutate(step.table, column, "delete", sorted({*written, *(read.keys() - wanted.keys())}), uuid=step.uuid)
+        txn.mutate(step.table, column, "insert", written, uuid=step.uuid)
+    return bool(plain) + 2 * len(step.maps_read)
 
 
 def add_steps(txn: Transaction, steps: Iterable[Step]) -> list[int]:

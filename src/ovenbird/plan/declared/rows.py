@@ -96,6 +96,8 @@ class Update:
     uuid: str
     columns: Columns
     reason: str = ""
+    maps_read: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False)
+    """Map columns as they were read. Only keys that differ are written: others may have changed the rest since."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -154,7 +154,8 @@ class _Differ:
             self._inserts[row.uuid] = row
         elif changed := _changed(row, current.columns):
             reason = f"{row.owner}: {', '.join(changed)}"
-            self._updates.append(Update(row.table, row.uuid, changed, reason))
+            maps = {name: current.columns.get(name) or {} for name, new in changed.items() if isinstance(new, Mapping)}
+            self._updates.append(Update(row.table, row.uuid, changed, reason, maps))
         if row.parent:
             self._hang(row, Holder(row.parent.table, row.parent.uuid, row.parent.column))
         self._list(row)
