@@ -143,6 +143,10 @@ def test_what_could_not_be_asked_accuses_nobody():
     assert rules(replace(CASES["floating_ip.no_uplink"], places=None)) == []
 
 
+def test_the_placeholder_for_a_dead_gateway_is_no_unknown_chassis():
+    assert rules(replace(SAFE, ports=(replace(PORT, listed=("g1", "ovenbird-vacant")),))) == []
+
+
 def test_four_central_hosts_are_only_warned_of_and_the_unsafe_comes_first():
     found = findings(replace(CASES["gateway.single"], cluster=cluster(centrals=4, gateways=1)))
     assert [(one.rule, one.severity) for one in found] == [

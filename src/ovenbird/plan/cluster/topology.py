@@ -45,6 +45,7 @@ from ovenbird.plan.cluster.observation import DatabaseView
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.names import vlans_of
 from ovenbird.plan.declared.reach import why_not_on
+from ovenbird.plan.declared.rows import VACANT
 
 
 class Severity(Enum):
@@ -210,7 +211,7 @@ def list_rules(topology: Topology) -> Iterator[Finding]:
         known = [chassis[name] for name in port.listed if name in chassis] if chassis is not None else []
         if chassis is not None:
             for name in port.listed:
-                if name not in chassis:
+                if name not in chassis and name != VACANT:
                     message = f"its list of gateways names {name}, which is no chassis in SB"
                     hint = f"there are: {', '.join(sorted(chassis)) or 'none'}"
                     yield _unsafe("gateway.unknown_chassis", subject, message, hint)
