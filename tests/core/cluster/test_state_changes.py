@@ -71,6 +71,15 @@ def test_an_election_is_told_once_its_cause_can_be_known():
     assert texts(told, older, NOBODY) == [], "an older term is no news"
 
 
+def test_a_removed_host_is_not_reported_as_recovered():
+    of_g1 = [("disk.bad", "g1"), ("gateway.unfit", "g1 (ext)"), ("gateways.apart", "g1 and g2"), ("host.lost", "g1")]
+    before = Known(troubles=dict.fromkeys([*of_g1, ("host.lost", "g2"), ("problem.raised", "Port/vm1")], ""))
+    now = Known(members=frozenset({"g2"}))
+    found, told, _ = changes(before, now, NOBODY, dict.fromkeys(before.troubles, 0), LASTS_S)
+    assert [each.kind for each in found] == [*["host.gone"] * len(of_g1), "host.back", "problem.cleared"]
+    assert told.troubles == {}
+
+
 def test_trouble_and_its_end_are_told_when_they_last():
     lost, fine = Known(troubles={("host.lost", "g1"): "its peers hear it no more"}), Known()
     told, waiting = Known(), {}

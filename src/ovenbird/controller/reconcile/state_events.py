@@ -119,7 +119,7 @@ class StateEvents:
         if before is None:
             return
         hosts = self._hosts()
-        now = Known(holders=self._holders(hosts), troubles=few(self._troubles()))
+        now = Known(holders=self._holders(hosts), troubles=few(self._troubles()), members=self._members())
         known = read_known(before)
         found, told, self._since_s = changes(known, now, hosts, self._since_s, now_s)
         at_ms = int(1000 * time.time())
@@ -161,6 +161,11 @@ class StateEvents:
     def _hosts(self) -> dict[str, HostSight]:
         nodes = self._store.state.nodes
         return {name: HostSight(node.facts, self._silent_s(name)) for name, node in nodes.items()}
+
+    def _members(self) -> frozenset[str]:
+        cluster = self._store.cluster
+        declared = self._store.inventory.of_kind("Host") if cluster.declared else {}
+        return frozenset(declared or (host.name for host in cluster.hosts))
 
     def _holders(self, hosts: Mapping[str, HostSight]) -> dict[str, Holder]:
         found, epoch = holders_of(hosts), self._leadership.epoch

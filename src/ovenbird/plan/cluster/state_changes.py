@@ -32,6 +32,8 @@ _TROUBLES = {
     "problem.raised": ("{} cannot be realised: {}", "problem.cleared", "{} can be realised again, or is gone"),
 }
 """Kind of a trouble -> its text; kind and text of its end."""
+HOST_GONE = "host.gone"
+"""Ends a trouble whose host was removed instead of recovering."""
 LEADER_CHANGED = "database.leader"
 _KINDS = {CONTROLLER: "controller.acting", NORTHD: "northd.active"}
 _DOES = {CONTROLLER: "acts as controller", NORTHD: "has the active ovn-northd"}
@@ -76,6 +78,8 @@ class Known:
     """How often changes were told."""
     repairs: Mapping[str, int] = field(default_factory=dict)
     """Host -> the latest repair of its agent that was told (`RepairReport.at_ms`)."""
+    members: frozenset[str] | None = None
+    """The cluster's hosts, if known; not stored."""
 
     def to_text(self) -> str:
         """Return it as it is stored."""
@@ -163,7 +167,7 @@ def changes(
             waiting[trouble] = seen_s
         elif trouble in troubles:
             del troubles[trouble]
-            found += _over(*trouble)
+            found += _over(*trouble, now.members)
         else:
             (kind, subject), why = trouble, now.troubles[trouble]
             troubles[trouble] = why
@@ -181,8 +185,18 @@ def _given(task: str, holder: Holder, why: str) -> StateChange:
     )
 
 
-def _over(kind: str, subject: str) -> Iterator[StateChange]:
-    if kind in _TROUBLES:  # a newer version may have told of others
+def _hosts_of(kind: str, subject: str) -> list[str]:
+    """Return the hosts that a trouble is about: its subject is `g1`, `g1 (ext)` or `g1 and g2`."""
+    return [] if kind == "problem.raised" else subject.partition(" (")[0].split(" and ")
+
+
+def _over(kind: str, subject: str, members: frozenset[str] | None) -> Iterator[StateChange]:
+    if kind not in _TROUBLES:  # a newer version may have reported others
+        return
+    if members is not None and (removed := [host for host in _hosts_of(kind, subject) if host not in members]):
+        text = f"{kind} no longer applies to {subject}: {' and '.join(removed)} left the cluster"
+        yield StateChange(kind=HOST_GONE, subject=subject, text=text)
+    else:
         _, kind, text = _TROUBLES[kind]
         yield StateChange(kind=kind, subject=subject, text=text.format(subject))
 
