@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import signal
 import subprocess
+import threading
 from dataclasses import replace
 
 import pytest
@@ -135,6 +137,24 @@ def why_not(tier: Central, *words: str) -> str:
     assert refused.status in (2, 3), refused
     error = refused.json["error"]
     return f"{error['code']}: {error['message']}; {error['evidence']}; {error['hint']}"
+
+
+def test_a_member_that_is_slow_to_answer_is_waited_for_and_never_called_dead(tier):
+    follower = next(one["host"] for one in status(tier)["databases"]["nb"]["members"][1:] if one["state"] == "follower")
+    other = "c2" if follower == "c3" else "c3"
+    server = tier.servers[follower, Database.NB]
+    server.send_signal(signal.SIGSTOP)
+    resume = threading.Timer(2, server.send_signal, (signal.SIGCONT,))
+    try:
+        refused = why_not(tier, "host", "restart", other)
+        resume.start()
+        waited = Client([tier.socket()]).post("/v1/hosts/restart", {"host": other, "dry_run": True}, timeout_s=20)
+    finally:
+        resume.cancel()
+        server.send_signal(signal.SIGCONT)
+    assert f"{follower} did not answer" in refused
+    assert "bring back" not in refused
+    assert len(waited["steps"]) == len(Database)
 
 
 def test_planned_work_that_would_cost_a_quorum_is_refused(tier):

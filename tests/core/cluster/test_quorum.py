@@ -18,6 +18,7 @@ from ovenbird.plan.cluster.quorum import (
     living,
     majority,
     next_removal,
+    remedy,
     seats_seen_by_leader,
 )
 
@@ -123,7 +124,7 @@ def test_a_member_pauses_only_beside_a_majority_and_the_hosts_to_bring_back_are_
     missing = seats(LIVES, LIVES, AWAY)
     two_left = Pause(missing, missing[0])
     assert not two_left.is_safe
-    assert two_left.bring_back == ("c3",)
+    assert remedy(two_left.rest) == "bring back first: c3"
     assert not Pause(whole[:1], whole[0]).is_safe
 
 

@@ -27,10 +27,10 @@ Terms = Mapping[tuple[str, Database], tuple[int, float]]
 """(host, database) -> (RAFT term, its age in seconds): told by control sockets and agents, as `_Server` does not."""
 
 
-async def ask_members(cluster: Cluster) -> tuple[DatabaseView, ...]:
-    """Return every database with each expected member's state; takes at most `PROBE_TIMEOUT_S`."""
+async def ask_members(cluster: Cluster, timeout_s: float = PROBE_TIMEOUT_S) -> tuple[DatabaseView, ...]:
+    """Return every database with each expected member's state; takes at most `timeout_s`."""
     asked = [(database, host) for database in Database for host in cluster.centrals]
-    members = await asyncio.gather(*(ask_member(cluster, database, host) for database, host in asked))
+    members = await asyncio.gather(*(ask_member(cluster, database, host, timeout_s) for database, host in asked))
     return tuple(
         DatabaseView(
             name=database.short,
@@ -40,16 +40,18 @@ async def ask_members(cluster: Cluster) -> tuple[DatabaseView, ...]:
     )
 
 
-async def ask_member(cluster: Cluster, database: Database, host: Host) -> Member:
+async def ask_member(cluster: Cluster, database: Database, host: Host, timeout_s: float = PROBE_TIMEOUT_S) -> Member:
     """Return what one member says of itself."""
-    return await _probe(cluster, database, host.name, host.address)
+    return await _probe(cluster, database, host.name, host.address, timeout_s)
 
 
-async def _probe(cluster: Cluster, database: Database, name: str, address: str) -> Member:
+async def _probe(
+    cluster: Cluster, database: Database, name: str, address: str, timeout_s: float = PROBE_TIMEOUT_S
+) -> Member:
     remote = cluster.remote(address, database)
     state, why, cid, sid = MemberState.UNKNOWN, "", "", ""
     try:
-        rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PROBE_TIMEOUT_S)
+        rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=timeout_s)
         row = next((row for row in rows if row.name == database.value), None)
         state, why = state_of(row, database)
         cid, sid = (str(row.cid or ""), str(row.sid or "")) if row else ("", "")

@@ -14,7 +14,7 @@ from ovenbird.api import bodies
 from ovenbird.api.boundary import field, json_body
 from ovenbird.api.calls import Call, Right
 from ovenbird.api.hosts.copies import move_away
-from ovenbird.api.hosts.seats import ask_seats, check_known
+from ovenbird.api.hosts.seats import PATIENT_S, ask_seats, check_known
 from ovenbird.api.hosts.unknown import unknown_host
 from ovenbird.api.hosts.worker import STEP_S, judged, step_of
 from ovenbird.controller.declared.orders import Order, give, go_on, order_of
@@ -39,7 +39,7 @@ async def planned(
         raise UserError(f"there is no database {min(unknown)}", subject=min(unknown), hint=f"{', '.join(known)}")
     if service.cluster.has_backups:
         return await _with_backups(service, layout, name, databases, restarts=restarts, dry_run=dry_run)
-    seats = await ask_seats(service.cluster, layout)
+    seats = await ask_seats(service.cluster, layout, PATIENT_S)
     check_known(seats, service.node)
     chosen = [database for database in Database if not databases or database.short in databases]
     pauses = {database: judged(seats, database, name, restarts=restarts) for database in chosen}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ovenbird.api.hosts.members import ask_members, ask_own, with_lists
+from ovenbird.api.hosts.members import PROBE_TIMEOUT_S, ask_members, ask_own, with_lists
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
@@ -13,6 +13,8 @@ from ovenbird.plan.cluster.quorum import Life, Seat
 
 Seats = Mapping[Database, tuple[Seat, ...]]
 """Databases whose list is not known here are absent."""
+PATIENT_S = 5.0
+"""How long planned work waits for a member's answer: an overloaded host must not pass for a dead one."""
 LIVES = {
     MemberState.LEADER: Life.LIVES,
     MemberState.FOLLOWER: Life.LIVES,
@@ -22,9 +24,9 @@ LIVES = {
 }
 
 
-async def ask_seats(cluster: Cluster, layout: Layout) -> Seats:
+async def ask_seats(cluster: Cluster, layout: Layout, timeout_s: float = PROBE_TIMEOUT_S) -> Seats:
     """Return the members on the lists that this host's own members have."""
-    views = await with_lists(await ask_members(cluster), cluster, await ask_own(layout))
+    views = await with_lists(await ask_members(cluster, timeout_s), cluster, await ask_own(layout))
     by_name = {database.short: database for database in Database}
     return {by_name[view.name]: _seats_of(view) for view in views if view.listed is not None}
 

@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.api.hosts.seats import Seats, ask_seats, check_known
+from ovenbird.api.hosts.seats import PATIENT_S, Seats, ask_seats, check_known
 from ovenbird.central.planned_work import PlannedWork
 from ovenbird.controller.declared.orders import Order, go_on, order_of
 from ovenbird.controller.service import ControllerService
@@ -20,7 +20,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.cluster.quorum import Life, Pause, has_quorum
+from ovenbird.plan.cluster.quorum import Life, Pause, has_quorum, remedy, unanswered
 
 STEP_DONE = "database.planned_work"
 STEP_S = 180.0
@@ -78,7 +78,7 @@ class Worker:
 
     async def _do(self, database: Database, *, restarts: bool) -> dict[str, Any]:
         began_s = time.monotonic()
-        seats = await ask_seats(self._service.cluster, self._layout)
+        seats = await ask_seats(self._service.cluster, self._layout, PATIENT_S)
         check_known(seats, self._host.name)
         pause = judged(seats, database, self._host.name, restarts=restarts)
         leader = await self._work.hand_on(database)
@@ -104,6 +104,9 @@ def judged(seats: Seats, database: Database, host: str, *, restarts: bool) -> Pa
     """Return what it means for a database when a host's member pauses, or only leads no more. Raises Refused."""
     each = seats[database]
     own = next((seat for seat in each if seat.host == host and seat.life is Life.LIVES), None)
+    if own is None and host in unanswered(each):
+        message = f"the member of {database.short} on {host} did not answer"
+        raise Refused(message, code="host_off", subject=host, hint=remedy(seat for seat in each if seat.host == host))
     if own is None:
         hint = f"is {host} on? `ovenbird host list` shows its members"
         raise Refused(f"{host} has no living member of {database.short}", code="host_off", subject=host, hint=hint)
@@ -118,15 +121,18 @@ def judged(seats: Seats, database: Database, host: str, *, restarts: bool) -> Pa
         )
     if pause.is_safe or (not restarts and has_quorum(each)):
         return pause
-    bring = ", ".join(pause.bring_back)
+    if silent := ", ".join(unanswered(pause.rest)):
+        message = f"cannot confirm that {database.short} has a quorum without {host}: {silent} did not answer"
+    elif has_quorum(each):
+        message = f"without {host}, {database.short} would have no quorum"
+    else:
+        message = f"{database.short} has no quorum, and so no leader"
     raise Refused(
-        f"without {host}, {database.short} would have no quorum"
-        if has_quorum(each)
-        else f"{database.short} has no quorum, and so no leader",
+        message,
         code="quorum",
         subject=host,
         evidence=pause.arithmetic,
-        hint=f"bring back first: {bring}" if bring else "a third central host makes room: `ovenbird host add NAME`",
+        hint=remedy(pause.rest) or "a third central host makes room: `ovenbird host add NAME`",
     )
 
 

@@ -62,6 +62,20 @@ def has_quorum(seats: tuple[Seat, ...]) -> bool:
     return living(seats) >= majority(len(seats))
 
 
+def unanswered(seats: Iterable[Seat]) -> list[str]:
+    """Return the hosts of members that gave no answer, which does not mean that they are down."""
+    return [seat.name for seat in seats if seat.life is Life.UNKNOWN]
+
+
+def remedy(seats: Iterable[Seat]) -> str:
+    """Return what to do about the members that are not known to be up; "" if there are none."""
+    seats = tuple(seats)
+    away, silent = ", ".join(seat.name for seat in seats if seat.life is Life.AWAY), ", ".join(unanswered(seats))
+    hints = [f"bring back first: {away}"] if away else []
+    hints += [f"check whether {silent} is down, unreachable or overloaded, then try again"] if silent else []
+    return "; ".join(hints)
+
+
 @dataclass(frozen=True, slots=True)
 class Step:
     """The removal of one member, and what it does to the quorum."""
@@ -119,11 +133,6 @@ class Pause:
             f"{living(self.seats)} of {count} members live, a majority is {majority(count)}; "
             f"without {self.pausing.name} {living(self.rest)} of {count}"
         )
-
-    @property
-    def bring_back(self) -> tuple[str, ...]:
-        """Hosts whose return would make room for it."""
-        return tuple(seat.name for seat in self.rest if seat.life in (Life.AWAY, Life.UNKNOWN))
 
 
 def next_removal(seats: tuple[Seat, ...]) -> Step | None:
