@@ -18,6 +18,7 @@ from tests.faces.command import PROGRAM, ovenbird
 from ovenbird.cli.kinds import ALIASES, kind_of
 from ovenbird.cli.main import LazyGroup, cli
 from ovenbird.cli.output import table
+from ovenbird.cli.servers import no_server_hint
 from ovenbird.model.errors import UserError
 from ovenbird.model.objects import KINDS
 from ovenbird.model.schema import json_schema
@@ -150,6 +151,18 @@ def test_servers_that_do_not_answer_are_each_named(tmp_path):
     assert (done.status, done.out) == (69, "")
     assert f"{nobody}: No such file or directory" in done.err
     assert f"{silent}: Connection refused" in done.err
+
+
+def test_without_an_api_the_hint_depends_on_whether_the_host_is_in_a_cluster(tmp_path):
+    assert "`ovenbird init`" in no_server_hint(tmp_path)
+    assert "`ovenbird join TOKEN`" in no_server_hint(tmp_path)
+    description = tmp_path / "var/lib/ovenbird/cluster.yaml"
+    description.parent.mkdir(parents=True)
+    hosts = "[{name: c1, address: 10.0.0.1, roles: [central]}, {name: n1, address: 10.0.0.2, roles: [compute]}]"
+    description.write_text(f"name: site\nhosts: {hosts}\n")
+    assert "central host: c1 (10.0.0.1);" in no_server_hint(tmp_path)
+    description.write_text("{")
+    assert "`ovenbird init`" not in no_server_hint(tmp_path)
 
 
 def test_no_server_at_all_says_how_to_have_one(tmp_path):

@@ -155,6 +155,23 @@ def only_lab() -> tuple[Path, ...]:
     raise Unavailable(
         f"no server to ask: {LOCAL_SOCKET} does not exist and no lab is up",
         code="no_server",
-        hint="run this on a central host, log in to a cluster with `ovenbird login`, or start a lab with "
-        "`ovenbird lab up`",
+        hint=no_server_hint(),
     )
+
+
+def no_server_hint(root: Path = Path("/")) -> str:
+    """Return what to do on a machine that has no API, by whether it is a host of a cluster."""
+    from ovenbird.agent.description import read_description
+    from ovenbird.model.layout import Layout
+
+    layout, login = Layout(root), "log in to a cluster with `ovenbird login`"
+    try:
+        if not (layout.cluster_file.exists() or layout.known_cluster.exists()):
+            return (
+                "this host is in no cluster: create one with `ovenbird init`, or join one with `ovenbird join TOKEN`; "
+                f"you can also {login}, or start a lab with `ovenbird lab up`"
+            )
+        centrals = ", ".join(f"{host.name} ({host.address})" for host in read_description(layout).cluster.centrals)
+    except (UserError, OSError):
+        return f"run this as root on a central host, or {login}"
+    return f"run this as root on a central host: {centrals}; or {login}"
