@@ -48,6 +48,7 @@ Example: ovenbird --lab demo drill run gateway-crash --repeat 5 -o json
 @click.option(
     "--baseline", is_flag=True, help="Measure stock OVN: our agents and controllers stopped, BFD at its defaults."
 )
+@click.option("--same-timers", is_flag=True, help="With --baseline: keep the BFD timers that Ovenbird uses.")
 @click.option(
     "--security-groups",
     "has_groups",
@@ -81,6 +82,7 @@ def run(
     repeat: int,
     retries: int | None,
     baseline: bool,
+    same_timers: bool,
     has_groups: bool,
     live: bool,
     streams: tuple[str, ...],
@@ -98,6 +100,8 @@ def run(
     With --live it declares and attaches nothing: it pings what this host's workloads reach, and does only what
     operators do daily. It is refused unless the cluster is healthy.
     """
+    if same_timers and not baseline:
+        raise UserError("--same-timers is for --baseline", hint="add --baseline to measure stock OVN")
     if live:
         done = run_live(names, streams=streams, gateway=gateway, seed=seed, repeat=repeat, reports=reports)
         _report(done, junit, output)
@@ -107,7 +111,7 @@ def run(
     wanted = _wanted(names, baseline)
     again = 2 + repeat // 5 if retries is None else retries
     how = {"reports": reports, "seed": seed, "baseline": baseline, "has_groups": has_groups, "within_s": within_s}
-    done, suite = _series(wanted, repeat=repeat, retries=again, **how)
+    done, suite = _series(wanted, repeat=repeat, retries=again, same_timers=same_timers, **how)
     _report(done, junit, output)
     click.get_current_context().exit(_status(done, suite))
 
@@ -180,6 +184,7 @@ def _data(run: Finished) -> dict[str, Any]:
         "name": run.drill.name,
         "seed": record.meta.seed,
         "baseline": record.meta.baseline,
+        "same_timers": record.meta.same_timers,
         **judged.verdict.to_json(),
         "detect_limit_ms": record.meta.detect_limit_ms,
         "computing": {name: dict(one) for name, one in record.meta.computing.items()},

@@ -117,13 +117,19 @@ def rejudge(folder: Path, output: str) -> None:
 @click.option(
     "--into", type=_FOLDER, default=Path("docs"), show_default=True, help="Where figures.json and figures.md are."
 )
+@click.option(
+    "--comparison",
+    "is_series",
+    is_flag=True,
+    help="The runs are one series of scripts/compare-stock: replace the comparison with stock OVN, and no other row.",
+)
 @output_option
-def figures(folders: tuple[Path, ...], into: Path, output: str) -> None:
+def figures(folders: tuple[Path, ...], into: Path, is_series: bool, output: str) -> None:
     """Publish the figures of finished runs: figures.json and the page made from it.
 
     The drills that these runs measured get new rows; the other rows stay as they are.
     """
-    from ovenbird_lab.drill.report import failover, runs, upgrade
+    from ovenbird_lab.drill.report import comparison, failover, runs, upgrade
     from ovenbird_lab.drill.report import figures as published
 
     # What a live cluster showed is its operator's, and not to be laid beside figures of labs.
@@ -131,18 +137,20 @@ def figures(folders: tuple[Path, ...], into: Path, output: str) -> None:
     of_machines = [file for file in of_machines if file.exists()]
     of_drills = [folder for folder in folders if folder not in {file.parent for file in of_machines}]
     found = [run for folder in of_drills for run in runs.open_all(folder) if not run.meta.live]
-    new = published.measured([(run.meta, run.judged) for run in found])
+    pairs = [(run.meta, run.judged) for run in found]
+    new = {"drills": {}, comparison.KEY: comparison.measured(pairs)} if is_series else published.measured(pairs)
     for file in of_machines:
         new[file.stem] = json.loads(file.read_text(encoding="utf-8"))
     page, merged = _publish(new, into)
-    data = {"page": str(page), "measured": sorted(new["drills"]), "rows": len(merged["drills"])}
-    emit(data, output, lambda: f"{page}: {len(new['drills'])} of {data['rows']} rows measured by {len(found)} runs")
+    table_key = comparison.KEY if is_series else "drills"
+    data = {"page": str(page), "measured": sorted(new[table_key]), "rows": len(merged[table_key])}
+    emit(data, output, lambda: f"{page}: {len(new[table_key])} of {data['rows']} rows measured by {len(found)} runs")
 
 
 def _publish(new: Mapping[str, Any], into: Path) -> tuple[Path, dict[str, Any]]:
     """Write new rows to figures.json and the page made from it; return the page and all rows."""
     from ovenbird_lab.drill.catalogue.all import DRILLS
-    from ovenbird_lab.drill.report import failover, kernel, upgrade
+    from ovenbird_lab.drill.report import comparison, failover, kernel, upgrade
     from ovenbird_lab.drill.report import figures as published
     from ovenbird_lab.drill.report import goals as aims
 
@@ -155,7 +163,8 @@ def _publish(new: Mapping[str, Any], into: Path) -> tuple[Path, dict[str, Any]]:
     source.write_text(json.dumps(merged, indent=1) + "\n", encoding="utf-8")
     page = into / "figures.md"
     whole = published.markdown(merged, order=[drill.name for drill in DRILLS])
-    parts = (whole, *(part.markdown(merged) for part in (kernel, aims, upgrade, failover)))
+    others = (part.markdown(merged) for part in (kernel, aims, upgrade, failover))
+    parts = (published.TITLE, comparison.markdown(merged), whole, *others)
     page.write_text("\n".join(part for part in parts if part), encoding="utf-8")
     return page, merged
 
@@ -212,7 +221,8 @@ def _by_drill(found: Sequence[Run]) -> dict[str, list[Judged]]:
 
 
 def _title(run: Run) -> str:
-    return f"{run.judged.drill}{' (baseline)' if run.meta.baseline else ''}"
+    side = " (baseline, same timers)" if run.meta.same_timers else " (baseline)" if run.meta.baseline else ""
+    return f"{run.judged.drill}{side}"
 
 
 def _summary(run: Run) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ovenbird_lab.drill.catalogue.all import BY_NAME
-from ovenbird_lab.drill.judge.invariants import ALWAYS, INVARIANTS, RULES, check, unproven
+from ovenbird_lab.drill.judge.invariants import ALWAYS, HONEST_STATUS, INVARIANTS, RULES, check, unproven
 from ovenbird_lab.drill.record.forbidden import tried
 from ovenbird_lab.drill.record.outage import Record
 from ovenbird_lab.drill.record.record import (
@@ -18,6 +18,7 @@ from ovenbird_lab.drill.record.record import (
     LOG_LINE,
     ROLE_CHANGED,
     ROUTERS_COUNTED,
+    STATUS_SAMPLED,
     Event,
     Final,
     Meta,
@@ -135,7 +136,13 @@ def stream(name: str, *, lost: Sequence[int] = (), breaks: Sequence[tuple[int, s
     return Record(name=name, interval_ms=5, sent=sent, received=received, breaks=breaks)
 
 
+def dead_for_40_s(verdict: str) -> RunRecord:
+    dead = Record(name="snat", interval_ms=5, sent=(), received=[(1, 5000 * MS), (2, 45_000 * MS)])
+    return run(event(40_000, STATUS_SAMPLED, verdict=verdict, answered_ns=40_100 * MS), streams=[dead])
+
+
 BROKEN = {
+    "a dead stream while HEALTHY": (HONEST_STATUS, dead_for_40_s("healthy")),
     "two leaders in one term": ("one-leader-per-term", run(leads(1000, "c1", 4), leads(1100, "c2", 4))),
     "a member with other content": ("members-equal", run(final=holds(**member("c2", digest="other")))),
     "a member that knows fewer": ("members-equal", run(final=holds(**member("c2", servers=["a", "b"])))),
@@ -190,6 +197,7 @@ BROKEN = {
 }
 
 WELL = {
+    "a dead stream while DEGRADED": (HONEST_STATUS, dead_for_40_s("degraded")),
     "leaders in turn, and one seen twice": (
         "one-leader-per-term",
         run(leads(1000, "c1", 4), leads(1500, "c1", 4), leads(1600, "c2", 5), leads(1700, "c1", 5, role="follower")),
@@ -275,7 +283,7 @@ def test_violations_come_in_order_of_time() -> None:
 
 def test_what_was_not_recorded_is_not_taken_for_well() -> None:
     nothing = replace(run(), final=Final())
-    assert set(unproven(nothing)) == set(ALWAYS) - {"no-unannounced-error", "nothing-left"}
+    assert set(unproven(nothing)) == set(ALWAYS) - {HONEST_STATUS, "no-unannounced-error", "nothing-left"}
     assert check(nothing) == ()
     whole = run(leads(1, "c1", 1), epoch(1, 1, "c1"), arp(1, "g1"), writes=[write(1)], final=holds(1))
     assert unproven(whole) == ()

@@ -10,13 +10,13 @@ KERNEL = {"machine": {"datapath": "kernel"}, "versions": {"ovenbird": "0.1.0+123
 CRASH = "ovs-vswitchd of the active gateway killed"
 
 
-def test_they_replace_the_series_of_a_lab_and_stand_beside_stock_ovn():
+def test_they_replace_the_series_of_a_lab_and_are_not_compared_with_stock_ovn_of_another_machine():
     lab = figures.merge(measured(900, 950), measured(1300, baseline=True))
     both = json.loads(json.dumps(figures.merge(lab, measured(150, **KERNEL))))
     cells = dict(zip(kernel.HEADS, row(kernel.markdown(both), CRASH), strict=True))
     assert (cells["Runs"], cells["Drill"]) == ("1", "`gateway-crash`")
     assert 145 <= int(cells["Outage"]) <= 160
-    assert 1290 <= int(cells["Stock OVN in a lab"]) <= 1310
+    assert "stock" not in kernel.markdown(both).lower()
     assert "ovenbird 0.1.0+1234567" in kernel.markdown(both)
     assert CRASH not in goals.markdown(both)
     assert "gateway-crash" not in figures.markdown(both)

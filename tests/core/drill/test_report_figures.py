@@ -161,7 +161,6 @@ def test_figures_lay_ours_beside_stock():
     assert float(column(text, "gateway-crash", "worst")) == pytest.approx(700, abs=50)
     assert float(column(text, "gateway-crash", "Stock OVN p50")) == pytest.approx(1300, abs=50)
     assert float(column(text, "gateway-crash", "ICMP, UDP p50")) == pytest.approx(650, abs=50)
-    assert column(text, "gateway-crash", "Ratio") == "2.0x"
     assert column(text, "gateway-crash", "Limit") == "1500"
     assert column(text, "gateway-crash", "Runs") == "3 [1]"
     assert column(text, "gateway-crash", "Invariants") == "held"

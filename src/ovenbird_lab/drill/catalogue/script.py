@@ -8,11 +8,11 @@ from enum import Enum
 from typing import Any
 
 from ovenbird_lab.drill.judge.expect import Expect
-from ovenbird_lab.drill.judge.invariants import RULES
+from ovenbird_lab.drill.judge.invariants import HONEST_STATUS, RULES
 from ovenbird_lab.drill.load.load import SPACING_MS
 from ovenbird_lab.drill.record.record import RunRecord
 
-LIVE_INVARIANTS = ("realised", "no-unannounced-error")
+LIVE_INVARIANTS = (HONEST_STATUS, "realised", "no-unannounced-error")
 OVERHEAD_S, HOME_S, RESTART_S = 11.0, 14.0, 6.0
 """About what a run takes besides its holds; a gateway's way home; a host's restart."""
 CALM_S = 30.0

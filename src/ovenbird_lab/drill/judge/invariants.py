@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from ovenbird_lab.drill.judge import writes
+from ovenbird_lab.drill.judge import verdicts, writes
 from ovenbird_lab.drill.judge.writes import Found
 from ovenbird_lab.drill.record.arp import overlaps
 from ovenbird_lab.drill.record.east_west import between_workloads, lost_packets
@@ -40,6 +40,7 @@ on a busy machine (a socket's queue overflows while its process waits for a proc
 EAST_WEST = "east-west-lossless"
 BACKED_UP = "no-lost-backup"
 RULES = "rules-in-force"
+HONEST_STATUS = "healthy-means-traffic"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -327,6 +328,12 @@ _ALL = (
         check=_rules,
         has_evidence=lambda record: all(event.data["sent"] for event in _events(record, FORBIDDEN_TRIED)),
         always=False,
+    ),
+    Invariant(
+        name=HONEST_STATUS,
+        what=f"no stream is dead for over {verdicts.DEAD_S} s while status is HEALTHY",
+        check=verdicts.healthy_while_dead,
+        has_evidence=verdicts.was_sampled,
     ),
     Invariant(
         name="realised",

@@ -35,6 +35,7 @@ from ovenbird_lab.drill.record.record import (
 )
 from ovenbird_lab.drill.run.runner import WARM_UP_S
 from ovenbird_lab.drill.watch.host_watch import LogTails
+from ovenbird_lab.drill.watch.status_watch import status_sampled
 
 FLOW_TIMEOUT_S = 10.0
 VERIFY_S = 10.0
@@ -115,8 +116,9 @@ async def run(
             load_started_ns = time.time_ns()
             _tell(watch, progress, LOAD_STARTED, "load", "all streams flow")
             await asyncio.sleep(WARM_UP_S + chance.uniform(0, 1))
-            window, back_ns = await _strike(fault, watch, progress)
-            await asyncio.sleep(drill.settle_s)
+            async with status_sampled(load, api, watch.events):
+                window, back_ns = await _strike(fault, watch, progress)
+                await asyncio.sleep(drill.settle_s)
             ended_ns = time.time_ns()
             records, _writes = await asyncio.to_thread(load.stop)
             _tell(watch, progress, LOAD_STOPPED, "load", "load stopped")

@@ -17,7 +17,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
@@ -81,6 +81,8 @@ class _Probe:
     process: subprocess.Popen[bytes] | None = None
     generation: int = -1
     failures: list[str] = field(default_factory=list)
+    scanned: int = 0
+    """Bytes of its output that `longest_silence_s` has read."""
 
 
 class Starts(Protocol):
@@ -134,6 +136,7 @@ class Load:
         places = {stream.place for stream in streams} | {stream.peer for stream in streams if stream.peer}
         self._probes = [self._probe(number, place) for number, place in enumerate(sorted(places))]
         self._ended_ns = 0
+        self._answered_ns = {stream.name: time.time_ns() for stream in streams if not stream.is_forbidden}
         self._stopping = threading.Event()
         self._keeper = threading.Thread(target=self._keep, name="drill load", daemon=True)
 
@@ -180,6 +183,19 @@ class Load:
         """Return what a stream has received so far: number and time of each packet; a second late at most."""
         parts = [line for one in self._probes for line in self._lines(one) if line.get("name") == name]
         return [(seq, at) for part in parts for seq, at in part["received"]]
+
+    def longest_silence_s(self) -> float:
+        """Return how long the most silent stream has had no answer, up to a second too much; denied ones excluded."""
+        for one in self._probes:
+            with one.output.open("rb") as output:
+                output.seek(one.scanned)
+                whole, newline, _unfinished = output.read().rpartition(b"\n")
+            one.scanned += len(whole + newline)
+            for line in _parsed(whole.decode()):
+                if line.get("received") and line["name"] in self._answered_ns:
+                    self._answered_ns[line["name"]] = line["received"][-1][1]
+        now_ns = time.time_ns()
+        return (now_ns - min(self._answered_ns.values(), default=now_ns)) / 1e9
 
     def stop(self) -> tuple[list[Record], list[Write]]:
         """End everything and return what was recorded; raises `Timeout` for a probe that left no record."""
@@ -243,11 +259,7 @@ class Load:
                     self._start(one)
 
     def _lines(self, one: _Probe) -> list[dict[str, Any]]:
-        lines = []
-        for text in one.output.read_text(encoding="utf-8").splitlines() if one.output.exists() else []:
-            with contextlib.suppress(ValueError):  # the last line of a process that was killed
-                lines.append(json.loads(text))
-        return lines
+        return list(_parsed(one.output.read_text(encoding="utf-8"))) if one.output.exists() else []
 
     def _records(self, one: _Probe) -> list[Record]:
         parts = [line for line in self._lines(one) if "name" in line]
@@ -269,3 +281,9 @@ class Load:
         received = [pair for part in parts for pair in part["received"]]
         data = {"interval_ms": self.interval_ms, "kind": stream.kind}
         return Record.from_json(stream.name, {**data, "sent": sent, "received": received, "breaks": sorted(breaks)})
+
+
+def _parsed(output: str) -> Iterator[dict[str, Any]]:
+    for text in output.splitlines():
+        with contextlib.suppress(ValueError):  # the last line of a process that was killed
+            yield json.loads(text)

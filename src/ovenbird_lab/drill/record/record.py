@@ -59,6 +59,8 @@ PROCESSOR_STOLEN = "processor.stolen"
 FORBIDDEN_TRIED = "forbidden.tried"
 """What came of a stream that security groups forbid; subject: its name; at the first packet that passed, else at the
 end of the load; data: {"sent", "passed"} (packets)."""
+STATUS_SAMPLED = "status.sampled"
+"""The cluster's verdict, requested while a stream was dead; data: {"verdict" ("": no API answered), "answered_ns"}."""
 OBSERVER_FAILED = "observer.failed"
 """Something could not be watched for a while; subject: which observer; data: {"error"}."""
 
@@ -113,6 +115,8 @@ class Meta:
     lab: str
     baseline: bool
     """Whether stock OVN was measured, with our agents and controllers stopped."""
+    same_timers: bool = False
+    """Whether stock OVN ran with the cluster's BFD timers instead of its own defaults."""
     started_ns: int
     load_started_ns: int
     ended_ns: int

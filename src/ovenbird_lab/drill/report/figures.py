@@ -21,9 +21,14 @@ FORMAT = 1
 NS_PER_S = 1_000_000_000
 OURS, KERNEL, BASELINE = "ours", "kernel", "baseline"
 """Sides of a drill's figures: Ovenbird in a lab, the same with the kernel's datapath, and stock OVN."""
+TITLE = """\
+# Figures
+
+Generated from `figures.json`; do not edit. [drills.md](drills.md) explains the columns and how to measure again.
+"""
 HEADS = (
     "Drill", "Verdict", "Outage p50", "worst", "ICMP, UDP p50", "worst", "TCP worst", "Limit", "Detector",
-    "Stock OVN p50", "worst", "Stock ICMP, UDP worst", "Ratio",
+    "Stock OVN p50", "worst", "Stock ICMP, UDP worst",
     "Writes worst", "NB worst", "Return p50", "worst", "Return ICMP, UDP worst", "Noise", "Runs", "Invariants",
 )  # fmt: skip
 INTRODUCTION = """\
@@ -33,18 +38,20 @@ that of the worst stream, TCP included. *ICMP, UDP* is for how long the path was
 its first retransmission after that, and its time-out of 0.2 s doubles in silence: retransmissions come about 0.2, 0.7,
 1.6 and 3.4 s after the first loss, whatever the network did in between. *Limit* is that of the stream with the worst
 outage. *Detector* is what the responsible timers need before anything can react.
-*Noise* is the largest gap of packets with nothing broken, in the worst run. *Stock OVN* is the same drill on the same
-machine with Ovenbird's agents and controllers stopped; *ratio* is its p50 in parts of ours."""
+*Noise* is the largest gap of packets with nothing broken, in the worst run. *Stock OVN* is the same drill with
+Ovenbird's agents and controllers stopped and BFD at its defaults, 1000 ms x 3. Where BFD detects the fault, the
+difference comes from the timers, which any OVN user can set."""
 
 
 def measured(runs: Sequence[tuple[Meta, Judged]]) -> dict[str, Any]:
     """Return figures.json's content for a set of runs: drill -> side -> what was measured."""
     groups: dict[tuple[str, str], list[tuple[Meta, Judged]]] = {}
     for meta, run in runs:
-        groups.setdefault((run.drill, _side_of(meta)), []).append((meta, run))
+        if not meta.same_timers:  # these count only within a series: see `comparison`
+            groups.setdefault((run.drill, _side_of(meta)), []).append((meta, run))
     drills: dict[str, dict[str, Any]] = {}
     for (drill, side), group in groups.items():
-        drills.setdefault(drill, {})[side] = _figures(group)
+        drills.setdefault(drill, {})[side] = summary(group)
     return {"format": FORMAT, "drills": dict(sorted(drills.items()))}
 
 
@@ -67,16 +74,16 @@ def _proves(side: Mapping[str, Any] | None) -> bool:
     return side is not None and bool(side["outcomes"]["pass"] or side["outcomes"]["fail"])
 
 
-def markdown(figures: Mapping[str, Any], *, order: Sequence[str] = (), command: str = "scripts/drills") -> str:
-    """Return docs/figures.md. `order` is the catalogue's; drills that it does not know come last."""
+def markdown(figures: Mapping[str, Any], *, order: Sequence[str] = ()) -> str:
+    """Return the table of all drills. `order` is the catalogue's; drills that it does not know come last."""
     drills = {name: sides for name, sides in figures["drills"].items() if OURS in sides or KERNEL not in sides}
     names = [*(name for name in order if name in drills), *sorted(set(drills) - set(order))]
     places = _places(drills, names)
     rows = [_row(name, drills[name], places) for name in names]
     lines = [
-        "# Figures",
+        "## Every drill",
         "",
-        f"Written by `{command}` from `figures.json`; do not edit. What the columns mean is in [drills.md](drills.md).",
+        "Measured by `scripts/drills`.",
         "",
         INTRODUCTION,
         "",
@@ -85,11 +92,11 @@ def markdown(figures: Mapping[str, Any], *, order: Sequence[str] = (), command: 
         *(line(row) for row in rows),
         "",
         *_failures(drills, names),
-        "## Where and when",
+        "### Where and when",
         "",
         *(_place(number, place) for place, number in places.items()),
         "",
-        "## Seeds",
+        "### Seeds",
         "",
         *(line for name in names for line in _seeds(name, drills[name])),
     ]
@@ -102,7 +109,8 @@ def _side_of(meta: Meta) -> str:
     return KERNEL if meta.machine.get("datapath") == KERNEL_DATAPATH else OURS
 
 
-def _figures(group: Sequence[tuple[Meta, Judged]]) -> dict[str, Any]:
+def summary(group: Sequence[tuple[Meta, Judged]]) -> dict[str, Any]:
+    """Return the figures of the runs of one drill and side."""
     latest = max((meta for meta, _run in group), key=lambda meta: meta.started_ns)
     run = max((each for _meta, each in group), key=lambda each: each.verdict.figures.outage_ms or 0.0)
     return {
@@ -142,7 +150,6 @@ def _row(name: str, sides: Mapping[str, Any], places: Mapping[str, int]) -> list
         cell(stock, "outage_ms", "p50") + (f" [{stock_at}]" if stock_at != at else ""),
         cell(stock, "outage_ms", "worst"),
         cell(stock, "path_outage_ms", "worst"),
-        _ratio(ours, stock),
         cell(ours, "write_outage_ms", "worst"),
         cell(ours, "nb_outage_ms", "worst"),
         cell(ours, "return_outage_ms", "p50"),
@@ -171,11 +178,6 @@ def _invariants(side: Mapping[str, Any]) -> str:
     return "violated: " + ", ".join(side["violated"]) if side["violated"] else "held"
 
 
-def _ratio(ours: Mapping[str, Any], stock: Mapping[str, Any]) -> str:
-    mine, theirs = ((side.get("outage_ms") or {}).get("p50") for side in (ours, stock))
-    return f"{theirs / mine:.1f}x" if mine and theirs is not None else "-"
-
-
 def cell(side: Mapping[str, Any], figure: str, part: str) -> str:
     """Return one figure's p50, p95 or worst; "-" where it was not measured."""
     return number((side.get(figure) or {}).get(part))
@@ -195,7 +197,7 @@ def _failures(drills: Mapping[str, Any], names: Sequence[str]) -> list[str]:
         lines.append(f"- `{name}`: {'; '.join(_escaped(reason) for reason in side['reasons'][:4])}.")
         if side["expected_failure"]:
             lines[-1] += f" Expected today: {_escaped(side['expected_failure'])}."
-    return ["## What did not pass, and why", "", *lines, ""] if lines else []
+    return ["### What did not pass, and why", "", *lines, ""] if lines else []
 
 
 def _places(drills: Mapping[str, Any], names: Sequence[str]) -> dict[str, int]:

@@ -1,7 +1,7 @@
 """Figures of gateways with the kernel's datapath, as real hosts have it: a short table of docs/figures.md.
 
 Labs elsewhere mostly have the userspace datapath, on machines whose noise is in every figure. These come from
-`scripts/test-kernel`. A drill that they tell of has no series of a lab beside them, only stock OVN's.
+`scripts/test-kernel`. Stock OVN was not measured on that machine, so the table compares nothing.
 """
 
 from __future__ import annotations
@@ -9,18 +9,27 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ovenbird_lab.drill.report.figures import BASELINE, KERNEL, cell, line, number, where
+from ovenbird_lab.drill.report.figures import KERNEL, cell, line, number, where
 from ovenbird_lab.drill.report.goals import GOALS, LOST, Goal, met, runs
 
 HEADS = (
-    "Event", "Drill", "Outage", "Lost", "TCP", "Goal", "Met", "Noise", "BFD's detection", "Runs", "Stock OVN in a lab",
-)  # fmt: skip
+    "Event",
+    "Drill",
+    "Outage",
+    "Lost",
+    "TCP",
+    "Goal",
+    "Met",
+    "Noise",
+    "BFD's detection",
+    "Runs",
+)
 INTRODUCTION = """\
 Measured by `scripts/test-kernel` in an emulated machine, whose clock counts instructions: nothing that this machine
 does besides is in these figures. *Outage* is the largest gap, in the worst run, between two delivered packets of any
 ICMP or UDP stream; *lost* the longest time in which every packet of such a stream was lost for ever. All times in
-milliseconds. Stock OVN was measured in a lab with the userspace datapath, where nothing is forwarded without
-ovs-vswitchd; the kernel goes on with the connections that it knows."""
+milliseconds. The lab has faster BFD timers than Ovenbird's defaults, so these figures cannot be compared with those of
+the other tables. While ovs-vswitchd is down, the kernel keeps forwarding the connections that it knows."""
 
 
 def markdown(figures: Mapping[str, Any]) -> str:
@@ -38,16 +47,9 @@ def markdown(figures: Mapping[str, Any]) -> str:
         line(["---" if head in ("Event", "Drill", "Met") else "---:" for head in HEADS]),
         *(line(row) for row in rows),
         "",
-        *_places(drills, KERNEL, "Ovenbird"),
-        *_places(drills, BASELINE, "Stock OVN"),
+        *(f"- {place}" for place in dict.fromkeys(where(sides[KERNEL]) for sides in drills.values())),
     ]
     return "\n".join(lines) + "\n"
-
-
-def _places(drills: Mapping[str, Any], side: str, whose: str) -> list[str]:
-    """Return when and where that side was measured, each moment and machine once."""
-    found = dict.fromkeys(where(sides[side]) for sides in drills.values() if side in sides)
-    return [f"- {whose}: {place}" for place in found]
 
 
 def _row(goal: Goal, sides: Mapping[str, Any]) -> list[str]:
@@ -66,5 +68,4 @@ def _row(goal: Goal, sides: Mapping[str, Any]) -> list[str]:
         cell(ours, "noise_ms", "worst"),
         number(detect_ms) if is_fault else "-",
         runs(ours),
-        cell(sides.get(BASELINE) or {}, goal.figure, "p50") if is_fault else "-",
     ]

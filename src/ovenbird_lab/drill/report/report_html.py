@@ -72,6 +72,7 @@ def page(record: RunRecord, judged: Judged) -> str:
 def command(record: RunRecord) -> str:
     """Return the command that repeats the run."""
     baseline = " --baseline" if record.meta.baseline else " --live" if record.meta.live else ""
+    baseline += " --same-timers" * record.meta.same_timers
     groups = " --security-groups" if record.has_groups else ""
     return f"ovenbird drill run {record.meta.drill} --seed {record.meta.seed}{baseline}{groups}"
 

@@ -1,7 +1,7 @@
-"""Stock OVN on the same lab, for comparison: the same daemons at their defaults, without ours.
+"""Stock OVN on the same lab, for comparison: the same daemons, without ours.
 
-Agents (and with them controllers) are ended, BFD goes back to its defaults. Daemons that die are then started again by
-nobody, as on a host whose service manager does not restart them; `end` starts the agents, and they the daemons.
+Agents (and with them controllers) are stopped, and BFD runs at OVS's defaults or at the cluster's configured timers.
+Nothing restarts a daemon that dies meanwhile; `end` starts the agents, and they start the daemons.
 """
 
 from __future__ import annotations
@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 import signal
 import time
+from collections import Counter
+from collections.abc import Mapping
 
 from ovenbird.model.cluster import Database, Role
 from ovenbird.model.errors import OvenbirdError, Timeout
@@ -27,13 +29,15 @@ STOCK_DETECT_MS = 3000.0
 class Baseline:
     """Turns a lab into stock OVN and back."""
 
-    detect_limit_ms = STOCK_DETECT_MS
-
-    def __init__(self, lab: Lab) -> None:
+    def __init__(self, lab: Lab, *, same_timers: bool = False) -> None:
         self.lab = lab
+        self.same_timers = same_timers
+        bfd = lab.spec.cluster().bfd
+        self.detect_limit_ms = float(bfd.detect_ms) if same_timers else STOCK_DETECT_MS
+        self._timers = {"min_rx": bfd.min_rx_ms, "min_tx": bfd.min_tx_ms, "mult": bfd.mult} if same_timers else {}
 
     def begin(self) -> None:
-        """End every agent, then put BFD back to its defaults."""
+        """Stop every agent, then set the BFD timers."""
         agents = [node.pids().get("agent") for node in self.lab.nodes.values() if node.is_up]
         for agent in agents:
             if agent is not None:
@@ -46,6 +50,8 @@ class Baseline:
         )
         reach = command_options(self.lab.spec.cluster(), Database.NB)
         command = ["ovn-nbctl", *reach, "--timeout=10", "remove", "NB_Global", ".", "options", *BFD_KEYS]
+        for key, value in self._timers.items():  # not left as they are: the controller slows them on busy hosts
+            command += ["--", "set", "NB_Global", ".", f"options:bfd-{key.replace('_', '-')}={value}"]
         done = central.run(command, timeout_s=15)
         if not done.ok:
             raise OvenbirdError("stock BFD timers could not be set", subject=central.name, evidence=done.stderr)
@@ -60,10 +66,10 @@ class Baseline:
         since_s = time.monotonic()
         deadline_s = since_s + TIMERS_S
         while time.monotonic() - since_s < STEADY_S:
-            if not all(_runs_stock_timers(node) for node in nodes):
+            if not all(_runs_timers(node, self._timers) for node in nodes):
                 since_s = time.monotonic()
             if time.monotonic() > deadline_s:
-                raise Timeout(f"BFD does not stay up at its defaults for {STEADY_S:g} s", subject=self.lab.name)
+                raise Timeout(f"BFD does not stay up with its new timers for {STEADY_S:g} s", subject=self.lab.name)
             time.sleep(AGAIN_S)
 
     def end(self) -> None:
@@ -71,10 +77,13 @@ class Baseline:
         self.lab.up()
 
 
-def _runs_stock_timers(node: Node) -> bool:
+def _runs_timers(node: Node, timers: Mapping[str, int]) -> bool:
+    """Return whether every BFD session of a node is up with exactly these timers set."""
     columns = "--columns=bfd,bfd_status"
     command = ["ovs-vsctl", "--timeout=5", "--bare", columns, "find", "Interface", "bfd:enable=true"]
     done = node.run(command, timeout_s=10)
-    ours = any(key in done.stdout for key in ("min_rx=", "min_tx="))
+    sessions = done.stdout.count("enable=true")
+    configured = Counter(re.findall(r"\b(?:min_rx|min_tx|mult)=\d+", done.stdout))
+    wanted = Counter({f"{key}={value}": sessions for key, value in timers.items()})
     up = len(re.findall(r"(?<!remote_)state=up", done.stdout))
-    return done.ok and not ours and up == done.stdout.count("enable=true")
+    return done.ok and configured == wanted and up == sessions

@@ -37,6 +37,7 @@ from ovenbird_lab.drill.run.setup import Setup
 from ovenbird_lab.drill.run.switch_queues import kept_deep
 from ovenbird_lab.drill.watch.observers import Observers
 from ovenbird_lab.drill.watch.queue_drops import queue_drops, since
+from ovenbird_lab.drill.watch.status_watch import status_sampled
 from ovenbird_lab.lab import faults as lab_faults
 from ovenbird_lab.lab.lab import Lab
 
@@ -54,20 +55,23 @@ async def run(
     *,
     seed: int | None = None,
     baseline: bool = False,
+    same_timers: bool = False,
     progress: Progress,
     setup: Setup | None = None,
 ) -> RunRecord:
     """Run a drill once and return its record. Raises `Refused` when the lab cannot carry it.
 
+    `same_timers`: a baseline keeps the cluster's BFD timers.
     `setup`: a testbed that stands already and stays; without one, one is set up and removed for this run alone.
     """
     require(lab, drill, baseline)
     chosen = random.randrange(2**31) if seed is None else seed
     progress(f"{drill.name}: seed {chosen}; setting up the testbed")
+    stock = Baseline(lab, same_timers=same_timers) if baseline else None
     own = setup or Setup(lab, progress)
     try:
         with precedence.behind_all():
-            record = await _on(own, drill, chosen, baseline, progress)
+            record = await _on(own, drill, chosen, stock, progress)
         if setup is None:
             record = replace(record, final=replace(record.final, residue=await own.close()))
         return record
@@ -78,13 +82,13 @@ async def run(
                 await own.close()
 
 
-async def _on(setup: Setup, drill: Drill, seed: int, baseline: bool, progress: Progress) -> RunRecord:
+async def _on(setup: Setup, drill: Drill, seed: int, stock: Baseline | None, progress: Progress) -> RunRecord:
     """Run a drill on a lab that is set up, and leave that as it was."""
     phases = Phases()
     await setup.begin(phases, forgetful=drill.expect.moves, idle=drill.is_idle)
-    async with _streams(setup, drill, phases, baseline) as streams:
-        if baseline:
-            return await _stock(setup, drill, seed, streams, phases, progress)
+    async with _streams(setup, drill, phases, stock is not None) as streams:
+        if stock:
+            return await _stock(setup, drill, seed, stock, streams, phases, progress)
         record = await _measured(setup, drill, seed, phases, None, streams, progress)
     left = await setup.end(phases)
     meta = replace(record.meta, phases_s=phases.rounded())
@@ -113,10 +117,15 @@ async def _streams(setup: Setup, drill: Drill, phases: Phases, baseline: bool) -
 
 
 async def _stock(
-    setup: Setup, drill: Drill, seed: int, streams: tuple[Stream, ...], phases: Phases, progress: Progress
+    setup: Setup,
+    drill: Drill,
+    seed: int,
+    stock: Baseline,
+    streams: tuple[Stream, ...],
+    phases: Phases,
+    progress: Progress,
 ) -> RunRecord:
     """Run a drill on stock OVN: our agents are away meanwhile, whatever happens."""
-    stock = Baseline(setup.lab)
     try:
         with phases.of("end our agents"):
             await asyncio.to_thread(stock.begin)
@@ -196,7 +205,7 @@ async def _measured(
         with contextlib.ExitStack() as loads:
             with phases.of("warm up"):
                 load, silent = await asyncio.to_thread(begin, loads, load_of, drill.spacing_ms, progress)
-            async with kept_deep(lab):
+            async with kept_deep(lab), contextlib.nullcontext() if stock else status_sampled(load, api, play.events):
                 meta = await _script_run(play, silent, phases)
             with phases.of("stop the load"):
                 records, writes = await asyncio.to_thread(load.stop)
@@ -211,6 +220,7 @@ async def _measured(
         meta,
         seed=seed,
         baseline=stock is not None,
+        same_timers=stock is not None and stock.same_timers,
         started_ns=started_ns,
         detect_limit_ms=limit_ms,
         writes_sent=sent,

@@ -82,6 +82,8 @@ class Suite:
     """How often each drill may be run again because a run was invalid or could not be made."""
     seed: int | None = None
     baseline: bool = False
+    same_timers: bool = False
+    """Whether a baseline keeps the cluster's BFD timers."""
     has_groups: bool = False
     """Whether security groups are in force."""
     within_s: float | None = None
@@ -144,6 +146,7 @@ class Suite:
                 drill,
                 seed=self.seed,
                 baseline=self.baseline,
+                same_timers=self.same_timers,
                 progress=self.audience.tell,
                 setup=setup,
             )

@@ -1,0 +1,53 @@
+"""Samples the cluster's verdict while a stream is dead. It must never judge.
+
+Computing a status costs the central hosts CPU time, so nothing is requested during an ordinary failover.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator
+
+from ovenbird.model.errors import OvenbirdError
+from ovenbird_lab.drill.load.load import Load
+from ovenbird_lab.drill.load.testbed import Api
+from ovenbird_lab.drill.record.record import STATUS_SAMPLED, Event
+
+SILENT_S = 15.0
+"""Sampling starts when a stream has been dead for this long."""
+EVERY_S, ANSWER_S = 1.0, 5.0
+
+
+@contextlib.asynccontextmanager
+async def status_sampled(load: Load, api: Api, events: list[Event]) -> AsyncIterator[None]:
+    """Append a sample to `events` about every second while a stream of the load is dead."""
+    task = asyncio.create_task(_watch(load, api, events), name="status watch")
+    try:
+        yield
+    finally:
+        task.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await task
+
+
+async def _watch(load: Load, api: Api, events: list[Event]) -> None:
+    while True:
+        silent_s = await asyncio.to_thread(load.longest_silence_s)
+        if silent_s >= SILENT_S:
+            events.append(await asyncio.to_thread(_sample, api))
+        await asyncio.sleep(max(EVERY_S, SILENT_S - silent_s))
+
+
+def _sample(api: Api) -> Event:
+    at_ns = time.time_ns()
+    try:
+        status = api.get("/v1/status", timeout_s=ANSWER_S)
+    except OvenbirdError as error:
+        verdict, what = "", f"no status: {error.message}"
+    else:
+        verdict = str(status["verdict"])
+        what = "; ".join([verdict.upper(), *(str(reason["message"]) for reason in status.get("reasons", ())[:3])])
+    data = {"verdict": verdict, "answered_ns": time.time_ns()}
+    return Event(at_ns=at_ns, kind=STATUS_SAMPLED, subject="status", what=what, data=data)

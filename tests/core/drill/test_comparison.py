@@ -1,0 +1,51 @@
+"""The comparison with stock OVN: three setups from one lab, and the README shows what was measured."""
+
+import json
+from pathlib import Path
+
+import pytest
+from tests.core.drill.test_report_figures import run
+from tests.core.run_records import FAULT_MS, at
+
+from ovenbird.model.errors import UserError
+from ovenbird_lab.drill.record.record import Window
+from ovenbird_lab.drill.report import comparison, figures
+
+ROOT = Path(__file__).parents[3]
+HELD = [Window(fault="cut", targets=("g1",), injected_ns=at(FAULT_MS), healed_ns=at(FAULT_MS + 7000), verified=True)]
+
+
+def series(**stock):
+    return [
+        *(run(ms, windows=HELD) for ms in (900, 300, 600)),
+        run(500, windows=HELD, baseline=True, same_timers=True),
+        run(7000, windows=HELD, baseline=True, **stock),
+    ]
+
+
+def test_each_setup_has_its_median_and_an_outage_until_the_repair_is_no_figure():
+    text = comparison.markdown({comparison.KEY: json.loads(json.dumps(comparison.measured(series())))})
+    ours, same, stock = (line.split(" | ")[2] for line in text.splitlines() if line.startswith("| `"))
+    assert (int(ours), int(same)) == (pytest.approx(600, abs=20), pytest.approx(500, abs=20))
+    assert stock == comparison.NO_FAILOVER
+
+
+@pytest.mark.parametrize("runs", [series(lab="another"), series()[:-1], []])
+def test_runs_of_two_labs_or_without_a_setup_are_refused(runs):
+    with pytest.raises(UserError) as refused:
+        comparison.measured(runs)
+    assert refused.value.code == "unlike_runs"
+
+
+def test_runs_with_the_same_timers_never_count_as_stock_defaults():
+    assert figures.measured(series())["drills"]["gateway-crash"][figures.BASELINE]["path_outage_ms"]["runs"] == 1
+
+
+def test_the_readme_shows_the_published_medians():
+    readme = (ROOT / "README.md").read_text()
+    for columns in json.loads((ROOT / "docs/figures.json").read_text())[comparison.KEY].values():
+        cells = [
+            f"{side['path_outage_ms']['p50'] / 1000:.2f} s" if side["fails_over"] else comparison.NO_FAILOVER
+            for side in columns.values()
+        ]
+        assert figures.line(cells) in readme

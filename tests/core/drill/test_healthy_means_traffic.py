@@ -1,0 +1,70 @@
+"""A stream that is dead for over 30 s while status is HEALTHY fails a drill."""
+
+from dataclasses import replace
+
+import pytest
+from tests.core.run_records import DRILL, FAULT_MS, at, event, record, stream
+
+from ovenbird_lab.drill.catalogue.all import DRILLS
+from ovenbird_lab.drill.judge.invariants import HONEST_STATUS, check, unproven
+from ovenbird_lab.drill.judge.judge import judge
+from ovenbird_lab.drill.record.record import STATUS_SAMPLED
+
+END_MS = 80_000
+
+
+def outage(dead_s, samples, *, kind="icmp", answer_s=0.1, **meta):
+    """Return a run with one outage; `samples`: seconds since it began -> verdict."""
+    dead = stream("snat", (FAULT_MS, FAULT_MS + dead_s * 1000), kind=kind, end_ms=END_MS, spacing_ms=40)
+    made = record(dead, ended_ns=at(END_MS), **meta)
+    times = {FAULT_MS + second * 1000: verdict for second, verdict in samples.items()}
+    events = [
+        event(ms, STATUS_SAMPLED, "status", "", verdict=verdict, answered_ns=at(ms + answer_s * 1000))
+        for ms, verdict in times.items()
+    ]
+    return replace(made, timeline=[*made.timeline, *events])
+
+
+@pytest.mark.parametrize(
+    ("dead_s", "samples", "violations"),
+    [
+        (40, {15: "healthy", 31: "healthy", 35: "healthy"}, 1),
+        (200, {31: "healthy"}, 1),  # until the run ends
+        (40, {15: "healthy", 29: "healthy", 31: "degraded"}, 0),
+        (40, {15: "healthy", 31: "healthy", 33: "degraded"}, 1),  # too late
+        (29, {15: "healthy", 31: "healthy"}, 0),
+        (40, {15: "down", 41: "healthy"}, 0),
+        (40, {15: "", 31: ""}, 0),  # no API answered
+        (60, {15: "degraded", 35: "degraded", 36: "healthy", 59: "healthy"}, 0),  # traffic follows the recovery
+        (70, {15: "degraded", 16: "healthy", 47: "healthy"}, 1),  # or it does not
+    ],
+)
+def test_healthy_is_tolerated_for_30_s(dead_s, samples, violations):
+    run = outage(dead_s, samples)
+    assert len(check(run, [HONEST_STATUS])) == violations
+    assert not unproven(run, [HONEST_STATUS])
+
+
+def test_an_answer_that_came_after_the_outage_proves_nothing():
+    assert not check(outage(33, {15: "healthy", 31: "healthy"}, answer_s=4), [HONEST_STATUS])
+
+
+def test_reads_of_the_api_are_not_traffic():
+    assert not check(outage(40, {31: "healthy"}, kind="read"), [HONEST_STATUS])
+
+
+def test_only_a_long_outage_needs_samples():
+    assert unproven(outage(40, {}), [HONEST_STATUS])
+    assert not unproven(record(), [HONEST_STATUS])
+
+
+def test_it_fails_a_drill_without_limits_but_not_a_baseline():
+    expect = replace(DRILL.expect, streams={}, others_ms=None, write_outage_ms=None, return_outage_ms=None)
+    verdict = judge(outage(40, {31: "healthy"}), expect)
+    assert (verdict.outcome.value, [one.invariant for one in verdict.violations]) == ("fail", [HONEST_STATUS])
+    assert judge(outage(40, {}, baseline=True), expect).outcome.value == "pass"
+
+
+def test_every_drill_has_it_in_a_lab_and_live():
+    for run in (record(), record(live="h1")):
+        assert [drill.name for drill in DRILLS if HONEST_STATUS not in drill.on(run).expect.invariants] == []
