@@ -8,7 +8,16 @@ from itertools import pairwise
 
 from ovenbird.host.wire.announcement import frame
 from ovenbird.host.wire.openflow import Change, flow_changes
-from ovenbird.plan.host.announcing import LATELY_S, OFFSETS_S, REFRESH_S, Announcement, Binding, Schedule, announcements
+from ovenbird.plan.host.announcing import (
+    LATELY_S,
+    OFFSETS_S,
+    REFRESH_S,
+    Announcement,
+    Binding,
+    Ingress,
+    Schedule,
+    announcements,
+)
 
 MAC, OTHER = "0a:00:00:00:00:01", "0a:00:00:00:00:02"
 
@@ -36,7 +45,7 @@ def test_every_address_that_ovn_would_announce_is_announced_on_its_network() -> 
             vlan=7,
         )
     )
-    assert found == {
+    assert found.keys() == {
         one("172.16.0.1", vlan=7),
         one("172.16.0.102", vlan=7),
         one("172.16.0.103", vlan=7, mac=OTHER),
@@ -44,12 +53,37 @@ def test_every_address_that_ovn_would_announce_is_announced_on_its_network() -> 
 
 
 def test_a_mac_without_ipv4_is_announced_by_itself_as_well() -> None:
-    assert announcements(switch(f"{MAC} fd00::1")) == {one("fd00::1"), one("")}
-    assert announcements(switch(f"{MAC} fd00::1", f"{MAC} 172.16.0.1")) == {one("fd00::1"), one("172.16.0.1")}
+    assert announcements(switch(f"{MAC} fd00::1")).keys() == {one("fd00::1"), one("")}
+    assert announcements(switch(f"{MAC} fd00::1", f"{MAC} 172.16.0.1")).keys() == {one("fd00::1"), one("172.16.0.1")}
 
 
 def test_a_switch_without_a_physical_network_announces_nothing() -> None:
-    assert announcements([each for each in switch(f"{MAC} 172.16.0.1") if each.type != "localnet"]) == frozenset()
+    assert announcements([each for each in switch(f"{MAC} 172.16.0.1") if each.type != "localnet"]) == {}
+
+
+def port(name: str, key: int, mac: str) -> Binding:
+    return Binding(logical_port=name, type="patch", datapath="r", datapath_key=9, port_key=key, addresses=mac)
+
+
+def test_an_address_follows_the_flow_of_its_own_datapath_and_port() -> None:
+    on_gateway, inner = 'is_chassis_resident("cr-out")', "0a:00:00:00:00:03"
+    outside = frozenset((f"{MAC} 172.16.0.1 {on_gateway}", f'{OTHER} 172.16.0.103 is_chassis_resident("vm3")'))
+    resides = frozenset((f"{inner} 10.0.0.1 {on_gateway}",))
+    found = announcements(
+        [
+            *(port("in", 1, MAC), port("out", 2, f"{MAC.upper()} 172.16.0.1/24"), port("vlan", 3, inner)),
+            Binding(logical_port="cr-out", type="chassisredirect", datapath="r", peer="out"),
+            *(Binding(logical_port=name, type="localnet", datapath=name) for name in ("public", "tagged")),
+            Binding(logical_port="to-out", type="patch", datapath="public", peer="out", nat_addresses=outside),
+            Binding(logical_port="to-vlan", type="patch", datapath="tagged", peer="vlan", nat_addresses=resides),
+        ]
+    )
+    assert {each.address: (owner.answering, owner.is_distributed) for each, owner in found.items()} == {
+        "172.16.0.1": (Ingress(9, 2, MAC), False),
+        "172.16.0.103": (Ingress(9, 2, OTHER), True),
+        "10.0.0.1": (Ingress(9, 2, MAC), False),
+    }
+    assert {(owner.port, owner.gateway) for owner in found.values()} == {("out", Ingress(9, 2, MAC))}
 
 
 def test_announcements_begin_at_once_repeat_and_go_on() -> None:
@@ -148,7 +182,7 @@ def test_a_mac_alone_is_announced_by_rarp() -> None:
 
 MONITORED = struct.pack("!HHII4x", 0xFFFF, 0, 0x2320, 2)
 TO_ROUTER = struct.pack("!I", 0x00000206) + bytes.fromhex("0a0000000001")
-BY_ITS_PORT = struct.pack("!II", 0x00011C04, 3)
+BY_ITS_PORT = struct.pack("!II", 0x00011C04, 3) + struct.pack("!IQ", 0x80000408, 7)
 
 
 def update(match: bytes) -> bytes:
@@ -160,7 +194,7 @@ def update(match: bytes) -> bytes:
 def test_a_cut_or_foreign_message_of_the_switch_says_nothing() -> None:
     told = update(BY_ITS_PORT + TO_ROUTER)
     found = list(flow_changes(MONITORED + told))
-    assert [(each.change, each.destination) for each in found] == [(Change.PRESENT, bytes.fromhex("0a0000000001"))]
+    assert [(each.change, each.ingress) for each in found] == [(Change.PRESENT, Ingress(7, 3, MAC))]
     assert list(flow_changes(MONITORED + told[:-1])) == []
     assert list(flow_changes(struct.pack("!HHII4x", 0xFFFF, 0, 0x2320, 0) + told)) == []
     assert list(flow_changes(b"")) == []
@@ -169,7 +203,7 @@ def test_a_cut_or_foreign_message_of_the_switch_says_nothing() -> None:
 def test_only_a_flow_that_lets_packets_in_by_the_routers_port_tells_who_carries_it() -> None:
     """Since OVN 23.09.2 every chassis has flows with the router's MAC address and no port."""
     told = update(TO_ROUTER) + update(TO_ROUTER + BY_ITS_PORT) + update(BY_ITS_PORT)
-    assert [each.destination for each in flow_changes(MONITORED + told)] == [None, bytes.fromhex("0a0000000001"), None]
+    assert [each.ingress for each in flow_changes(MONITORED + told)] == [None, Ingress(7, 3, MAC), None]
 
 
 def test_what_was_taken_lately_is_announced_anew_when_its_last_carrier_has_let_go() -> None:

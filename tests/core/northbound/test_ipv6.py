@@ -323,7 +323,7 @@ def test_what_compile_names_is_announced_beside_what_ovn_names() -> None:
             ),
         ]
     )
-    assert found == {
+    assert found.keys() == {
         Announcement("public_localnet", "ext", 7, "0a:00:00:00:00:01", address)
         for address in ("172.16.0.1", R1_ADDRESS)
     }

@@ -12,6 +12,8 @@ from tests.lab.cluster.gateway_watch import GatewayWatch
 from tests.lab.cluster.site import CENTRALS, FLOATING, OUTSIDE, OUTSIDE_VLAN, R1, Site, seconds_of
 from tests.waiting import eventually
 
+from ovenbird.plan.host.announcing import OFFSETS_S
+
 pytestmark = pytest.mark.lab
 
 FIRST_WITHIN_S = 2.0
@@ -111,3 +113,38 @@ async def test_the_outside_is_asked_until_its_answer_comes_here(site: Site) -> N
         assert site.status()["verdict"] == "degraded"
     await eventually(lambda: claim(site, before, mac).get("state") == "answered", within_s=90)
     site.settled()
+
+
+FOREIGN_MAC, FOREIGN = "00:16:3e:00:00:01", "172.16.0.77"
+ONE_MAC_ROUTER = f"""
+lr-add foreign -- ls-add foreign-ext -- ls-add foreign-int
+-- lrp-add foreign foreign-out {FOREIGN_MAC} {FOREIGN}/24 -- lrp-add foreign foreign-in {FOREIGN_MAC} 10.77.0.1/24
+-- lsp-add foreign-ext foreign-wire -- set Logical_Switch_Port foreign-wire type=localnet addresses=unknown
+   options:network_name=ext
+-- lsp-add foreign-ext foreign-to-out -- set Logical_Switch_Port foreign-to-out type=router addresses=router
+   options:router-port=foreign-out options:nat-addresses=router
+-- lsp-add foreign-int foreign-to-in -- set Logical_Switch_Port foreign-to-in type=router addresses=router
+   options:router-port=foreign-in
+-- lr-nat-add foreign snat {FOREIGN} 10.77.0.0/24
+-- lrp-set-gateway-chassis foreign-out g1 20 -- lrp-set-gateway-chassis foreign-out g2 10
+"""
+"""As Incus makes them: the inner and the outer port have one MAC address."""
+
+
+async def test_a_router_whose_ports_share_a_mac_is_announced_by_its_active_gateway_alone(breakable: Site) -> None:
+    def nbctl(words: str) -> None:
+        breakable.central().run(["ovn-nbctl", "--no-leader-only", *words.split()], timeout_s=20).checked()
+
+    out = ("-Q", "out", "arp", "and", "ether", "src", FOREIGN_MAC)
+    announced = f"who-has {FOREIGN} tell {FOREIGN}"
+    with breakable.capture("g1", "eth1", *out) as first, breakable.capture("g2", "eth1", *out) as second:
+        nbctl(ONE_MAC_ROUTER)
+        try:
+            await eventually(lambda: len(first.matching(announced)) >= len(OFFSETS_S) - 1, within_s=20)
+            assert second.lines == []
+            nbctl("lrp-set-gateway-chassis foreign-out g2 30")
+            # More than OVN itself ever sends.
+            await eventually(lambda: len(second.matching(announced)) > REPEATED, within_s=10)
+            assert breakable.fdb(FOREIGN_MAC) == "x-g2"
+        finally:
+            nbctl("lr-del foreign -- ls-del foreign-ext -- ls-del foreign-int")

@@ -12,14 +12,15 @@ import asyncio
 from collections.abc import AsyncIterator
 
 from ovenbird.model.cluster import Cluster, Database
-from ovenbird.ovsdb import Client, Replica
+from ovenbird.ovsdb import Client, Replica, Row
 from ovenbird.process.keys import tls_of
 
 TABLES = {
     "Port_Binding": (
         *("logical_port", "type", "datapath", "nat_addresses", "options", "tag", "external_ids"),
-        *("chassis", "mac"),
+        *("chassis", "mac", "tunnel_key"),
     ),
+    "Datapath_Binding": ("tunnel_key",),
     "HA_Chassis_Group": ("name", "ha_chassis"),
     "HA_Chassis": ("chassis",),
     "Chassis": ("name",),
@@ -64,25 +65,22 @@ class SouthboundRows:
         )
 
     def claimed_by_others(self, chassis: str) -> frozenset[str]:
-        """Return the MAC addresses of routers' ports outside that another one claims; none while SB is away."""
+        """Return the gateway ports that another chassis claims; none while SB is away."""
         if self._replica is None or not self._replica.synced:
             return frozenset()
         names = {uuid: row["name"] for uuid, row in self._replica.table("Chassis").items()}
         return frozenset(
-            str(next(iter(row["mac"]))).partition(" ")[0].lower()
+            _router_port(row)
             for row in self._replica.table("Port_Binding").values()
-            if row["type"] in (CLAIMED, PINNED) and row["mac"] and names.get(row["chassis"], chassis) != chassis
+            if row["type"] in (CLAIMED, PINNED) and names.get(row["chassis"], chassis) != chassis
         )
 
-    def unclaimed(self) -> dict[str, str]:
-        """Return the MAC addresses of routers' ports outside that nobody claims, by port; none while SB is away."""
+    def unclaimed(self) -> frozenset[str]:
+        """Return the distributed gateway ports that no chassis claims; none while SB is away."""
         if self._replica is None or not self._replica.synced:
-            return {}
-        return {
-            row["logical_port"]: str(next(iter(row["mac"]))).partition(" ")[0].lower()
-            for row in self._replica.table("Port_Binding").values()
-            if row["type"] == CLAIMED and not row["chassis"] and row["mac"]
-        }
+            return frozenset()
+        rows = self._replica.table("Port_Binding").values()
+        return frozenset(_router_port(row) for row in rows if row["type"] == CLAIMED and not row["chassis"])
 
     async def changes(self, *tables: str) -> AsyncIterator[Replica]:
         """Yield the rows as they are now, then after each change of one of these tables."""
@@ -94,3 +92,7 @@ class SouthboundRows:
                 if first or any(row.table in tables for row in change.rows):
                     first = False
                     yield self._replica
+
+
+def _router_port(row: Row) -> str:
+    return str(row["options"].get("distributed-port", row["logical_port"]))

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -28,7 +28,7 @@ from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Row
 from ovenbird.plan.declared.rows import ANNOUNCED6
-from ovenbird.plan.host.announcing import REASSERTED_S, Announcement, Binding, Held, Schedule, announcements
+from ovenbird.plan.host.announcing import REASSERTED_S, Announcement, Binding, Held, Owner, Schedule, announcements
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, provider_bridge
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ class Announcer:
         self._routed: Routed | None = None
         self._has_read = False
         self._woken = asyncio.Event()
-        self._known: frozenset[Announcement] = frozenset()
+        self._known: Mapping[Announcement, Owner] = {}
         self._schedule = Schedule()
         self._carried = Carried(layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt", self._woken.set)
         self._bridges: dict[str, Connection] = {}
@@ -93,7 +93,12 @@ class Announcer:
     @property
     def carried(self) -> frozenset[Announcement]:
         """What this host answers for, by the flows that there are."""
-        return frozenset(one for one in self.known if self._carried.holds(bytes.fromhex(one.mac.replace(":", ""))))
+        return frozenset(one for one in self.known if self._carried.holds(self._known[one].answering))
+
+    def gateway_port(self, one: Announcement) -> str:
+        """Return the router port whose active gateway answers for a known address; "" for a distributed one."""
+        owner = self._known[one]
+        return "" if owner.is_distributed else owner.port
 
     def look(self) -> None:
         """See again what is carried, and announce what is new."""
@@ -133,11 +138,12 @@ class Announcer:
 
     async def _watch_addresses(self) -> None:
         """Keep what is to be announced that of SB; while SB is away, what it was at last."""
-        async for replica in self._rows.changes("Port_Binding"):
-            known = announcements([_binding(row) for row in replica.table("Port_Binding").values()])
+        async for replica in self._rows.changes("Port_Binding", "Datapath_Binding"):
+            keys = {uuid: row["tunnel_key"] for uuid, row in replica.table("Datapath_Binding").items()}
+            known = announcements([_binding(row, keys) for row in replica.table("Port_Binding").values()])
             self._has_read = self._has_read or replica.synced
             if known != self._known:
-                gone, self._known = self._known - known, known
+                gone, self._known = self._known.keys() - known.keys(), known
                 self._woken.set()
                 await self._rules.forget(gone)
 
@@ -191,7 +197,7 @@ class Announcer:
                 await self._woken.wait()
 
     def _held(self) -> frozenset[Announcement]:
-        return frozenset(one for one in self.carried if one.mac not in self._rules.muted_macs)
+        return frozenset(one for one in self.carried if (one.localnet, one.mac) not in self._rules.muted)
 
     def _handed_over(self, now_s: float) -> set[Announcement]:
         """Return what others tell by now, and this gateway goes on forwarding for a moment."""
@@ -255,13 +261,17 @@ class Announcer:
         return self._bridges[bridge]
 
 
-def _binding(row: Row) -> Binding:
-    tag = row["tag"]
+def _binding(row: Row, datapath_keys: Mapping[str, int]) -> Binding:
+    tag, options = row["tag"], row["options"]
     return Binding(
         logical_port=row["logical_port"],
         type=row["type"],
         datapath=row["datapath"],
         nat_addresses=frozenset((*row["nat_addresses"], row["external_ids"].get(ANNOUNCED6, ""))) - {""},
-        physnet=row["options"].get("network_name", ""),
+        physnet=options.get("network_name", ""),
         vlan=tag if isinstance(tag, int) else 0,
+        datapath_key=datapath_keys.get(row["datapath"], 0),
+        port_key=row["tunnel_key"],
+        peer=options.get("peer") or options.get("distributed-port", ""),
+        addresses=min(row["mac"], default=""),
     )

@@ -54,11 +54,11 @@ class BridgeRules:
         self._layout = layout
         self._led_in: dict[Announcement, float] = {}
         """What frames are handed in for -> until when (monotonic)."""
-        self._muted: dict[str, set[str]] = {}
+        self._matches: dict[str, set[str]] = {}
         """Bridge -> what its flows match."""
         self._renewed_s = 0.0
-        self.muted_macs: frozenset[str] = frozenset()
-        """For whom nothing is said."""
+        self.muted: frozenset[tuple[str, str]] = frozenset()
+        """Localnet port and MAC address of what is muted."""
 
     async def close(self) -> None:
         """Let nothing of OVN out for `LASTS_S`."""
@@ -74,13 +74,13 @@ class BridgeRules:
 
     async def mute(self, those: Collection[Announcement]) -> None:
         """Have nothing said for these, and for no others; to be repeated while it should last."""
-        wanted, macs = self._from_routers(those), frozenset(one.mac for one in those)
+        wanted, muted = self._from_routers(those), frozenset((one.localnet, one.mac) for one in those)
         now_s = time.monotonic()
-        if (wanted, macs) == (self._muted, self.muted_macs) and now_s - self._renewed_s < RENEW_S:
+        if (wanted, muted) == (self._matches, self.muted) and now_s - self._renewed_s < RENEW_S:
             return
-        before, self._muted = self._muted, wanted
+        before, self._matches = self._matches, wanted
         # Who is no longer muted may be announced only when it may also answer.
-        self.muted_macs |= macs
+        self.muted |= muted
         for bridge in sorted(before.keys() | wanted.keys()):
             gone = before.get(bridge, set()) - wanted.get(bridge, set())
             lines = [f"delete_strict cookie={MUTED}/-1,priority=64500,{match}" for match in sorted(gone)]
@@ -88,7 +88,7 @@ class BridgeRules:
             lines += [f"{how},{match},actions=drop" for match in sorted(wanted.get(bridge, ()))]
             await change_flows(self._layout, bridge, lines, timeout_s=CHANGED_S)
         self._renewed_s = now_s
-        self.muted_macs = macs
+        self.muted = muted
 
     async def lead_in(self, carried: Collection[Announcement]) -> None:
         """Have what comes for these handed in for `LASTS_S`, whatever the bridge has learnt."""

@@ -2,8 +2,9 @@
 
 ovn-controller gives the flow that lets packets to a router's outer MAC address in only to the gateway that carries the
 router, and takes it away when it does not. These flows change with BFD at once; SB's Port_Binding says the same later,
-and not at all while SB is away. Such a flow matches the router's port. Since OVN 23.09.2, every chassis also has flows
-with the router's MAC address and no port, for "packet too big" from tunnels: they say nothing about who carries it.
+and not at all while SB is away. Datapath and port count as much as the MAC address: every chassis has such flows for a
+router's inner ports, which may have the same MAC address (Incus), and since OVN 23.09.2 flows without a port, for
+"packet too big" from tunnels.
 It must never take what was true before a lost connection for true.
 """
 
@@ -17,6 +18,7 @@ from pathlib import Path
 
 from ovenbird.host.wire.openflow import Change, Connection, FlowChange
 from ovenbird.model.errors import Unavailable
+from ovenbird.plan.host.announcing import Ingress
 
 FOLLOWED = "announce.flows_followed"
 UNFOLLOWED = "announce.flows_not_followed"
@@ -30,21 +32,21 @@ _log = logging.getLogger(__name__)
 
 
 class Carried:
-    """Follows the flows of one bridge. `macs` is empty while they cannot be followed."""
+    """Follows the flows of one bridge. Nothing is held while they cannot be followed."""
 
     def __init__(self, bridge: Path, on_change: Callable[[], None]) -> None:
         self._path = bridge
         self._on_change = on_change
-        self._flows: dict[bytes, bytes] = {}
-        self._count: Counter[bytes] = Counter()
+        self._flows: dict[bytes, Ingress] = {}
+        self._count: Counter[Ingress] = Counter()
         self._connection: Connection | None = None
         self._barriers: dict[int, asyncio.Future[None]] = {}
         self.is_followed = False
         """Whether the flows have been followed once; when they cannot be any more, nothing is carried."""
 
-    def holds(self, mac: bytes) -> bool:
-        """Whether this host answers for a MAC address."""
-        return self._count[mac] > 0
+    def holds(self, ingress: Ingress) -> bool:
+        """Whether this host admits packets for a MAC address at a router port."""
+        return self._count[ingress] > 0
 
     async def refresh(self) -> bool:
         """Return once all that has changed up to this moment is known; False if that cannot be found out."""
@@ -89,16 +91,16 @@ class Carried:
     def _take(self, changes: list[FlowChange]) -> None:
         changed = False
         for flow in changes:
-            if flow.destination is None:
+            if flow.ingress is None:
                 continue
             changed = True
             if flow.change is Change.PRESENT and flow.identity not in self._flows:
-                self._flows[flow.identity] = flow.destination
-                self._count[flow.destination] += 1
+                self._flows[flow.identity] = flow.ingress
+                self._count[flow.ingress] += 1
             elif flow.change is Change.GONE and self._flows.pop(flow.identity, None) is not None:
-                self._count[flow.destination] -= 1
-                if not self._count[flow.destination]:
-                    del self._count[flow.destination]
+                self._count[flow.ingress] -= 1
+                if not self._count[flow.ingress]:
+                    del self._count[flow.ingress]
         if changed:
             self._on_change()
 

@@ -85,7 +85,7 @@ class Isolated:
             if now.silent:
                 await self._rules.close()
             left = self._left_behind.look()
-            if left or now.wary or now.alone_since_s is not None or self._rules.muted_macs:
+            if left or now.wary or now.alone_since_s is not None or self._rules.muted:
                 await self._mute(now, left)
             if before.silent and not now.silent:
                 await self._rules.open()
@@ -103,10 +103,10 @@ class Isolated:
         steady, self._carried = carried & self._carried, carried
         self._quiet = muted(known, steady, self._quiet, now)
         quiet = self._quiet | left
-        if quiet or self._rules.muted_macs:
-            before = self._rules.muted_macs
+        if quiet or self._rules.muted:
+            before = self._rules.muted
             await self._rules.mute(quiet)
-            if self._rules.muted_macs != before:
+            if self._rules.muted != before:
                 self._announcer.look()
                 if left:
                     _log.warning(LEFT_BEHIND, extra={"addresses": len(left)})

@@ -32,8 +32,8 @@ class LeftBehind:
         """Return for what nothing is to be said."""
         now_s = time.monotonic()
         works = self._works()
-        macs = frozenset() if works else self._rows.claimed_by_others(self._name)
-        carried = self._announcer.carried if macs else frozenset()
-        elsewhere = {one for one in carried if one.mac in macs}
+        ports = frozenset() if works else self._rows.claimed_by_others(self._name)
+        carried = self._announcer.carried if ports else frozenset()
+        elsewhere = {one for one in carried if self._announcer.gateway_port(one) in ports}
         self._since_s = left_behind(carried, elsewhere, works, self._since_s, now_s)
         return frozenset(one for one, since_s in self._since_s.items() if now_s - since_s >= LEFT_BEHIND_S)

@@ -78,8 +78,8 @@ class Recompute:
         while True:
             now_s = time.monotonic()
             unclaimed = self._rows.unclaimed()
-            carried = {one.mac for one in self._announcer.carried} if unclaimed else set()
-            since_s = {port: since_s.get(port, now_s) for port, mac in unclaimed.items() if mac in carried}
+            carried = set(map(self._announcer.gateway_port, self._announcer.carried)) if unclaimed else set()
+            since_s = {port: since_s.get(port, now_s) for port in unclaimed & carried}
             if any(now_s - at_s >= UNCLAIMED_S for at_s in since_s.values()):
                 await self._ask(UNCLAIMED, {"ports": len(since_s), "first": min(since_s)})
                 since_s.clear()

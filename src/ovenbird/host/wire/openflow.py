@@ -17,6 +17,7 @@ from types import TracebackType
 from typing import Self
 
 from ovenbird.model.errors import Unavailable
+from ovenbird.plan.host.announcing import Ingress
 
 VERSION = 1
 _HELLO, _ERROR, _ECHO_REQUEST, _ECHO_REPLY, _PACKET_OUT = 0, 1, 2, 3, 13
@@ -44,6 +45,8 @@ _ETHERNET_DESTINATION = 0x00000206
 """NXM_OF_ETH_DST without a mask."""
 _INPORT = 0x00011C04
 """NXM_NX_REG14 without a mask: the logical port by which a packet comes in (ovn-architecture(7))."""
+_DATAPATH = 0x80000408
+"""OXM_OF_METADATA without a mask: the logical datapath."""
 HANDSHAKE_S = 2.0
 
 
@@ -61,8 +64,8 @@ class FlowChange:
     change: Change
     identity: bytes
     """Priority and match: the same for the same flow."""
-    destination: bytes | None
-    """MAC address that its packets must be sent to, if they must come in by one logical port as well; else None."""
+    ingress: Ingress | None
+    """None unless it matches one datapath, one logical port and one destination MAC address."""
 
 
 def flow_changes(body: bytes) -> Iterator[FlowChange]:
@@ -81,22 +84,22 @@ def flow_changes(body: bytes) -> Iterator[FlowChange]:
             _, _, _, priority, _, _, match_length, _ = _UPDATE.unpack_from(body, at)
             match = body[at + _UPDATE.size : at + _UPDATE.size + match_length]
             change = Change.GONE if event == _EVENT_DELETED else Change.PRESENT
-            yield FlowChange(change, struct.pack("!H", priority) + match, _destination(match))
+            yield FlowChange(change, struct.pack("!H", priority) + match, _ingress(match))
         at += length
 
 
-def _destination(match: bytes) -> bytes | None:
+def _ingress(match: bytes) -> Ingress | None:
     at = 0
-    destination = None
-    has_inport = False
+    fields: dict[int, bytes] = {}
     while at + 4 <= len(match):
         (header,) = struct.unpack_from("!I", match, at)
         length = header & 0xFF
-        if header == _ETHERNET_DESTINATION:
-            destination = match[at + 4 : at + 4 + length]
-        has_inport = has_inport or header == _INPORT
+        fields[header] = match[at + 4 : at + 4 + length]
         at += 4 + length
-    return destination if has_inport else None
+    if not fields.keys() >= {_DATAPATH, _INPORT, _ETHERNET_DESTINATION}:
+        return None
+    mac = fields[_ETHERNET_DESTINATION].hex(":")
+    return Ingress(int.from_bytes(fields[_DATAPATH]), int.from_bytes(fields[_INPORT]), mac)
 
 
 def packet_out(in_port: int, frame: bytes, rule: int = NORMAL) -> bytes:

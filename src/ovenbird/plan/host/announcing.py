@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_address
 from zlib import crc32
@@ -28,6 +28,7 @@ what those carry that it misses first: it announces that, and falls silent. The 
 LATELY_S = 5.0
 """Longer than a gateway that lost an address may go on forwarding for it (`ovenbird.host.gateway.move_pause`)."""
 _MAC = re.compile(r"([0-9a-f]{2}:){5}[0-9a-f]{2}$", re.IGNORECASE)
+_RESIDENT = re.compile(r'is_chassis_resident\("(.+)"\)')
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -64,24 +65,79 @@ class Binding:
     """Each "MAC ADDRESS... [is_chassis_resident("PORT")]", from OVN and, for IPv6, from compile."""
     physnet: str = ""
     vlan: int = 0
+    datapath_key: int = 0
+    port_key: int = 0
+    """Tunnel keys, by which OpenFlow knows the datapath and the port; 0 is no valid key."""
+    peer: str = ""
+    """The router port behind a switch port, or the one that a chassisredirect port stands for."""
+    addresses: str = ""
+    """Of a router port: "MAC NETWORK..."."""
 
 
-def announcements(bindings: Collection[Binding]) -> frozenset[Announcement]:
+@dataclass(frozen=True, slots=True)
+class Ingress:
+    """What a flow that admits packets to a router matches. A MAC address alone is not unique among router ports."""
+
+    datapath_key: int
+    port_key: int
+    mac: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Owner:
+    """The router that an announced address belongs to."""
+
+    port: str
+    """The router port whose chassis is the active gateway."""
+    gateway: Ingress
+    """Only the active gateway has this flow."""
+    answering: Ingress
+    """Only the chassis that answers for the address has this flow."""
+    networks: tuple[str, ...] = ()
+    """The router's own addresses on that network, with prefix lengths."""
+
+    @property
+    def is_distributed(self) -> bool:
+        """Whether the workload's chassis answers for the address, not the gateway."""
+        return self.answering != self.gateway
+
+
+_NO_PORT = Binding(logical_port="", type="", datapath="")
+
+
+def announcements(bindings: Collection[Binding]) -> dict[Announcement, Owner]:
     """Return all that is to be announced by whoever carries it.
 
     A MAC address that has no IPv4 address is announced by itself as well: nobody would ask for it by ARP.
     """
+    ports = {binding.logical_port: binding for binding in bindings}
     wires: dict[str, list[Binding]] = {}
     for binding in bindings:
         if binding.type == "localnet":
             wires.setdefault(binding.datapath, []).append(binding)
-    found: set[Announcement] = set()
+    found: dict[Announcement, Owner] = {}
     for binding in bindings:
         for wire in wires.get(binding.datapath, ()) if binding.nat_addresses else ():
-            for mac, addresses in _by_mac(binding.nat_addresses).items():
-                names = addresses if any("." in address for address in addresses) else {*addresses, ""}
-                found |= {Announcement(wire.logical_port, wire.physnet, wire.vlan, mac, name) for name in names}
-    return frozenset(found)
+            for mac, words in _by_mac(binding.nat_addresses).items():
+                owner = _owner(mac, words, ports.get(binding.peer, _NO_PORT), ports)
+                addresses = set(filter(_is_address, words))
+                for name in addresses if any("." in address for address in addresses) else {*addresses, ""}:
+                    found[Announcement(wire.logical_port, wire.physnet, wire.vlan, mac, name)] = owner
+    return found
+
+
+def _owner(mac: str, words: Iterable[str], peer: Binding, ports: Mapping[str, Binding]) -> Owner:
+    """Return the owner of a MAC address behind the router port `peer`.
+
+    A port with `reside-on-redirect-chassis` admits packets on every chassis: it follows the gateway port that it names.
+    """
+    named = (ports.get(match[1], _NO_PORT) for word in sorted(words) if (match := _RESIDENT.fullmatch(word)))
+    redirect = next((each for each in named if each.type == "chassisredirect"), None)
+    port = ports.get(redirect.peer, _NO_PORT) if redirect else peer
+    gateway = Ingress(port.datapath_key, port.port_key, port.addresses.partition(" ")[0].lower())
+    answering = gateway if redirect else Ingress(port.datapath_key, port.port_key, mac)
+    networks = tuple(peer.addresses.split()[1:])
+    return Owner(port=port.logical_port, gateway=gateway, answering=answering, networks=networks)
 
 
 def _by_mac(nat_addresses: Iterable[str]) -> dict[str, set[str]]:
@@ -89,7 +145,7 @@ def _by_mac(nat_addresses: Iterable[str]) -> dict[str, set[str]]:
     for text in nat_addresses:
         mac, *rest = text.split() or [""]
         if _MAC.fullmatch(mac):
-            found.setdefault(mac.lower(), set()).update(word for word in rest if _is_address(word))
+            found.setdefault(mac.lower(), set()).update(rest)
     return found
 
 
@@ -132,10 +188,11 @@ class Schedule:
             if now_s - progress.since_s <= LATELY_S:
                 progress.since_s = progress.next_s = now_s
 
-    def again(self, now_s: float) -> None:
-        """Send everything once more now."""
-        for progress in self._there.values():
-            progress.next_s = min(progress.next_s, now_s)
+    def again(self, now_s: float, only: Collection[Announcement] | None = None) -> None:
+        """Send everything once more now, or only some."""
+        for one, progress in self._there.items():
+            if only is None or one in only:
+                progress.next_s = min(progress.next_s, now_s)
 
     def due(self, now_s: float, unlearnt: Collection[str] = ()) -> list[Announcement]:
         """Return what should be sent now, the newest first; it counts as sent. `unlearnt`: MACs nobody knows yet.
