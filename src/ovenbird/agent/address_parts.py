@@ -1,14 +1,42 @@
-"""Wires the tasks that check a chassis' addresses."""
+"""Wires the tasks that check a gateway's external addresses."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from dataclasses import replace
+
+from ovenbird.agent.address_survey import AddressSurvey
 from ovenbird.agent.sections import Section
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.gateway.address_probing import AddressProbing
+from ovenbird.host.gateway.announcer import Announcer
+from ovenbird.model.address_facts import SURVEY_MARK
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import Client
+from ovenbird.ovsdb import Client, Replica
 
 
 def address_parts(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
     """Return the tasks, and what they report."""
     return Section({}, lambda facts: facts)
+
+
+def address_section(
+    host: Host, chassis: Chassis, client: Client, announcer: Announcer, may_probe: Callable[[], bool]
+) -> Section:
+    """Return the tasks that probe external addresses, and what they report. A routed network has no link to probe."""
+    if not host.uplinks:
+        return Section({}, lambda facts: facts)
+    probing = AddressProbing(host, announcer, may_probe, chassis.news)
+    survey = AddressSurvey(host.name, chassis.news)
+
+    async def run_surveys() -> None:
+        async with Replica(client, {"Cluster": ("marks",)}) as replica:
+            async for _ in replica.changes():
+                rows = replica.table("Cluster").values() if replica.has("Cluster", "marks") else ()
+                await survey.obey(next((row["marks"].get(SURVEY_MARK, "") for row in rows), ""))
+
+    return Section(
+        {"address-probes": probing.run, "address-surveys": run_surveys},
+        lambda facts: replace(facts, addresses=replace(probing.report(), survey=survey.report)),
+    )

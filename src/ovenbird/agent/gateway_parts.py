@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
+from ovenbird.agent.address_parts import address_section
+from ovenbird.agent.sections import Section
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
@@ -38,6 +40,7 @@ class GatewayParts:
     outside: NextHopConfirmation
     carried: Callable[[], int]
     """How many routers' ports this gateway carries, or still forwards for."""
+    addresses: Section
 
 
 def gateway_parts(
@@ -82,4 +85,5 @@ def gateway_parts(
         "recompute": Recompute(host.name, chassis, rows, announcer).run,
         "handover": partial(moves.run, announcer),
     }
-    return GatewayParts(parts, outside, lambda: len(rows.claimed_by(host.name)) + moves.holding)
+    addresses = address_section(host, chassis, client, announcer, lambda: is_ours() and not isolated.is_silent)
+    return GatewayParts(parts, outside, lambda: len(rows.claimed_by(host.name)) + moves.holding, addresses)

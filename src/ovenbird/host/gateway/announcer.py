@@ -95,6 +95,28 @@ class Announcer:
         """What this host answers for, by the flows that there are."""
         return frozenset(one for one in self.known if self._carried.holds(self._known[one].answering))
 
+    @property
+    def active(self) -> dict[Announcement, Owner]:
+        """The addresses of the routers that are active here and not muted, distributed floating IPs included."""
+        return {
+            one: owner
+            for one, owner in self._known.items()
+            if self._carried.holds(owner.gateway) and (one.localnet, one.mac) not in self._rules.muted
+        }
+
+    @property
+    def why_unsure(self) -> str:
+        """Why it is not known which routers are active here; "" if it is."""
+        if not self._carried.is_connected:
+            return f"the flows of {INTEGRATION_BRIDGE} cannot be read"
+        return "" if self._has_read else "its agent has not read SB"
+
+    def announce_again(self, those: Collection[Announcement]) -> None:
+        """Announce these once more, if this host still answers for them."""
+        if those:
+            self._schedule.again(time.monotonic(), those)
+            self._woken.set()
+
     def gateway_port(self, one: Announcement) -> str:
         """Return the router port whose active gateway answers for a known address; "" for a distributed one."""
         owner = self._known[one]

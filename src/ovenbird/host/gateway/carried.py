@@ -44,6 +44,11 @@ class Carried:
         self.is_followed = False
         """Whether the flows have been followed once; when they cannot be any more, nothing is carried."""
 
+    @property
+    def is_connected(self) -> bool:
+        """Whether the flows are followed right now."""
+        return self._connection is not None
+
     def holds(self, ingress: Ingress) -> bool:
         """Whether this host admits packets for a MAC address at a router port."""
         return self._count[ingress] > 0

@@ -9,7 +9,8 @@ else, and to everybody once it does not.
 Must never send an address of ours, nor more than one probe per call and target.
 
 The same kind of socket, listening to an uplink *before* Open vSwitch takes its frames, hears answers to questions that
-were asked in a router's name (`host/gateway/next_hop_confirmation.py`).
+were asked in a router's name (`host/gateway/next_hop_confirmation.py`), and probes for address conflicts
+(`host/gateway/address_probing.py`).
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from dataclasses import dataclass
 from ovenbird.host.wire.frame_filter import BYTE, DROP, HALF, IF, IF_BIT, TAKE, WORD, Instruction, only_if, take_only
 from ovenbird.host.wire.icmpv6 import ICMPV6, NEIGHBOR_ADVERTISEMENT, advertised, solicitation
 from ovenbird.host.wire.ip_packet import ETH_P_IPV6
+from ovenbird.plan.host.address_watch import UNSPECIFIED
 
 ETH_P_ALL = 0x0003
 ETH_P_ARP = 0x0806
@@ -56,13 +58,13 @@ class Target:
         return ":" in self.address
 
 
-def request(target: Target, source: bytes, destination: bytes = BROADCAST) -> bytes:
+def request(target: Target, source: bytes, destination: bytes = BROADCAST, sender: str = UNSPECIFIED) -> bytes:
     """Return the frame of a probe (RFC 826, RFC 4861; IEEE 802.1Q for the tag)."""
     tag = struct.pack("!HH", ETH_P_8021Q, target.vlan) if target.vlan else b""
     if target.is_ipv6:
         return solicitation(source, target.address, destination if destination != BROADCAST else None, tag)
     head = destination + source + tag + struct.pack("!H", ETH_P_ARP)
-    body = struct.pack("!HHBBH", 1, 0x0800, 6, 4, _REQUEST) + source + bytes(4) + bytes(6)
+    body = struct.pack("!HHBBH", 1, 0x0800, 6, 4, _REQUEST) + source + socket.inet_aton(sender) + bytes(6)
     return (head + body + socket.inet_aton(target.address)).ljust(_MIN_FRAME, b"\0")
 
 
@@ -77,6 +79,8 @@ class Reply:
     """Hardware address of who answers."""
     ago_s: float = 0.0
     """How long ago the kernel got it: this process may have been busy with something else."""
+    asker: str = UNSPECIFIED
+    """Sender address of the ARP request that it answers."""
 
 
 def reply(frame: bytes, vlan: int = 0, ago_s: float = 0.0) -> Reply | None:
@@ -85,7 +89,9 @@ def reply(frame: bytes, vlan: int = 0, ago_s: float = 0.0) -> Reply | None:
         return Reply(frame[:6], Target(told[0], vlan), told[1], ago_s)
     if len(frame) < 42 or frame[12:22] != struct.pack("!HHHBBH", ETH_P_ARP, 1, 0x0800, 6, 4, _REPLY):
         return None
-    return Reply(frame[:6], Target(socket.inet_ntoa(frame[28:32]), vlan), frame[22:28], ago_s)
+    return Reply(
+        frame[:6], Target(socket.inet_ntoa(frame[28:32]), vlan), frame[22:28], ago_s, socket.inet_ntoa(frame[38:42])
+    )
 
 
 def answers_to(own: bytes, *, ipv6: bool) -> list[Instruction]:
@@ -149,9 +155,9 @@ class ArpSocket:
         """Close it."""
         self._socket.close()
 
-    def send(self, target: Target, destination: bytes = BROADCAST) -> None:
+    def send(self, target: Target, destination: bytes = BROADCAST, *, sender: str = UNSPECIFIED) -> None:
         """Send one probe."""
-        self._socket.send(request(target, self.own, destination))
+        self._socket.send(request(target, self.own, destination, sender))
 
     def answers(self) -> list[tuple[Target, bytes]]:
         """Return who has answered us since the last call, and with which hardware address."""

@@ -282,6 +282,8 @@ class Snapshot:
     """By host; only those whose agents do not report."""
     running: Running = field(default_factory=Running)
     load_balancers: tuple[LoadBalancerView, ...] = ()
+    address_owners: Mapping[tuple[str, str], str] = field(default_factory=dict)
+    """Localnet port and an IP or MAC address with a conflict -> Kind/name of its owner."""
     databases: tuple[DatabaseView, ...] = ()
     pacemaker: PacemakerReport | None = None
     """The observer's own, beside active-backup databases; None where it was not asked, or did not answer."""

@@ -1,0 +1,99 @@
+"""Probes the addresses of the routers that are active on this gateway, to find other machines that answer for them.
+
+Probes leave by the uplink itself, with its MAC address, so no switch or ARP cache learns a router's address from them.
+`plan.host.address_watch` decides what is sent and what the answers mean.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Iterable, Iterator
+
+from ovenbird.host.gateway.announcer import Announcer
+from ovenbird.host.wire.arp_probe import ArpSocket, Target
+from ovenbird.model.address_facts import AddressesReport, Unchecked
+from ovenbird.model.cluster import Host
+from ovenbird.model.lenient_json import to_json
+from ovenbird.plan.host.address_watch import TURN_S, AddressWatch, Probe
+
+CONFLICT = "address.conflict"
+RESOLVED = "address.conflict_resolved"
+STUCK_S = 5 * TURN_S
+
+_log = logging.getLogger(__name__)
+
+
+class AddressProbing:
+    """The probes of one gateway."""
+
+    def __init__(self, host: Host, announcer: Announcer, may_probe: Callable[[], bool], news: asyncio.Event) -> None:
+        """`may_probe`: false while this gateway has flows for routers that may rightly be active elsewhere."""
+        self._uplinks = host.uplinks
+        self._announcer = announcer
+        self._may_probe = may_probe
+        self._news = news
+        self._watch = AddressWatch()
+        self._sockets: dict[str, ArpSocket] = {}
+        self._unchecked: dict[str, Unchecked] = {}
+        self._turned_s = time.monotonic()
+        self._stuck = Unchecked(why="its probes do not run", since_s=time.time())
+
+    def report(self) -> AddressesReport:
+        """Return what was found, for the host's facts."""
+        if time.monotonic() - self._turned_s > STUCK_S:
+            return AddressesReport(unchecked=dict.fromkeys(self._uplinks, self._stuck))
+        return AddressesReport(conflicts=self._watch.conflicts, unchecked=dict(self._unchecked))
+
+    async def run(self) -> None:
+        """Probe until cancelled."""
+        try:
+            while True:
+                before = set(self._watch.conflicts)
+                self._turn(time.monotonic())
+                self._turned_s, self._stuck = time.monotonic(), Unchecked(why=self._stuck.why, since_s=time.time())
+                for conflict in before.symmetric_difference(self._watch.conflicts):
+                    _log.warning(RESOLVED if conflict in before else CONFLICT, extra=to_json(conflict))
+                    self._news.set()
+                await asyncio.sleep(TURN_S)
+        finally:
+            while self._sockets:
+                self._sockets.popitem()[1].close()
+
+    def _turn(self, now_s: float) -> None:
+        active = {one: owner for one, owner in self._announcer.active.items() if one.physnet in self._uplinks}
+        self._watch.watch(active, now_s)
+        troubles = dict.fromkeys(self._uplinks, self._announcer.why_unsure)
+        answers = [each for physnet in self._uplinks for each in self._answers(physnet, troubles)]
+        if self._may_probe():
+            # A second gateway's answer has turned the switches to it: turn them back.
+            self._announcer.announce_again(self._watch.hear(answers, now_s))
+            self._send(self._watch.due(now_s), troubles)
+        self._unchecked = {
+            physnet: Unchecked(why=why, since_s=self._unchecked.get(physnet, Unchecked(since_s=time.time())).since_s)
+            for physnet, why in troubles.items()
+            if why
+        }
+
+    def _answers(self, physnet: str, troubles: dict[str, str]) -> Iterator[tuple[Probe, str]]:
+        try:
+            if physnet not in self._sockets:
+                self._sockets[physnet] = ArpSocket(self._uplinks[physnet], ipv6=True)
+            for reply in self._sockets[physnet].replies():
+                yield Probe(physnet, reply.who.vlan, reply.who.address, reply.asker), reply.mac.hex(":")
+        except OSError as error:
+            troubles[physnet] = self._broken(physnet, error)
+
+    def _send(self, probes: Iterable[Probe], troubles: dict[str, str]) -> None:
+        for probe in probes:
+            try:
+                if (uplink := self._sockets.get(probe.physnet)) is not None:
+                    uplink.send(Target(probe.address, probe.vlan), sender=probe.sender)
+            except OSError as error:
+                troubles[probe.physnet] = self._broken(probe.physnet, error)
+
+    def _broken(self, physnet: str, error: OSError) -> str:
+        if (uplink := self._sockets.pop(physnet, None)) is not None:
+            uplink.close()
+        return f"{self._uplinks[physnet]}: {error.strerror}"
