@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from starlette.applications import Starlette
@@ -22,6 +23,7 @@ from ovenbird.api.check import checked
 from ovenbird.api.connections import USER
 from ovenbird.api.connectivity import Connectivity
 from ovenbird.api.events import EventCalls, event_calls
+from ovenbird.api.foreign_routers import foreign_routers
 from ovenbird.api.hosts.database_model import database_model_calls
 from ovenbird.api.hosts.encryption import encryption_routes
 from ovenbird.api.hosts.hosts import Hosts, host_routes
@@ -38,6 +40,7 @@ from ovenbird.api.ports import attachments_json, guests_json, where_bound
 from ovenbird.api.restoring import check_cluster, restore, stored
 from ovenbird.api.rule_counts import CALL_S as COUNTS_S
 from ovenbird.api.rule_counts import RuleCounts
+from ovenbird.api.running import guarded, reported_interfaces, require_no_guest
 from ovenbird.api.trace import CALL_S, Tracer
 from ovenbird.api.upgrade import upgrade_calls
 from ovenbird.controller.declared.journal import Asker, asker
@@ -71,10 +74,12 @@ class Api:
         """Declare objects."""
         body = await json_body(request)
         files = field(body, "documents", list)
-        dry_run = field(body, "dry_run", bool, default=False)
+        dry_run, force = _flag(body, "dry_run"), _flag(body, "force")
         documents = await asyncio.to_thread(parsed, files)
         arithmetic = await self._hosts.check_roles(documents)
-        outcome = await self._store.apply(documents, dry_run=dry_run)
+        interfaces = None if force else reported_interfaces(self._service)
+        apply = partial(self._store.apply, documents, dry_run=dry_run, interfaces=interfaces)
+        outcome = await guarded(self._service, lambda guard: apply(guard=guard), force=force)
         return await asyncio.to_thread(outcome_json, replace(outcome, warnings=(*outcome.warnings, *arithmetic)))
 
     async def restore(self, request: Request) -> Any:
@@ -85,18 +90,21 @@ class Api:
         if not dry_run:
             await self._store.ready(READ_S)
             check_cluster(self._store, field(body, "cluster", str, default=""))
-        outcome = await restore(self._store, then, dry_run=dry_run)
+        outcome = await restore(self._service, then, dry_run=dry_run, force=_flag(body, "force"))
         return await asyncio.to_thread(outcome_json, outcome)
 
     async def delete(self, request: Request) -> Any:
         """Take objects out of what is declared."""
         body = await json_body(request)
-        dry_run = field(body, "dry_run", bool, default=False)
+        dry_run, force = _flag(body, "dry_run"), _flag(body, "force")
         if "documents" in body:
             keys = [each.key for each in await asyncio.to_thread(parsed, field(body, "documents", list))]
         else:
             keys = keys_of(field(body, "objects", list))
-        return await asyncio.to_thread(outcome_json, await self._store.delete(keys, dry_run=dry_run))
+        outcome = await guarded(
+            self._service, lambda guard: self._store.delete(keys, dry_run=dry_run, guard=guard), force=force
+        )
+        return await asyncio.to_thread(outcome_json, outcome)
 
     async def objects(self, request: Request) -> Any:
         """List what is declared."""
@@ -154,12 +162,15 @@ class Api:
     async def guests(self, request: Request) -> Any:
         """List the guests that have plugged themselves in."""
         await self._store.ready(READY_S)
-        return {"guests": await guests_json(self._service)}
+        return {"guests": guests_json(self._service)}
 
     async def attach(self, request: Request) -> Any:
         """Want a port on a node."""
         body = await json_body(request)
         port, node, spec = field(body, "port", str), field(body, "node", str), field(body, "spec", dict, default={})
+        if not _flag(body, "force"):
+            await self._store.ready(READY_S)
+            await require_no_guest(self._service, port, node)
         return (await self._store.attach(port, node, spec)).to_json()
 
     async def detach(self, request: Request) -> Any:
@@ -169,15 +180,15 @@ class Api:
 
     async def gateways(self, request: Request) -> Any:
         """List gateways and the routers that they carry."""
-        return (await self._gateways.view()).to_json()
+        return (await self._gateways.view()).to_json() | foreign_routers(self._service.running.now())
 
     async def drain(self, request: Request) -> Any:
         """Have a gateway carry nothing."""
         refuse_paused(self._service)
         body = await json_body(request)
-        return (
-            await self._gateways.drain(field(body, "node", str), force=_flag(body, "force"), **_dry(body))
-        ).to_json()
+        node = field(body, "node", str)
+        outcome = await self._gateways.drain(node, force=_flag(body, "force"), **_dry(body))
+        return outcome.to_json() | foreign_routers(self._service.running.now(), node)
 
     async def undrain(self, request: Request) -> Any:
         """Let a gateway carry routers again."""

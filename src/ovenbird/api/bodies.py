@@ -29,6 +29,8 @@ class Apply:
 
     documents: list[File]
     dry_run: bool = False
+    force: bool = False
+    """Also if that cuts off running workloads."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +47,8 @@ class Delete:
 
     objects: list[Named]
     dry_run: bool = False
+    force: bool = False
+    """Also if that cuts off running workloads."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +59,8 @@ class Restore:
     dry_run: bool = False
     cluster: str = ""
     """Whose backup it is: refused where another cluster has networks of its own. Empty: not looked at."""
+    force: bool = False
+    """Also if that cuts off running workloads."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +87,8 @@ class Attach:
     port: str
     node: str
     spec: Way = field(default_factory=Way)
+    force: bool = False
+    """Also if that cuts off running workloads."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +158,16 @@ class OfHost:
 
     host: str
     dry_run: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveHost:
+    """A host that leaves the cluster."""
+
+    host: str
+    dry_run: bool = False
+    force: bool = False
+    """Also if that cuts off running workloads."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,5 @@ async def lost(service: ControllerService, reporter: StatusReporter, host: str) 
     if host not in names:
         raise unknown_host(host, names)
     snapshot, _ = await reporter.glance()
-    there = [each.port for each in service.store.attachments() if each.node == host]
-    found = consequences(snapshot, host, there)
+    found = consequences(snapshot, host)
     return {"host": host, "consequences": [{"fate": each.fate.value, "text": each.text} for each in found]}

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
-from ovenbird.api.stray_guests import OTHER_MAC, other_macs
 from ovenbird.controller.declared.attached import still_lacks
 from ovenbird.controller.declared.records import AttachmentRecord
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.objects import FloatingIP, Key, Network, Port
 from ovenbird.ovsdb import OvsdbError, Transaction
+from ovenbird.plan.cluster.running import Fault, Kind, Running, State, Workload
 from ovenbird.plan.declared.addressing6 import addresses6_of
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.reach import groups_of
@@ -21,14 +20,14 @@ READ_S = 2.0
 
 def attachments_json(service: ControllerService) -> list[dict[str, Any]]:
     """Return every attachment."""
-    away = service.gateways.away()
-    return [attachment_json(service, each, away) for each in service.store.attachments()]
+    running = service.running.now()
+    return [attachment_json(service, each, running) for each in service.store.attachments()]
 
 
 def attachment_json(
-    service: ControllerService, each: AttachmentRecord, away: Mapping[str, str] | None = None
+    service: ControllerService, each: AttachmentRecord, running: Running | None = None
 ) -> dict[str, Any]:
-    """Return an attachment, with what is declared of its port beside it; `away`: hosts that are dead or cut off.
+    """Return an attachment, with what is declared of its port beside it.
 
     What its agent has said of it holds for what was declared then: a workload that lacks something now is not attached
     as declared, and that is said until its agent has set it up anew, even if that agent is dead.
@@ -38,7 +37,11 @@ def attachment_json(
     if lacks and each.status.get("state") == "attached":
         detail = f"{each.status.get('detail', '')}: has not taken {lacks}"
         answer["status"] = {**answer["status"], "state": "pending", "detail": detail}
-    why = (service.gateways.away() if away is None else away).get(each.node)
+    running = running or service.running.now()
+    seen = running.find(each.node, each.port)
+    if seen is not None and (seen.state is State.WAITING or seen.fault not in (None, Fault.ATTACH_FAILED)):
+        answer["status"] = {**answer["status"], **_status(seen)}
+    why = running.down.get(each.node)
     if why is not None:
         answer["status"] = {**answer["status"], "state": "unknown", "detail": f"{each.node} is dead or cut off: {why}"}
     return {**answer, **_reached(each.port, inventory)}
@@ -56,31 +59,28 @@ def _reached(name: str, inventory: InventoryView) -> dict[str, Any]:
     }
 
 
-async def guests_json(service: ControllerService) -> list[dict[str, Any]]:
-    """Return the guests that have plugged themselves in, as attachments are shown. Raises Unavailable."""
-    txn = Transaction()
-    bound = [("type", "==", ""), ("chassis", "!=", None)]
-    txn.select("Port_Binding", where=bound, columns=["logical_port", "chassis", "up"])
-    try:
-        rows = (await service.sb.client.transact(txn, timeout_s=READ_S)).rows(0)
-    except OvsdbError as error:
-        raise Unavailable(f"SB: {error}", code="no_southbound", hint="see `ovenbird status`") from None
-    hosts, others = {row.uuid: name for name, row in service.sb.chassis().items()}, other_macs(service)
+def guests_json(service: ControllerService) -> list[dict[str, Any]]:
+    """Return the workloads that others have plugged in, as attachments are shown. Raises Unavailable."""
+    running = service.running.now()
+    if running.unreadable:
+        raise Unavailable(f"SB: {running.unreadable}", code="no_southbound", hint="see `ovenbird status`")
     return [
         {
-            "port": port,
-            "node": hosts.get(row["chassis"], ""),
-            "spec": {"type": "guest"},
-            "status": {
-                "state": "attached" if row["up"] else "pending",
-                **({"detail": f"the guest {OTHER_MAC.format(others[port][1])}"} if port in others else {}),
-            },
-            **shown,
+            "port": each.port,
+            "node": each.host,
+            "spec": {"type": each.kind.value},
+            "status": _status(each),
+            **_reached(each.port, service.store.inventory),
         }
-        for row in sorted(rows, key=lambda row: str(row["logical_port"]))
-        if (port := row["logical_port"]) not in service.store.state.attachments
-        if (shown := _reached(port, service.store.inventory))
+        for each in sorted(running.workloads(), key=lambda each: each.port)
+        if each.kind is not Kind.ATTACHMENT
     ]
+
+
+def _status(each: Workload) -> dict[str, str]:
+    detail = f"{each.detail}: {each.cure}" if each.cure else each.detail
+    told = {"state": each.state.value, "detail": detail, "fault": each.fault.value if each.fault else ""}
+    return {key: value for key, value in told.items() if value}
 
 
 def port_json(service: ControllerService, name: str) -> dict[str, Any]:

@@ -6,9 +6,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from ovenbird.api.running import guarded
 from ovenbird.controller.declared.proposals import ApplyOutcome
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.store import Store
+from ovenbird.controller.service import ControllerService
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import OvenbirdError, Problem, Refused, UserError
 from ovenbird.model.objects import OF_HOSTS
@@ -44,23 +46,28 @@ def check_cluster(store: Store, whose: str) -> None:
     )
 
 
-async def restore(store: Store, then: DeclaredState, *, dry_run: bool) -> ApplyOutcome:
+async def restore(service: ControllerService, then: DeclaredState, *, dry_run: bool, force: bool) -> ApplyOutcome:
     """Bring back what is missing or was changed, all of it or nothing; then attach what is attached nowhere."""
+    store = service.store
     documents = [
         Document(declared.kind, declared.name, declared.spec, was=declared)
         for declared in then.inventory
         if declared.kind not in _OF_HOSTS
     ]
-    outcome = await store.apply(documents, dry_run=dry_run)
-    if dry_run:
-        return outcome
-    left = []
+    outcome = await guarded(service, lambda guard: store.apply(documents, dry_run=dry_run, guard=guard), force=force)
+    left, guests = [], {each.port: each.host for each in service.running.now().workloads()}
     for port, record in sorted(then.attachments.items()):
-        if port not in store.state.attachments:
-            try:
+        if port in store.state.attachments:
+            continue
+        host = service.cluster.host(record.node)
+        try:
+            if port in guests:
+                raise Refused(f"a guest on {guests[port]} is running on it")
+            if not dry_run:
                 await store.attach(port, record.node, record.spec)
-            except OvenbirdError as error:
-                left.append(
-                    Problem(message=f"is not attached: {error.message}", kind="Port", name=port, hint=error.hint)
-                )
+            elif host is None or not host.is_chassis:
+                raise Refused(f"{record.node} is not a host that runs workloads")
+        except OvenbirdError as error:
+            message = f"{'would not be' if dry_run else 'is not'} attached: {error.message}"
+            left.append(Problem(message=message, kind="Port", name=port, hint=error.hint))
     return replace(outcome, warnings=(*outcome.warnings, *left))

@@ -36,6 +36,7 @@ from ovenbird.plan.cluster.upgrade_steps import (
     costs,
     in_order,
     in_the_way,
+    interrupted,
     is_behind,
     newest,
     stage_of,
@@ -170,6 +171,7 @@ class Upgrades:
             "stage": stage.value,
             "routers": list(one.carries),
             "databases": list(one.leads),
+            "interrupted": list(interrupted(one)),
             "dry_run": dry_run,
         }
 
@@ -198,7 +200,7 @@ class Upgrades:
             carriers = {router.name: router.carrier for router in (await self._gateways.view()).routers}
         except OvenbirdError:
             carriers = {}  # NB cannot be read, which then is in the way of every gateway
-        attached = self._store.attachments()
+        running = self._service.running.now()
         silent = {host.name: age_s(host.name) for host in self._service.cluster.hosts}
         return [
             HostNow(
@@ -208,7 +210,9 @@ class Upgrades:
                 is_heard=(silent_s := silent[host.name]) is not None and silent_s <= SILENT_S,
                 acts=state.cluster is not None and state.cluster.holder == host.name,
                 carries=tuple(sorted(router for router, carrier in carriers.items() if carrier == host.name)),
-                workloads=tuple(sorted(each.port for each in attached if each.node == host.name)),
+                workloads=tuple(each.port for each in running.on(host.name)),
+                foreign_routers=tuple(sorted({each.router for each in running.gateway_ports_on(host.name)})),
+                is_listed=not (running.unreadable and host.is_chassis),
             )
             for host in self._service.cluster.hosts
             for node in (state.nodes.get(host.name, NodeRecord(name=host.name)),)

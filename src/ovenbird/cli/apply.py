@@ -6,6 +6,7 @@ import click
 
 from ovenbird.cli.changes import as_lines, summary, warn
 from ovenbird.cli.declarations import FilesCommand, documents, files_option
+from ovenbird.cli.force import apply_force_option
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
 
@@ -20,10 +21,11 @@ APPLY_TIMEOUT_S = 120.0
 @click.option(
     "--timeout", "timeout_s", default=30.0, show_default=True, metavar="SECONDS", help="Longest time to --wait."
 )
+@apply_force_option
 @output_option
 @click.pass_context
 def apply(
-    ctx: click.Context, files: tuple[str, ...], dry_run: bool, wait_: bool, timeout_s: float, output: str
+    ctx: click.Context, files: tuple[str, ...], dry_run: bool, wait_: bool, timeout_s: float, force: bool, output: str
 ) -> None:
     """Make the declared state that of these files.
 
@@ -31,7 +33,7 @@ def apply(
     name are left alone.
     """
     servers: Servers = ctx.obj
-    body = {"documents": documents(files), "dry_run": dry_run}
+    body = {"documents": documents(files), "dry_run": dry_run, "force": force}
     client = servers.client()
     answer = client.post("/v1/apply", body, timeout_s=APPLY_TIMEOUT_S)
     changes = answer["changes"]

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ovenbird.cli.changes import as_lines, summary, warn
+from ovenbird.cli.force import force_option
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.servers import Servers
 
@@ -94,9 +95,10 @@ def verify(file: Path, output: str) -> None:
 @click.argument("file", type=FILE)
 @click.option("--dry-run", is_flag=True, help="Show what would change, change nothing.")
 @click.option("--from-other-cluster", "is_others", is_flag=True, help="Also where other networks are declared.")
+@force_option
 @output_option
 @click.pass_obj
-def restore(servers: Servers, file: Path, dry_run: bool, is_others: bool, output: str) -> None:
+def restore(servers: Servers, file: Path, dry_run: bool, is_others: bool, force: bool, output: str) -> None:
     """Declare again what was declared when FILE was made, into this or another cluster.
 
     What is gone comes back with its addresses, what was changed becomes as it was, and workloads are attached again.
@@ -107,7 +109,7 @@ def restore(servers: Servers, file: Path, dry_run: bool, is_others: bool, output
     from ovenbird.central import backups
 
     about, rows = asyncio.run(backups.declared(file))
-    body = {"rows": rows, "dry_run": dry_run, "cluster": "" if is_others else about.cluster}
+    body = {"rows": rows, "dry_run": dry_run, "force": force, "cluster": "" if is_others else about.cluster}
     answer = servers.client().post("/v1/restore", body, timeout_s=RESTORE_TIMEOUT_S)
     changes = answer["changes"]
     warn(answer)

@@ -11,6 +11,7 @@ from ovenbird.api.client import Client, path_to
 from ovenbird.cli.apply import APPLY_TIMEOUT_S
 from ovenbird.cli.changes import as_lines, summary
 from ovenbird.cli.declarations import FilesCommand, documents, files_option
+from ovenbird.cli.force import force_option
 from ovenbird.cli.kinds import named, objects_argument
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
@@ -28,6 +29,7 @@ Wanted = Sequence[tuple[str, str]]
 @click.option("--dry-run", is_flag=True, help="Check and show the outcome, change nothing.")
 @click.option("--detach", is_flag=True, help="Detach the workloads of ports first.")
 @click.option("--ignore-not-found", is_flag=True, help="Leave out what does not exist.")
+@force_option
 @output_option
 @click.pass_obj
 def delete(
@@ -37,12 +39,13 @@ def delete(
     dry_run: bool,
     detach: bool,
     ignore_not_found: bool,
+    force: bool,
     output: str,
 ) -> None:
     """Delete declared objects.
 
     By KIND and NAMEs, or all those that files name. It is one change: if any of them is still used by something that
-    stays, nothing is deleted and the users are named.
+    stays, nothing is deleted and the users are named. A port that a guest is running on is not deleted either.
     """
     kind, wanted = named(words) if words else ("", [])
     if bool(files) == bool(words) or (kind and not wanted):
@@ -53,7 +56,8 @@ def delete(
         wanted, given = _keys(given), []
     if ignore_not_found:
         wanted = _existing(client, wanted)
-    body = {"documents": given} if given else {"objects": [{"kind": one, "name": name} for one, name in wanted]}
+    objects = [{"kind": one, "name": name} for one, name in wanted]
+    body = {"force": force, **({"documents": given} if given else {"objects": objects})}
     attached = _attached(client, body) if detach else []
     if attached and dry_run:
         say(f"to be detached first: {', '.join(attached)}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from operator import itemgetter
@@ -17,6 +18,7 @@ from ovenbird.cli.output import ago, emit, output_option, say, table
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import Timeout
+from ovenbird.model.problems import first_few
 
 POLL_S = 0.2
 F = TypeVar("F", bound=Callable[..., Any])
@@ -47,6 +49,7 @@ def list_(servers: Servers, output: str) -> None:
     """List gateways, whether they are good, and what they carry."""
     answer = servers.client().get("/v1/gateways")
     emit(answer, output, lambda: as_table(answer))
+    _say_unknown(answer)
 
 
 @gateway.command(epilog="Example: ovenbird gateway drain g1 --dry-run")
@@ -58,7 +61,7 @@ def drain(servers: Servers, /, node: str, force: bool, **options: Any) -> None:
     """Have NODE carry nothing, before work on it.
 
     Its routers move to other good gateways, and none comes back before `undrain`. It stays their last resort. Refused
-    when a router has no other good gateway.
+    when a router has no other good gateway. Routers that others created stay, and are named.
     """
     _change(servers, "drain", {"node": node, "force": force}, **options)
 
@@ -144,13 +147,24 @@ def _change(
         say(f"{count} to move; nothing was changed")
     else:
         say(f"{count} moved" if wait_ else f"{count} to move; the controller moves them")
+    if staying := sorted({one["name"] for one in answer.get("foreign_routers", ())}):
+        say(f"warning: {body['node']} is still the gateway of routers that others created: {first_few(staying)}")
+        say("Ovenbird does not move them: move them in the system that created them")
+    _say_unknown(answer)
+
+
+def _say_unknown(answer: Mapping[str, Any]) -> None:
+    if why := answer.get("foreign_routers_unknown"):
+        say(f"warning: where others' routers are is unknown: SB cannot be read ({why})")
 
 
 def as_table(answer: Mapping[str, Any]) -> str:
     """Return one line per gateway, then one per router."""
     now_s = answer.get("at_s") or time.time()
+    foreign = answer.get("foreign_routers", ())
+    others = Counter(one["active"] for one in foreign)
     gateways = [
-        [one["name"], _GOOD[one["good"]], _state(one), len(one["carries"]), len(one["home_of"]), one["why"]]
+        [one["name"], _GOOD[one["good"]], _state(one), _carries(one, others), len(one["home_of"]), one["why"]]
         for one in answer["gateways"]
     ]
     routers = [
@@ -165,9 +179,15 @@ def as_table(answer: Mapping[str, Any]) -> str:
         ]
         for one in answer["routers"]
     ]
+    routers += [[one["name"], "foreign", one["active"], "", "", "", ""] for one in foreign]
     told = fitted(["gateway", "good", "state", "carries", "home of", "why"], gateways)
     headers = ["router", "mode", "active", "since", "home", "order", "failback"]
     return f"{told}\n\n{table(headers, routers)}" if routers else told
+
+
+def _carries(gateway: Mapping[str, Any], others: Mapping[str, int]) -> str:
+    own, foreign = len(gateway["carries"]), others.get(gateway["name"])
+    return f"{own} + {foreign} foreign" if foreign else str(own)
 
 
 def since(router: Mapping[str, Any], now_s: float) -> str:

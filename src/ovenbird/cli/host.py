@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from ovenbird.cli.completion import complete_kind
+from ovenbird.cli.force import force_option
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.removal import removed_text, take_out
 from ovenbird.cli.replace import replace
@@ -53,20 +54,22 @@ def list_(servers: Servers, output: str) -> None:
 @host.command(epilog="Example: ovenbird host remove c3 --dry-run")
 @click.argument("name", type=WORD, shell_complete=complete_kind("Host"))
 @click.option("--dry-run", is_flag=True, help="Show the arithmetic, change nothing.")
+@force_option
 @output_option
 @click.pass_obj
-def remove(servers: Servers, name: str, dry_run: bool, output: str) -> None:
+def remove(servers: Servers, name: str, dry_run: bool, force: bool, output: str) -> None:
     """Take host NAME out of the cluster, whether it lives or not.
 
-    It hands over the routers that it carries, and may not have workloads. A central host's members leave the databases;
-    their files are kept aside on it. Refused when a database would lose its quorum by it.
+    Its routers move to other gateways. A central host's members leave the databases; their files are kept aside on it.
+    Refused when a database would lose its quorum by it. Without --force, also refused while the host has attachments,
+    guests or gateway ports of others' routers, or had them when it went down.
 
     Where the cluster is described in files, only the members of the databases go: of a host that will not come back, or
     that is no central host any more. NAME may also be an address then.
 
     A former member of a host that has joined anew goes by its id, as `ovenbird host list` shows it.
     """
-    answer = take_out(servers.client(), name, dry_run=dry_run)
+    answer = take_out(servers.client(), name, dry_run=dry_run, force=force)
     emit(answer, output, lambda: removed_text(answer))
     if answer.get("left") and not dry_run:
         say(f"if {name} was stolen: `ovenbird cert rotate-ca` ends its connections, and its certificate")

@@ -7,6 +7,7 @@ import click
 from ovenbird.cli.apply import APPLY_TIMEOUT_S
 from ovenbird.cli.changes import as_diff, real, summary, warn
 from ovenbird.cli.declarations import FilesCommand, documents, files_option
+from ovenbird.cli.force import apply_force_option
 from ovenbird.cli.output import emit, output_option
 from ovenbird.cli.servers import Servers
 
@@ -14,16 +15,17 @@ from ovenbird.cli.servers import Servers
 @click.command(cls=FilesCommand, epilog="Example: ovenbird plan -f networks.yaml --exit-code")
 @files_option(required=True)
 @click.option("--exit-code", is_flag=True, help="Exit with 1 if there are changes, as diff does.")
+@apply_force_option
 @output_option
 @click.pass_context
-def plan(ctx: click.Context, files: tuple[str, ...], exit_code: bool, output: str) -> None:
+def plan(ctx: click.Context, files: tuple[str, ...], exit_code: bool, force: bool, output: str) -> None:
     """Show what apply would change.
 
     Object by object, field by field: + to be created, ~ to be updated. Nothing is changed. Bad input fails just as it
     would with apply.
     """
     servers: Servers = ctx.obj
-    body = {"documents": documents(files), "dry_run": True}
+    body = {"documents": documents(files), "dry_run": True, "force": force}
     answer = servers.client().post("/v1/apply", body, timeout_s=APPLY_TIMEOUT_S)
     changes = answer["changes"]
     warn(answer)

@@ -10,6 +10,7 @@ import click
 from ovenbird.api.client import Client, path_to
 from ovenbird.cli.completion import complete_attached, complete_hosts, complete_kind
 from ovenbird.cli.fitting import WIDE, fitted, wide_output_option
+from ovenbird.cli.force import force_option
 from ovenbird.cli.inside import enter
 from ovenbird.cli.kinds import port_name
 from ovenbird.cli.output import emit, outline, output_option, say
@@ -47,6 +48,7 @@ def port() -> None:
 @click.option(
     "--timeout", "timeout_s", default=30.0, show_default=True, metavar="SECONDS", help="Longest time to --wait."
 )
+@force_option
 @output_option
 @click.pass_obj
 def attach(
@@ -57,6 +59,7 @@ def attach(
     static: bool,
     wait_: bool,
     timeout_s: float,
+    force: bool,
     output: str,
 ) -> None:
     """Attach workloads to the declared ports NAME.
@@ -75,7 +78,8 @@ def attach(
     _require_declared(client, names)
     answers = []
     for name in names:
-        answers.append(client.post(path_to("attachments"), {"port": name, "node": node, "spec": spec}))
+        body = {"port": name, "node": node, "spec": spec, "force": force}
+        answers.append(client.post(path_to("attachments"), body))
         if not wait_:
             say(f"Port/{name} is wanted on {node}; its agent attaches it")
     if wait_:

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from ovenbird.model.errors import OvenbirdError, Timeout
+from ovenbird.model.problems import first_few
 
 if TYPE_CHECKING:
     from ovenbird.api.client import Client
@@ -17,9 +18,10 @@ GONE_TIMEOUT_S = 90.0
 POLL_S = 0.5
 
 
-def take_out(client: Client, name: str, *, dry_run: bool) -> dict[str, Any]:
+def take_out(client: Client, name: str, *, dry_run: bool, force: bool) -> dict[str, Any]:
     """Take a host out of the cluster; return what was removed once no database counts its members."""
-    answer = client.post("/v1/hosts/remove", {"host": name, "dry_run": dry_run}, timeout_s=REMOVE_TIMEOUT_S)
+    body = {"host": name, "dry_run": dry_run, "force": force}
+    answer = client.post("/v1/hosts/remove", body, timeout_s=REMOVE_TIMEOUT_S)
     if answer.get("left") and not dry_run:
         await_members_gone(client, name, {one["sid"] for one in answer["removed"]})
     return answer
@@ -52,4 +54,6 @@ def removed_text(answer: Mapping[str, Any]) -> str:
     if left := answer.get("left"):
         carried = f"; it carried {', '.join(left['routers'])}" if left["routers"] else ""
         lines.append(f"{left['host']} {'would leave' if answer['dry_run'] else 'has left'} the cluster{carried}")
+        if left.get("workloads"):
+            lines.append(f"{'would be ' if answer['dry_run'] else ''}cut off: {first_few(left['workloads'])}")
     return "\n".join(lines)

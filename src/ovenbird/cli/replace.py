@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from ovenbird.cli.completion import complete_kind
+from ovenbird.cli.force import force_option
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.removal import removed_text, take_out
 from ovenbird.cli.servers import Servers
@@ -35,9 +36,10 @@ POLL_S = 1.0
 @click.argument("old", type=WORD, shell_complete=complete_kind("Host"))
 @click.argument("new", type=WORD)
 @click.option("--dry-run", is_flag=True, help="Show the arithmetic, change nothing.")
+@force_option
 @output_option
 @click.pass_obj
-def replace(servers: Servers, old: str, new: str, dry_run: bool, output: str) -> None:
+def replace(servers: Servers, old: str, new: str, dry_run: bool, force: bool, output: str) -> None:
     """Have the new machine NEW take the place of central host OLD.
 
     Prints what to type on NEW. If OLD is dead, it leaves the cluster before that; if it lives, it leaves once NEW keeps
@@ -46,7 +48,7 @@ def replace(servers: Servers, old: str, new: str, dry_run: bool, output: str) ->
     client = servers.client()
     hosts = {one["name"]: one["spec"] for one in client.get("/v1/objects", query={"kind": "Host"})["objects"]}
     check_names(hosts, old, new)
-    left = take_out(client, old, dry_run=True)  # what would refuse it is told before anything is done
+    left = take_out(client, old, dry_run=True, force=force)  # a refusal comes before anything is done
     lives = any(one["life"] == "lives" for one in left["removed"])
     answer = {"old": old, "new": new, "old_lives": lives, "dry_run": dry_run, "join": ""}
     if not dry_run:
@@ -56,7 +58,7 @@ def replace(servers: Servers, old: str, new: str, dry_run: bool, output: str) ->
             if answer["join"]:
                 say(f"type on {new}; this command waits for it, and has {old} leave then:\n{answer['join']}")
             await_members(client, new)
-        left = take_out_soon(client, old)
+        left = take_out_soon(client, old, force=force)
     emit(answer | {"removed": left["removed"]}, output, lambda: as_text(answer, left))
 
 
@@ -100,12 +102,12 @@ def await_members(client: Client, host: str) -> None:
     raise Timeout(f"{host} has not joined", subject=host, hint="the same command prints a new invitation")
 
 
-def take_out_soon(client: Client, host: str) -> dict[str, Any]:
+def take_out_soon(client: Client, host: str, *, force: bool) -> dict[str, Any]:
     """Take a host out, as soon as there is an API that can: all begin anew when a host has joined."""
     deadline_s = time.monotonic() + AGAIN_S
     while True:
         try:
-            return take_out(client, host, dry_run=False)
+            return take_out(client, host, dry_run=False, force=force)
         except Unavailable:
             if time.monotonic() > deadline_s:
                 raise

@@ -133,9 +133,11 @@ def as_next(answer: Mapping[str, Any]) -> str:
     """Return what was done for a host, and what its administrator does next."""
     name = answer["host"]
     gave = [*answer["routers"], *answer["databases"]]
+    felt = [f"felt: {each}" for each in answer.get("interrupted", ())]
     if answer["dry_run"]:
-        return f"{name} can be upgraded" + (f"; others would take over {', '.join(gave)}" if gave else "")
-    lines = [f"{name} is ready" + (f": others have taken over {', '.join(gave)}" if gave else "")]
+        taken = f"; others would take over {', '.join(gave)}" if gave else ""
+        return "\n".join([f"{name} can be upgraded{taken}", *felt])
+    lines = [f"{name} is ready" + (f": others have taken over {', '.join(gave)}" if gave else ""), *felt]
     lines.append(f"next on {name}: {NEXT[answer['stage']]}")
     return "\n".join([*lines, f"then `ovenbird upgrade host {name}` waits until it is back in service"])
 

@@ -18,6 +18,7 @@ from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.gateways.latest import latest_changes, since
 from ovenbird.controller.gateways.placing import placement_in_nb
 from ovenbird.model.errors import Unavailable
+from ovenbird.model.facts import HostFacts
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.gateways.failback import Carried, Cause, Gateways
 from ovenbird.plan.gateways.moves import Later, drain_moves, rebalancing, single_move, undrain_moves
@@ -58,6 +59,8 @@ class View:
     """Router -> gateway -> what it lacks that the router needs."""
     latest: Mapping[str, GatewayChangeRecord] = field(default_factory=dict)
     """Router -> its latest change of gateways."""
+    unverified: Mapping[str, str] = field(default_factory=dict)
+    """Gateway -> a measurement that is missing there, or a task of its agent that does not work."""
 
     def to_json(self) -> dict[str, Any]:
         """Return it as the API shows it."""
@@ -68,8 +71,8 @@ class View:
                     "name": name,
                     "drained": name in self.gateways.drained,
                     "unfit": any(name in router.unfit for router in self.routers),
-                    "good": self.readiness[name].good,
-                    "why": self.readiness[name].why or self._lacks(name),
+                    "good": self._is_good(name),
+                    "why": self.readiness[name].why or self._lacks(name) or self.unverified.get(name, ""),
                     "carries": sorted(router.name for router in self.routers if router.carrier == name),
                     "home_of": sorted(router.name for router in self.routers if router.home == name),
                 }
@@ -88,6 +91,13 @@ class View:
                 for router in self.routers
             ],
         }
+
+    def _is_good(self, name: str) -> bool | None:
+        """Return what users are shown; placement goes by readiness and fitness separately."""
+        if any(name in gateways for gateways in self.lacking.values()):
+            return False
+        good = self.readiness[name].good
+        return None if good and name in self.unverified else good
 
     def _lacks(self, name: str) -> str:
         """Return what a gateway lacks, and for which routers that matters."""
@@ -201,7 +211,15 @@ class GatewayOperations:
         readiness = {name: sight.readiness(name) for name in sight.names}
         lacking = service.lacking()
         latest = latest_changes(self._store.state.gateway_changes)
-        return View(sight.names, seen, readiness, tuple(sight.routers(placement)), lacking, latest)
+        unverified = {name: why for name, node in self._store.state.nodes.items() if (why := _unverified(node.facts))}
+        return View(sight.names, seen, readiness, tuple(sight.routers(placement)), lacking, latest, unverified)
+
+
+def _unverified(facts: HostFacts) -> str:
+    found = [f"{what} is unknown: {why}" for what, why in sorted(facts.unknown.items())]
+    for name, task in sorted(facts.tasks.items()):
+        found.append(f"its task {name} " + (f"fails: {task.error}" if task.error else f"waits for {task.waits_for}"))
+    return next(iter(found), "")
 
 
 def _begin(comment: str, state: DeclaredState) -> Transaction:

@@ -19,13 +19,14 @@ from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.store import Store
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.facts import NO_FACTS, HostFacts
-from ovenbird.ovsdb import OvsdbError, Row, Transaction
+from ovenbird.ovsdb import Row
 from ovenbird.plan.cluster.running import GatewayPort, Running, Workload
 from ovenbird.plan.cluster.running_on_host import Binding, Evidence, workloads_on
 from ovenbird.plan.declared.reach import uplinks_needed
 
 LOOK_S = 1.0
-CONFIRM_S = 3.0
+RELEASE_S = 15.0
+"""A host that is up may take so long to release a port that was detached."""
 
 
 class RunningView:
@@ -45,7 +46,11 @@ class RunningView:
         self._physnets: dict[str, frozenset[str]] = {}
         self._bound_key: object = None
         self._bindings: dict[str, tuple[list[Row], dict[str, Binding]]] = {}
+        self._bound_to: dict[str, str] = {}
         self._needs: tuple[int | None, dict[str, frozenset[str]]] = None, {}
+        self._attached: set[tuple[str, str]] = set()
+        self._detached_s: dict[tuple[str, str], float] = {}
+        """(host, port) -> when it was detached. Until its binding is released, that is not a guest's."""
         self._hosts: dict[str, tuple[Evidence, tuple[Workload, ...]]] = {}
 
     async def __aenter__(self) -> Self:
@@ -60,24 +65,14 @@ class RunningView:
         """Look until cancelled."""
         while True:
             self._follow_routers()
+            self._follow_attachments()
             await asyncio.sleep(LOOK_S)
-
-    async def confirmed(self) -> Running:
-        """Return the inventory after a round trip to SB: a guard must not trust a copy whose server has gone silent."""
-        txn = Transaction()
-        txn.select("SB_Global", columns=["nb_cfg"])
-        try:
-            for replica in (self._sb.replica, self._bound, self._routers):
-                await replica.wait_until(lambda each: each.synced, timeout_s=CONFIRM_S)
-            await self._sb.client.transact(txn, timeout_s=CONFIRM_S)
-        except OvsdbError as error:
-            return replace(self.now(), unreadable=str(error))
-        return self.now()
 
     def now(self) -> Running:
         """Return the inventory as the copies have it."""
         self._follow_routers()
         self._follow_bindings()
+        self._follow_attachments()
         if self._needs[0] != self._store.revision:
             self._needs, self._hosts = (self._store.revision, uplinks_needed(self._store.inventory)), {}
         now_s, down, chassis = time.monotonic(), self._away(), self._sb.chassis()
@@ -91,12 +86,18 @@ class RunningView:
                 each if each.host else replace(each, unclaimed_s=now_s - since_s.get(each.port, now_s))
                 for each in self._gateway_ports
             ),
+            bound=self._bound_to,
             down=down,
             plugged={name: one.workloads.plugged for name, one in facts.items() if one.workloads and name not in down},
             unregistered=frozenset(host.name for host in self._cluster.hosts if host.name not in chassis),
             unreadable="" if is_readable else "no connection to a member that has a quorum",
             unreadable_s=0.0 if is_readable else now_s - self._readable_s,
         )
+
+    def bound(self) -> Mapping[str, str] | None:
+        """Return `Running.bound` alone; None while SB cannot be read."""
+        self._follow_bindings()
+        return self._bound_to if self._is_readable else None
 
     @property
     def _is_readable(self) -> bool:
@@ -106,12 +107,12 @@ class RunningView:
         return {row.uuid: name for name, row in self._sb.chassis().items()}
 
     def _follow_routers(self) -> None:
-        now_s, names = time.monotonic(), self._chassis_names()
+        now_s, chassis = time.monotonic(), dict(self._sb.replica.table("Chassis"))
         if self._is_readable:
             self._readable_s = now_s
-        if self._routers_key != (key := (self._routers.version, names)):
+        if self._routers_key != (key := (self._routers.version, chassis)):
             self._routers_key = key
-            found = sb_ports.foreign_gateway_ports(self._routers, names)
+            found = sb_ports.foreign_gateway_ports(self._routers, chassis)
             self._gateway_ports = tuple(sorted(found, key=lambda each: (each.router, each.port)))
             self._unclaimed_since_s = {
                 each.port: self._unclaimed_since_s.get(each.port, now_s)
@@ -125,6 +126,8 @@ class RunningView:
         if self._bound_key == (key := (self._bound.version, self._chassis_names())):
             return
         self._bound_key, before, self._bindings = key, self._bindings, {}
+        names, ports = key[1], self._bound.table(sb_ports.BINDINGS).values()
+        self._bound_to = {row["logical_port"]: names[row["chassis"]] for row in ports if row["chassis"] in names}
         claimed = sb_ports.by_chassis(self._bound)
         for name, chassis in self._sb.chassis().items():
             rows = claimed.get(chassis.uuid, [])
@@ -133,6 +136,23 @@ class RunningView:
             else:
                 bindings = {row["logical_port"]: sb_ports.binding_of(row, chassis, self._physnets) for row in rows}
                 self._bindings[name] = rows, bindings
+
+    def _follow_attachments(self) -> None:
+        attached = {(each.node, port) for port, each in self._store.state.attachments.items()}
+        self._detached_s |= dict.fromkeys(self._attached - attached, time.monotonic())
+        self._attached = attached
+
+    def _bindings_of(self, host: str, *, is_down: bool) -> Mapping[str, Binding]:
+        """Return a host's bindings, without those that detached ports have left behind."""
+        bindings, left = self._bindings[host][1] if host in self._bindings else {}, set()
+        for (where, port), at_s in list(self._detached_s.items()):
+            if where == host:
+                is_due = not is_down and time.monotonic() - at_s > RELEASE_S
+                if is_due or port not in bindings or (host, port) in self._attached:
+                    del self._detached_s[host, port]
+                else:
+                    left.add(port)
+        return {port: each for port, each in bindings.items() if port not in left} if left else bindings
 
     def _follow_hosts(
         self, chassis: Mapping[str, Row], facts: Mapping[str, HostFacts], down: Mapping[str, str]
@@ -145,7 +165,7 @@ class RunningView:
         for name in sorted({*declared, *chassis, *attached}):
             seen = Evidence(
                 host=declared.get(name) or Host(name=name, address="", roles=frozenset()),
-                bindings=self._bindings[name][1] if name in self._bindings else {},
+                bindings=self._bindings_of(name, is_down=name in down),
                 attachments=attached.get(name, {}),
                 mapped=sb_ports.mapped_physnets(chassis[name]) if name in chassis else frozenset(),
                 is_down=name in down,

@@ -21,6 +21,7 @@ from pathlib import Path
 from ovenbird.join.key_files import write_program, write_public
 from ovenbird.join.this_host import bad_host
 from ovenbird.model.errors import Problem, Refused, Unavailable
+from ovenbird.model.problems import first_few
 
 PACKAGED = Path(__file__).parents[1] / "packaging"
 CHECKOUT = Path(__file__).parents[3] / "packaging"
@@ -96,7 +97,7 @@ def bring(lack: Lack) -> None:
         _run("systemctl", "enable", "--quiet", "--now", *lack.units)
 
 
-def take_away(*, purge: bool) -> None:
+def take_away(*, purge: bool, force: bool = False) -> None:
     """Do what `apt remove` does, or `apt purge`. The daemons go on, and so do packets."""
     if _kept_by_others():
         raise Refused(
@@ -105,6 +106,8 @@ def take_away(*, purge: bool) -> None:
             hint="`apt remove ovenbird` removes the package; what `ovenbird init` wrote can go after that",
         )
     _must_be_root()
+    if purge and not force:
+        _require_no_workloads()
     if (UNITS / AGENT).exists():
         _script("prerm", "remove")
     for path in files(sys.executable):
@@ -116,8 +119,18 @@ def take_away(*, purge: bool) -> None:
                 path.parent.rmdir()
     _script("postrm", "remove")
     if purge:
-        _script("postrm", "purge")
+        _script("postrm", "purge", force=force)
     shutil.rmtree(OWN, ignore_errors=True)
+
+
+def _require_no_workloads() -> None:
+    words = [sys.executable, "-I", str(_source() / "leave-cluster"), "--list-workloads"]
+    if ports := subprocess.run(words, capture_output=True, text=True, timeout=_STEP_S, check=False).stdout.split():
+        raise Refused(
+            f"this host has workloads: {first_few(ports)}; nothing was changed",
+            code="has_workloads",
+            hint="stop or move them first; --force purges the host anyway",
+        )
 
 
 def files(python: str) -> dict[Path, str]:
@@ -236,9 +249,10 @@ def _apt(*words: str) -> subprocess.CompletedProcess[str]:
     )  # fmt: skip
 
 
-def _script(name: str, *words: str) -> None:
+def _script(name: str, *words: str, force: bool = False) -> None:
     """Run one of the Debian package's scripts."""
     text = _placed((_source() / "debian" / name).read_text("utf-8"), sys.executable)
+    text = f"export OVENBIRD_FORCE=1\n{text}" if force else text
     done = subprocess.run(
         ["sh", "-c", text, name, *words], stdin=subprocess.DEVNULL, stdout=sys.stderr, check=False, timeout=_SCRIPT_S
     )

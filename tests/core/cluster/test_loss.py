@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from ovenbird.plan.cluster.loss import Fate, consequences
 from ovenbird.plan.cluster.observation import Bfd, Chassis, DatabaseView, Member, MemberState, RouterView, Snapshot
+from ovenbird.plan.cluster.running import Kind, Running, State, Workload
 
 CENTRALS = ("c1", "c2", "c3")
 
@@ -28,7 +29,7 @@ def told(host: str, *views: DatabaseView, routers: tuple[RouterView, ...] = (), 
         chassis=tuple(Chassis(name=name, registered=True, heartbeat_age_s=1) for name in gateways),
         **more,  # type: ignore[arg-type]
     )
-    return {each.text: each.fate.value for each in consequences(snapshot, host, ())}
+    return {each.text: each.fate.value for each in consequences(snapshot, host)}
 
 
 def router(name: str, active: str, *gateways: str) -> RouterView:
@@ -68,5 +69,6 @@ def test_routers_go_to_who_lives():
 
 def test_who_does_nothing_is_missed_by_nobody():
     assert told("n1", database(*CENTRALS)) == {"everything: it carries nothing now": "goes on"}
-    lost = consequences(Snapshot(cluster="", observer="", at_s=0), "n1", ["vm1", "vm2"])
+    there = tuple(Workload(port=port, host="n1", kind=Kind.GUEST, state=State.ATTACHED) for port in ("vm1", "vm2"))
+    lost = consequences(Snapshot(cluster="", observer="", at_s=0, running=Running(by_host={"n1": there})), "n1")
     assert [(each.fate, each.text) for each in lost] == [(Fate.STOPS, "2 workloads on it: vm1, vm2")]

@@ -55,7 +55,7 @@ _log = logging.getLogger(__name__)
 
 
 def make_door(
-    service: ControllerService, remove: Callable[[str], Awaitable[Any]], further: Sequence[BaseRoute] = ()
+    service: ControllerService, remove: Callable[..., Awaitable[Any]], further: Sequence[BaseRoute] = ()
 ) -> Starlette:
     """Return the application; `remove` takes a host out of the cluster, `further` routes guard themselves."""
     door = Door(service)
@@ -65,6 +65,8 @@ def make_door(
         if not host:
             raise Refused("only a host with a certificate of this cluster can leave it", code="no_certificate")
         _on_behalf(host, request)
+        if field(await json_body(request), "force", bool, default=False):
+            return await remove(host, force=True)
         return await remove(host)
 
     async def witness(request: Request) -> Any:

@@ -74,22 +74,23 @@ class Hosts:
             "databases": {database.short: _told(each) for database, each in seats.items()},
         }
 
-    async def remove(self, name: str, *, dry_run: bool) -> dict[str, Any]:
+    async def remove(self, name: str, *, dry_run: bool, force: bool = False) -> dict[str, Any]:
         """Take a declared host out of the cluster, or else members of that name off the lists of all databases.
 
-        Raises `Refused` where that would cost a quorum, or a workload.
+        Raises `Refused` where that would cost a quorum or, unless forced, a workload.
         """
         host = described(self._service).host(name) if self._service.cluster.declared else None
         if host is not None and host.is_central and self._service.cluster.has_backups:
             await check_may_go(self._service, name)
-            return {"removed": [], "left": await leave(self._service, name, dry_run=dry_run), "dry_run": dry_run}
+            left = await leave(self._service, name, dry_run=dry_run, force=force)
+            return {"removed": [], "left": left, "dry_run": dry_run}
         steps = await self._judged(name, is_declared=host is not None) if host is None or host.is_central else {}
         if host is not None and not any(step.leaving.life is Life.GONE for step in steps.values()):
             if steps and name == self._service.node:
                 hint = "type the same command on another central host"
                 raise Refused(f"{name} cannot remove itself", code="own_host", subject=name, hint=hint)
             await self._check_hands_on(host, steps)
-            left = await leave(self._service, name, dry_run=dry_run)
+            left = await leave(self._service, name, dry_run=dry_run, force=force)
             return {"removed": _removed(steps), "left": left, "dry_run": dry_run}
         if steps and not dry_run:
             await self._note(f"removed the members of {name} from {', '.join(each.short for each in steps)}")
@@ -213,7 +214,8 @@ def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
 
     async def remove(request: Request) -> Any:
         body = await json_body(request)
-        return await hosts.remove(field(body, "host", str), dry_run=field(body, "dry_run", bool, default=False))
+        dry_run, force = (field(body, name, bool, default=False) for name in ("dry_run", "force"))
+        return await hosts.remove(field(body, "host", str), dry_run=dry_run, force=force)
 
     async def invite(request: Request) -> Any:
         body = await json_body(request)
@@ -223,7 +225,7 @@ def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
     return [
         Call("/v1/hosts/invite", invite, Right.CENTRAL, timeout_s=READ_S, method="POST", takes=bodies.Invite),
         Call("/v1/hosts", listed, Right.READ, timeout_s=READ_S),
-        Call("/v1/hosts/remove", remove, Right.OPERATE, timeout_s=REMOVE_S, method="POST", takes=bodies.OfHost),
+        Call("/v1/hosts/remove", remove, Right.OPERATE, timeout_s=REMOVE_S, method="POST", takes=bodies.RemoveHost),
     ]
 
 

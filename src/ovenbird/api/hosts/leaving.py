@@ -2,7 +2,7 @@
 
 The rest follows from that: its agent ends its daemons, the others remove its members of the databases, and the acting
 controller removes its rows (`ovenbird.controller.reconcile.left_hosts`). The agents of all hosts begin anew with each
-such change, this API included, so that nothing can be waited for here. It must never take a workload's host away.
+such change, this API included, so that nothing can be waited for here. Only force takes a workload's host away.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import logging
 import time
 from typing import Any
 
+from ovenbird.api.running import require_safe
 from ovenbird.controller.declared.invitations import TABLE as INVITATION
 from ovenbird.controller.declared.journal import Deed
 from ovenbird.controller.declared.records import CLUSTER_UUID, gateway_uuid, object_uuid
@@ -20,10 +21,11 @@ from ovenbird.controller.declared.unpacking import unpack_first
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.errors import Refused, Timeout
+from ovenbird.model.errors import Timeout
 from ovenbird.model.objects import Host, Key
 from ovenbird.model.removed_hosts import MARK, with_removed
 from ovenbird.ovsdb import Transaction
+from ovenbird.plan.cluster.cutting_off import removal_refusal
 from ovenbird.plan.declared.rows import row_uuid
 
 HOST_LEFT = "host.left"
@@ -33,23 +35,18 @@ POLL_S = 0.2
 _log = logging.getLogger(__name__)
 
 
-async def leave(service: ControllerService, name: str, *, dry_run: bool) -> dict[str, Any]:
-    """Take a host out; return what it carried. Raises Refused while workloads are on it."""
+async def leave(service: ControllerService, name: str, *, dry_run: bool, force: bool) -> dict[str, Any]:
+    """Take a host out; return what it carried. Raises Refused while workloads are on it, unless forced."""
     store = service.store
-    workloads = sorted(each.port for each in store.attachments() if each.node == name)
-    if workloads:
-        raise Refused(
-            f"{name} has workloads: {', '.join(workloads)}",
-            code="has_workloads",
-            subject=name,
-            hint=f"`ovenbird port detach {' '.join(workloads)}`, and attach them to other hosts",
-        )
+    if not force:
+        await require_safe(service, lambda running: removal_refusal(name, running, service.cluster))
+    workloads = [each.port for each in service.running.now().on(name)]
     operations = GatewayOperations(service)
     gateway = next((one for one in (await operations.view()).to_json()["gateways"] if one["name"] == name), None)
     carried = list(gateway["carries"]) if gateway is not None else []
     if gateway is not None:
         await operations.drain(name, force=not carried, dry_run=dry_run)  # the last one may go if nobody needs it
-    told = {"host": name, "routers": carried, "dry_run": dry_run}
+    told = {"host": name, "routers": carried, "workloads": workloads, "dry_run": dry_run}
     if dry_run:
         return told
     await await_drained(operations, name)
@@ -81,6 +78,7 @@ def _forget(state: DeclaredState, name: str) -> Proposal[None]:
     txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("revision", "==", state.revision)])
     txn.delete("Object", uuid=object_uuid(key))
     txn.delete("Gateway", uuid=gateway_uuid(name))
+    txn.delete("Attachment", where=[("node", "==", name)])
     txn.delete(INVITATION, uuid=row_uuid(INVITATION, name))
     txn.update("Cluster", {"revision": revision}, uuid=CLUSTER_UUID)
     marks = state.cluster.marks if state.cluster is not None else None

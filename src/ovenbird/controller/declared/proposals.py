@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -33,6 +33,7 @@ from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.admission.admit import Surroundings, admit, admit_delete
 from ovenbird.plan.admission.hosts import check_hosts
+from ovenbird.plan.admission.probed import Probed
 from ovenbird.plan.admission.replugging import Plugged, left_to_machines, misplaced, unknown_hosts
 from ovenbird.plan.admission.routed import routed_physnets
 from ovenbird.plan.capabilities import LEAST, Capabilities
@@ -40,6 +41,22 @@ from ovenbird.plan.declared.change import Admission, Change
 from ovenbird.plan.declared.legs import leg_names, router_of
 from ovenbird.plan.declared.reach import why_not_on
 from ovenbird.plan.host.attaching import why_not_interface
+
+Guard = Callable[[Admission], None]
+"""Sees a change that has been admitted, and raises to stop it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Observed:
+    """What exists, as far as an apply is checked against it; None: that check is left out."""
+
+    probed: Probed | None = None
+    interfaces: Mapping[str, Collection[str] | None] | None = None
+    """By host: those that could be uplinks."""
+    guard: Guard | None = None
+
+
+NOTHING_OBSERVED = Observed()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -65,6 +82,7 @@ def apply(
     batched: bool = False,
     joining: Collection[str] = (),
     capabilities: Capabilities = LEAST,
+    observed: Observed = NOTHING_OBSERVED,
 ) -> Proposal[ApplyOutcome]:
     """Propose to declare these documents.
 
@@ -81,12 +99,17 @@ def apply(
             zones=cluster.gateway_zones,
             routed=routed_physnets(cluster),
             capabilities=capabilities,
+            probed=observed.probed,
         ),
     )
     if admission.view is not None:
-        about_hosts = check_hosts(state.inventory, admission.view, documents, cluster=cluster, joining=joining)
+        about_hosts = check_hosts(
+            state.inventory, admission.view, documents, cluster=cluster, joining=joining, interfaces=observed.interfaces
+        )
         admission = replace(admission, warnings=(*admission.warnings, *about_hosts))
     admission = _with_attached(state, cluster, documents, admission)
+    if observed.guard is not None:
+        observed.guard(admission)
     return _objects(state, admission, dry_run=dry_run, comment="apply", batched=batched)
 
 
@@ -121,10 +144,12 @@ def gateways_by_physnet(cluster: Cluster) -> Counter[str]:
 
 
 def delete(
-    state: DeclaredState, keys: Sequence[Key], *, dry_run: bool, batched: bool = False
+    state: DeclaredState, keys: Sequence[Key], *, dry_run: bool, batched: bool = False, guard: Guard | None = None
 ) -> Proposal[ApplyOutcome]:
     """Propose to take these objects out of what is declared."""
     admission = admit_delete(state.inventory, keys)
+    if guard is not None:
+        guard(admission)
     ports = [key.name for key in keys if key.kind == "Port"]
     if attached := [state.attachments[port] for port in ports if port in state.attachments]:
         problems = [

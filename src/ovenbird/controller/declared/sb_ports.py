@@ -68,8 +68,8 @@ def localnets(routers: Replica) -> dict[str, frozenset[str]]:
     return found
 
 
-def foreign_gateway_ports(routers: Replica, hosts: Mapping[str, str]) -> Iterator[GatewayPort]:
-    """Yield the gateway ports of others' routers; `hosts`: chassis names by UUID."""
+def foreign_gateway_ports(routers: Replica, chassis: Mapping[str, Row]) -> Iterator[GatewayPort]:
+    """Yield the gateway ports of others' routers; `chassis`: by UUID."""
     rows, datapaths = routers.table(BINDINGS).values(), routers.table(DATAPATHS)
     by_name, physnets = {row["logical_port"]: row for row in rows}, localnets(routers)
     by_router = defaultdict[str, list[tuple[Row, str]]](list)
@@ -86,5 +86,11 @@ def foreign_gateway_ports(routers: Replica, hosts: Mapping[str, str]) -> Iterato
         ports.sort(key=lambda each: str(each[0]["logical_port"]))
         outward = [(row, physnet) for row, physnet in ports if physnet or row["type"] == "chassisredirect"]
         for row, physnet in outward or ports[:1]:
-            router, host = ids.get("name2") or ids.get("name", ""), hosts.get(row["chassis"] or "", "")
-            yield GatewayPort(port=row["logical_port"], router=router, host=host, physnet=physnet)
+            there = chassis.get(row["chassis"] or "")
+            yield GatewayPort(
+                port=row["logical_port"],
+                router=ids.get("name2") or ids.get("name", ""),
+                host=there["name"] if there else "",
+                physnet=physnet,
+                is_mapped=there is None or not physnet or physnet in mapped_physnets(there),
+            )

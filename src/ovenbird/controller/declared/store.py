@@ -14,7 +14,7 @@ from types import TracebackType
 from typing import Any, TypeVar
 
 from ovenbird.controller.declared import journal, proposals
-from ovenbird.controller.declared.proposals import ApplyOutcome
+from ovenbird.controller.declared.proposals import ApplyOutcome, Guard
 from ovenbird.controller.declared.records import CLUSTER_UUID, AttachmentRecord, EventRecord, NodeRecord
 from ovenbird.controller.declared.state import DeclaredState, StateChange
 from ovenbird.controller.declared.unpacking import unpack_first
@@ -34,6 +34,7 @@ from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
 from ovenbird.model.objects import Key
 from ovenbird.model.pause import pause_in
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction
+from ovenbird.plan.admission.probed import Probed
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.cluster.access import ACCESS_MARK
 from ovenbird.plan.declared.host_rights import RIGHTS_TABLES, impostors, right_rows
@@ -256,6 +257,9 @@ class Store:
         *,
         dry_run: bool = False,
         joining: Collection[str] = (),
+        interfaces: Mapping[str, Collection[str] | None] | None = None,
+        probed: Probed | None = None,
+        guard: Guard | None = None,
         timeout_s: float = WRITE_TIMEOUT_S,
     ) -> ApplyOutcome:
         """Declare objects: all of them or none. UserError carries all problems of all documents.
@@ -271,18 +275,24 @@ class Store:
                 batched=self.takes_batches,
                 joining=joining,
                 capabilities=self._capabilities(),
+                observed=proposals.Observed(probed=probed, interfaces=interfaces, guard=guard),
             ),
             timeout_s=timeout_s,
             objects=len(documents),
         )
 
     async def delete(
-        self, keys: Iterable[Key], *, dry_run: bool = False, timeout_s: float = WRITE_TIMEOUT_S
+        self,
+        keys: Iterable[Key],
+        *,
+        dry_run: bool = False,
+        guard: Guard | None = None,
+        timeout_s: float = WRITE_TIMEOUT_S,
     ) -> ApplyOutcome:
         """Take objects out of the declared state: all of them or none. Refused says what is in use, and by what."""
         wanted = tuple(keys)
         return await self._writer.write(
-            lambda: proposals.delete(self.state, wanted, dry_run=dry_run, batched=self.takes_batches),
+            lambda: proposals.delete(self.state, wanted, dry_run=dry_run, batched=self.takes_batches, guard=guard),
             timeout_s=timeout_s,
             objects=len(wanted),
         )

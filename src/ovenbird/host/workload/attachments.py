@@ -36,6 +36,7 @@ from ovenbird.plan.declared.port_settings import PortSettings
 from ovenbird.plan.host.attaching import why_not_interface
 from ovenbird.plan.host.stray_guests import MOST, PATIENCE_S
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, Datapath
+from ovenbird.process.task_health import task_health
 
 ATTACHED = "attachment.attached"
 DETACHED = "attachment.detached"
@@ -109,7 +110,8 @@ class Attachments:
         self._rows.clear()
         self._rows.update(wanted)
         for port in [port for port in self._known_ports() if port not in wanted]:
-            await self._undo(port)
+            with task_health.step(f"Port/{port} to be detached"):
+                await self._undo(port)
         for port, row in wanted.items():
             spec, task = self._tasks.get(port, ("", None))
             if task is None or spec != row["spec"]:

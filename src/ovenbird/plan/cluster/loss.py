@@ -9,6 +9,7 @@ from enum import Enum
 from ovenbird.model.problems import first_few
 from ovenbird.plan.cluster.health import lives, standbys
 from ovenbird.plan.cluster.observation import DatabaseView, MemberState, RouterView, Snapshot
+from ovenbird.plan.cluster.running import Running
 
 
 class Fate(Enum):
@@ -28,14 +29,22 @@ class Consequence:
     text: str
 
 
-def consequences(snapshot: Snapshot, host: str, workloads: Sequence[str]) -> tuple[Consequence, ...]:
-    """Return what the death of a host would do, worst first; `workloads`: the ports that are attached there."""
-    found = [*_databases(snapshot.databases, host), *_routers(snapshot, host)]
-    if workloads:
-        found.append(Consequence(Fate.STOPS, f"{_count(workloads, 'workload')} on it: {first_few(workloads)}"))
+def consequences(snapshot: Snapshot, host: str) -> tuple[Consequence, ...]:
+    """Return what the death of a host would do, worst first."""
+    found = [*_databases(snapshot.databases, host), *_routers(snapshot, host), *_running(snapshot.running, host)]
     if not found:
         found.append(Consequence(Fate.GOES_ON, "everything: it carries nothing now"))
     return tuple(sorted(found, key=lambda each: list(Fate).index(each.fate)))
+
+
+def _running(running: Running, host: str) -> Iterator[Consequence]:
+    if workloads := [each.port for each in running.on(host)]:
+        yield Consequence(Fate.STOPS, f"{_count(workloads, 'workload')} on it: {first_few(workloads)}")
+    if routers := sorted({each.router for each in running.gateway_ports_on(host)}):
+        what = f"{_count(routers, 'router')} that others created: {first_few(routers)}"
+        yield Consequence(Fate.STOPS, f"{what}; unless their creator has set up a standby, and OVN fails over to it")
+    if running.unreadable:
+        yield Consequence(Fate.STOPS, f"perhaps guests, and others' routers: SB cannot be read ({running.unreadable})")
 
 
 def _databases(views: Sequence[DatabaseView], host: str) -> Iterator[Consequence]:

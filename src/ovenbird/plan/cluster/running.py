@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
@@ -76,6 +77,8 @@ class GatewayPort:
     """The chassis that has claimed it; "" for none."""
     physnet: str = ""
     """"" if it does not lead to a physical network."""
+    is_mapped: bool = True
+    """Whether its host has a bridge mapping for that physical network."""
     unclaimed_s: float = 0.0
     """How long it has been seen without a chassis."""
 
@@ -87,6 +90,8 @@ class Running:
     by_host: Mapping[str, tuple[Workload, ...]] = field(default_factory=dict)
     """Sorted by port; hosts without workloads are absent."""
     gateway_ports: tuple[GatewayPort, ...] = ()
+    bound: Mapping[str, str] = field(default_factory=dict)
+    """Port of any type, virtual ones included -> the host that SB sends its packets to."""
     down: Mapping[str, str] = field(default_factory=dict)
     """Host that is dead, cut off or silent -> the evidence. Its workloads are the last known, in state unknown."""
     plugged: Mapping[str, int] = field(default_factory=dict)
@@ -106,6 +111,12 @@ class Running:
     def on(self, host: str) -> tuple[Workload, ...]:
         """Return the workloads of a host."""
         return self.by_host.get(host, ())
+
+    def find(self, host: str, port: str) -> Workload | None:
+        """Return the workload of a port on a host."""
+        there = self.on(host)
+        at = bisect_left(there, port, key=lambda each: each.port)
+        return there[at] if at < len(there) and there[at].port == port else None
 
     def gateway_ports_on(self, host: str) -> tuple[GatewayPort, ...]:
         """Return others' gateway ports that a host has claimed."""

@@ -75,6 +75,9 @@ def _judged(each: Workload, binding: Binding | None, seen: Evidence, inventory: 
     if each.kind is Kind.ATTACHMENT:
         state, detail = seen.attachments[port]
         each = replace(each, state=_STATES.get(state, State.PENDING), detail=detail)
+        if not seen.host.is_chassis:
+            cure = f"`ovenbird port detach {port}`, and attach it to another host"
+            return _failed(each, Fault.ATTACH_FAILED, f"{each.host} does not run workloads", cure)
     if not seen.is_sb_readable:
         return each if each.kind is Kind.ATTACHMENT else replace(each, state=State.UNKNOWN, detail="SB cannot be read")
     found = (

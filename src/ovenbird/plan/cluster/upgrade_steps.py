@@ -30,6 +30,10 @@ class HostNow:
     carries: tuple[str, ...] = ()
     """Routers."""
     workloads: tuple[str, ...] = ()
+    foreign_routers: tuple[str, ...] = ()
+    """Routers that others created and whose gateway ports are on it."""
+    is_listed: bool = True
+    """Whether the last two are known to be complete."""
 
     @property
     def leads(self) -> tuple[str, ...]:
@@ -93,8 +97,17 @@ def costs(one: HostNow) -> Iterator[str]:
         yield f"{first_few(one.carries)}: other gateways take over, as with `ovenbird gateway drain`"
     if one.leads or one.acts:
         yield "other hosts take the lead: changes wait for a moment"
+    yield from interrupted(one)
+
+
+def interrupted(one: HostNow) -> Iterator[str]:
+    """Yield what Ovenbird cannot move off a host before it reboots."""
     if one.workloads:
         yield f"{first_few(one.workloads)}: out of reach while the host reboots"
+    if one.foreign_routers:
+        yield f"{first_few(one.foreign_routers)}: others' routers are not drained, and lose traffic when it reboots"
+    if not one.is_listed:
+        yield "perhaps guests, and others' routers: SB cannot be read"
 
 
 def in_the_way(one: HostNow, hosts: Sequence[HostNow], under_way: Upgrading | None) -> Iterator[str]:
