@@ -38,7 +38,7 @@ async def test_a_token_helps_only_a_host_that_needs_it(tmp_path: Path) -> None:
     keys = write_keys(tmp_path / "door", now, "c1", address)
     write_authority(keys, now)
     service: Any = SimpleNamespace(cluster=Cluster(name="blue", hosts=(), declared=True, tls=str(keys)))
-    serving = asyncio.create_task(serve_tls(make_door(service, lambda _: asyncio.sleep(0)), address, keys))
+    serving = asyncio.create_task(serve_tls(make_door(service, lambda *_: asyncio.sleep(0)), address, keys))
 
     def door(authority: Authority, invited: str = "h2") -> Door:
         words = {"cluster": "blue", "host": invited, "doors": (address,), "secret": "s"}

@@ -44,7 +44,7 @@ async def test_a_host_is_known_by_its_certificate(tmp_path: Path) -> None:
     second = write_keys(tmp_path / "h2", authority, "h2", "10.0.0.2")
     strange = write_keys(tmp_path / "other", Authority.new("theirs"), "h2", "10.0.0.2")
 
-    async def remove(host: str) -> Any:
+    async def remove(host: str, force: bool) -> Any:
         return {"left": host}
 
     service: Any = None  # what joins asks it, what leaves does not

@@ -106,7 +106,7 @@ def every_call(tier: Central) -> list[Call]:
 def test_every_call_names_who_may_make_it(running: Central) -> None:
     service: Any = ControllerService(running.cluster, "c1")
     calls = every_call(running)
-    for route in (*calls, *make_door(service, lambda _: service).routes):
+    for route in (*calls, *make_door(service, lambda *_: service).routes):
         assert isinstance(route, Call), f"{route} is no Call: it names no right"
         assert isinstance(route.right, Right)
     may_read = {each.path for each in calls if each.right is Right.READ and each.methods != {"GET", "HEAD"}}

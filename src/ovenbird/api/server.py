@@ -83,7 +83,7 @@ async def serve_door(service: ControllerService, host: Host, layout: Layout, cal
         door = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.door")
         await door.declare_own(service)
         hosts = (await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.hosts")).Hosts(service, layout)
-        app = door.make_door(service, lambda name: hosts.remove(name, dry_run=False), app.routes)
+        app = door.make_door(service, lambda name, force: hosts.remove(name, dry_run=False, force=force), app.routes)
     await serve_tls(app, host.address, Path(cluster.tls))
 
 

@@ -179,7 +179,8 @@ def test_a_machine_behind_an_interface_is_told_what_to_take(site: Site) -> None:
         # Nobody can enter it, and still its own packets are seen to pass.
         # It asks again and again for a router, and only then has an IPv6 address, too.
         eventually_sync(lambda: all_answered(site, "machine", "far"), within_s=20, every_s=1)
-        done = site.cli("apply", "-f", "-", "--wait", given=declared.replace("40.31,", "40.32,"))
+        assert site.cli("apply", "-f", "-", given=declared.replace("40.31,", "40.32,")).status == 3
+        done = site.cli("apply", "-f", "-", "--wait", "--force", given=declared.replace("40.31,", "40.32,"))
         assert done.status == 0
         assert "the machine behind tap31 on n1 must take the address 192.168.40.32/24" in done.err
         wanted = "must take the address 192.168.40.32/24"

@@ -55,9 +55,9 @@ _log = logging.getLogger(__name__)
 
 
 def make_door(
-    service: ControllerService, remove: Callable[..., Awaitable[Any]], further: Sequence[BaseRoute] = ()
+    service: ControllerService, remove: Callable[[str, bool], Awaitable[Any]], further: Sequence[BaseRoute] = ()
 ) -> Starlette:
-    """Return the application; `remove` takes a host out of the cluster, `further` routes guard themselves."""
+    """Return the application; `remove` takes a host out, by force or not, `further` routes guard themselves."""
     door = Door(service)
 
     async def leave(request: Request) -> Any:
@@ -65,9 +65,7 @@ def make_door(
         if not host:
             raise Refused("only a host with a certificate of this cluster can leave it", code="no_certificate")
         _on_behalf(host, request)
-        if field(await json_body(request), "force", bool, default=False):
-            return await remove(host, force=True)
-        return await remove(host)
+        return await remove(host, field(await json_body(request), "force", bool, default=False))
 
     async def witness(request: Request) -> Any:
         return await take_witness(service, request)
