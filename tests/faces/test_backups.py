@@ -76,6 +76,19 @@ def test_what_was_deleted_or_changed_comes_back_with_its_addresses(tier: Central
     assert [(one["port"], one["node"]) for one in attached] == [("web", "n1")]
 
 
+def test_a_dry_run_warns_of_attachments_that_cannot_be_restored(tier: Central) -> None:
+    port = {"kind": "Port", "name": "orphan", "spec": '{"network": "lost"}', "assigned": "{}", "revision": 1}
+    network = {**port, "kind": "Network", "name": "lost", "spec": '{"cidr": "10.7.0.0/24"}'}
+    attachment = {"port": "orphan", "node": "n9", "spec": '{"type": "namespace"}', "status": ""}
+    body = {"rows": {"Object": [network, port], "Attachment": [attachment]}}
+    api = Client([tier.socket()])
+    for dry_run in (True, False):
+        (warning,) = api.post("/v1/restore", {**body, "dry_run": dry_run})["warnings"]
+        assert (warning["name"], "n9 is not a host" in warning["message"]) == ("orphan", True)
+        assert ("orphan" in declared(tier)) is not dry_run
+    assert ovenbird("delete", "port/orphan", "network/lost", server=tier.socket()).status == 0
+
+
 def test_another_clusters_backup_does_not_come_by_mistake(tier: Central, tmp_path: Path) -> None:
     file, _ = asyncio.run(Backups("other", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
     words = ("backup", "restore", str(file))

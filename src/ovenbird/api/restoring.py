@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from ovenbird.api.running import guarded
-from ovenbird.controller.declared.proposals import ApplyOutcome
+from ovenbird.controller.declared.proposals import ApplyOutcome, check_attachable
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.service import ControllerService
@@ -59,14 +59,13 @@ async def restore(service: ControllerService, then: DeclaredState, *, dry_run: b
     for port, record in sorted(then.attachments.items()):
         if port in store.state.attachments:
             continue
-        host = service.cluster.host(record.node)
         try:
             if port in guests:
                 raise Refused(f"a guest on {guests[port]} is running on it")
-            if not dry_run:
+            if dry_run:
+                check_attachable(then.inventory, store.cluster, port, record.node, record.spec)
+            else:
                 await store.attach(port, record.node, record.spec)
-            elif host is None or not host.is_chassis:
-                raise Refused(f"{record.node} is not a host that runs workloads")
         except OvenbirdError as error:
             message = f"{'would not be' if dry_run else 'is not'} attached: {error.message}"
             left.append(Problem(message=message, kind="Port", name=port, hint=error.hint))

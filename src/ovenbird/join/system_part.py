@@ -31,6 +31,7 @@ OWN = Path("/usr/local/lib/ovenbird")
 """Has what units call, as `OF_PACKAGE` has it of the Debian package."""
 UNITS = Path("/etc/systemd/system")
 NEEDRESTART = Path("/etc/needrestart/conf.d/ovenbird.conf")
+LOGROTATE = Path("/etc/logrotate.d/ovenbird")
 OCF_AGENT = Path("/usr/lib/ocf/resource.d/ovenbird/databases")
 AGENT = "ovenbird.service"
 RELEASES = ("12", "13")
@@ -63,7 +64,7 @@ class Lack:
             "install Debian's packages": self.packages,
             "keep Debian's units from what Ovenbird runs:": left_alone,
             f"write to {UNITS}:": [path.name for path in self.files if path.parent == UNITS],
-            "write": [str(path) for path in self.files if path in (NEEDRESTART, OCF_AGENT)],
+            "write": [str(path) for path in self.files if path in (NEEDRESTART, LOGROTATE, OCF_AGENT)],
             f"write to {OWN}/bin:": [path.name for path in self.files if path.is_relative_to(OWN)],
             "start at boot:": self.units,
         }
@@ -145,6 +146,7 @@ def files(python: str) -> dict[Path, str]:
         texts[UNITS / f"{unit}.service.d" / "ovenbird.conf"] = left_alone.replace("@FILE@", marker)
     texts[OCF_AGENT] = texts.pop(OWN / "bin" / "ocf-databases")
     texts[NEEDRESTART] = (source / "needrestart.conf").read_text("utf-8")
+    texts[LOGROTATE] = (source / "logrotate.conf").read_text("utf-8")
     return texts
 
 

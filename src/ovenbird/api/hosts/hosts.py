@@ -40,7 +40,7 @@ from ovenbird.model.objects import Host as DeclaredHost
 from ovenbird.ovsdb import OvsdbError, Transaction, unixctl
 from ovenbird.plan.cluster.hearsay import FRESH_S
 from ovenbird.plan.cluster.observation import MemberState
-from ovenbird.plan.cluster.quorum import Life, Seat, Step, has_quorum, living, majority
+from ovenbird.plan.cluster.quorum import Life, Seat, Step, has_quorum, living, majority, remedy
 
 HOST_REMOVED = "host.removed"
 READ_S = 10.0
@@ -278,7 +278,7 @@ def _check(database: Database, step: Step) -> None:
         code="quorum",
         subject=step.leaving.name,
         evidence=step.arithmetic,
-        hint=f"bring back first: {bring}" if bring else "give the role central to another host first",
+        hint=remedy(step.rest) or "give the role central to another host first",
     )
 
 

@@ -10,8 +10,10 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from contextlib import nullcontext
 from typing import Any
 
+from ovenbird.api.hosts.removals import removing
 from ovenbird.api.running import require_safe
 from ovenbird.controller.declared.invitations import TABLE as INVITATION
 from ovenbird.controller.declared.journal import Deed
@@ -44,13 +46,14 @@ async def leave(service: ControllerService, name: str, *, dry_run: bool, force: 
     operations = GatewayOperations(service)
     gateway = next((one for one in (await operations.view()).to_json()["gateways"] if one["name"] == name), None)
     carried = list(gateway["carries"]) if gateway is not None else []
-    if gateway is not None:
-        await operations.drain(name, force=not carried, dry_run=dry_run)  # the last one may go if nobody needs it
     told = {"host": name, "routers": carried, "workloads": workloads, "dry_run": dry_run}
-    if dry_run:
-        return told
-    await await_drained(operations, name)
-    await store.write(lambda: _forget(store.state, name))
+    async with nullcontext() if dry_run else removing(store, name, service.node):
+        if gateway is not None:
+            await operations.drain(name, force=not carried, dry_run=dry_run)  # the last one may go if nobody needs it
+        if dry_run:
+            return told
+        await await_drained(operations, name)
+        await store.write(lambda: _forget(store.state, name))
     _log.warning(HOST_LEFT, extra={"host": name, "routers": carried})
     return told
 

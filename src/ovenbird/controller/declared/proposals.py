@@ -38,6 +38,7 @@ from ovenbird.plan.admission.replugging import Plugged, left_to_machines, mispla
 from ovenbird.plan.admission.routed import routed_physnets
 from ovenbird.plan.capabilities import LEAST, Capabilities
 from ovenbird.plan.declared.change import Admission, Change
+from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.legs import leg_names, router_of
 from ovenbird.plan.declared.reach import why_not_on
 from ovenbird.plan.host.attaching import why_not_interface
@@ -253,18 +254,16 @@ def _is_applied(state: DeclaredState, changes: Sequence[Change], revision: int) 
     return True
 
 
-def attach(
-    state: DeclaredState, cluster: Cluster, port: str, node: str, spec: Mapping[str, Any]
-) -> Proposal[AttachmentRecord]:
-    """Propose to want a port on a node."""
+def check_attachable(inventory: InventoryView, cluster: Cluster, port: str, node: str, spec: Mapping[str, Any]) -> None:
+    """Raise UserError or Refused if a port cannot be attached to a node."""
     host = cluster.host(node)
-    if state.inventory.get(Key("Port", port)) is None:
+    if inventory.get(Key("Port", port)) is None:
         raise UserError(f"Port/{port} is not declared", code="not_found", hint="apply it first")
     if host is None or not host.is_chassis:
         chassis = ", ".join(host.name for host in cluster.hosts if host.is_chassis)
         raise UserError(f"{node} is not a host that runs workloads", code="not_found", hint=f"there are: {chassis}")
-    if reason := why_not_on(host, port, state.inventory):
-        wanders = bool((spec_of := state.inventory.spec(Port, port)) and spec_of.holders)
+    if reason := why_not_on(host, port, inventory):
+        wanders = bool((spec_of := inventory.spec(Port, port)) and spec_of.holders)
         raise Refused(
             f"Port/{port} cannot be on {node}: {reason[0]}",
             code="unfit_host",
@@ -276,6 +275,13 @@ def attach(
         )
     if spec.get("type") == "interface" and (why := why_not_interface(spec.get("interface"), host)):
         raise UserError(why, code="bad_interface", subject=f"Port/{port}", hint="give the workload's own interface")
+
+
+def attach(
+    state: DeclaredState, cluster: Cluster, port: str, node: str, spec: Mapping[str, Any]
+) -> Proposal[AttachmentRecord]:
+    """Propose to want a port on a node."""
+    check_attachable(state.inventory, cluster, port, node, spec)
     wanted = AttachmentRecord(port=port, node=node, spec=dict(spec))
     there = state.attachments.get(port)
     if there is not None:
