@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.host.workload.guests import port_named
+from ovenbird.plan.host.guests import claimed_port, port_of
 
 
 @pytest.mark.parametrize(
@@ -20,4 +20,17 @@ from ovenbird.host.workload.guests import port_named
     ],
 )
 def test_who_plugs_it_in_names_the_port(interface: str, kind: str, ids: dict[str, str], port: str) -> None:
-    assert port_named(interface, kind, ids) == port
+    assert claimed_port(interface, kind, ids) == port
+
+
+@pytest.mark.parametrize(
+    ("ids", "port"),
+    [
+        ({}, "veth7"),
+        ({"iface-id": "09b11c53", "port-profile": "wbe1"}, "wbe1"),
+        ({"iface-id": "09b11c53", "port-profile": "theirs", "ovn-installed": "true"}, "09b11c53"),
+        ({"iface-id": "vm1"}, "vm1"),
+    ],
+)
+def test_an_unbound_guest_is_reported_by_the_name_that_it_claims(ids: dict[str, str], port: str) -> None:
+    assert port_of("veth7", "", ids) == port

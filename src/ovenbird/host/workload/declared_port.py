@@ -73,6 +73,11 @@ async def read_ports(
     return found
 
 
+async def declared_among(client: Client, ports: Collection[str], *, timeout_s: float) -> frozenset[str]:
+    """Return those of the names that are declared Ports. Raises `OvsdbError`."""
+    return frozenset(key.name for key in await _read(client, {Key("Port", port) for port in ports}, timeout_s))
+
+
 def _settings(port: str, rows: Mapping[Key, Mapping[str, Any]], underlay_mtu: int) -> PortSettings:
     declared = _object(Key("Port", port), rows)
     if declared is None or not declared.assigned.mac:
@@ -131,11 +136,11 @@ def _reference(row: Mapping[str, Any], field: str, also: str = "") -> str:
     return name if isinstance(name, str) else ""
 
 
-async def _read(client: Client, keys: Collection[Key]) -> dict[Key, Mapping[str, Any]]:
+async def _read(client: Client, keys: Collection[Key], timeout_s: float = READ_S) -> dict[Key, Mapping[str, Any]]:
     if not keys:
         return {}
     txn, asked = Transaction(), sorted(keys)
     for key in asked:
         txn.select("Object", where=[("_uuid", "==", row_uuid("Object", str(key)))], columns=["spec", "assigned"])
-    result = await client.transact(txn, timeout_s=READ_S)
+    result = await client.transact(txn, timeout_s=timeout_s)
     return {key: rows[0] for at, key in enumerate(asked) if (rows := result.rows(at))}

@@ -1,61 +1,125 @@
-"""Binds guests that nobody attached: whoever plugs an interface into br-int names its port.
+"""Binds guests that nobody attached, by setting `iface-id` on interfaces of br-int that name a declared Port.
 
-libvirt writes the name into Open vSwitch as `port-profile`: for `iface-id`, by which ovn-controller binds, it takes
-nothing but a UUID. Incus and LXC say no more than what the interface is called. So a guest has its port wherever it
-starts.
+libvirt writes the name into Open vSwitch as `port-profile`, because it accepts only a UUID for `iface-id`. Incus and
+LXC give only the interface's name. Other managers of OVN share br-int and set `iface-id` themselves, often just after
+adding the port: their interfaces are left alone, and no write here replaces a value other than the one that was read.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 
+from ovenbird.host.workload.declared_port import declared_among
 from ovenbird.model.layout import Layout
-from ovenbird.ovsdb import Client, Replica, Row, Transaction
+from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
+from ovenbird.plan.host.guests import IFACE_ID, binding_keys, claimed_port
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 from ovenbird.process.hands_off import hands_off
 
 DATABASE = "Open_vSwitch"
 GUEST_BOUND = "guest.bound"
+GUEST_NOT_BOUND = "guest.not_bound"
 WRITE_S = 5.0
+LOOKUP_S = 1.0
+"""The longest that a starting guest waits for the Ovenbird database."""
+RETRY_S = 1.0
 COLUMNS = {"Bridge": ("name", "ports"), "Port": ("interfaces",), "Interface": ("name", "type", "external_ids")}
+REVISIONS = {"Cluster": ("revision",), "Batch": ("revision", "part")}
+"""Changes whenever a Port may have been declared."""
 
 _log = logging.getLogger(__name__)
 
 
 class Guests:
-    """Looks at interfaces that come and change; `run` until cancelled."""
+    """Follows the interfaces of br-int and the declared Ports; `run` until cancelled."""
 
     def __init__(self, layout: Layout, client: Client) -> None:
         self._client = client
         self._remotes = [layout.ovs_socket]
+        self._undeclared: dict[str, int] = {}
+        """Claimed names that are no Port -> version of the replica of `REVISIONS` when that was last so."""
 
     async def run(self) -> None:
-        """Bind for ever."""
-        async with Client(DATABASE, self._remotes, leader_only=False) as client, Replica(client, COLUMNS) as replica:
-            async for _ in replica.changes():
+        """Bind guests until cancelled."""
+        self._undeclared = {}
+        changed = asyncio.Event()
+        async with (
+            Client(DATABASE, self._remotes, leader_only=False) as client,
+            Replica(client, COLUMNS) as switch,
+            Replica(self._client, REVISIONS) as revisions,
+            asyncio.TaskGroup() as group,
+        ):
+            for replica in (switch, revisions):
+                group.create_task(_signal_changes(replica, changed))
+            with suppress(OvsdbError):
+                await revisions.ready(timeout_s=LOOKUP_S)
+            while True:
                 await hands_off.over()
-                for uuid, row in _plugged_in(replica):
-                    port = port_named(row["name"], row["type"], row["external_ids"])
-                    if port:
-                        txn = Transaction(f"{row['name']} is Port/{port}")
-                        txn.update("Interface", {"external_ids": {**row["external_ids"], "iface-id": port}}, uuid=uuid)
-                        await client.transact(txn, timeout_s=WRITE_S)
-                        _log.info(GUEST_BOUND, extra={"interface": row["name"], "port": port})
+                changed.clear()
+                is_done = await self._bind(client, switch, revisions)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(None if is_done else RETRY_S):
+                        await changed.wait()
+
+    async def _bind(self, client: Client, switch: Replica, revisions: Replica) -> bool:
+        """Bind the guests that are waiting; return False if a database did not answer."""
+        claims = [
+            (row, port)
+            for row in plugged_in(switch)
+            if (port := claimed_port(row["name"], row["type"], row["external_ids"]))
+        ]
+        ports = {port for _, port in claims}
+        declared = await self._look_up(ports, revisions)
+        for row, port in claims:
+            keys = binding_keys(port, row["external_ids"], is_declared=declared.get(port))
+            try:
+                await _write(client, row, keys)
+            except OvsdbError as error:
+                _log.warning(GUEST_NOT_BOUND, extra={"interface": row["name"], "port": port, "error": str(error)})
+                return False
+        return all(declared.get(port) for port in self._outdated(ports, revisions))
+
+    async def _look_up(self, ports: set[str], revisions: Replica) -> dict[str, bool]:
+        """Return whether each name is a declared Port; names for which there is no answer are left out."""
+        self._undeclared = {port: version for port, version in self._undeclared.items() if port in ports}
+        asked, version = self._outdated(ports, revisions), revisions.version
+        found: frozenset[str] = frozenset()
+        if asked and revisions.synced:
+            with suppress(OvsdbError):
+                found = await declared_among(self._client, asked, timeout_s=LOOKUP_S)
+                self._undeclared |= dict.fromkeys(asked - found, version)
+        return dict.fromkeys(self._undeclared, False) | dict.fromkeys(found, True)
+
+    def _outdated(self, ports: set[str], revisions: Replica) -> set[str]:
+        return {port for port in ports if self._undeclared.get(port) != revisions.version}
 
 
-def port_named(interface: str, kind: str, ids: dict[str, str]) -> str:
-    """Return the port that an interface is to be bound to, "" if it is bound already or is no guest's."""
-    if profile := ids.get("port-profile"):
-        return profile if ids.get("iface-id") != profile else ""
-    return interface if kind in ("", "system") and "iface-id" not in ids else ""
+async def _write(client: Client, row: Row, keys: Mapping[str, str | None]) -> None:
+    """Set and remove keys of an interface, unless another writer has changed them since the row was read."""
+    if not keys:
+        return
+    ids, txn = row["external_ids"], Transaction(f"ovenbird agent: guest {row['name']}")
+    # "delete" with a value removes only that pair, and "insert" never replaces a key (RFC 7047 section 5.1).
+    txn.mutate("Interface", "external_ids", "delete", {key: ids[key] for key in keys if key in ids}, uuid=row.uuid)
+    txn.mutate("Interface", "external_ids", "insert", {key: new for key, new in keys.items() if new}, uuid=row.uuid)
+    await client.transact(txn, timeout_s=WRITE_S)
+    if IFACE_ID in keys:
+        _log.info(GUEST_BOUND, extra={"interface": row["name"], "port": keys[IFACE_ID]})
 
 
-def _plugged_in(replica: Replica) -> Iterator[tuple[str, Row]]:
+async def _signal_changes(replica: Replica, changed: asyncio.Event) -> None:
+    async for _ in replica.changes():
+        changed.set()
+
+
+def plugged_in(replica: Replica) -> Iterator[Row]:
     """Yield the interfaces of br-int."""
     ports, interfaces = replica.table("Port"), replica.table("Interface")
     for bridge in replica.table("Bridge").values():
         for port in bridge["ports"] if bridge["name"] == INTEGRATION_BRIDGE else ():
             for uuid in ports[port]["interfaces"] if port in ports else ():
                 if uuid in interfaces:
-                    yield uuid, interfaces[uuid]
+                    yield interfaces[uuid]
