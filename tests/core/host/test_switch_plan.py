@@ -11,6 +11,7 @@ from ovenbird.plan.host.switch import (
     AddPort,
     BridgeView,
     Datapath,
+    MovePort,
     PortView,
     RemoveBridge,
     RemovePort,
@@ -26,6 +27,7 @@ from ovenbird.plan.host.switch import (
     provider_bridge,
     wanted_switch,
 )
+from ovenbird.plan.host.vlan_move import plan_vlan_move
 
 CENTRALS = tuple(Host(name=f"c{i}", address=f"10.0.0.{i}", roles=frozenset({Role.CENTRAL})) for i in (1, 2, 3))
 GATEWAY = Host(
@@ -80,7 +82,7 @@ def test_a_gateways_settings():
     assert ids["system-id"] == "g1"
     assert ids["ovn-remote"] == "tcp:10.0.0.1:6642,tcp:10.0.0.2:6642,tcp:10.0.0.3:6642"
     assert ids["ovn-encap-ip"] == "10.0.0.11"
-    assert ids["ovn-bridge-mappings"] == "ext:br-ext,ext_vlans:br-ext"
+    assert ids["ovn-bridge-mappings"] == "ext:br-ext,ext_vlans:br-ext_vlans"
     assert ids["ovn-cms-options"] == "enable-chassis-as-gw"
     assert ids["ovn-bridge-datapath-type"] == "netdev"
 
@@ -122,14 +124,14 @@ def test_flows_are_kept_for_a_new_ovn_controller_where_it_learns_slowly_what_con
 
 
 def test_only_the_userspace_datapath_takes_the_underlay():
-    assert {bridge.name for bridge in wanted().bridges} == {"br-int", "br-ext", "br-phy"}
-    assert {bridge.name for bridge in wanted(datapath=Datapath.SYSTEM).bridges} == {"br-int", "br-ext"}
+    assert {bridge.name for bridge in wanted().bridges} == {"br-int", "br-ext", "br-ext_vlans", "br-phy"}
+    assert {bridge.name for bridge in wanted(datapath=Datapath.SYSTEM).bridges} == {"br-int", "br-ext", "br-ext_vlans"}
 
 
 def test_a_new_switch_gets_everything_at_once():
     steps = plan_switch(wanted(), SwitchView(uuid="", external_ids={}, bridges={}))
     assert {type(step) for step in steps} == {SetKeys, AddBridge}
-    assert len(steps) == 4
+    assert len(steps) == 5
 
 
 def test_a_switch_as_wanted_needs_nothing():
@@ -203,6 +205,35 @@ def test_an_uplink_that_moved_to_another_interface():
         AddPort("bridge br-ext", WantedPort(name="eth7", mark="uplink")),
         RemovePort("bridge br-ext", "port eth1", "eth1"),
     )
+
+
+def test_no_bridge_is_mapped_twice():
+    uplinks = {"ext": "eth1", "a-long-physical-network": "eth2", "a-long-physical-network2": "eth3"}
+    want = wanted(replace(GATEWAY, uplinks=uplinks))
+    bridges = [pair.partition(":")[2] for pair in str(want.external_ids["ovn-bridge-mappings"]).split(",")]
+    assert len(set(bridges)) == len(bridges) == 6
+    assert set(bridges) <= {bridge.name for bridge in want.bridges}
+
+
+def test_the_vlan_bridge_goes_with_its_uplink():
+    steps = plan_switch(wanted(replace(GATEWAY, uplinks={})), applied(wanted()))
+    assert RemoveBridge("bridge br-ext_vlans") in steps
+    assert {step.name for step in steps if isinstance(step, RemovePort)} == {"eth1", "patch-ext-to-ext_vlans"}
+
+
+def test_an_old_mapping_changes_only_together_with_the_patch_ports_of_vlan_networks():
+    view = applied(wanted())
+    view = replace(view, external_ids={**view.external_ids, "ovn-bridge-mappings": "ext:br-ext,ext_vlans:br-ext"})
+    for name in ("public", "rack"):
+        port = PortView(uuid=name, mark="", interface_uuid="i", interface_ids={})
+        view = with_port(view, "br-ext", f"patch-{name}_localnet-to-br-int", port)
+    assert plan_switch(wanted(), view) == ()
+    localnets = {"public_localnet": "ext", "rack_localnet": "ext_vlans", "elsewhere_localnet": "ext_vlans"}
+    assert plan_vlan_move(view, localnets) == (
+        SetKeys({"ovn-bridge-mappings": "ext:br-ext,ext_vlans:br-ext_vlans"}, frozenset()),
+        MovePort("bridge br-ext", "bridge br-ext_vlans", "rack", "patch-rack_localnet-to-br-int"),
+    )
+    assert plan_vlan_move(applied(wanted()), localnets) == ()
 
 
 def test_interface_names_fit_and_differ():

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
+import re
+import signal
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.lab.cluster.site import OUTSIDE, Site, ping, ping_output
+from tests.lab.cluster.site import CENTRALS, OUTSIDE, Site, ping, ping_output
 from tests.waiting import eventually_sync
 
-from ovenbird.plan.host.switch import chassis_mac
-from ovenbird_lab.lab.faults import Kill
+from ovenbird.plan.host.controller_settings import chassis_mac
+from ovenbird_lab.lab.faults import Kill, Partition
 from ovenbird_lab.lab.node import Workload
 
 pytestmark = pytest.mark.lab
@@ -51,14 +56,37 @@ def vm(site: Site, port: str) -> Workload:
     return site.lab.node(PLACES[port]).workload(port)
 
 
+def test_the_first_vlan_network_works_when_apply_returns(whole: Site) -> None:
+    """Runs before `racks` declares the others."""
+    network = "{kind: Network, name: first, spec: {cidr: 192.168.20.0/24%s}}"
+    places = {"first1": "n1", "first2": "n2"}
+    ports = [f"{{kind: Port, name: first{n}, spec: {{network: first, address: 192.168.20.1{n}}}}}" for n in (1, 2)]
+    whole.apply("\n---\n".join((network % "", *ports)))
+    try:
+        for port, node in places.items():
+            spec = {"type": "namespace", "address": "static"}
+            whole.api.post("/v1/attachments", {"port": port, "node": node, "spec": spec})
+        eventually_sync(lambda: all(whole.bound_to(port) for port in places), within_s=20)
+        first1 = whole.lab.node("n1").workload("first1")
+        eventually_sync(lambda: ping(first1, "192.168.20.12"), within_s=20)
+        with whole.capture("n2", "eth1", "vlan 200 and icmp") as seen:
+            assert whole.cli("apply", "--wait", "-f", "-", given=network % ", physnet: ext, vlan: 200").status == 0
+            assert ping(first1, "192.168.20.12")
+            eventually_sync(lambda: seen.matching("echo request"), within_s=5)
+    finally:
+        for port in places:
+            whole.api.delete(f"/v1/attachments/{port}")
+        whole.delete(*(("Port", port) for port in places), ("Network", "first"))
+
+
 def test_full_frames_pass_everywhere_without_a_tunnel(racks: Site) -> None:
     web1 = vm(racks, "rack-web1")
     ways = {"same network": WEB2, "other network": DB1, "outside": OUTSIDE}
     for target in ways.values():
         eventually_sync(lambda target=target: ping(web1, target, size=FULL_MTU), within_s=30)
     assert web1.run(["cat", "/sys/class/net/eth0/mtu"]).stdout.strip() == str(FULL_MTU)
-    # BFD goes through Geneve all the time; workloads' packets are longer than its own.
-    with racks.capture("n1", "eth0", "udp port 6081 and greater 200") as tunnelled:
+    # BFD and the agents' probes use the tunnels all the time, with VNI 0; workloads' packets have another.
+    with racks.capture("n1", "eth0", "udp port 6081 and udp[12:4] != 0") as tunnelled:
         for target in ways.values():
             eventually_sync(lambda target=target: ping(web1, target, size=FULL_MTU), within_s=10)
         for address in (FLOATING, DISTRIBUTED):
@@ -111,6 +139,84 @@ def test_another_gateway_takes_over(racks: Site, breakable: Site) -> None:
     eventually_sync(lambda: racks.active("rack") not in ("", gateway), within_s=20)
     eventually_sync(lambda: ping(web2, OUTSIDE, size=FULL_MTU), within_s=20)
     eventually_sync(lambda: ping(racks.outside, FLOATING, size=FULL_MTU), within_s=20)
+
+
+def downgrade(site: Site, node: str) -> Kill:
+    """Stop a host's agent and leave its switch as earlier versions did, with both names mapped to br-ext."""
+    agent = Kill(lab=site.lab, node=node, daemon="agent")
+    agent.inject()
+    command = "ovs-vsctl del-br br-ext_vlans -- del-port patch-ext-to-ext_vlans -- set Open_vSwitch ."
+    mappings = "external_ids:ovn-bridge-mappings=ext:br-ext,ext_vlans:br-ext"
+    site.lab.node(node).run([*command.split(), mappings]).checked(subject=node)
+    eventually_sync(lambda: bridge_of(site, node, "rack-web") == "br-ext", within_s=20)
+    return agent
+
+
+def bridge_of(site: Site, node: str, network: str) -> str:
+    return site.lab.node(node).run(["ovs-vsctl", "port-to-br", f"patch-{network}_localnet-to-br-int"]).stdout.strip()
+
+
+def is_upgraded(site: Site, node: str) -> bool:
+    (chassis,) = site.sb("Chassis", "other_config", where=[f"name={node}"])
+    bridges = bridge_of(site, node, "rack-web"), bridge_of(site, node, "public")
+    mappings = chassis["other_config"]["ovn-bridge-mappings"]
+    return (bridges, mappings) == (("br-ext_vlans", "br-ext"), "ext:br-ext,ext_vlans:br-ext_vlans")
+
+
+@contextlib.contextmanager
+def uninterrupted(source: Workload, *targets: str) -> Iterator[None]:
+    """Ping the targets every 10 ms; at most two echoes to each may be lost, those in flight included."""
+    for target in targets:
+        eventually_sync(lambda target=target: ping(source, target), within_s=30)
+    argv = ["ping", "-n", "-q", "-i", "0.01", "-w", "120"]
+    pings = [source.popen([*argv, to], stdout=subprocess.PIPE, text=True, start_new_session=True) for to in targets]
+    try:
+        yield
+        assert all(ping(source, target) for target in targets)
+    finally:
+        for one in pings:
+            os.killpg(one.pid, signal.SIGINT)
+        outputs = [one.communicate(timeout=10)[0] for one in pings]
+    for output in outputs:
+        ((sent, received),) = re.findall(r"(\d+) packets transmitted, (\d+) received", output)
+        assert int(sent) - int(received) <= 2, output
+
+
+def test_hosts_that_map_a_bridge_twice_are_upgraded_one_by_one_under_traffic(racks: Site, breakable: Site) -> None:
+    agents = {node: downgrade(racks, node) for node in ("n1", racks.active("rack"))}
+
+    def patches() -> list[object]:
+        where = ["name=patch-br-int-to-rack-web_localnet"]
+        return [racks.vswitch(node, "Interface", "_uuid", "ofport", where=where) for node in agents]
+
+    before = patches()
+    with uninterrupted(vm(racks, "rack-web1"), WEB2, DB1, OUTSIDE):
+        for node, agent in agents.items():
+            agent.heal()
+            eventually_sync(lambda node=node: is_upgraded(racks, node), within_s=30, every_s=0.3)
+    assert patches() == before, "br-int and its flows stay as they are"
+
+
+def test_a_host_that_is_upgraded_without_the_central_hosts_keeps_forwarding(racks: Site, breakable: Site) -> None:
+    agent = downgrade(racks, "n1")
+    apart = Partition(lab=racks.lab, nodes=("n1",), peers=CENTRALS)
+    with uninterrupted(vm(racks, "rack-web1"), WEB2, DB1):
+        apart.inject()
+        agent.heal()
+        eventually_sync(lambda: racks.vswitch("n1", "Bridge", "name", where=["name=br-ext_vlans"]), within_s=30)
+        assert ping(vm(racks, "rack-web1"), WEB2)
+        assert bridge_of(racks, "n1", "rack-web") == "br-ext"
+        apart.heal()
+        eventually_sync(lambda: is_upgraded(racks, "n1"), within_s=40, every_s=0.3)
+
+
+def test_a_host_that_boots_into_the_new_version_has_its_vlans(racks: Site, breakable: Site) -> None:
+    downgrade(racks, "n1")
+    racks.lab.power_off("n1")
+    racks.lab.power_on("n1")
+    eventually_sync(lambda: ping(vm(racks, "rack-web2"), WEB1), within_s=40)
+    eventually_sync(lambda: is_upgraded(racks, "n1"), within_s=20, every_s=0.3)
+    eventually_sync(lambda: ping(vm(racks, "rack-web1"), OUTSIDE), within_s=20)
 
 
 def test_hosts_that_cannot_are_refused(racks: Site) -> None:

@@ -11,6 +11,7 @@ from ovenbird.plan.host.switch import (
     AddBridge,
     AddPort,
     BridgeView,
+    MovePort,
     PortView,
     RemoveBridge,
     RemovePort,
@@ -28,7 +29,7 @@ TABLES: Mapping[str, tuple[str, ...]] = {
     "Open_vSwitch": ("bridges", "external_ids", "other_config", "cur_cfg", "next_cfg", "ovs_version"),
     "Bridge": ("name", "ports", "datapath_type", "fail_mode", "other_config"),
     "Port": ("name", "interfaces", "external_ids"),
-    "Interface": ("name", "external_ids", "bfd_status", "error", "mac_in_use", "ofport"),
+    "Interface": ("name", "type", "external_ids", "bfd_status", "error", "mac_in_use", "ofport"),
 }
 """What is read; Interface.statistics is left out, as it changes all the time."""
 
@@ -115,6 +116,9 @@ def _do(txn: Transaction, step: SwitchStep, root: str) -> None:
             _set_keys(txn, "Interface", "external_ids", keys, uuid=interface_uuid)
         case RemovePort(bridge_uuid, port_uuid, _):
             txn.mutate("Bridge", "ports", "delete", frozenset({port_uuid}), uuid=bridge_uuid)
+        case MovePort(from_uuid, to_uuid, port_uuid, _):
+            txn.mutate("Bridge", "ports", "delete", frozenset({port_uuid}), uuid=from_uuid)
+            txn.mutate("Bridge", "ports", "insert", frozenset({port_uuid}), uuid=to_uuid)
         case RemoveBridge(uuid):
             txn.mutate("Open_vSwitch", "bridges", "delete", frozenset({uuid}), uuid=root)
         case SetKeys() | AddBridge():
@@ -156,6 +160,7 @@ def _insert_bridge(txn: Transaction, bridge: WantedBridge) -> str:
 
 
 def _insert_port(txn: Transaction, port: WantedPort) -> str:
-    interface = txn.insert("Interface", {"name": port.name, "external_ids": dict(port.interface_ids)})
+    patch = {"type": "patch", "options": {"peer": port.peer}} if port.peer else {}
+    interface = txn.insert("Interface", {"name": port.name, "external_ids": dict(port.interface_ids), **patch})
     columns = {"name": port.name, "interfaces": frozenset({interface}), "external_ids": {MARK: port.mark}}
     return txn.insert("Port", columns)

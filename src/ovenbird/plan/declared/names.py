@@ -33,9 +33,8 @@ def localnet_port(network: str) -> str:
 def vlans_of(physnet: str) -> str:
     """Return the name that OVN knows a physical network by where Networks have VLANs of it.
 
-    It is mapped to the same bridge. A name of its own has chassis use MAC addresses of their own there and not on the
-    external networks, where a gateway must speak with its router's: ovn-controller 23.03.1 goes on replacing that one
-    after it took the router over.
+    `ovn-chassis-mac-mappings` is set per name. A gateway needs a chassis MAC on these VLANs, and must not have one on
+    external networks: ovn-controller 23.03.1 keeps replacing the router's MAC with it after a failover.
     """
     return f"{physnet}_vlans"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from ovenbird.model.cluster import Host
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, provider_bridge
+from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, provider_bridge, vlan_bridge
 
 _INTERFACE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:@+-]{0,14}")
 """What Linux takes (at most 15 characters, no "/"), without what means something to a shell, `ip -batch` or nft."""
@@ -20,6 +20,7 @@ def why_not_interface(name: object, host: Host) -> str:
     for physnet, uplink in host.uplinks.items():
         if name == uplink:
             return f"interface {name} is {host.name}'s uplink to {physnet}"
-    if name in (INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, *map(provider_bridge, host.physnets)):
+    provider_bridges = (*map(provider_bridge, host.physnets), *map(vlan_bridge, host.uplinks))
+    if name in (INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, *provider_bridges):
         return f"{name} is a bridge of Ovenbird's own"
     return ""

@@ -14,19 +14,21 @@ from enum import Enum
 from zlib import crc32
 
 from ovenbird.model.addresses import derived_mac
-from ovenbird.model.cluster import Cluster, Database, Host, Role
+from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.plan.declared.names import vlans_of
+from ovenbird.plan.host.controller_settings import controller_settings
 
 MARK = "ovenbird-port"
 """external_ids key of a Port that we made; its value says for what."""
-STATIC_MARKS = frozenset({"uplink", "underlay"})
+TO_VLANS, FROM_VLANS = "to-vlan-bridge", "to-provider-bridge"
+"""Marks of the patch ports that join a provider bridge and its VLAN bridge."""
+STATIC_MARKS = frozenset({"uplink", "underlay", TO_VLANS})
 """Marks of ports that follow from the cluster description alone."""
+MAPPINGS = "ovn-bridge-mappings"
 INTEGRATION_BRIDGE = "br-int"
 UNDERLAY_BRIDGE = "br-phy"
 INTERFACE_NAME_LIMIT = 15
 """Characters of a Linux interface's name (IFNAMSIZ - 1)."""
-SB_PROBE_MS = 5000
-"""ovn-controller finds a silent SB member after this and the same again, then asks the next member."""
 FLOWS_KEPT_MS = 500
 """Without it packets were lost for 130 to 300 ms whenever a host's ovn-controller started."""
 
@@ -49,6 +51,8 @@ class WantedPort:
     """What it is for, e.g. `uplink` or `attachment:vm1`."""
     interface_ids: Mapping[str, str] = field(default_factory=dict)
     """external_ids of the Interface."""
+    peer: str = ""
+    """The other end, if this is a patch port."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -157,18 +161,23 @@ class RemovePort:
 
 
 @dataclass(frozen=True, slots=True)
+class MovePort:
+    """Move a port to another bridge."""
+
+    from_uuid: str
+    to_uuid: str
+    port_uuid: str
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
 class RemoveBridge:
     """Remove a bridge of ours that has no use any more."""
 
     uuid: str
 
 
-SwitchStep = SetKeys | AddBridge | SetBridge | AddPort | SetInterface | RemovePort | RemoveBridge
-
-
-def chassis_mac(host: str, physnet: str) -> str:
-    """Return the MAC address of what routers send from a host into a physical network, as OVN calls that."""
-    return derived_mac("chassis", host, physnet)
+SwitchStep = SetKeys | AddBridge | SetBridge | AddPort | SetInterface | RemovePort | MovePort | RemoveBridge
 
 
 def routed_mac(physnet: str) -> str:
@@ -182,6 +191,32 @@ def routed_mac(physnet: str) -> str:
 def provider_bridge(physnet: str) -> str:
     """Return the name of a physical network's bridge."""
     return interface_name("br-", physnet)
+
+
+def vlan_bridge(physnet: str) -> str:
+    """Return the name of the bridge for a physical network's VLAN Networks, which is patched to its provider bridge.
+
+    They cannot share the provider bridge: Neutron rejects a chassis that maps one bridge twice.
+    """
+    return provider_bridge(vlans_of(physnet))
+
+
+def localnet_patch(localnet: str) -> str:
+    """Return ovn-controller's name for the end of a localnet port's patch that is not in br-int."""
+    return f"patch-{localnet}-to-{INTEGRATION_BRIDGE}"
+
+
+def sharing_a_bridge(mappings: str) -> list[str]:
+    """Return the physical networks whose VLAN Networks are mapped to the provider bridge, as by earlier versions."""
+    pairs = mappings.split(",")
+    names = (pair.partition(":")[0] for pair in pairs)
+    return [name for name in names if f"{vlans_of(name)}:{provider_bridge(name)}" in pairs]
+
+
+def remapped(mappings: str, bridges: Mapping[str, str]) -> str:
+    """Return `ovn-bridge-mappings` with other bridges for some of its names."""
+    pairs = (pair.partition(":") for pair in mappings.split(","))
+    return ",".join(f"{name}:{bridges.get(name, bridge)}" for name, _, bridge in pairs)
 
 
 def interface_name(prefix: str, name: str) -> str:
@@ -216,10 +251,11 @@ def wanted_switch(
                 datapath=datapath,
                 mac=underlay_mac if provider_bridge(physnet) == underlay_bridge else "",
                 not_mac=underlay_mac if provider_bridge(physnet) != underlay_bridge else "",
-                ports=(WantedPort(name=interface, mark="uplink"),),
+                ports=(WantedPort(name=interface, mark="uplink"), _patch(physnet, vlans_of(physnet), TO_VLANS)),
             )
             for physnet, interface in sorted(host.uplinks.items())
         ),
+        *(_wanted_vlan_bridge(physnet, datapath) for physnet in sorted(host.uplinks)),
         *(
             WantedBridge(name=provider_bridge(physnet), datapath=datapath, mac=routed_mac(physnet))
             for physnet in sorted(host.routed)
@@ -232,6 +268,16 @@ def wanted_switch(
     if southbound:
         keys["ovn-remote"] = southbound
     return WantedSwitch(external_ids=keys, bridges=tuple(bridges), absent=absent)
+
+
+def _wanted_vlan_bridge(physnet: str, datapath: Datapath) -> WantedBridge:
+    patch = _patch(vlans_of(physnet), physnet, FROM_VLANS)
+    return WantedBridge(name=vlan_bridge(physnet), datapath=datapath, ports=(patch,))
+
+
+def _patch(here: str, there: str, mark: str) -> WantedPort:
+    # Named like OVN's, so that an isolated gateway blocks it with them (`host.gateway.bridge_rules`).
+    return WantedPort(name=f"patch-{here}-to-{there}", mark=mark, peer=f"patch-{there}-to-{here}")
 
 
 def keeping_flows(wanted: WantedSwitch, host: Host, *, has_flows: bool | None) -> WantedSwitch:
@@ -248,44 +294,22 @@ def keeping_flows(wanted: WantedSwitch, host: Host, *, has_flows: bool | None) -
 
 
 def _external_ids(cluster: Cluster, host: Host, datapath: Datapath) -> dict[str, str | None]:
-    """Return ovn-controller's settings (ovn-controller(8), "Configuration")."""
-    mappings = ",".join(
-        f"{name}:{provider_bridge(physnet)}"
-        for physnet in sorted(host.physnets)
-        for name in ((physnet, vlans_of(physnet)) if physnet in host.uplinks else (physnet,))
-    )
+    names = sorted((*host.physnets, *map(vlans_of, host.uplinks)))
     return {
-        "system-id": host.name,
-        "hostname": host.name,
-        "ovn-remote": ",".join(cluster.daemon_remotes(Database.SB)),
-        "ovn-encap-type": "geneve",
-        "ovn-encap-ip": host.address,
+        **controller_settings(cluster, host),
         "ovn-bridge": INTEGRATION_BRIDGE,
         "ovn-bridge-datapath-type": datapath.value if datapath is Datapath.NETDEV else None,
-        "ovn-bridge-mappings": mappings or None,
-        "ovn-chassis-mac-mappings": _chassis_macs(host),
-        "ovn-cms-options": _cms_options(host),
-        # A standby gateway already has what it needs when it takes over; other hosts only have what concerns them.
-        "ovn-monitor-all": "true" if Role.GATEWAY in host.roles else "false",
-        "ovn-remote-probe-interval": str(SB_PROBE_MS),
+        MAPPINGS: ",".join(f"{name}:{provider_bridge(name)}" for name in names) or None,
     }
-
-
-def _chassis_macs(host: Host) -> str | None:
-    """Return which address takes the place of routers' own, which every host has: switches would see it wander.
-
-    That is for VLANs of Networks (ovn-architecture(7), "Multiple localnet logical switches"), and on hosts that never
-    carry a router also for what they hand its gateway over the external network.
-    """
-    also = () if Role.GATEWAY in host.roles else tuple(host.uplinks)
-    macs = {name: chassis_mac(host.name, name) for name in (*map(vlans_of, host.uplinks), *also)}
-    return ",".join(f"{name}:{mac}" for name, mac in sorted(macs.items())) or None
 
 
 def plan_switch(wanted: WantedSwitch, view: SwitchView) -> tuple[SwitchStep, ...]:
     """Return the steps of one transaction; empty when all is as wanted."""
     steps: list[SwitchStep] = []
     keys = {key: value for key, value in wanted.external_ids.items() if value is not None}
+    if MAPPINGS in keys:  # an old mapping changes only together with its patch ports (`plan.host.vlan_move`)
+        shared = sharing_a_bridge(view.external_ids.get(MAPPINGS, ""))
+        keys[MAPPINGS] = remapped(keys[MAPPINGS], {vlans_of(name): provider_bridge(name) for name in shared})
     set_keys = {key: value for key, value in keys.items() if view.external_ids.get(key) != value}
     remove = frozenset(key for key, value in wanted.external_ids.items() if value is None and key in view.external_ids)
     if set_keys or remove or not view.uuid:
@@ -323,6 +347,8 @@ def in_words(steps: Iterable[SwitchStep], view: SwitchView) -> str:
                 return f"port {step.port.name} of {bridges.get(step.bridge_uuid, '')}"
             case RemovePort():
                 return f"port {step.name} of {bridges.get(step.bridge_uuid, '')}"
+            case MovePort():
+                return f"port {step.name} of {bridges.get(step.to_uuid, '')}"
             case RemoveBridge():
                 return f"bridge {bridges.get(step.uuid, '')}"
         return f"settings {', '.join(sorted(step.keys))} of an interface"
@@ -331,7 +357,9 @@ def in_words(steps: Iterable[SwitchStep], view: SwitchView) -> str:
 
 
 def _is_left_over(name: str, present: BridgeView, wanted: WantedSwitch) -> bool:
-    """Whether this is the underlay's bridge on a host that has booted with the kernel's datapath since, and is ours."""
+    """Whether an unwanted bridge is ours to remove: a VLAN bridge, or br-phy once the kernel's datapath is used."""
+    if any(port.mark == FROM_VLANS for port in present.ports.values()):
+        return True
     is_system = any(bridge.datapath is Datapath.SYSTEM for bridge in wanted.bridges)
     others = [port for port_name, port in present.ports.items() if port_name != name and port.mark != "underlay"]
     return name == UNDERLAY_BRIDGE and is_system and not others
@@ -353,10 +381,3 @@ def _bridge_steps(bridge: WantedBridge, present: BridgeView) -> list[SwitchStep]
         if wrong:
             steps.append(SetInterface(there.interface_uuid, wrong))
     return steps
-
-
-def _cms_options(host: Host) -> str | None:
-    """Return what other managers of OVN read of a chassis' purpose: their conventions, not ovn-controller's."""
-    options = ["enable-chassis-as-gw"] if Role.GATEWAY in host.roles else []
-    options += [f"availability-zones={host.zone}"] if host.zone else []
-    return ",".join(options) or None

@@ -1,0 +1,62 @@
+"""Moves VLAN networks from the provider bridge, where earlier versions had them, to their own bridge.
+
+If only the mapping changed, ovn-controller would delete both ends of each patch port and create them again, and the
+networks would be down until their flows were rebuilt. So the ports and the mapping move in one transaction, which
+leaves br-int and its flows as they are. Only SB knows which ports those are: until it answers, nothing changes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping
+from contextlib import suppress
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.switch import DATABASE, is_settled, root_row, transaction_of, view_of
+from ovenbird.model.cluster import Cluster, Database, Host
+from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
+from ovenbird.plan.host.switch import MAPPINGS, in_words, sharing_a_bridge
+from ovenbird.plan.host.vlan_move import plan_vlan_move
+from ovenbird.process.hands_off import hands_off
+from ovenbird.process.keys import tls_of
+
+VLANS_MOVED = "switch.vlans_moved"
+LOOK_S = 1.0
+ANSWER_S = 5.0
+
+_log = logging.getLogger(__name__)
+
+
+async def move_vlans(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis) -> None:
+    """Move them whenever the old mapping is found; runs until cancelled."""
+    await chassis.settled.wait()
+    while host.uplinks:
+        replica = chassis.replica
+        root = root_row(replica) if replica is not None and replica.synced else None
+        if replica and root and host.uplinks.keys() & sharing_a_bridge(root["external_ids"].get(MAPPINGS, "")):
+            with suppress(OvsdbError):  # the old layout keeps forwarding until the next attempt
+                await _move(replica, await _localnets(cluster), layout)
+        await asyncio.sleep(LOOK_S)
+
+
+async def _localnets(cluster: Cluster) -> dict[str, str]:
+    """Return the `network_name` of each localnet port."""
+    remotes = cluster.remotes(Database.SB)
+    async with Client(Database.SB.value, remotes, tls=tls_of(cluster), leader_only=False) as client:
+        await client.wait_connected(timeout_s=ANSWER_S)
+        txn = Transaction()
+        txn.select("Port_Binding", where=[("type", "==", "localnet")], columns=["logical_port", "options"])
+        rows = (await client.transact(txn, timeout_s=ANSWER_S)).rows(0)
+    return {row["logical_port"]: row["options"].get("network_name", "") for row in rows}
+
+
+async def _move(replica: Replica, localnets: Mapping[str, str], layout: Layout) -> None:
+    async with Client(DATABASE, [layout.ovs_socket], leader_only=False) as client:
+        await client.wait_connected(timeout_s=ANSWER_S)
+        view = view_of(replica)
+        steps = plan_vlan_move(view, localnets)
+        if steps and is_settled(replica) and not hands_off.is_on:
+            await client.transact(transaction_of(steps, view), timeout_s=ANSWER_S)
+            _log.info(VLANS_MOVED, extra={"what": in_words(steps, view)})
