@@ -1,0 +1,94 @@
+"""Probes addresses once, before they are allocated (`api/free_addresses.py`).
+
+Probes enter the provider bridge by its own port, so routers of others on this same gateway hear them too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import ExitStack, closing
+from itertools import islice
+
+from ovenbird.host.wire.arp_probe import ArpSocket, Target
+from ovenbird.host.workload.obeying import Obeying
+from ovenbird.model.address_facts import (
+    MOST_SURVEYED,
+    SURVEY_PASSES,
+    SURVEY_PER_S,
+    SurveyedNetwork,
+    SurveyOrder,
+    SurveyReport,
+)
+from ovenbird.model.addresses import format_address, parse_range
+from ovenbird.plan.host.address_watch import control_addresses
+from ovenbird.plan.host.switch import provider_bridge
+
+BURST = 25
+ANSWER_S = 0.15
+"""Waited after each pass."""
+
+Answers = dict[tuple[str, Target], set[str]]
+"""Physical network and target -> MAC addresses that answered."""
+
+
+class AddressSurvey(Obeying[SurveyOrder, SurveyReport]):
+    """The surveys of one gateway."""
+
+    def __init__(self, host: str, news: asyncio.Event) -> None:
+        super().__init__(SurveyOrder, news)
+        self._host = host
+
+    async def _carried_out(self, order: SurveyOrder) -> SurveyReport | None:
+        if order.host != self._host:
+            return None
+        try:
+            wanted = {network: _addresses(network) for network in order.networks}
+            answers = await _probe(
+                [
+                    (network.physnet, Target(address, network.vlan))
+                    for network, addresses in wanted.items()
+                    for address in dict.fromkeys((*control_addresses(network.cidr), *addresses))
+                ]
+            )
+        except (OSError, ValueError) as error:
+            return SurveyReport(id=order.id, trouble=str(error))
+        return SurveyReport(id=order.id, taken={each.name: _taken(each, wanted[each], answers) for each in wanted})
+
+
+def _addresses(network: SurveyedNetwork) -> list[str]:
+    numbers = (number for first, last in map(parse_range, network.ranges) for number in range(first, last + 1))
+    return [format_address(number) for number in islice(numbers, MOST_SURVEYED)]
+
+
+async def _probe(targets: Sequence[tuple[str, Target]]) -> Answers:
+    answers: Answers = defaultdict(set)
+    with ExitStack() as stack:
+        physnets = {physnet for physnet, _ in targets}
+        bridges = {each: stack.enter_context(closing(ArpSocket(provider_bridge(each)))) for each in physnets}
+
+        async def listen(for_s: float) -> None:
+            await asyncio.sleep(for_s)
+            for physnet, bridge in bridges.items():
+                for target, mac in bridge.answers():
+                    answers[physnet, target].add(mac.hex(":"))
+
+        for _ in range(SURVEY_PASSES):
+            for count, (physnet, target) in enumerate(targets, 1):
+                bridges[physnet].send(target)
+                if count % BURST == 0:
+                    await listen(BURST / SURVEY_PER_S)
+            await listen(ANSWER_S)
+    return answers
+
+
+def _taken(network: SurveyedNetwork, addresses: Sequence[str], answers: Answers) -> dict[str, str]:
+    """Return who has answered for which address, without ARP proxies."""
+
+    def macs(address: str) -> set[str]:
+        return answers.get((network.physnet, Target(address, network.vlan)), set())
+
+    controls = [macs(address) for address in control_addresses(network.cidr)]
+    proxies = set.intersection(*controls) if controls else set()
+    return {address: min(owners) for address in addresses if (owners := macs(address) - proxies)}
