@@ -35,10 +35,7 @@ def debian13(wires: Wires, disks: Path) -> Iterator[Machine]:
 def test_the_demo(debian13: Machine) -> None:
     said = debian13.do(f"{PLACE}/scripts/demo", timeout_s=LIMIT_S)
     print(said)  # noqa: T201 - `pytest -rP` shows it
-    pings = re.findall(r": 20 packets transmitted, (\d+) received", said)
-    # The first packet to a workload that was attached a moment ago is often lost, on Debian 12, too.
-    assert len(pings) == 5
-    assert all(int(answered) >= 19 for answered in pings)
+    assert re.findall(r"(\d+) of 20 pings answered", said) == ["20"] * 5
     assert "HEALTHY" in said
     debian13.do(f"{PLACE}/.venv/bin/ovenbird", "lab", "down", "--name", "demo")
 

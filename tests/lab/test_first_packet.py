@@ -1,0 +1,61 @@
+"""After `port attach --wait` the very first packet arrives, as scripts/demo demands. Needs a lab that is new."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from tests.lab.cluster.site import Site, ping
+from tests.lab.conftest import unique_name
+from tests.waiting import eventually_sync
+
+from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.readiness import wait_ready
+from ovenbird_lab.lab.spec import sized
+
+pytestmark = pytest.mark.lab
+
+QUICKSTART = Path(__file__).parents[2] / "examples/quickstart.yaml"
+VM1, VM3, UPSTREAM, FLOATING = "192.168.1.11", "192.168.2.13", "172.16.0.254", "172.16.0.101"
+
+
+@pytest.fixture(scope="module")
+def site() -> Iterator[Site]:
+    name = unique_name()
+    try:
+        made = Site(Lab.create(sized(name, central=1, gateways=1, computes=2)))
+        wait_ready(made.lab, timeout_s=60, progress=lambda _line: None)
+        assert made.cli("apply", "-f", str(QUICKSTART), "--wait").status == 0
+        yield made
+    finally:
+        remove(name)
+
+
+def test_no_first_ping_is_lost(site: Site) -> None:
+    assert site.cli("port", "attach", "vm1", "--node", "n1", "--wait").status == 0
+    assert site.cli("port", "attach", "vm2", "vm3", "--node", "n2", "--static", "--wait").status == 0
+    vm1, vm2 = site.lab.node("n1").workload("vm1"), site.lab.node("n2").workload("vm2")
+    paths = ((vm2, VM1), (vm1, VM3), (vm2, UPSTREAM), (vm1, UPSTREAM), (site.outside, FLOATING))
+    assert [ping(place, target) for place, target in paths] == [True] * len(paths)
+
+
+def test_a_tunnel_s_next_hop_is_resolved_again_when_its_entry_is_gone(site: Site) -> None:
+    n1, n2 = site.lab.node("n1"), site.lab.node("n2")
+    if "netdev" not in {row["datapath_type"] for row in site.vswitch("n1", "Bridge", "datapath_type")}:
+        pytest.skip("the kernel queues packets while it resolves")
+    n1.run(["ovs-appctl", "tnl/neigh/flush"]).checked()
+    eventually_sync(lambda: n2.address in n1.run(["ovs-appctl", "tnl/neigh/show"]).stdout.split(), within_s=5)
+
+
+@pytest.mark.parametrize(("paused", "code"), [("n1", "not_attached"), ("n2", "not_realised")])
+def test_the_wait_lasts_until_every_chassis_has_the_flows(site: Site, paused: str, code: str) -> None:
+    port = f"late-{paused}"
+    declared = f"{{kind: Port, name: {port}, spec: {{network: blue}}}}"
+    assert site.cli("apply", "-f", "-", "--wait", given=declared).status == 0
+    site.controller(paused, "debug/pause")
+    try:
+        done = site.cli("port", "attach", port, "--node", "n1", "--static", "--wait", "--timeout", "3", "-o", "json")
+    finally:
+        site.controller(paused, "debug/resume")
+    assert (done.status, done.json["error"]["code"]) == (75, code)
