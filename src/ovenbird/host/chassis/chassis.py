@@ -41,8 +41,10 @@ from ovenbird.plan.host.switch import (
     WantedPort,
     in_words,
     keeping_flows,
+    localnet_patch,
     plan_switch,
     provider_bridge,
+    vlan_bridge,
     wanted_switch,
 )
 from ovenbird.process import daemon
@@ -166,7 +168,7 @@ class Chassis:
 
     def patch_number(self, localnet: str) -> int:
         """Return the number that the provider bridge knows a logical network's patch port by; 0 while it has none."""
-        return self.port_number(f"patch-{localnet}-to-{INTEGRATION_BRIDGE}")  # as ovn-controller names that end
+        return self.port_number(localnet_patch(localnet))
 
     async def run_database(self) -> None:
         """Keep the server of conf.db."""
@@ -214,7 +216,8 @@ class Chassis:
         """Keep the host's own stack apart from what Open vSwitch forwards, whoever reloads the packet filter."""
         await self.settled.wait()
         own = self._underlay.home if self._underlay is not None else ""
-        closed = (name for name in map(provider_bridge, self._host.uplinks) if name != own)
+        bridges = (*map(provider_bridge, self._host.uplinks), *map(vlan_bridge, self._host.uplinks))
+        closed = (name for name in bridges if name != own)
         provider_ports = ProviderPorts(closed, self._host.address)
         with RulesetNews() as news:
             while True:
