@@ -11,14 +11,8 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateway.address_probing import AddressProbing
 from ovenbird.host.gateway.announcer import Announcer
 from ovenbird.model.address_facts import SURVEY_MARK
-from ovenbird.model.cluster import Cluster, Host
-from ovenbird.model.layout import Layout
+from ovenbird.model.cluster import Host
 from ovenbird.ovsdb import Client, Replica
-
-
-def address_parts(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
-    """Return the tasks, and what they report."""
-    return Section({}, lambda facts: facts)
 
 
 def address_section(

@@ -249,7 +249,8 @@ class Agent:
         shutdown = Shutdown(self._layout, self.tier, news)
         bird = self._bird()
         fitness = self._add_fitness(client, bird)
-        outside = self._add_gateway_parts(fitness, client, bird, shutdown) if fitness is not None else None
+        sections = self._add_sections(client)
+        outside = self._add_gateway_parts(fitness, client, bird, shutdown, sections) if fitness is not None else None
         if fitness is None and self.chassis is not None:
             from ovenbird.host.gateway.move_pause import MovePause
 
@@ -263,7 +264,6 @@ class Agent:
 
         orders = Orders(self._host.name, self.chassis, self._layout, client, self._marks, news)
         self._add("orders", orders.run)
-        sections = self._add_sections(client)
         own_health = self._add_section(health_parts(self._host, self._layout, self.chassis, news))
 
         async def look() -> HostFacts:
@@ -295,15 +295,14 @@ class Agent:
             self._add("monitors", monitored.run_port)
 
     def _add_sections(self, client: Client) -> list[Section]:
-        """Look after this chassis' workloads, tunnels and external addresses."""
+        """Look after this chassis' workloads and tunnels."""
         if self.chassis is None:
             return []
-        from ovenbird.agent.address_parts import address_parts
         from ovenbird.agent.tunnel_parts import tunnel_parts
         from ovenbird.agent.workload_parts import workload_parts
 
         given = (self._cluster, self._host, self._layout, self.chassis, client)
-        return [self._add_section(make(*given)) for make in (workload_parts, tunnel_parts, address_parts)]
+        return [self._add_section(make(*given)) for make in (workload_parts, tunnel_parts)]
 
     def _add_section(self, section: Section) -> Section:
         for name, run in section.parts.items():
@@ -357,7 +356,7 @@ class Agent:
         return fitness
 
     def _add_gateway_parts(
-        self, fitness: Fitness, client: Client, bird: Bird | None, shutdown: Shutdown
+        self, fitness: Fitness, client: Client, bird: Bird | None, shutdown: Shutdown, sections: list[Section]
     ) -> NextHopConfirmation:
         """Announce what this gateway carries, hand it over without a gap, and let go of what it should not carry."""
         from ovenbird.agent.gateway_parts import gateway_parts
@@ -368,6 +367,7 @@ class Agent:
         found = gateway_parts(self._cluster, self._host, self._layout, *whom)
         for name, run in found.parts.items():
             self._add(name, run)
+        sections.append(self._add_section(found.addresses))
         shutdown.carried = found.carried
         return found.outside
 
@@ -383,7 +383,7 @@ class Agent:
 
 def _import_late_parts(*, central: bool, encrypted: bool) -> None:
     names = ["ovenbird.agent.facts", "ovenbird.agent.reporter"]
-    names += [f"ovenbird.agent.{each}_parts" for each in ("workload", "tunnel", "address", "health")]
+    names += [f"ovenbird.agent.{each}_parts" for each in ("workload", "tunnel", "health")]
     if encrypted:
         names.append("ovenbird.agent.certificate")
     if central:

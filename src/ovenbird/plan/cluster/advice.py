@@ -59,8 +59,9 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
     found, left = _without_majority(snapshot, health.reasons, addresses)
     centrals = {one.host for one in snapshot.northds}
     hosts = {reason.subject: True for reason in left if reason.rule in ("chassis.dead", _REJECTED)} if found else None
-    # Apart from what else is said of their hosts: agents seem silent while the Ovenbird database refuses writes.
-    causes = [reason for reason in left if reason.rule == "database.inconsistent"]
+    # Apart from what else is said of their hosts: agents seem silent while the Ovenbird database refuses writes,
+    # or while their full-size packets are dropped.
+    causes = [reason for reason in left if reason.rule in ("database.inconsistent", "tunnel.mtu")]
     found += [Matter(verdict=each.verdict, title=each.message, steps=_steps(each)) for each in causes]
     left = [reason for reason in left if reason not in causes]
     for host, is_off in (lost_hosts(snapshot, health) if hosts is None else hosts).items():
