@@ -113,14 +113,19 @@ def test_status_names_guests_that_claim_one_port_or_one_that_does_not_exist_or_h
         plug(site, host)
     site.lab.node("n1").run(["ovs-vsctl", "add-port", "br-int", "typo", "--", "set", "Interface", "typo",
                              "type=internal", "external_ids:iface-id=wbe1"], timeout_s=10).checked()  # fmt: skip
-    told = ("guests on n1 and n2 claim Port/guest", "a guest on n1 is plugged in as wbe1, and no Port is called so")
+    by_name = "ip link add wbe2 type veth peer name wbe2-peer; ovs-vsctl add-port br-int wbe2"
+    site.lab.node("n1").run(["sh", "-e", "-c", by_name], timeout_s=10).checked()
+    misspelt = (f"a guest on n1 is plugged in as {name}, and no Port is called so" for name in ("wbe1", "wbe2"))
+    told = ("guests on n1 and n2 claim Port/guest", *misspelt)
     try:
         eventually_sync(lambda: all(each in site.cli("status").out for each in told), within_s=30, every_s=1)
         site.apply(declared().replace(MAC, "52:54:00:00:00:71"))
         wrong = f"the guest of Port/guest on n1 has the MAC address {MAC}, and not the port's"
         eventually_sync(lambda: wrong in site.cli("status").out, within_s=10)
     finally:
-        site.lab.node("n1").run(["ovs-vsctl", "del-port", "typo"], timeout_s=10)
+        site.lab.node("n1").run(
+            ["sh", "-c", "ovs-vsctl del-port typo -- del-port wbe2; ip link del wbe2"], timeout_s=10
+        )
 
 
 def binding(site: Site) -> list[dict[str, object]]:

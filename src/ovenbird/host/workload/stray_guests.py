@@ -11,11 +11,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.workload.guests import plugged_in
 from ovenbird.model.layout import Layout
 from ovenbird.model.workload_facts import WorkloadsReport
 from ovenbird.ovsdb import Replica, Row
+from ovenbird.plan.host.guests import port_of
 from ovenbird.plan.host.stray_guests import MOST, Guest, looked
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 
 LOOK_S = 1.0
 NO_DEVICE = -1
@@ -77,11 +78,7 @@ class StrayGuests:
 
 def _plugged(replica: Replica) -> dict[str, Row]:
     """Return the live interfaces of br-int by the port that they name."""
-    ports, interfaces = replica.table("Port"), replica.table("Interface")
-    bridges = (row for row in replica.table("Bridge").values() if row["name"] == INTEGRATION_BRIDGE)
-    uuids = (uuid for row in bridges for port in row["ports"] if port in ports for uuid in ports[port]["interfaces"])
-    rows = (interfaces[uuid] for uuid in uuids if uuid in interfaces)
-    live = [row for row in rows if "iface-id" in row["external_ids"] and row["ofport"] != NO_DEVICE]
+    live = [row for row in plugged_in(replica) if row["ofport"] != NO_DEVICE]
     # Of two interfaces that name one port, the one that has it counts.
     live.sort(key=lambda row: ("ovn-installed-ts" in row["external_ids"], row.uuid))
-    return {row["external_ids"]["iface-id"]: row for row in live}
+    return {port: row for row in live if (port := port_of(row["name"], row["type"], row["external_ids"]))}
