@@ -214,9 +214,20 @@ def test_a_purged_host_has_left_its_cluster_and_may_join_again(trio: Trio) -> No
     trio.await_healthy()
     first, machine = trio.all[0], trio.all[1]
     refused = machine.run("/usr/lib/ovenbird/bin/leave-cluster")
-    assert refused.status == 1
+    assert refused.status == 3
     assert "vm2" in refused.stdout
     first.do("ovenbird", "port", "detach", "vm2")
+
+    first.do("sh", "-c", "echo '{kind: Port, name: guest, spec: {network: blue}}' | ovenbird apply --wait -f -")
+    machine.do("sh", "-e", "-c", "ip link add guest type veth peer name inside; ovs-vsctl add-port br-int guest")
+    eventually_sync(lambda: "guest" in first.do("ovenbird", "port", "list"), within_s=30, every_s=1)
+    assert first.run("ovenbird", "host", "remove", "h2").status == 3
+    refused = machine.run("apt-get", "purge", "--yes", "ovenbird", timeout_s=600)
+    assert not refused.ok
+    assert "OVENBIRD_FORCE=1" in refused.stdout
+    assert machine.run("test", "-e", "/etc/ovenbird/tls/host-key.pem").ok
+    machine.do("sh", "-e", "-c", "ovs-vsctl del-port guest; ip link del guest")
+    first.do("ovenbird", "delete", "port", "guest")
     said = machine.do("apt-get", "purge", "--yes", "ovenbird", timeout_s=600)
     assert "the cluster has let h2 go" in said
     hosts = json.loads(first.do("ovenbird", "get", "hosts", "-o", "json"))["objects"]

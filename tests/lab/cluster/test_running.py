@@ -88,6 +88,7 @@ def test_commands_see_guests_and_what_others_created_and_refuse_to_cut_them_off(
     stage.declare("web", 71)
     stage.plug("n1", "web", 71)
     stage.plug("n2", "their-vm")
+    site.lab.node("n2").run(["ovs-vsctl", "set", "Interface", "their-vm", "external_ids:iface-id=their-vm"]).checked()
     running = {("web", "n1"): ("guest", "attached"), ("their-vm", "n2"): ("foreign", "attached")}
     eventually_sync(lambda: stage.guests() == running and site.bound_to("cr-their-gw") == "g1", within_s=20)
 
