@@ -202,7 +202,12 @@ def test_hosts_with_certificates_of_another_ca_are_not_called_powered_off(bare: 
         bare.node(name).disk("/etc/ovenbird/cluster.yaml").unlink()  # which labs give their nodes
         start_agent(bare.node(name))
     rejected = {f"{name} is reachable, but its certificate is rejected" for name in names}
-    eventually_sync(lambda: titles() == rejected, within_s=30, every_s=0.5)
+
+    def are_rejected() -> bool:
+        assert titles() == rejected
+        return True
+
+    eventually_sync(are_rejected, within_s=30, every_s=0.5)
     listed = asked(bare.node("c1"), "cert", "list")["certificates"]
     assert {one["host"] for one in listed if not one["current"]} == set(names)
 

@@ -6,7 +6,7 @@ import asyncio
 import ssl
 from collections.abc import Sequence
 
-from ovenbird.model.cluster import DOOR_PORT, Cluster, Host
+from ovenbird.model.cluster import DOOR_PORT, Cluster, Database, Host
 from ovenbird.ovsdb.remotes import describe
 from ovenbird.plan.cluster.observation import Contact, Reach
 from ovenbird.process.keys import tls_of
@@ -23,14 +23,21 @@ async def contact_hosts(cluster: Cluster, hosts: Sequence[Host]) -> dict[str, Co
         context = tls.context() if tls is not None and asked else None
     except OSError:  # this host's own keys cannot be read, which is reported by itself
         return {}
-    found = await asyncio.gather(*(_contact(host.address, context) for host in asked))
+    found = await asyncio.gather(*(_contact(host, context) for host in asked))
     return {host.name: contact for host, contact in zip(asked, found, strict=True)}
 
 
-async def _contact(address: str, context: ssl.SSLContext | None) -> Contact:
+async def _contact(host: Host, context: ssl.SSLContext | None) -> Contact:
+    """Return the most telling answer. Without a quorum, a central host listens only at its databases' ports."""
+    ports = (DOOR_PORT, Database.OVENBIRD.client_port) if host.is_central else (DOOR_PORT,)
+    found = await asyncio.gather(*(_connect(host.address, port, context) for port in ports))
+    return max(found, key=lambda contact: (contact.reach is Reach.REJECTED, contact.reach is Reach.REACHABLE))
+
+
+async def _connect(address: str, port: int, context: ssl.SSLContext | None) -> Contact:
     try:
         async with asyncio.timeout(CONNECT_S):
-            _, writer = await asyncio.open_connection(address, DOOR_PORT, ssl=context)
+            _, writer = await asyncio.open_connection(address, port, ssl=context)
     except ssl.SSLCertVerificationError as error:
         return Contact(reach=Reach.REJECTED, why=error.verify_message)
     except (ConnectionError, ssl.SSLError) as error:  # refused or reset: the host's kernel runs
