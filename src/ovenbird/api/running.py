@@ -1,4 +1,4 @@
-"""What runs on which host, for the status; and the guards that keep commands from cutting any of it off."""
+"""Guards that keep commands from cutting off what is running."""
 
 from __future__ import annotations
 
@@ -27,11 +27,6 @@ POLL_S = 0.2
 class _Threatened(Exception):
     def __init__(self, threats: Threats) -> None:
         self.threats = threats
-
-
-async def observe_running(service: ControllerService) -> Running:
-    """Return what runs where, for the status. Never raises: what cannot be read is unknown."""
-    return service.running.now()
 
 
 async def require_safe(service: ControllerService, refusal: Callable[[Running], Refused | None]) -> None:

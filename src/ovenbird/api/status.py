@@ -27,10 +27,8 @@ from ovenbird.api.hosts.members import (
 from ovenbird.api.northd_progress import NorthdProgress
 from ovenbird.api.pausing import pause_json, pause_of
 from ovenbird.api.render import matters, rendered
-from ovenbird.api.running import observe_running
 from ovenbird.api.southbound import Binding, Southbound, read_southbound
-from ovenbird.api.stray_guests import stray_guests
-from ovenbird.api.targets import load_balancer_views, silent_targets
+from ovenbird.api.targets import load_balancer_views
 from ovenbird.central.backups import Backups
 from ovenbird.controller.declared.nb_watch import NbChange
 from ovenbird.controller.declared.records import NodeRecord as Node
@@ -49,6 +47,8 @@ from ovenbird.plan.capabilities import who_does
 from ovenbird.plan.cluster.clocks import clock_warnings
 from ovenbird.plan.cluster.database_model import reminders
 from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S, Health, judge
+from ovenbird.plan.cluster.health_load_balancers import target_warnings
+from ovenbird.plan.cluster.health_workloads import workload_warnings
 from ovenbird.plan.cluster.long_logs import log_warnings
 from ovenbird.plan.cluster.observation import (
     Autonomy,
@@ -70,6 +70,7 @@ from ovenbird.plan.cluster.observation import (
 )
 from ovenbird.plan.cluster.state_changes import LEADER_CHANGED
 from ovenbird.plan.cluster.unrest import TROUBLE, unrest
+from ovenbird.plan.declared.address_owners import address_owners
 from ovenbird.plan.declared.legs import Leg, legs_of
 from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
 
@@ -137,7 +138,8 @@ class StatusReporter:
             ask_members(service.cluster), ask_own(self.layout), self.own_northd(), self._contacts()
         )
         views = await with_lists(views, service.cluster, own)
-        (seen, why), running = await asyncio.gather(self._southbound(views), observe_running(service))
+        seen, why = await self._southbound(views)
+        running = service.running.now()
         now_s = time.time()
         nodes = {node.name: node for node in service.store.nodes()}
         centrals = [nodes[host.name].facts for host in service.cluster.centrals if host.name in nodes]
@@ -154,7 +156,7 @@ class StatusReporter:
         sb_cfg, sb_cfg_age_s = self._sb_cfg()
         sb_has, silent_s = self._northd.look()
         told = service.told()
-        return Snapshot(
+        snapshot = Snapshot(
             cluster=service.cluster.name,
             observer=service.node,
             at_s=now_s,
@@ -168,6 +170,7 @@ class StatusReporter:
             contacts=contacts,
             running=running,
             load_balancers=load_balancer_views(service),
+            address_owners=address_owners(service.store.inventory, (node.facts for node in nodes.values())),
             databases=with_terms(views, terms),
             pacemaker=pacemaker,
             pacemaker_answers=pacemaker is not None or not service.cluster.has_backups,
@@ -203,15 +206,15 @@ class StatusReporter:
             problems=self._problems() if told else None,
             warnings=(
                 *warnings(service.cluster, service.gateways.strains(), now_s),
-                *silent_targets(service),
                 *reminders(service.store.state.marks),
-                *stray_guests(service),
+                *workload_warnings(running),
                 *self._unrest(now_s),
                 *log_warnings({name: node.facts.databases for name, node in nodes.items()}),
                 *clock_warnings(service.realisation.clock_ahead_s, service.node),
             ),
             drift=self._drift() if service.leadership.is_leader else None,
         )
+        return replace(snapshot, warnings=(*snapshot.warnings, *target_warnings(snapshot)))
 
     async def _contacts(self) -> dict[str, Contact]:
         service, now_s = self._service, time.time()

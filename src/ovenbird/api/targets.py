@@ -1,48 +1,57 @@
-"""Targets of load balancers as the API shows them: who answers, by what OVN's health checks found."""
+"""Joins the declared load balancers with the results of OVN's health checks."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
-from ovenbird.controller.declared.sb_watch import AskedTarget
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.cluster import bracketed
-from ovenbird.model.objects import Key, LoadBalancer
+from ovenbird.model.objects import Declared, Key, LoadBalancer
+from ovenbird.model.targets import ServiceMonitor, TargetView
 from ovenbird.plan.cluster.load_balancers import LoadBalancerView
+from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.northbound.load_balancer import router_and_listeners
+
+Monitors = Mapping[tuple[str, str, int, str], ServiceMonitor]
+"""By port, address, port number and protocol."""
 
 
 def targets_json(service: ControllerService, name: str) -> list[dict[str, Any]]:
     """Return what a load balancer's health check knows of its targets; `answers` is None while that is not known."""
-    spec = service.store.inventory.spec(LoadBalancer, name)
-    if spec is None or spec.health_check is None:
-        return []
-    known = service.sb.synced
+    declared = service.store.inventory.get(Key("LoadBalancer", name))
+    view = _view(declared, service.store.inventory, _monitors(service)) if declared else None
     return [
-        {"port": one.port, "address": _socket(one), "answers": one.answers if known else None}
-        for one in sorted(service.sb.asked_targets(), key=lambda one: (one.port, one.number, one.address))
-        if (one.port, one.number) in _sockets(spec)
+        {"port": one.port, "address": one.socket, "answers": one.monitor.is_online if one.monitor else None}
+        for one in sorted(view.targets if view and view.is_checked else (), key=lambda one: (one.port, one.socket))
     ]
 
 
 def load_balancer_views(service: ControllerService) -> tuple[LoadBalancerView, ...]:
-    """Return the load balancers, for the status."""
-    return ()
+    """Return all load balancers, by name."""
+    inventory, monitors = service.store.inventory, _monitors(service)
+    return tuple(_view(each, inventory, monitors) for _, each in sorted(inventory.of_kind("LoadBalancer").items()))
 
 
-def silent_targets(service: ControllerService) -> Iterator[str]:
-    """Yield, for people, each target that gets no connections because it does not answer."""
-    for one in sorted(service.sb.asked_targets()) if service.sb.synced else ():
-        if not one.answers:
-            for user in sorted(service.store.inventory.users(Key("Port", one.port))):
-                spec = service.store.inventory.spec(LoadBalancer, user.name) if user.kind == "LoadBalancer" else None
-                if spec and spec.health_check and (one.port, one.number) in _sockets(spec):
-                    yield f"{user} leads nobody to Port/{one.port}: {_socket(one)} does not answer"
+def _monitors(service: ControllerService) -> Monitors:
+    found = service.sb.service_monitors().values() if service.sb.synced else ()
+    return {(one.port, one.address, one.number, one.protocol): one for one in found}
 
 
-def _sockets(spec: LoadBalancer) -> set[tuple[str, int]]:
-    return {(each.port, each.target_port or listener.port) for listener in spec.ports for each in listener.targets}
+def _view(declared: Declared, inventory: InventoryView, monitors: Monitors) -> LoadBalancerView:
+    spec = declared.spec
+    assert isinstance(spec, LoadBalancer)
+    router, listeners = router_and_listeners(declared, spec, inventory)
+    check = spec.health_check
+    if check is None:
+        return LoadBalancerView(name=declared.name, router=router, listeners=listeners)
 
+    def checked(one: TargetView) -> TargetView:
+        return replace(one, monitor=monitors.get((one.port, one.address, one.number, spec.protocol)))
 
-def _socket(one: AskedTarget) -> str:
-    return f"{bracketed(one.address)}:{one.number}"
+    return LoadBalancerView(
+        name=declared.name,
+        router=router,
+        listeners=tuple(replace(each, targets=tuple(map(checked, each.targets))) for each in listeners),
+        first_result_s=(check.failures + check.successes) * (check.interval_s + check.timeout_s),
+    )

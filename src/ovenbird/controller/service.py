@@ -95,6 +95,8 @@ class ControllerService:
             self.events,
             is_leader=lambda: self.leadership.is_leader and not self.store.paused,
             dead=self.gateways.dead,
+            bound=self.running.bound,
+            is_declared=lambda port: port in self.store.inventory.of_kind("Port"),
         )
         self.left_hosts = LeftHosts(
             self.store,

@@ -5,13 +5,14 @@ Read from any member, so that losing the leader does not blind us. It must never
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection, Mapping, Sequence
-from typing import NamedTuple
 
 from ovenbird.controller.declared.watch import Watch
 from ovenbird.controller.events import Events
 from ovenbird.controller.waiting import Changing
 from ovenbird.model.cluster import Cluster, Database
+from ovenbird.model.targets import ServiceMonitor
 from ovenbird.ovsdb import Client, Replica, Row
 from ovenbird.process.keys import tls_of
 
@@ -21,24 +22,11 @@ TABLES: Mapping[str, tuple[str, ...]] = {
     "Chassis_Private": ("name", "chassis", "nb_cfg", "nb_cfg_timestamp"),
     "Port_Binding": ("logical_port", "type", "chassis", "up"),
     "HA_Chassis_Group": ("name", "ref_chassis"),
-    "Service_Monitor": ("ip", "port", "logical_port", "status"),
+    "Service_Monitor": ("ip", "port", "protocol", "logical_port", "status"),
 }
 CARRIERS = ("chassisredirect", "l3gateway")
 """Types of the port bindings that say which chassis carries a router's leg (ovn-sb(5), Port_Binding): a distributed
 gateway port's, a gateway router's."""
-
-
-class AskedTarget(NamedTuple):
-    """A target of a load balancer that its host asks whether it answers."""
-
-    uuid: str
-    port: str
-    """Port that it is behind."""
-    address: str
-    number: int
-    """TCP or UDP port."""
-    answers: bool
-    """Also before it was asked: new connections are led there."""
 
 
 class SbWatch(Watch[[]]):
@@ -50,6 +38,8 @@ class SbWatch(Watch[[]]):
         where = {"Port_Binding": tuple(("type", "==", each) for each in CARRIERS)}
         super().__init__("sb-pump", Replica(self.client, TABLES, where=where), events, owned=self.client)
         self.changing = Changing()
+        self._pending_since_s: dict[str, float] = {}
+        """By Service_Monitor row without a status: when it was first seen so."""
 
     @property
     def synced(self) -> bool:
@@ -79,12 +69,20 @@ class SbWatch(Watch[[]]):
             found[row["logical_port"]] = there["name"] if there is not None else None
         return found
 
-    def asked_targets(self) -> tuple[AskedTarget, ...]:
-        """Return the targets of load balancers with a health check."""
-        return tuple(
-            AskedTarget(uuid, row["logical_port"], row["ip"], row["port"], row["status"] in (None, "online"))
+    def service_monitors(self) -> dict[str, ServiceMonitor]:
+        """Return the health checks of load balancer targets, by row UUID."""
+        now_s = time.monotonic()
+        return {
+            uuid: ServiceMonitor(
+                port=row["logical_port"],
+                address=row["ip"],
+                number=row["port"],
+                protocol=row["protocol"] or "tcp",
+                is_online=None if row["status"] is None else row["status"] == "online",
+                pending_s=now_s - self._pending_since_s.get(uuid, now_s),
+            )
             for uuid, row in self.replica.table("Service_Monitor").items()
-        )
+        }
 
     def senders(self, groups: Collection[str]) -> frozenset[str]:
         """Return the chassis whose workloads may send through the gateways of these groups (ovn-sb(5), ref_chassis)."""
@@ -104,5 +102,10 @@ class SbWatch(Watch[[]]):
 
     async def _pump(self) -> None:
         async for _ in self.replica.changes():
+            self._pending_since_s = {
+                uuid: self._pending_since_s.get(uuid, time.monotonic())
+                for uuid, row in self.replica.table("Service_Monitor").items()
+                if row["status"] is None
+            }
             self._tell()
             self.changing.tell()

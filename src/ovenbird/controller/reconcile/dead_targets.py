@@ -1,12 +1,13 @@
-"""Takes targets of load balancers out whose host is dead: OVN has each host ask its own, so a dead one says no more.
+"""Takes load balancer targets out of rotation that no host can probe: the port is unbound, or its host is dead.
 
-Only for load balancers with a health check, by the same record that ovn-controller keeps (ovn-sb(5), Service_Monitor).
-A host that lives writes there what it finds, so nothing has to be taken back, and each death is told once.
+Only the host that binds a port probes it, and ovn-northd treats a Service_Monitor without a status as online
+(ovn-sb(5)). A running ovn-controller overwrites the status with its own result, so nothing has to be undone here.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Mapping
 
 from ovenbird.controller.declared.sb_watch import SbWatch
@@ -18,45 +19,57 @@ WRITE_S = 5.0
 
 
 class DeadTargets:
-    """Looks while this process leads; `run` until cancelled."""
+    """Acts while this process leads; `run` until cancelled."""
 
     def __init__(
-        self, sb: SbWatch, events: Events, *, is_leader: Callable[[], bool], dead: Callable[[], Mapping[str, str]]
+        self,
+        sb: SbWatch,
+        events: Events,
+        *,
+        is_leader: Callable[[], bool],
+        dead: Callable[[], Mapping[str, str]],
+        bound: Callable[[], Mapping[str, str] | None],
+        is_declared: Callable[[str], bool],
     ) -> None:
-        """`dead`: hosts that carry no packets, with how that is known."""
+        """`dead`: hosts that forward no packets, with the evidence; `bound`: each port's host, None if unknown."""
         self._sb = sb
         self._events = events
         self._is_leader = is_leader
         self._dead = dead
-        self._told: set[str] = set()
-        """Hosts that are dead, and of which this was written."""
+        self._bound = bound
+        self._is_declared = is_declared
+        self._marked: dict[str, str] = {}
+        """Row -> dead host for which it was set offline. Only once: a host that is in fact up would write it back."""
 
     async def run(self) -> None:
-        """Look for ever."""
+        """Check periodically, and at once when a target is added."""
+        rows = self._sb.replica.table
         while True:
-            await asyncio.sleep(LOOK_S)
-            if self._is_leader() and self._sb.synced and self._sb.asked_targets():
-                dead = self._dead()
-                self._told &= dead.keys()
-                for host in sorted(dead.keys() - self._told):
-                    await self._tell(host, dead[host])
+            known = set(rows("Service_Monitor"))
+            if known and self._is_leader() and (hosts := self._bound()) is not None:
+                with contextlib.suppress(OvsdbError):  # the next round retries
+                    await self._take_out(hosts, self._dead())
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(LOOK_S):
+                    while rows("Service_Monitor").keys() <= known:
+                        await self._sb.changing.next_change()
 
-    async def _tell(self, host: str, why: str) -> None:
-        chassis = self._sb.chassis().get(host)
-        if chassis is None:
+    async def _take_out(self, hosts: Mapping[str, str], dead: Mapping[str, str]) -> None:
+        self._marked = {uuid: host for uuid, host in self._marked.items() if host in dead}
+        used = {uuid: one.port for uuid, one in self._sb.service_monitors().items() if one.is_online is not False}
+        unbound = [uuid for uuid, port in used.items() if port not in hosts and self._is_declared(port)]
+        lost = {
+            uuid: hosts[port]
+            for uuid, port in used.items()
+            if hosts.get(port) in dead and self._marked.get(uuid) != hosts[port]
+        }
+        if not unbound and not lost:
             return
-        try:
-            asked = Transaction()
-            asked.select("Port_Binding", where=[("chassis", "==", chassis.uuid)], columns=["logical_port"])
-            ports = {row["logical_port"] for row in (await self._sb.client.transact(asked, timeout_s=WRITE_S)).rows(0)}
-            lost = [one for one in self._sb.asked_targets() if one.port in ports and one.answers]
-            txn = Transaction(f"{host} is dead")
-            for one in lost:
-                txn.update("Service_Monitor", {"status": "offline"}, where=[("_uuid", "==", one.uuid)])
-            if lost:
-                await self._sb.client.transact(txn, timeout_s=WRITE_S)
-        except OvsdbError:
-            return  # the next look finds what is left to do
-        self._told.add(host)
-        if lost:
-            self._events.emit(TARGETS_LOST, host=host, ports=sorted({one.port for one in lost}), why=why)
+        txn = Transaction("load balancer targets that no host can probe")
+        for uuid in (*unbound, *lost):
+            txn.update("Service_Monitor", {"status": "offline"}, where=[("_uuid", "==", uuid)])
+        await self._sb.client.transact(txn, timeout_s=WRITE_S)
+        self._marked |= lost
+        for host in sorted(set(lost.values())):
+            ports = sorted({used[uuid] for uuid, there in lost.items() if there == host})
+            self._events.emit(TARGETS_LOST, host=host, ports=ports, why=dead[host])

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from ovenbird.model.addresses6 import address_beside
 from ovenbird.model.cluster import bracketed
 from ovenbird.model.objects import BalancedPort, Declared, Key, LoadBalancer, Network, Port
+from ovenbird.model.targets import Listener, TargetView
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.index_terms import asking_addresses, target_ports
 from ovenbird.plan.declared.inventory import InventoryView
@@ -25,19 +26,27 @@ _SAME_CLIENT6 = frozenset(("ipv6_src", "ipv6_dst"))
 packet of each client for it (measured), and what it learnt is lost with the gateway."""
 
 
-def load_balancer_rows(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> tuple[NbRow, ...]:
-    """Return the row of a load balancer, with those of its targets that are behind the router of the first."""
+def router_and_listeners(
+    declared: Declared, spec: LoadBalancer, inventory: InventoryView
+) -> tuple[str, tuple[Listener, ...]]:
+    """Return the router of a load balancer's first target, and its listeners with the targets behind that router."""
     routers = (router_between(spec.network, port, inventory) for port in target_ports(spec))
     router = next(filter(None, routers), None)
     address = declared.assigned.address
     if router is None or not address:
-        return ()
-    vips = {
-        _socket(outside, listener.port): ",".join(backends)
+        return "", ()
+    return router, tuple(
+        Listener(socket=f"{bracketed(outside)}:{listener.port}", targets=backends)
         for outside in (address, spec.address6)
         for listener in spec.ports
         if outside and (backends := _backends(listener, spec.network, router, inventory, ipv6=":" in outside))
-    }
+    )
+
+
+def load_balancer_rows(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> tuple[NbRow, ...]:
+    """Return the rows of a load balancer."""
+    router, listeners = router_and_listeners(declared, spec, inventory)
+    vips = {listener.socket: ",".join(target.socket for target in listener.targets) for listener in listeners}
     if not vips:
         return ()
     row = row_uuid("Load_Balancer", declared.name)
@@ -109,17 +118,14 @@ def _asked(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> 
     return found
 
 
-def _backends(listener: BalancedPort, external: str, router: str, inventory: InventoryView, *, ipv6: bool) -> list[str]:
-    """Return the targets as "address:port", in the order in which they are declared."""
+def _backends(
+    listener: BalancedPort, external: str, router: str, inventory: InventoryView, *, ipv6: bool
+) -> tuple[TargetView, ...]:
+    """Return the targets in the order in which they are declared."""
     found = []
     for target in listener.targets:
         port = inventory.get(Key("Port", target.port))
         address = target_address(port, inventory, ipv6=ipv6) if port else ""
         if address and router_between(external, target.port, inventory) == router:
-            found.append(_socket(address, target.target_port or listener.port))
-    return found
-
-
-def _socket(address: str, port: int) -> str:
-    """Return an address with a port as ovn-nb(5) has it, Load_Balancer.vips."""
-    return f"{bracketed(address)}:{port}"
+            found.append(TargetView(port=target.port, address=address, number=target.target_port or listener.port))
+    return tuple(found)
