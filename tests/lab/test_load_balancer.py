@@ -16,6 +16,7 @@ from tests.faces.command import Done, ovenbird
 from tests.lab.conftest import unique_name
 from tests.waiting import eventually_sync
 
+from ovenbird.api.client import Client
 from ovenbird_lab.lab.faults import Kill
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node, Workload
@@ -42,6 +43,8 @@ spec: {physnet: ext, cidr: 172.16.0.0/24, gateway: 172.16.0.254, pool: [172.16.0
 {kind: Port, name: vm2, spec: {network: blue}}
 ---
 {kind: Port, name: vm3, spec: {network: green}}
+---
+{kind: Port, name: late, spec: {network: blue}}
 ---
 {kind: FloatingIP, name: vm1-public, spec: {network: public, port: vm1, address: 172.16.0.160}}
 """
@@ -92,7 +95,7 @@ def cli(lab: Lab, *args: str, given: str = "") -> Done:
     return done
 
 
-def apply(lab: Lab, name: str, port: int, *targets: str, **fields: str) -> None:
+def apply(lab: Lab, name: str, port: int, *targets: str, **fields: object) -> None:
     target_port = 8053 if fields.get("protocol") == "udp" else 8080
     listeners = [{"port": port, "targets": [{"port": target, "target_port": target_port} for target in targets]}]
     spec = {"network": "public", "address": VIP, "ports": listeners, **fields}
@@ -113,7 +116,7 @@ def served_by(client: Node | Workload, port: int, *names: str) -> bool:
 
 
 def workload(lab: Lab, name: str) -> Workload:
-    return lab.node(PLACES[name]).workload(name)
+    return lab.node(PLACES.get(name, "n2")).workload(name)
 
 
 @pytest.fixture(scope="module")
@@ -191,6 +194,40 @@ def test_a_target_taken_out_gets_no_more_connections_and_running_udp_moves_on(la
     eventually_sync(lambda: "vm3" not in " ".join(answers(lab.outside, 83, 1)), within_s=20)
 
 
+def checked(lab: Lab, name: str) -> dict[str, bool | None]:
+    return {one["port"]: one["answers"] for one in cli(lab, "describe", "lb", name, "-o", "json").json["targets"]}
+
+
+def shown(lab: Lab, title: str) -> dict[str, str]:
+    """The states in a table of the web UI."""
+    tables = Client(lab.central_sockets()).get("/v1/page")["tables"]
+    return {row["name"]: row["state"] for table in tables if table["title"] == title for row in table["shown"]}
+
+
+def test_a_target_gets_connections_only_while_its_guest_runs(lab: Lab):
+    # With this many probes vm1 has no result during the test: it must get connections all the same.
+    apply(lab, "pair", 84, "vm1", "late", health_check={"interval_s": 1, "successes": 100})
+    eventually_sync(lambda: checked(lab, "pair") == {"vm1": None, "late": False}, within_s=10)
+    eventually_sync(lambda: served_by(lab.outside, 84, "vm1"), within_s=20)
+
+    apply(lab, "pair", 84, "late", health_check={"interval_s": 1})
+    down = 'ovenbird_load_balancer_down{cause="guests",load_balancer="pair"} 1.0'
+    eventually_sync(lambda: down in cli(lab, "metrics").out, within_s=10)
+    eventually_sync(lambda: cli_status(lab)["verdict"] == "healthy", within_s=20)
+    assert "LoadBalancer/pair has no live target" in " ".join(cli_status(lab)["warnings"])
+
+    cli(lab, "port", "attach", "late", "--node", "n2", "--wait")
+    with server(lab, "late"):
+        eventually_sync(lambda: shown(lab, "Load balancers")["pair"] == "well", within_s=20)
+        eventually_sync(lambda: served_by(lab.outside, 84, "late"), within_s=20)
+        apply(lab, "pair", 84, "vm2", "late", health_check={"interval_s": 1})
+        assert "failed" not in " ".join(answers(lab.outside, 84))
+    cli(lab, "port", "detach", "late")
+    eventually_sync(lambda: checked(lab, "pair") == {"vm2": True, "late": False}, within_s=20)
+    eventually_sync(lambda: served_by(lab.outside, 84, "vm2"), within_s=20)
+    cli(lab, "delete", "lb", "pair")
+
+
 def test_new_connections_survive_the_active_gateway(lab: Lab):
     apply(lab, "web", 80, "vm1", "vm2")
     eventually_sync(lambda: served_by(lab.outside, 80, "vm1", "vm2"), within_s=20)
@@ -210,14 +247,23 @@ def test_new_connections_survive_the_active_gateway(lab: Lab):
 
 def test_targets_that_do_not_answer_are_left_out(lab: Lab):
     targets = [{"port": "vm1"}, {"port": "vm2"}, {"port": "vm3", "target_port": 8081}]  # nobody listens there
-    checked = {"network": "public", "address": VIP, "ports": [{"port": 8080, "targets": targets}], "health_check": {}}
-    cli(lab, "apply", "-f", "-", given=json.dumps({"kind": "LoadBalancer", "name": "checked", "spec": checked}))
+    spec = {"network": "public", "address": VIP, "ports": [{"port": 8080, "targets": targets}], "health_check": {}}
+    cli(lab, "apply", "-f", "-", given=json.dumps({"kind": "LoadBalancer", "name": "checked", "spec": spec}))
     eventually_sync(lambda: served_by(lab.outside, 8080, "vm1", "vm2"), within_s=20)
     lab.power_off(PLACES["vm2"])
     eventually_sync(lambda: served_by(lab.outside, 8080, "vm1"), within_s=30)
-    told = cli(lab, "describe", "lb", "checked", "-o", "json").json["targets"]
-    assert {one["port"]: one["answers"] for one in told} == {"vm1": True, "vm2": False, "vm3": False}
+    eventually_sync(lambda: checked(lab, "checked") == {"vm1": True, "vm2": False, "vm3": False}, within_s=10)
     assert "LoadBalancer/checked leads nobody to Port/vm2" in " ".join(cli_status(lab)["warnings"])
+
+    # A target that is added while its host is down is never probed either.
+    spec |= {"ports": [{"port": 85, "targets": [{"port": "vm2"}]}]}
+    cli(lab, "apply", "-f", "-", given=json.dumps({"kind": "LoadBalancer", "name": "lost", "spec": spec}))
+    eventually_sync(lambda: checked(lab, "lost") == {"vm2": False}, within_s=10)
+    rules = {one["subject"]: one["rule"] for one in cli_status(lab)["reasons"]}
+    assert rules["LoadBalancer/lost"] == "load_balancer.no_target"
+    assert rules["LoadBalancer/checked"] == "load_balancer.target_lost"
+    eventually_sync(lambda: shown(lab, "Load balancers").get("lost") == "bad", within_s=10)
+    assert shown(lab, "Workloads")["vm2"] == "unknown"
 
 
 def cli_status(lab: Lab) -> dict[str, list[dict[str, str]]]:

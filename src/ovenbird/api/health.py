@@ -17,13 +17,12 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import UserError
 from ovenbird.model.facts import NorthdState
+from ovenbird.plan.cluster.conditions import Conditions
 from ovenbird.plan.cluster.observation import MemberState
 from ovenbird.plan.cluster.verdict import because
 from ovenbird.plan.declared.legs import router_of
 
 READ_S = 5.0
-NO_GATEWAY = ("router.no_gateway", "router.unknown")
-"""Rules of `ovenbird.plan.cluster.health` by which a router is not known to be carried."""
 
 
 class HealthChecks:
@@ -62,17 +61,18 @@ class HealthChecks:
         )
 
     async def gateway(self, request: Request) -> Response:
-        """Tell whether a living gateway carries a router, all of its legs, or one that is named."""
+        """Answer whether a working gateway is active for all gateway ports of a router, or for the one named."""
         name = request.path_params["router"]
         snapshot, health = await self._reporter.glance()
         if snapshot.routers is None:
             return yes_or_no(False, f"who carries {name} is not known{because(snapshot.routers_why)}")
-        legs = {one.name: one.active for one in snapshot.routers if name in (one.name, router_of(one.name))}
+        legs = [one for one in snapshot.routers if name in (one.name, router_of(one.name))]
         if not legs:
             hint = "`ovenbird gateway list` names the routers that gateways carry"
             raise UserError(f"no gateway carries a router {name}", code=NOT_FOUND, subject=f"Router/{name}", hint=hint)
-        wrong = [one.message for one in health.reasons if one.rule in NO_GATEWAY and one.subject in legs]
-        carried = ", ".join(f"{leg} is carried by {gateway}" for leg, gateway in legs.items())
+        conditions = Conditions(snapshot, health)
+        wrong = [why for leg in legs if (why := conditions.cut_off(leg))]
+        carried = ", ".join(f"{leg.name} is carried by {leg.active}" for leg in legs)
         return yes_or_no(not wrong, "; ".join(wrong) or carried)
 
 

@@ -1,7 +1,7 @@
-"""What `status` sees, as Prometheus reads it: names, units and labels of every metric (docs/watch.md).
+"""What `status` sees, as Prometheus reads it: names, units and labels of every metric (docs/metrics.md).
 
-What is not known is left out: a missing sample is "could not ask", never 0. Labels are names of hosts, routers and
-databases, and words of ours; nothing that grows without end. This module takes 0.2 s to import: load it in a thread.
+What is not known is left out: a missing sample is "could not ask", never 0. Labels are names of hosts, routers, load
+balancers and databases, and fixed words. This module takes 0.2 s to import: load it in a thread.
 """
 
 from __future__ import annotations
@@ -18,8 +18,11 @@ from prometheus_client.registry import Collector
 from ovenbird import __version__
 from ovenbird.api.own_host import OwnHost
 from ovenbird.model.facts import HostFacts, NorthdState
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S, SEVERITY, Health, acting, lives, standbys
+from ovenbird.plan.cluster.conditions import Conditions
+from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S, SEVERITY, Health, acting
+from ovenbird.plan.cluster.health_load_balancers import TargetState, load_balancer_health
 from ovenbird.plan.cluster.observation import DatabaseView, MemberState, Snapshot
+from ovenbird.plan.cluster.running import State
 
 Samples = Iterable[tuple[tuple[str, ...], float]]
 """Values of the labels, and the number."""
@@ -38,8 +41,6 @@ class Seen(Collector):
     """By cause."""
     versions: Mapping[str, Mapping[str, str]]
     """By host and package."""
-    workloads: Mapping[str, int]
-    """By state."""
     paused: bool | None
     """Whether somebody has paused the cluster; None: not known."""
 
@@ -51,12 +52,12 @@ class Seen(Collector):
         yield from _daemons(self.snapshot)
         yield from _progress(self.snapshot)
         yield from _hosts(self.snapshot)
-        yield from _gateways(self.snapshot)
-        yield from _routers(self.snapshot, self.failovers)
+        conditions = Conditions(self.snapshot, self.health)
+        yield from _gateways(conditions)
+        yield from _routers(conditions, self.failovers)
         yield from _told(self.outage_ms, self.versions)
-        if self.snapshot.knows_declared:
-            counts = [((state,), number) for state, number in self.workloads.items()]
-            yield _gauge("workloads", "Attached ports by what their hosts' agents say of them", ("state",), counts)
+        yield from _running(self.snapshot)
+        yield from _load_balancers(self.snapshot)
         yield from _own(self.snapshot, self.own)
         yield from _agent(self.own.name, self.own.expiry_s)
 
@@ -110,6 +111,8 @@ def _verdict(snapshot: Snapshot, health: Health) -> Iterator[Metric]:
     yield _one("verdict", "Verdict of `ovenbird status`: 0 healthy, 1 degraded, 2 down", SEVERITY.index(health.verdict))
     rules = Counter(reason.rule for reason in health.reasons)
     yield _gauge("reasons", "Reasons of that verdict", ("rule",), [((rule,), count) for rule, count in rules.items()])
+    missing = Counter((reason.rule,) for reason in health.reasons if reason.is_unknown)
+    yield _gauge("reasons_unknown", "Those of the reasons that are missing evidence", ("rule",), missing.items())
 
 
 def _databases(snapshot: Snapshot) -> Iterator[Metric]:
@@ -189,33 +192,58 @@ def _bfd(sessions: Samples) -> Metric:
     return _gauge("bfd_up", "Whether a host hears a peer by BFD", ("host", "peer"), sessions)
 
 
-def _gateways(snapshot: Snapshot) -> Iterator[Metric]:
+def _gateways(conditions: Conditions) -> Iterator[Metric]:
+    snapshot = conditions.snapshot
     names = [one.name for one in snapshot.autonomy] if snapshot.knows_declared else []
     drained = [((name,), name in snapshot.drained) for name in names]
     yield _gauge("gateway_drained", "Whether an operator wants a gateway to carry nothing", ("host",), drained)
-    bad = {one.name for one in snapshot.fitness}
-    unfit = [((name,), name in bad) for name in names]
+    unfit = [((name,), not is_fit) for name in names if (is_fit := conditions.is_fit(name)) is not None]
     yield _gauge("gateway_unfit", "Whether something speaks against a gateway, or did until lately", ("host",), unfit)
 
 
-def _routers(snapshot: Snapshot, failovers: Mapping[str, int]) -> Iterator[Metric]:
-    live = lives(snapshot)
+def _routers(conditions: Conditions, failovers: Mapping[str, int]) -> Iterator[Metric]:
+    snapshot = conditions.snapshot
     routers = [one for one in snapshot.routers or () if one.active is not None]
     carriers = [
-        ((router.name, name), name == router.active)
+        ((router.name, name), name == router.active and not conditions.without_gateway(router))
         for router in routers
         for name in dict.fromkeys((*(name for name, _ in router.gateways), *filter(None, [router.active])))
     ]
     yield _gauge(
         "router_gateway_active", "Gateways of a router: 1 carries it, 0 stands by", ("router", "host"), carriers
     )
-    ready = [((one.name,), len(set(standbys(one, live)) - snapshot.drained)) for one in routers]
-    yield _gauge("router_standbys", "Gateways that would take a router over: alive and not drained", ("router",), ready)
+    ready = [((one.name,), len(conditions.standbys(one))) for one in routers if snapshot.knows_declared]
+    yield _gauge(
+        "router_standbys", "Standby gateways that are known to be fit, and are not drained", ("router",), ready
+    )
     what = "Times that a router had to change gateways, since the agent that answers started"
     family = CounterMetricFamily("ovenbird_router_failovers", what, labels=("router",))
     for router in snapshot.routers or ():
         family.add_metric((router.name,), failovers.get(router.name, 0))
     yield family
+
+
+def _running(snapshot: Snapshot) -> Iterator[Metric]:
+    running = snapshot.running
+    is_known = snapshot.knows_declared and not running.unreadable
+    counts = Counter(State.FAILED if each.fault else each.state for each in running.workloads())
+    states = [((state.value,), counts[state]) for state in State if is_known]
+    yield _gauge("workloads", "Attachments, guests and others' ports on the hosts", ("state",), states)
+    ports = Counter((each.host,) for each in running.gateway_ports if is_known)
+    what = "Gateway ports of others' routers, by the host that has claimed them; no host: unclaimed"
+    yield _gauge("foreign_gateway_ports", what, ("host",), ports.items())
+
+
+def _load_balancers(snapshot: Snapshot) -> Iterator[Metric]:
+    targets, down = list[tuple[tuple[str, ...], float]](), list[tuple[tuple[str, ...], float]]()
+    for each in load_balancer_health(snapshot) if snapshot.knows_declared else ():
+        name, counts = each.view.name, Counter(one.state for one in each.targets.values())
+        targets += [((name, state.value), counts[state]) for state in TargetState]
+        dead = {"cluster": each.dead_listeners(by_cluster=True), "guests": each.dead_listeners(by_cluster=False)}
+        down += [((name, cause), bool(found)) for cause, found in dead.items() if found or each.is_serving]
+    yield _gauge("load_balancer_targets", "Targets of a load balancer", ("load_balancer", "state"), targets)
+    what = "Whether a listener of a load balancer has no live target, because of the cluster or of its guests alone"
+    yield _gauge("load_balancer_down", what, ("load_balancer", "cause"), down)
 
 
 def _told(outage_ms: Mapping[str, int], versions: Mapping[str, Mapping[str, str]]) -> Iterator[Metric]:

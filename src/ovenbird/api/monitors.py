@@ -27,7 +27,6 @@ from ovenbird.plan.cluster.unrest import TROUBLE
 
 READ_S = 9.0
 """Prometheus gives up after 10 s."""
-WORKLOAD_STATES = ("attached", "pending", "failed", "unknown")
 
 
 class Failovers:
@@ -84,19 +83,9 @@ class Monitors:
             failovers=dict(self._failovers.counts),
             outage_ms=dict(self._failovers.outage_ms),
             versions={node.name: node.facts.versions for node in service.store.nodes()},
-            workloads=self._workloads(),
             paused=pause_of(service) is not None if service.store.synced else None,
         )
         return Response(await asyncio.to_thread(metrics.exposed, seen), media_type=METRICS_TYPE)
-
-    def _workloads(self) -> Mapping[str, int]:
-        """Return how many ports are attached, by state; what the agent of a dead host last said is old."""
-        away = self._service.gateways.away()
-        counts = dict.fromkeys(WORKLOAD_STATES, 0)
-        for each in self._service.store.attachments():
-            state = "unknown" if each.node in away else str(each.status.get("state", "pending"))
-            counts[state if state in counts else "unknown"] += 1
-        return counts
 
 
 def _load() -> tuple[ModuleType, ModuleType]:

@@ -23,6 +23,7 @@ from ovenbird.api.calls import Call, Right
 from ovenbird.api.elsewhere import CUT_OFF
 from ovenbird.api.events import EventCalls, event_json
 from ovenbird.api.monitors import Monitors
+from ovenbird.api.page_tables import tables
 from ovenbird.api.pausing import pause_json, pause_of
 from ovenbird.api.render import matters
 from ovenbird.controller.gateways.latest import latest_changes, since
@@ -30,10 +31,10 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import NorthdState
 from ovenbird.model.problems import first_few
-from ovenbird.plan.cluster.advice import unheard_centrals
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S, Health, lives, unfit
+from ovenbird.plan.cluster.conditions import WORST_FIRST, Conditions
+from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S, Health, acting, lives, unfit
 from ovenbird.plan.cluster.observation import RouterView, Snapshot
-from ovenbird.plan.cluster.picture import Workload, draw
+from ovenbird.plan.cluster.picture import draw
 
 READ_S = 10.0
 SHARED_S = 1.0
@@ -76,9 +77,7 @@ class Page:
 
     def _look(self, snapshot: Snapshot, health: Health) -> dict[str, Any]:
         service = self._service
-        attachments = service.store.attachments()
-        workloads = (Workload(each.port, each.node, each.status.get("state") == "attached") for each in attachments)
-        picture = draw(snapshot, health, service.cluster.hosts, service.store.inventory, workloads)
+        conditions = Conditions(snapshot, health)
         addresses = {host.name: host.address for host in service.cluster.hosts}
         newest = self._events.since(0)[-EVENTS:]
         return {
@@ -87,18 +86,19 @@ class Page:
             "at_s": round(snapshot.at_s, 3),
             "cut_off": any(reason.rule == "database.cut_off" for reason in health.reasons),
             "verdict": health.verdict.value,
-            "traffic": traffic(snapshot),
+            "traffic": traffic(snapshot, health),
             "pause": pause_json(pause_of(service)),
             "matters": matters(snapshot, health, addresses),
             "warnings": list(snapshot.warnings),
-            "hosts": hosts(snapshot, health, service.cluster.hosts),
+            "hosts": hosts(conditions, service.cluster.hosts),
             "backup": self._reporter.newest_backup(),
-            "picture": asdict(picture),
-            "routers": self._routers(snapshot, health),
+            "picture": asdict(draw(conditions, service.cluster.hosts, service.store.inventory)),
+            "tables": tables(conditions, service.store.inventory),
+            "routers": self._routers(conditions, health),
             "events": [event_json(each) for each in reversed(newest)],
         }
 
-    def _routers(self, snapshot: Snapshot, health: Health) -> dict[str, Any]:
+    def _routers(self, conditions: Conditions, health: Health) -> dict[str, Any]:
         """Return who carries each router, those that are not well first, with their gateways and latest changes."""
         changes: dict[str, list[dict[str, Any]]] = {}
         pinned = self._service.gateways.pinned
@@ -107,16 +107,15 @@ class Page:
             told = changes.setdefault(change.router, [])
             if len(told) < CHANGES:
                 told.append(change.to_json(pinned=change.router in pinned))
+        snapshot, latest = conditions.snapshot, latest_changes(known)
         live, legs = lives(snapshot), snapshot.routers or ()
-        ill = {reason.subject for reason in health.reasons if reason.section == "router"}
-        latest = latest_changes(known)
-        shown = sorted(legs, key=lambda leg: (leg.name not in ill, leg.name))
+        shown = sorted(legs, key=lambda leg: (WORST_FIRST.index(conditions.leg(leg).state), leg.name))
         return {
             "are_known": snapshot.routers is not None,
             "count": len(legs),
             "shown": [
                 {
-                    **_ladder(snapshot, health, leg, live),
+                    **_ladder(conditions, health, leg, live),
                     **since(latest, leg.name, leg.active),
                     "changes": changes.get(leg.name, []),
                 }
@@ -165,25 +164,23 @@ def html(data: Mapping[str, Any]) -> Response:
     return Response(text.encode("utf-8", "replace"), media_type="text/html; charset=utf-8", headers=headers)
 
 
-def traffic(snapshot: Snapshot) -> str:
-    """Return whether routers are carried: what people ask first."""
-    if snapshot.routers is None or any(router.active is None for router in snapshot.routers):
+def traffic(snapshot: Snapshot, health: Health) -> str:
+    """Return whether routers have gateways: what people ask first."""
+    if snapshot.routers is None or any(reason.rule == "router.unknown" for reason in health.reasons):
         return "whether routers have gateways is not known"
-    live = lives(snapshot)
-    stranded = [router.name for router in snapshot.routers if not router.active or live.get(router.active) is False]
+    stranded = [reason.subject for reason in health.reasons if reason.rule == "router.no_gateway"]
     if not stranded:
         return "every router has a gateway" if snapshot.routers else ""
     return f"{len(stranded)} of {len(snapshot.routers)} routers have no gateway: {first_few(stranded)}"
 
 
-def hosts(snapshot: Snapshot, health: Health, declared: tuple[Host, ...]) -> dict[str, Any]:
+def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> dict[str, Any]:
     """Return what each host is and does, those that are not well first."""
+    snapshot = conditions.snapshot
     members = {(member.host, view.name): member.state.value for view in snapshot.databases for member in view.members}
     northds = {one.host: one.state for one in snapshot.northds}
     silent = {one.name: one.heartbeat_age_s for one in snapshot.chassis}
     silent |= {one.host: one.age_s for one in snapshot.northds if one.host not in silent}
-    lost = {reason.subject for reason in health.reasons if reason.rule == "chassis.dead"} | unheard_centrals(snapshot)
-    troubled = {reason.subject for reason in health.reasons}
     carried: dict[str, list[str]] = {}
     for router in snapshot.routers or ():
         carried.setdefault(router.active or "", []).append(router.name)
@@ -191,36 +188,37 @@ def hosts(snapshot: Snapshot, health: Health, declared: tuple[Host, ...]) -> dic
     def told(host: Host) -> dict[str, Any]:
         states = {view.name: members.get((host.name, view.name), "") for view in snapshot.databases}
         age_s = silent.get(host.name)
-        is_gone = host.name in lost
-        is_ill = any(state not in ("leader", "follower", "") for state in states.values())
+        found = conditions.host(host.name)
         is_silent = age_s is not None and age_s > HEARTBEAT_STALE_S
-        does = ["acts as controller"] if snapshot.controller.holder == host.name else []
+        does = ["acts as controller"] if acting(snapshot.controller) == host.name else []
         does += ["active ovn-northd"] if northds.get(host.name) is NorthdState.ACTIVE else []
         if there := carried.get(host.name):
             does.append(f"carries {', '.join(there[:3])}{f' and {len(there) - 3} more' if len(there) > 3 else ''}")
-        state = "bad" if is_gone else "care" if is_ill or is_silent or host.name in troubled else "well"
-        if host.name in snapshot.drained:
-            state = "drained" if state == "well" else state
+        if count := len(snapshot.running.on(host.name)):
+            does.append(f"{count} workload{'s' * (count != 1)}")
         return {
             "name": host.name,
             "address": host.address,
             "roles": [role.value for role in Role if role in host.roles],
-            "state": state,
+            "state": found.state,
+            "note": found.note,
             "silent_s": round(age_s) if is_silent and age_s is not None else None,
             "databases": states if host.is_central else {},
             "does": does,
         }
 
-    found = sorted(map(told, declared), key=lambda host: (host["state"] in ("well", "drained"), host["name"]))
+    found = sorted(map(told, declared), key=lambda host: (WORST_FIRST.index(host["state"]), host["name"]))
     return {"count": len(found), "shown": found[:MOST_HOSTS]}
 
 
-def _ladder(snapshot: Snapshot, health: Health, leg: RouterView, live: Mapping[str, bool | None]) -> dict[str, Any]:
+def _ladder(conditions: Conditions, health: Health, leg: RouterView, live: Mapping[str, bool | None]) -> dict[str, Any]:
+    snapshot = conditions.snapshot
     names = dict.fromkeys((*(name for name, _ in leg.gateways), *filter(None, (leg.active,))))
     return {
         "name": leg.name,
         "mode": leg.mode,
         "verdict": health.about("router", leg.name).value,
+        **asdict(conditions.leg(leg)),
         "active": leg.active,
         "gateways": [
             {
@@ -228,6 +226,7 @@ def _ladder(snapshot: Snapshot, health: Health, leg: RouterView, live: Mapping[s
                 "alive": live.get(name),
                 "drained": name in snapshot.drained,
                 "unfit": unfit(snapshot, leg, name),
+                **asdict(conditions.gateway(name, leg)),
             }
             for name in names
         ],

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from prometheus_client.metrics_core import Metric
 from prometheus_client.parser import text_string_to_metric_families
+from tests.core.cluster.test_conditions import REPORTS, balanced, measured, n1_down
 from tests.core.cluster.test_health import (
     ACTIVE,
     DEAD_G1,
@@ -34,6 +35,7 @@ from ovenbird.controller.declared.records import GatewayChangeRecord
 from ovenbird.plan.cluster.health import judge
 from ovenbird.plan.cluster.observation import Autonomy, Controller, GatewayFitness, Problem, Snapshot
 from ovenbird.plan.cluster.outage_estimate import Estimate
+from ovenbird.plan.cluster.running import GatewayPort, Running
 
 ROOT = Path(__file__).parents[3]
 GATEWAYS = (Autonomy(name="g1", works_alone=True), Autonomy(name="g2", works_alone=True))
@@ -54,7 +56,6 @@ def seen_of(snapshot: Snapshot) -> Seen:
         failovers={},
         outage_ms={"failover": 1500},
         versions={"n1": {"ovenbird": "0.1.0"}},
-        workloads={"attached": 3},
         paused=False,
     )
 
@@ -93,7 +94,8 @@ WELL = {
     "router_failovers_total{r1}": 0,
     "outage_seconds_total{failover}": 1.5,
     "installed{n1,ovenbird,0.1.0}": 1,
-    "workloads{attached}": 3,
+    "workloads{attached}": 2,
+    "workloads{unknown}": 0,
     "database_file_bytes{nb,c1}": 1000,
     "database_disk_free_bytes{nb,c1}": 5_000_000,
     "backup_newest_timestamp_seconds{c1}": 999_000,
@@ -102,7 +104,7 @@ WELL = {
 
 
 def test_a_healthy_cluster_in_numbers():
-    found = read(healthy(autonomy=GATEWAYS))
+    found = read(measured(autonomy=GATEWAYS))
     assert {name: found.get(f"ovenbird_{name}") for name in WELL} == WELL
     assert not [name for name in found if name.startswith("ovenbird_reasons")]
     assert found["ovenbird_process_resident_memory_bytes{}"] > 1_000_000
@@ -122,11 +124,23 @@ def test_a_healthy_cluster_in_numbers():
         (healthy(nb_cfg=9, sb_has=8, northd_silent_s=40.0), {"sb_behind_seconds{}": 40}),
         (chassis("n1", nb_cfg=10), {"host_behind_requests{n1}": 2, "host_behind_requests{n2}": 0}),
         (told(g1_n1=None), {"bfd_up{g1,n1}": None, "bfd_up{n1,g1}": 1}),
-        (told(**DEAD_G1), {"bfd_up{n1,g1}": 0, "router_standbys{r1}": 1}),
-        (told(g2_g1=False, g2_n1=False, g1_g2=False, n1_g2=False), {"router_standbys{r1}": 0}),
-        (healthy(drained=frozenset({"g2"}), autonomy=GATEWAYS), {"gateway_drained{g2}": 1, "router_standbys{r1}": 0}),
         (
-            healthy(fitness=(GatewayFitness(name="g1", physnet="ext", bad=("uplink",)),), autonomy=GATEWAYS),
+            replace(told(**DEAD_G1), reports=REPORTS),
+            {"bfd_up{n1,g1}": 0, "router_standbys{r1}": 1, "router_gateway_active{g1,r1}": 0},
+        ),
+        (healthy(autonomy=GATEWAYS), {"gateway_unfit{g2}": None, "router_standbys{r1}": 0}),  # nothing is measured
+        (
+            measured(running=Running(gateway_ports=(GatewayPort(port="p", router="r", host="g1"),))),
+            {"foreign_gateway_ports{g1}": 1},
+        ),
+        (measured(running=Running(unreadable="no quorum")), {"workloads{attached}": None}),
+        (
+            replace(told(g2_g1=False, g2_n1=False, g1_g2=False, n1_g2=False), reports=REPORTS),
+            {"router_standbys{r1}": 0},
+        ),
+        (measured(drained=frozenset({"g2"}), autonomy=GATEWAYS), {"gateway_drained{g2}": 1, "router_standbys{r1}": 0}),
+        (
+            measured(fitness=(GatewayFitness(name="g1", physnet="ext", bad=("uplink",)),), autonomy=GATEWAYS),
             {"gateway_unfit{g1}": 1, "gateway_unfit{g2}": 0},
         ),
         (healthy(problems=(Problem("Router/r1", "no room"),)), {"problems{}": 1}),
@@ -136,6 +150,22 @@ def test_a_healthy_cluster_in_numbers():
 def test_what_is_wrong_in_numbers(snapshot, expected):
     found = read(snapshot)
     assert {name: found.get(f"ovenbird_{name}") for name in expected} == expected
+
+
+@pytest.mark.parametrize(
+    ("snapshot", "cluster", "guests"),
+    [
+        (balanced(vm1=True, vm2=False), 0, 0),
+        (balanced(vm1=False, idle=False), None, 1),
+        (n1_down(balanced(vm1=False, idle=False)), 1, None),
+        (balanced(vm1=None), None, None),
+        (balanced(checked=False, vm1=None), None, None),
+    ],
+)
+def test_a_load_balancer_is_not_down_only_on_evidence(snapshot, cluster, guests):
+    found = read(snapshot)
+    assert found.get("ovenbird_load_balancer_down{cluster,web}") == cluster
+    assert found.get("ovenbird_load_balancer_down{guests,web}") == guests
 
 
 def test_what_is_not_known_is_left_out():
@@ -189,7 +219,7 @@ def test_an_outage_is_counted_once_its_length_is_known():
 
 
 def families() -> list[Metric]:
-    return list(text_string_to_metric_families(exposed(seen_of(healthy())).decode()))
+    return list(text_string_to_metric_families(exposed(seen_of(balanced(vm1=True))).decode()))
 
 
 def name_of(family: Metric) -> str:
@@ -205,8 +235,8 @@ def test_alerts_and_dashboard_ask_for_metrics_that_there_are(file):
 
 
 def test_the_manual_has_every_metric():
-    page = (ROOT / "docs/watch.md").read_text(encoding="utf-8")
-    section = page.partition("\n## Metrics\n")[2].partition("\n## ")[0]
+    page = (ROOT / "docs/metrics.md").read_text(encoding="utf-8")
+    section = page.partition("\n## Central hosts\n")[2].partition("\n## ")[0]
     rows = [line.split(" | ") for line in section.splitlines() if line.startswith("| `")]
     written = {name: set(re.findall(r"`(\w+)`", row[1])) for row in rows for name in re.findall(r"`(\w+)`", row[0])}
     labels = {name_of(family): {label for sample in family.samples for label in sample.labels} for family in families()}

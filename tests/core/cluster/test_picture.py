@@ -2,28 +2,32 @@
 
 from __future__ import annotations
 
-from tests.core.cluster.test_health import DEAD_G1, bfd, healthy, router, told
+from dataclasses import replace
+
+from tests.core.cluster.test_conditions import measured, n1_down, running
+from tests.core.cluster.test_health import DEAD_G1, bfd, router, told
 from tests.core.samples import SAMPLE, declared
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.objects import Network
+from ovenbird.plan.cluster.conditions import BAD, CARE, DRAINED, UNKNOWN, WELL, Conditions
 from ovenbird.plan.cluster.health import judge
 from ovenbird.plan.cluster.observation import GatewayFitness, Snapshot
-from ovenbird.plan.cluster.picture import BAD, CARE, DRAINED, MOST, UNKNOWN, WELL, Link, Picture, Workload, draw
+from ovenbird.plan.cluster.picture import MOST, Link, Picture, draw
+from ovenbird.plan.cluster.running import Kind, State
 from ovenbird.plan.declared.inventory import Inventory
 
 GATEWAYS = tuple(
     Host(name=name, address=f"10.0.0.{n}", roles=frozenset({Role.GATEWAY}), uplinks={"ext": "eth1"})
     for n, name in enumerate(("g1", "g2"), 11)
 )
-WORKLOADS = (Workload("vm1", "n1", is_attached=True), Workload("vm2", "n1", is_attached=True))
 
 
-def drawn(snapshot: Snapshot, *more, workloads=WORKLOADS) -> Picture:
+def drawn(snapshot: Snapshot, *more) -> Picture:
     inventory = Inventory()
     for each in (*SAMPLE, *more):
         inventory.put(each)
-    return draw(snapshot, judge(snapshot), GATEWAYS, inventory, workloads)
+    return draw(Conditions(snapshot, judge(snapshot)), GATEWAYS, inventory)
 
 
 def states(picture: Picture) -> dict[str, str]:
@@ -31,7 +35,7 @@ def states(picture: Picture) -> dict[str, str]:
 
 
 def test_all_is_in_its_layer_and_the_active_gateway_is_seen():
-    picture = drawn(healthy())
+    picture = drawn(measured())
     assert {node.id for layer in picture.layers for node in layer.nodes} == {
         *("outside public", "gateway g1", "gateway g2", "router r1", "network blue", "workloads blue n1")
     }
@@ -44,31 +48,40 @@ def test_all_is_in_its_layer_and_the_active_gateway_is_seen():
 
 
 def test_nothing_moves_when_something_breaks():
-    well, ill = drawn(healthy()), drawn(told(**DEAD_G1))
+    well, ill = drawn(measured()), drawn(measured(bfd=told(**DEAD_G1).bfd))
     assert list(states(well)) == list(states(ill))
     assert states(ill)["gateway g1"] == BAD
     assert Link("outside public", "gateway g1", "broken") in ill.links
 
 
 def test_drained_and_unfit_gateways_and_lost_workloads_are_marked():
-    assert states(drawn(healthy(drained=frozenset({"g2"}))))["gateway g2"] == DRAINED
-    unfit = healthy(fitness=(GatewayFitness(name="g1", physnet="ext", bad=("uplink: no carrier",)),))
+    assert states(drawn(measured(drained=frozenset({"g2"}))))["gateway g2"] == DRAINED
+    unfit = measured(fitness=(GatewayFitness(name="g1", physnet="ext", bad=("uplink: no carrier",)),))
     assert states(drawn(unfit))["gateway g1"] == CARE
     assert Link("outside public", "gateway g1", "broken") in drawn(unfit).links
-    late = (Workload("vm1", "n1", is_attached=False),)
-    assert states(drawn(healthy(), workloads=late))["workloads blue n1"] == CARE
-    gone = healthy(bfd=(bfd("g1", "n1", up=False), bfd("g2", "n1", up=False), bfd("g1", "g2"), bfd("g2", "g1")))
-    assert states(drawn(gone))["workloads blue n1"] == UNKNOWN
+    assert states(drawn(measured(running=running(state=State.PENDING))))["workloads blue n1"] == CARE
+    assert states(drawn(n1_down(measured())))["workloads blue n1"] == UNKNOWN
+
+
+def test_ports_of_other_systems_are_drawn():
+    theirs = measured(running=running(port="theirs", kind=Kind.FOREIGN))
+    assert [node.name for node in drawn(theirs).layers[4].nodes] == ["vm2", "theirs"]
+
+
+def test_nothing_is_green_where_evidence_is_missing():
+    blind = measured(reports={}, routers=None, problems=None)
+    blind = replace(blind, running=replace(blind.running, unreadable="no quorum"))
+    assert set(states(drawn(blind)).values()) == {UNKNOWN}
 
 
 def test_a_broken_tunnel_between_gateways_that_live_is_drawn():
     ends = (bfd("g1", "g2", up=False), bfd("g2", "g1", up=False), bfd("g1", "n1"), bfd("n1", "g1"), bfd("n1", "g2"))
-    assert Link("gateway g1", "gateway g2", "broken") in drawn(healthy(bfd=ends)).links
+    assert Link("gateway g1", "gateway g2", "broken") in drawn(measured(bfd=ends)).links
 
 
 def test_of_many_the_first_are_drawn_and_those_that_are_not_well():
     many = [declared(f"net{number:03}", Network(cidr=f"10.0.{number}.0/24")) for number in range(100)]
-    layer = drawn(healthy(), *many).layers[3]
+    layer = drawn(measured(), *many).layers[3]
     assert (len(layer.nodes), layer.more) == (MOST, 101 - MOST)
-    routers = healthy(routers=(router(),))
+    routers = measured(routers=(router(),))
     assert drawn(routers).layers[2].more == 0

@@ -1,9 +1,10 @@
 // Shows what the API tells, and asks again: every few seconds, and at once when something has happened.
+// Every state comes from the API; none is derived here.
 // What people and hosts have written becomes text nodes only; this module never writes markup.
 
 const ASK_MS = 5000, HIDDEN_MS = 60000, OLD_S = 12, MOST_EVENTS = 40;
 const SIGNS = {well: "✔", care: "▲", bad: "✖", drained: "‖", unknown: "?"};
-const WORDS = {well: "well", care: "look", bad: "lost", drained: "drained", unknown: "unknown"};
+const WORDS = {well: "ok", care: "warning", bad: "down", drained: "drained", unknown: "unknown"};
 const VERDICTS = {healthy: "✔ HEALTHY", degraded: "▲ DEGRADED", down: "✖ DOWN"};
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -26,6 +27,8 @@ const title = (text, command) => el("h2", {}, text, code(command));
 const state = (name, word = WORDS[name]) => el("span", {class: `state ${name}`}, `${SIGNS[name]} ${word}`);
 /** Text in which commands stand between backticks. */
 const prose = (text) => text.split("`").map((part, at) => (at % 2 ? code(part) : part));
+/** What a table leaves out: it has the worst rows first. */
+const rest = ({count, shown}) => (count > shown.length ? el("p", {class: "quiet"}, `and ${count - shown.length} more, none of them worse`) : "");
 
 function clock(ms) {
   const at = new Date(ms), day = at.toDateString() === new Date().toDateString() ? "" : `${at.getDate()}.${at.getMonth() + 1}. `;
@@ -38,10 +41,10 @@ function show(id, part, build) {
   if (shown[id] === text) return;
   shown[id] = text;
   const place = document.getElementById(id), focused = place.contains(document.activeElement) && document.activeElement.id;
-  const top = place.querySelector(".events")?.scrollTop ?? 0;
+  const tops = [...place.querySelectorAll(".events, .many")].map((each) => [each.id, each.scrollTop]);
   place.replaceChildren(...build(part).flat());
   if (focused) document.getElementById(focused)?.focus();
-  if (top) place.querySelector(".events").scrollTop = top;
+  for (const [list, top] of tops) document.getElementById(list)?.scrollTo(0, top);
 }
 
 function verdict() {
@@ -84,15 +87,14 @@ function hosts([found, backup]) {
   const names = Object.keys(found.shown.find((each) => Object.keys(each.databases).length)?.databases ?? {});
   const row = (each) => el("tr", {},
     el("th", {scope: "row"}, each.name), el("td", {class: "quiet"}, each.roles.join(", ")),
-    el("td", {}, state(each.state), each.silent_s ? el("div", {class: "quiet"}, "agent silent") : ""),
-    names.map((name) => el("td", {"data-of": each.databases[name] && name, class: ["leader", "follower", undefined].includes(each.databases[name]) ? "" : "bad"},
+    el("td", {title: each.note}, state(each.state), each.silent_s ? el("div", {class: "quiet"}, "agent silent") : ""),
+    names.map((name) => el("td", {"data-of": each.databases[name] && name, class: ["leader", "follower", undefined].includes(each.databases[name]) ? "" : each.state},
       {leader: "★ leads", follower: "follows"}[each.databases[name]] ?? each.databases[name] ?? "")),
     el("td", {}, each.does.join("; ")));
-  const left = found.count - found.shown.length;
   const saved = backup.made_s ? `Newest backup on ${backup.host}: ${clock(1000 * backup.made_s)}. ` : `${backup.host} has no backup yet. `;
-  return [title("Hosts", "ovenbird status"), el("table", {class: "cards"},
+  return [title("Hosts", "ovenbird status"), el("div", {class: "many", id: "all-hosts"}, el("table", {class: "cards"},
     el("thead", {}, el("tr", {}, ["host", "role", "state", ...names, "does"].map((text) => el("th", {scope: "col"}, text)))),
-    el("tbody", {}, found.shown.map(row))), left ? el("p", {class: "quiet"}, `and ${left} more, which are well`) : "",
+    el("tbody", {}, found.shown.map(row))), rest(found)),
     el("p", {class: "quiet"}, saved, code("ovenbird backup list")),
     el("p", {class: "quiet"}, "What would be lost if one died now: ", code(`ovenbird check --without ${found.shown[0]?.name ?? "HOST"}`))];
 }
@@ -101,24 +103,29 @@ function routers([found, chosen]) {
   if (!found.shown.length) return [title("Routers", "ovenbird gateway list"), el("p", {}, found.are_known ? "No router has a way outside." : "Who carries routers is not known.")];
   const one = found.shown.find((each) => each.name === chosen) ?? found.shown[0];
   const does = (of, each) => {
-    const is = each.alive === false ? "bad" : each.drained ? "drained" : each.unfit ? "care" : each.alive === null ? "unknown" : "well";
-    const word = each.name === of.active ? "carries it" : is === "well" ? "stands by" : WORDS[is];
-    return el("div", {title: each.unfit}, `${each.name} `, state(is, word));
+    const word = each.state !== "well" ? WORDS[each.state] : each.name === of.active ? "active" : "standby";
+    return el("div", {title: each.note}, `${each.name} `, state(each.state, word));
   };
   const row = (each) => el("tr", {class: each === one && "chosen"},
     el("th", {scope: "row"}, el("button", {id: `choose ${each.name}`, "aria-pressed": each === one, click: () => { router = each.name; render(); }}, each.name)),
-    el("td", {}, each.active ? each.gateways.filter((other) => other.name === each.active).map((other) => does(each, other)) : state("bad", each.active === null ? "not known" : "nobody")),
+    el("td", {}, each.active ? each.gateways.filter((other) => other.name === each.active).map((other) => does(each, other)) : state(each.state, each.note)),
     el("td", {}, each.since_ms ? `since ${clock(each.since_ms)}: ${each.cause}` : ""),
     el("td", {}, each.gateways.filter((other) => other.name !== each.active).slice(0, 3).map((other) => does(each, other))));
   const change = (each) => el("li", {}, el("time", {}, clock(each.at_ms)), el("span", {},
     `${each.from || "none"} → ${each.to}: ${each.cause}`, each.outage_ms === null ? "" : `, out for ~${each.outage_ms} ms`));
-  const left = found.count - found.shown.length;
   return [title("Routers", "ovenbird gateway list"), el("div", {class: "halves"},
     el("div", {class: "many", tabindex: 0, id: "all-routers"}, el("table", {class: "cards"},
-      el("thead", {}, el("tr", {}, ["router", "carried by", "why there", "then"].map((text) => el("th", {scope: "col"}, text)))),
-      el("tbody", {}, found.shown.map(row))), left ? el("p", {class: "quiet"}, `and ${left} more, which are well`) : ""),
+      el("thead", {}, el("tr", {}, ["router", "active gateway", "why there", "standbys"].map((text) => el("th", {scope: "col"}, text)))),
+      el("tbody", {}, found.shown.map(row))), rest(found)),
     el("div", {}, title(`Changes of ${one.name}`, `ovenbird gateway history --router ${one.name.split("_")[0]}`),
       el("ol", {class: "events", tabindex: 0, id: "changes"}, one.changes.map(change))))];
+}
+
+function tables(found) {
+  const row = (each) => el("tr", {}, el("th", {scope: "row"}, each.name),
+    el("td", {}, each.where, each.note && el("div", {class: "quiet"}, each.note)), el("td", {}, state(each.state)));
+  return found.map((table) => el("section", {"aria-label": table.title}, title(`${table.title} (${table.count})`, table.command),
+    el("div", {class: "many", id: `all ${table.title}`}, el("table", {class: "cards"}, el("tbody", {}, table.shown.map(row))), rest(table))));
 }
 
 function drills(runs) {
@@ -212,6 +219,7 @@ function render() {
   show("events", newest, happened);
   show("picture", data.picture, picture);
   show("hosts", [data.hosts, data.backup], hosts);
+  show("tables", data.tables, tables);
   show("routers", [data.routers, router], routers);
 }
 
