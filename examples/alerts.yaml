@@ -1,5 +1,6 @@
-# Alerts of Prometheus for an Ovenbird cluster. Every central host tells how it sees the whole cluster; an alert goes by
-# the one that sees most, so a host that is cut off raises none by what it cannot see.
+# Prometheus alerts for an Ovenbird cluster. Every central host reports on the whole cluster; most alerts use the one
+# that sees most, so a host that is cut off raises none for what it cannot see.
+# Severity info is about a guest, not the cluster: do not route it to a pager.
 groups:
   - name: ovenbird
     rules:
@@ -99,12 +100,46 @@ groups:
           page: docs/failover.md#what-happens-when-x-dies
 
       - alert: OvenbirdRouterDown
-        expr: max without (instance) (ovenbird_reasons{rule="router.no_gateway"}) > 0
+        expr: max without (instance) (ovenbird_reasons{rule=~"(foreign_)?router.no_gateway"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} routers have no gateway: their networks are cut off from outside. `ovenbird gateway list` shows what gateways lack."
           page: docs/failover.md#what-happens-when-x-dies
+
+      - alert: OvenbirdDataPath
+        # A host that is down is left to OvenbirdHostGone, missing measurements to OvenbirdDegraded.
+        expr: |
+          max without (instance) (
+            ovenbird_reasons{
+              rule=~"(tunnel|address|workload)[.].*|foreign_router.bad_gateway|gateway.not_learnt|host.(no_flows|uplink)",
+              rule!="workload.host_down"
+            }
+            unless ovenbird_reasons_unknown
+          ) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Workloads lose traffic ({{ $labels.rule }}). `ovenbird status` names the hosts, addresses or ports."
+          page: docs/find-out-why.md
+
+      - alert: OvenbirdLoadBalancerDown
+        expr: max without (instance) (ovenbird_load_balancer_down{cause="cluster"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Load balancer {{ $labels.load_balancer }} has no live target because a host failed. `ovenbird status` names the host."
+          page: docs/kinds.md#loadbalancer
+
+      - alert: OvenbirdLoadBalancerNoTarget
+        expr: |
+          max without (instance) (ovenbird_load_balancer_down{cause="guests"}) == 1
+          unless on (job, load_balancer) ovenbird_load_balancer_down{cause="cluster"} == 1
+        for: 5m
+        labels: {severity: info}
+        annotations:
+          summary: "Load balancer {{ $labels.load_balancer }} has no live target: its guests are stopped or fail the health check. `ovenbird describe lb {{ $labels.load_balancer }}` lists them."
+          page: docs/kinds.md#loadbalancer
 
       - alert: OvenbirdNoStandby
         expr: max without (instance) (sum without (rule) (ovenbird_reasons{rule=~"router.last_gateway|router.drained_standby"})) > 0
@@ -177,3 +212,36 @@ groups:
         annotations:
           summary: "The certificate {{ $labels.certificate }}.pem of {{ $labels.host }} ends in {{ $value | humanizeDuration }}; daemons refuse it then. `ovenbird metrics | grep certificate` tells when."
           page: docs/cluster-file.md
+
+      # The last two cover every reason of `ovenbird status` that has no alert above. They wait longer than those do.
+      - alert: OvenbirdDown
+        expr: |
+          min without (instance) (ovenbird_verdict) == 2
+          unless on (job) ALERTS{alertstate="firing", severity="critical", alertname=~"Ovenbird.+", alertname!="OvenbirdDown"}
+        for: 6m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster is DOWN. `ovenbird status` says why, and what to do."
+          page: docs/alerts.md#catch-all-alerts
+
+      - alert: OvenbirdDegraded
+        # Not for what a drain or a pause explains, nor beside an alert about a fault. Reminders do not silence it.
+        expr: |
+          count without (instance, rule) (
+            ovenbird_reasons{rule!="router.drained_standby"}
+            unless (
+              ovenbird_reasons{rule=~"controller.behind|chassis.daemon_dead|northd.missing|router.moved|gateway.held_down"}
+              and on (job) ovenbird_paused == 1
+            )
+            unless (ovenbird_reasons{rule="certificate.ending"} and on (job) ALERTS{alertname="OvenbirdCertificateEnds"})
+          )
+          unless on (job) ovenbird_reasons{rule="router.last_gateway"}
+          unless on (job) ALERTS{
+            alertstate="firing", severity!="info", alertname=~"Ovenbird.+",
+            alertname!~"Ovenbird(Degraded|NoStandby|GatewayDrained|Paused|Elections|BackupOld|DiskFilling|Clock|CertificateEnds)"
+          }
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has not been HEALTHY for a while, and no other alert explains it. `ovenbird status` on each central host says why."
+          page: docs/alerts.md#catch-all-alerts

@@ -11,6 +11,7 @@ import json
 import os
 import re
 import shutil
+import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -44,6 +45,7 @@ NOT_BY_HOSTS = ("GatewayDrained", "Paused", "BackupOld", "Clock")
 CENTRALS = ("c1", "c2", "c3")
 BACKUPS = "/var/lib/ovenbird/backups"
 NBCTL = ("ovn-nbctl", "--timeout=20")
+SBCTL = ("ovn-sbctl", "--timeout=20")
 LATER = {"kind": "Gizmo", "name": "later", "spec": "{}", "assigned": "{}", "revision": 1}
 """An object as a later version may store it."""
 NETWORK = """
@@ -65,12 +67,22 @@ name: r1
 spec: {external: {network: public, address: 172.16.0.1}, gateways: {failback_delay_s: 5}}
 ---
 """
+BALANCER = """
+kind: LoadBalancer
+name: web
+spec: {network: public, health_check: {}, ports: [{port: 80, targets: [{port: TARGET}]}]}
+"""
+CATCH_ALL_S = 90
+"""The catch-all alerts wait longer than `LONGEST_S` and the 30 s after which a silent host is gone, together."""
 
 
 def hastened(alerts: str) -> str:
     """Have alerts wait a fifteenth of their time, 40 s at most; a disk's next three days are its next five minutes."""
     for name in NOT_BY_HOSTS:
         alerts = re.sub(rf"(Ovenbird{name}\n.*?)for: \d+[mh]", rf"\1for: {SOON_S}s", alerts, count=1, flags=re.DOTALL)
+    alerts = re.sub(
+        r"(alert: Ovenbird(Down|Degraded)\n.*?)for: \d+m", rf"\1for: {CATCH_ALL_S}s", alerts, flags=re.DOTALL
+    )
 
     def shorter(found: re.Match[str]) -> str:
         seconds = int(found[1]) * {"m": 60, "h": 3600}[found[2]]
@@ -152,6 +164,8 @@ class Watched:
         while self.short_lived:
             self.certify(self.short_lived.pop())
         self.lab.node("c1").run([*NBCTL, "--if-exists", "ls-del", "foreign"])
+        self.lab.node("c1").run(["ovenbird", "delete", "lb", "web"])
+        self.lab.node("c1").run([*SBCTL, "--if-exists", "chassis-del", "stray"])
         gone = {"op": "delete", "where": [["kind", "==", LATER["kind"]]]}
         eventually_sync(lambda: self.store(gone), within_s=60, every_s=1)
         self.lab.node("c1").run(["find", BACKUPS, "-maxdepth", "0", "-type", "f", "-delete"])
@@ -190,6 +204,46 @@ def name_taken(site: Watched) -> set[str]:
 def compute_off(site: Watched) -> set[str]:
     site.lab.power_off("n1")
     return {"HostGone n1"}
+
+
+def target_host_off(site: Watched) -> set[str]:
+    server = "import socket; s = socket.create_server(('', 80), backlog=512); input()"
+    guest, over = site.lab.node("n1").workload("vm1"), site.over
+
+    def serve() -> None:
+        with guest.popen(["python3", "-c", server], stdin=subprocess.PIPE, stderr=subprocess.DEVNULL):
+            over.wait()
+
+    site.go_on(serve)
+    site.declare(BALANCER.replace("TARGET", "vm1"))
+    up = 'ovenbird_load_balancer_targets{state="up"} == 1'
+    eventually_sync(lambda: asked(site.watcher, up), within_s=30, every_s=1)
+    site.lab.power_off("n1")
+    return {"LoadBalancerDown", "HostGone n1"}
+
+
+def target_never_started(site: Watched) -> set[str]:
+    site.declare("{kind: Port, name: idle, spec: {network: blue}}\n---" + BALANCER.replace("TARGET", "idle"))
+    return {"LoadBalancerNoTarget"}
+
+
+def underlay_mtu_small(site: Watched) -> set[str]:
+    node, over = site.lab.node("n1"), site.over
+    before = node.run(["cat", "/sys/class/net/eth0/mtu"]).checked(subject="mtu").stdout.strip()
+    node.run(["ip", "link", "set", "eth0", "mtu", "1400"]).checked(subject="mtu")
+
+    def restore() -> None:
+        over.wait()
+        node.run(["ip", "link", "set", "eth0", "mtu", before])
+
+    site.go_on(restore)
+    return {"DataPath"}
+
+
+def stray_chassis(site: Watched) -> set[str]:
+    """A reason that has no alert of its own."""
+    site.lab.node("c1").run([*SBCTL, "chassis-add", "stray", "geneve", "192.0.2.99"]).checked(subject="sb")
+    return {"Degraded"}
 
 
 def gateways_off(site: Watched) -> set[str]:
@@ -343,6 +397,10 @@ FAULTS = {
     "gateways": (
         name_taken,
         compute_off,
+        target_host_off,
+        target_never_started,
+        underlay_mtu_small,
+        stray_chassis,
         standby_off,
         gateways_off,
         uplink_cut,

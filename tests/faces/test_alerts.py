@@ -25,6 +25,13 @@ LATELY = "0x2 1x2000"
 """What has not lasted long enough when it is looked."""
 NO_NORTHD = {'northd_active{instance="a",host="c1"}': "0x2000", 'northd_active{instance="a",host="c2"}': "0x2000"}
 MEMBER = 'database_member_{}{{instance="{}",database="nb",host="{}"}}'
+REASON = 'reasons{{instance="a",rule="{}"}}'
+NO_TARGET = 'load_balancer_down{{instance="a",load_balancer="web",cause="{}"}}'
+
+
+def reasons(*rules: str) -> dict[str, str]:
+    """A lasting DEGRADED with these rules."""
+    return {'verdict{instance="a"}': "1x2000"} | {REASON.format(rule): "1x2000" for rule in rules}
 
 
 def leaders(*told: str) -> dict[str, str]:
@@ -86,6 +93,27 @@ CASES: dict[str, tuple[int, dict[str, str], dict[str, str]]] = {
         {'reasons{instance="a",rule="router.no_gateway"}': "3x2000"},
         {'reasons{instance="a",rule="router.moved"}': "3x2000"},
     ),
+    "DataPath": (
+        3,
+        reasons("tunnel.down"),
+        reasons("tunnel.unknown") | {'reasons_unknown{instance="a",rule="tunnel.unknown"}': "1x2000"},
+    ),
+    "LoadBalancerDown": (
+        2,
+        {NO_TARGET.format("cluster"): "1x2000", NO_TARGET.format("guests"): "0x2000"},
+        {NO_TARGET.format("cluster"): "0x2000", NO_TARGET.format("guests"): "1x2000"},
+    ),
+    "LoadBalancerNoTarget": (
+        6,
+        {NO_TARGET.format("cluster"): "0x2000", NO_TARGET.format("guests"): "1x2000"},
+        {NO_TARGET.format("cluster"): "0x2000", NO_TARGET.format("guests"): LATELY},
+    ),
+    "Down": (
+        7,
+        {'verdict{instance="a"}': "2x2000", 'verdict{instance="b"}': "2x2000"},
+        {'verdict{instance="a"}': "2x2000", 'verdict{instance="b"}': "1x2000"},  # a is cut off
+    ),
+    "Degraded": (16, reasons("agent.task_failed"), {REASON.format("agent.task_failed"): "1x9 stale"}),
     "NoStandby": (
         11,
         {'reasons{instance="a",rule="router.last_gateway"}': "1x2000"},
@@ -157,16 +185,51 @@ def promtool(*words: str) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+def check(tests: list[dict[str, Any]], folder: Path) -> None:
+    file = folder / "tests.yaml"
+    file.write_text(yaml.safe_dump({"rule_files": [str(RULES)], "evaluation_interval": "1m", "tests": tests}))
+    promtool("test", "rules", str(file))
+
+
 def test_each_alert_fires_for_its_fault_and_not_for_its_near_miss(tmp_path: Path) -> None:
     assert {f"Ovenbird{name}" for name in CASES} == ALERTS.keys()
     tests = []
     for name, (minute, fault, near_miss) in CASES.items():
         tests.append(case(minute, fault if name == "StatusUnknown" else VERDICT | fault, {name}))
         tests.append(case(minute, VERDICT | near_miss, set()))
-    file = tmp_path / "tests.yaml"
-    file.write_text(yaml.safe_dump({"rule_files": [str(RULES)], "evaluation_interval": "1m", "tests": tests}))
     promtool("check", "rules", str(RULES))
-    promtool("test", "rules", str(file))
+    check(tests, tmp_path)
+
+
+def test_every_rule_of_the_verdict_leads_to_exactly_one_alert(tmp_path: Path) -> None:
+    manual = (RULES.parents[1] / "docs/health.md").read_text(encoding="utf-8")
+    rules = set(re.findall(r"^\| `([a-z_.]+)` \|", manual, re.M))
+    assert {"chassis.dead", "gateway.bad", "router.no_gateway", "database.no_quorum"} <= rules
+    rules.add("not.yet_written")
+    # One cluster for each rule, told apart by its job.
+    series = {name.replace("{", f'{{job="{rule}",'): "1x16" for rule in rules for name in reasons(rule)}
+    ones = [{"labels": f'{{job="{rule}"}}', "value": 1} for rule in rules]
+    expected = {"expr": 'count by (job) (ALERTS{alertstate="firing"})', "eval_time": "16m", "exp_samples": ones}
+    check([case(16, series, set()) | {"promql_expr_test": [expected]}], tmp_path)
+
+
+def test_the_catch_all_is_silent_beside_a_fault_or_planned_work_but_not_beside_a_reminder(tmp_path: Path) -> None:
+    paused, other = {'paused{instance="a"}': "1x2000"}, reasons("gateway.unknown")
+    down, ending = {'verdict{instance="a"}': "2x2000"}, CASES["CertificateEnds"][1]
+    found = [
+        (CASES["HostGone"][1] | reasons("chassis.dead", "bfd.down", "workload.host_down"), {"HostGone"}),
+        (CASES["NoLeader"][1] | reasons("database.no_quorum", "chassis.unknown") | down, {"NoLeader"}),
+        (reasons("database.inconsistent") | down, {"Down"}),
+        (reasons("router.drained_standby"), {"NoStandby"}),
+        (paused | reasons("chassis.daemon_dead"), set()),
+        (ending | reasons("certificate.ending"), {"CertificateEnds"}),
+        (paused | other, {"Degraded"}),
+        (ending | other, {"CertificateEnds", "Degraded"}),
+        (reasons("router.drained_standby") | other, {"NoStandby", "Degraded"}),
+        (CASES["LoadBalancerNoTarget"][1] | other, {"LoadBalancerNoTarget", "Degraded"}),
+        (CASES["HostGone"][1] | reasons("tunnel.down"), {"HostGone", "DataPath"}),
+    ]
+    check([case(20, series, firing) for series, firing in found], tmp_path)
 
 
 @pytest.mark.parametrize("name", ALERTS)
@@ -182,7 +245,7 @@ def test_an_alert_says_what_to_type_and_names_a_page(name: str) -> None:
 
 
 def test_the_manual_has_every_alert() -> None:
-    page = (RULES.parents[1] / "docs/watch.md").read_text(encoding="utf-8")
+    page = (RULES.parents[1] / "docs/alerts.md").read_text(encoding="utf-8")
     assert set(re.findall(r"^\| `(Ovenbird\w+)` \|", page, re.M)) == ALERTS.keys()
 
 

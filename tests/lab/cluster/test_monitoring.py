@@ -18,12 +18,18 @@ from ovenbird_lab.lab.faults import Partition
 from ovenbird_lab.lab.node import Node
 
 pytestmark = pytest.mark.lab
-EMPTY_WHEN_WELL = {"Reasons why it is not healthy", "Tunnels that BFD sees down"}
+EMPTY_WHEN_WELL = {
+    "Reasons why it is not healthy",
+    "Tunnels that BFD sees down",
+    "Load balancer targets",
+    "Load balancers without a live target",
+}
 """Panels of the dashboard."""
 
 
 def hastened(alerts: str) -> str:
-    """Have them wait 4 s instead of minutes and hours."""
+    """Have them wait 4 s instead of minutes and hours; the catch-all still waits longer than the others."""
+    alerts = alerts.replace("for: 15m", "for: 60s")
     return re.sub(r"for: \d+[mh]", "for: 4s", alerts)
 
 
