@@ -24,6 +24,7 @@ from ovenbird.api.connections import USER
 from ovenbird.api.connectivity import Connectivity
 from ovenbird.api.events import EventCalls, event_calls
 from ovenbird.api.foreign_routers import foreign_routers
+from ovenbird.api.free_addresses import FreeAddresses
 from ovenbird.api.hosts.database_model import database_model_calls
 from ovenbird.api.hosts.encryption import encryption_routes
 from ovenbird.api.hosts.hosts import Hosts, host_routes
@@ -66,6 +67,7 @@ class Api:
     def __init__(self, service: ControllerService, monitors: Monitors) -> None:
         self._service = service
         self._store = service.store
+        self._addresses = FreeAddresses(service.store)
         self._reporter = monitors.reporter
         self._gateways = GatewayOperations(service)
         self._hosts = Hosts(service, monitors.reporter.layout)
@@ -79,7 +81,9 @@ class Api:
         arithmetic = await self._hosts.check_roles(documents)
         interfaces = None if force else reported_interfaces(self._service)
         apply = partial(self._store.apply, documents, dry_run=dry_run, interfaces=interfaces)
-        outcome = await guarded(self._service, lambda guard: apply(guard=guard), force=force)
+        outcome = await self._addresses.probing(
+            lambda probed: guarded(self._service, lambda guard: apply(guard=guard, probed=probed), force=force)
+        )
         return await asyncio.to_thread(outcome_json, replace(outcome, warnings=(*outcome.warnings, *arithmetic)))
 
     async def restore(self, request: Request) -> Any:

@@ -1,0 +1,165 @@
+"""Has a gateway probe the external addresses that admission chooses before they are stored.
+
+It must never fail an apply: what cannot be probed in time is allocated with a warning.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+
+from ovenbird.api.asking import Asking, ask_hosts
+from ovenbird.controller.declared.journal import asker
+from ovenbird.controller.declared.proposals import ApplyOutcome
+from ovenbird.controller.declared.store import Store
+from ovenbird.model.address_facts import (
+    MOST_SURVEYED,
+    SURVEY_MARK,
+    SURVEY_PASSES,
+    SURVEY_PER_S,
+    SurveyedNetwork,
+    SurveyOrder,
+    SurveyReport,
+)
+from ovenbird.model.addresses import Range, format_address
+from ovenbird.model.cluster import Role
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.facts import HostFacts, State
+from ovenbird.plan.admission.probed import Candidates, Probed, Unprobed
+from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S
+from ovenbird.plan.gateways.fitness import BRIDGE, OVS_VSWITCHD, UPLINK
+
+LONGEST_S = 10.0
+"""No survey begins later than this after an apply's first."""
+ANSWER_S = 2.0
+"""How long a gateway may take, beside the time for sending its probes."""
+BUSY_S = 0.1
+SURVEY = Asking(
+    mark=SURVEY_MARK,
+    does="probed external addresses",
+    is_over="external addresses are probed",
+    busy="addresses are being probed for another change",
+)
+
+
+@dataclass(slots=True)
+class _Search:
+    """The probes of one apply."""
+
+    until_s: float
+    failed: dict[str, str] = field(default_factory=dict)
+    """Gateway -> why it is not asked again."""
+
+
+class FreeAddresses:
+    """The applies of one central host. One survey runs at a time, and those who waited for it share its result."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self._turn = asyncio.Lock()
+        self._latest = Probed()
+
+    async def probing(self, apply: Callable[[Probed], Awaitable[ApplyOutcome]]) -> ApplyOutcome:
+        """Call `apply` with what is known of addresses, and again after each survey that it asks for."""
+        probed, search = Probed(), None
+        while True:
+            seen = self._latest
+            try:
+                return await apply(probed)
+            except Unprobed as unprobed:
+                wanted = unprobed.wanted
+            search = search or _Search(time.monotonic() + LONGEST_S)
+            async with self._turn:
+                if self._latest is not seen and time.monotonic() < search.until_s:
+                    probed = probed.merged(self._latest)
+                else:
+                    # In a task of its own, whose writes are not journalled as the user's changes.
+                    probed = probed.merged(await asyncio.create_task(self._probe(wanted, search)))
+
+    async def _probe(self, wanted: Sequence[Candidates], search: _Search) -> Probed:
+        """Return what one survey finds, or which networks cannot be probed."""
+        asker.set(None)
+        hosts = {each.name: self._gateway(each.network.physnet, search) for each in wanted}
+        if given_up := {each.name: self._why_not(each, search) for each in wanted if not hosts[each.name]}:
+            return Probed(given_up=given_up)
+        if time.monotonic() >= search.until_s:
+            return Probed(given_up=dict.fromkeys(hosts, f"probing took more than {LONGEST_S:.0f} s"))
+        host = hosts[wanted[0].name]
+        asked = list(_limited(each for each in wanted if hosts[each.name] == host))
+        try:
+            report = await self._ask(host, asked)
+        except OvenbirdError as error:
+            if error.code != "busy":
+                return Probed(given_up=dict.fromkeys(hosts, error.message))
+            await asyncio.sleep(BUSY_S)
+            return Probed()
+        if report is None or report.trouble:
+            search.failed[host] = f"{host}: {report.trouble}" if report else f"{host} did not answer"
+            return Probed()
+        self._latest = Probed(is_free={each.name: self._free(each, report) for each in asked})
+        return self._latest
+
+    async def _ask(self, host: str, asked: Sequence[Candidates]) -> SurveyReport | None:
+        order = partial(SurveyOrder, host=host, networks=tuple(map(_surveyed, asked)))
+        timeout_s = ANSWER_S + SURVEY_PASSES * sum(len(each.addresses) for each in asked) / SURVEY_PER_S * 1.5
+        return (await ask_hosts(self._store, SURVEY, order, [host], _survey, timeout_s=timeout_s))[host]
+
+    def _free(self, asked: Candidates, report: SurveyReport) -> dict[int, bool]:
+        """Return whether each address is free. Our own routers answer for a moment for what was just deleted."""
+        taken = report.taken.get(asked.name, {})
+        foreign = {address for address, mac in taken.items() if not self._store.inventory.mac_owners(mac)}
+        return {address: format_address(address) not in foreign for address in asked.addresses}
+
+    def _gateways(self, physnet: str) -> list[str]:
+        hosts = self._store.cluster.hosts
+        return [host.name for host in hosts if Role.GATEWAY in host.roles and physnet in host.uplinks]
+
+    def _gateway(self, physnet: str, search: _Search) -> str:
+        """Return the gateway that should probe on a physical network, the one with the fewest faults; "" if none."""
+        faults = {}
+        for name in self._gateways(physnet):
+            node = self._store.state.nodes.get(name)
+            if node is None or name in search.failed or node.age_s(time.time()) > HEARTBEAT_STALE_S:
+                continue
+            findings = node.facts.fitness.by_physnet().get(physnet, {})
+            bad = {what for what, each in findings.items() if each.state is State.BAD}
+            if node.facts.addresses is not None and bad.isdisjoint((UPLINK, BRIDGE, OVS_VSWITCHD)):
+                faults[name] = len(bad)
+        return min(faults, key=faults.__getitem__, default="")
+
+    def _why_not(self, wanted: Candidates, search: _Search) -> str:
+        physnet = wanted.network.physnet
+        gateways = self._gateways(physnet)
+        failed = "; ".join(search.failed[name] for name in gateways if name in search.failed)
+        return failed or (f"no gateway can probe on physical network {physnet}" if gateways else "")
+
+
+def _survey(facts: HostFacts) -> SurveyReport | None:
+    return facts.addresses.survey if facts.addresses else None
+
+
+def _limited(wanted: Iterable[Candidates]) -> Iterator[Candidates]:
+    """Yield as much as one order may hold."""
+    room = MOST_SURVEYED
+    for each in wanted:
+        if room > 0:
+            yield Candidates(each.name, each.network, each.addresses[:room])
+        room -= len(each.addresses)
+
+
+def _surveyed(wanted: Candidates) -> SurveyedNetwork:
+    ranges: list[Range] = []
+    for address in sorted(wanted.addresses):
+        first = ranges.pop().first if ranges and ranges[-1].last == address - 1 else address
+        ranges.append(Range(first, address))
+    network = wanted.network
+    return SurveyedNetwork(
+        name=wanted.name,
+        physnet=network.physnet,
+        vlan=network.vlan or 0,
+        cidr=network.cidr,
+        ranges=tuple(map(str, ranges)),
+    )

@@ -1,0 +1,125 @@
+"""External addresses that another machine or a second gateway answers for: found, named, and not allocated."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from tests.lab.cluster.site import DECLARED, DISTRIBUTED, DUAL_PUBLIC, FLOATING, R1, VLAN, Site
+from tests.waiting import eventually_sync
+
+from ovenbird_lab.lab.faults import Stop
+
+pytestmark = pytest.mark.lab
+
+WITHIN_S = 30
+INTRUDER = "02:00:00:00:0b:ad"
+BALANCED = "172.16.0.156"
+
+
+@contextlib.contextmanager
+def machine(site: Site, name: str, *addresses: str, tag: str = "") -> Iterator[None]:
+    """Put a machine with these addresses on the outside switch."""
+    commands = [
+        f"ip netns add {name}",
+        f"ovs-vsctl add-port br-trunk {name} {tag} -- set interface {name} type=internal 'mac=\"{INTRUDER}\"'",
+        f"ip link set {name} netns {name}",
+        f"ip -n {name} link set {name} up",
+        *(f"ip -n {name} addr add {each} dev {name} {'nodad' if ':' in each else ''}" for each in addresses),
+    ]
+    try:
+        site.outside.run(["sh", "-ec", "; ".join(commands)]).checked()
+        yield
+    finally:
+        site.outside.run(["sh", "-c", f"ovs-vsctl del-port br-trunk {name}; ip netns del {name}; ip neigh flush all"])
+
+
+def reasons(site: Site) -> list[dict[str, Any]]:
+    return [one for one in site.status()["reasons"] if one["rule"].startswith("address.")]
+
+
+def assigned(site: Site, kind: str, name: str) -> dict[str, str]:
+    found: dict[str, str] = site.api.get(f"/v1/objects/{kind}/{name}")["assigned"]
+    return found
+
+
+def test_every_kind_of_address_that_another_machine_answers_for_is_named(breakable: Site) -> None:
+    site = breakable
+    ports = [{"port": 80, "targets": [{"port": "vm1"}]}]
+    spec = {"network": "public", "address": BALANCED, "ports": ports}
+    site.apply(f"{DUAL_PUBLIC}---\n{json.dumps({'kind': 'LoadBalancer', 'name': 'taken', 'spec': spec})}")
+    try:
+        (port,) = site.nb("Logical_Router_Port", "networks", where=["name=r2_public"])
+        address6 = next(each for each in port["networks"] if ":" in each)
+        tagged = assigned(site, "Router", "tenant")["address"]
+        expected = {
+            "Router/r1": R1,
+            "Router/r2": address6.partition("/")[0],
+            "Router/tenant": tagged,
+            "FloatingIP/on-gateway": FLOATING,
+            "FloatingIP/on-host": DISTRIBUTED,
+            "LoadBalancer/taken": BALANCED,
+        }
+        untagged = (f"{each}/24" for each in (R1, FLOATING, DISTRIBUTED, BALANCED))
+        with machine(site, "bad1", *untagged, address6), machine(site, "bad2", f"{tagged}/24", tag=f"tag={VLAN}"):
+            eventually_sync(lambda: len(reasons(site)) >= len(expected), within_s=WITHIN_S, every_s=0.5)
+            found = reasons(site)
+            assert sorted((one["rule"], one["subject"]) for one in found) == [
+                ("address.conflict", each) for each in sorted(expected)
+            ]
+            assert all(INTRUDER in one["message"] and expected[one["subject"]] in one["message"] for one in found)
+            assert site.status()["verdict"] == "degraded"
+        eventually_sync(lambda: not reasons(site), within_s=WITHIN_S, every_s=0.5)
+    finally:
+        site.delete(("LoadBalancer", "taken"))
+        site.apply(DECLARED)
+
+
+def test_a_gateway_that_keeps_answering_for_a_router_it_has_lost_is_found(breakable: Site) -> None:
+    """The router has no NAT, so that OVN does not answer a plain ARP probe for it."""
+    site = breakable
+    site.apply("{kind: Router, name: twice, spec: {external: {network: public, address: 172.16.0.78, snat: false}}}")
+    try:
+        assert site.cli("wait").status == 0
+        stale = eventually_sync(lambda: site.active("twice"), within_s=10)
+        heir = site.standby("twice")
+        frozen = [Stop(lab=site.lab, node=stale, daemon=name) for name in ("agent", "ovn-controller")]
+        for fault in frozen:
+            fault.inject()
+        site.cli("gateway", "move", "twice", "--to", heir, "--force")
+        (found,) = eventually_sync(
+            lambda: [one for one in reasons(site) if one["subject"] == "Router/twice"], within_s=WITHIN_S, every_s=0.5
+        )
+        assert found["rule"] == "address.duplicate_gateway"
+        assert heir in found["message"]
+        # The stale gateway's answers do not leave the switch turned to it.
+        mac = assigned(site, "Router", "twice")["mac"]
+        eventually_sync(lambda: site.fdb(mac) == f"x-{heir}", within_s=5)
+        for fault in frozen:
+            fault.heal()
+        eventually_sync(lambda: not reasons(site), within_s=WITHIN_S, every_s=0.5)
+    finally:
+        site.delete(("Router", "twice"))
+
+
+def test_an_address_of_another_machine_is_not_allocated_unless_it_was_written(site: Site) -> None:
+    declared = """
+{kind: ExternalNetwork, name: shared, spec: {physnet: ext, vlan: 77, cidr: 172.18.0.0/24}}
+---
+{kind: Router, name: careful, spec: {external: {network: shared}}}
+---
+{kind: Router, name: insistent, spec: {external: {network: shared, address: 172.18.0.2}}}
+"""
+    # More than the first survey covers.
+    with machine(site, "bad3", *(f"172.18.0.{number}/24" for number in range(1, 41)), tag="tag=77"):
+        answer = site.apply(declared)
+        try:
+            assert assigned(site, "Router", "careful")["address"] == "172.18.0.41"
+            assert assigned(site, "Router", "insistent")["address"] == "172.18.0.2"
+            assert [one["name"] for one in answer["warnings"] if "172.18.0.1," in one["message"]] == ["shared"]
+        finally:
+            site.delete(("Router", "careful"), ("Router", "insistent"), ("ExternalNetwork", "shared"))
+    site.settled()
