@@ -14,6 +14,7 @@ from ovenbird.cli.force import force_option
 from ovenbird.cli.inside import enter
 from ovenbird.cli.kinds import port_name
 from ovenbird.cli.output import emit, outline, output_option, say
+from ovenbird.cli.port_flows import wait_flows
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
 from ovenbird.cli.workloads import guests, rows_of, workload_of, workloads
@@ -44,7 +45,7 @@ def port() -> None:
     "--interface", type=WORD, metavar="IF", help="Bind this existing interface or tap, instead of making a namespace."
 )
 @click.option("--static", is_flag=True, help="In the namespace, set the declared address instead of asking DHCP.")
-@click.option("--wait", "wait_", is_flag=True, help="Wait until the workload has its address and the port is up.")
+@click.option("--wait", "wait_", is_flag=True, help="Wait until the port is up and every chassis has its flows.")
 @click.option(
     "--timeout", "timeout_s", default=30.0, show_default=True, metavar="SECONDS", help="Longest time to --wait."
 )
@@ -85,6 +86,7 @@ def attach(
     if wait_:
         deadline = time.monotonic() + timeout_s
         answers = [wait_attached(client, name, timeout_s, deadline=deadline) for name in names]
+        wait_flows(client, names, node, timeout_s, deadline=deadline)
     data = answers[0] if len(answers) == 1 else {"attachments": answers}
     emit(data, output, lambda: "\n\n".join(map(outline, answers)))
 
