@@ -18,7 +18,7 @@ from ovenbird.ovsdb import Client
 
 def workload_parts(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
     """Return the tasks, and what they report."""
-    hops, strays = WorkloadHops(chassis, client, cluster.underlay_mtu), StrayGuests(chassis, layout)
+    hops, strays = WorkloadHops(chassis, client, cluster.underlay_mtu), StrayGuests(chassis)
     attachments = Attachments(cluster, host.name, chassis, client, layout)
     parts = {
         "attachments": attachments.run,

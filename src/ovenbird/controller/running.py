@@ -16,6 +16,7 @@ from typing import Self
 from ovenbird.controller.declared import sb_ports
 from ovenbird.controller.declared.nb_watch import NbWatch
 from ovenbird.controller.declared.sb_watch import SbWatch
+from ovenbird.controller.declared.state import StateChange
 from ovenbird.controller.declared.store import Store
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.facts import NO_FACTS, HostFacts
@@ -24,7 +25,9 @@ from ovenbird.plan.cluster.running import GatewayPort, Running, Workload
 from ovenbird.plan.cluster.running_on_host import Binding, Evidence, workloads_on
 from ovenbird.plan.declared.reach import uplinks_needed
 
+Needs = Mapping[str, frozenset[str]]
 LOOK_S = 1.0
+MOST_CHANGED = 1000
 RELEASE_S = 15.0
 """A host that is up may take so long to release a port that was detached."""
 
@@ -47,11 +50,15 @@ class RunningView:
         self._bound_key: object = None
         self._bindings: dict[str, tuple[list[Row], dict[str, Binding]]] = {}
         self._bound_to: dict[str, str] = {}
-        self._needs: tuple[int | None, dict[str, frozenset[str]]] = None, {}
+        self._needs: Needs = {}
+        self._changed: set[str] | None = None
+        """Ports whose declarations changed since the last look; None: too many to list."""
+        self._is_outdated = True
         self._attached: set[tuple[str, str]] = set()
         self._detached_s: dict[tuple[str, str], float] = {}
         """(host, port) -> when it was detached. Until its binding is released, that is not a guest's."""
         self._hosts: dict[str, tuple[Evidence, tuple[Workload, ...]]] = {}
+        store.subscribe(self._note)
 
     async def __aenter__(self) -> Self:
         for replica in (self._bound, self._routers):
@@ -73,12 +80,11 @@ class RunningView:
         self._follow_routers()
         self._follow_bindings()
         self._follow_attachments()
-        if self._needs[0] != self._store.revision:
-            self._needs, self._hosts = (self._store.revision, uplinks_needed(self._store.inventory)), {}
+        needs = self._follow_declared()
         now_s, down, chassis = time.monotonic(), self._away(), self._sb.chassis()
         nodes = self._store.state.nodes if self._store.synced else {}
         facts = {name: node.facts for name, node in nodes.items()}
-        self._follow_hosts(chassis, facts, down)
+        self._follow_hosts(chassis, facts, down, needs)
         since_s, is_readable = self._unclaimed_since_s, self._is_readable
         return Running(
             by_host={name: there for name, (_, there) in self._hosts.items() if there},
@@ -137,6 +143,24 @@ class RunningView:
                 bindings = {row["logical_port"]: sb_ports.binding_of(row, chassis, self._physnets) for row in rows}
                 self._bindings[name] = rows, bindings
 
+    def _note(self, change: StateChange) -> None:
+        self._is_outdated |= bool(change.objects)
+        if self._changed is not None:
+            self._changed.update(key.name for key in change.objects if key.kind == "Port")
+            self._changed = self._changed if len(self._changed) <= MOST_CHANGED else None
+
+    def _follow_declared(self) -> Needs:
+        """Forget the hosts that changed declarations concern; return which uplinks ports need."""
+        if self._is_outdated:
+            needs, changed = uplinks_needed(self._store.inventory), self._changed
+            if changed is None:
+                self._hosts = {}
+            else:
+                changed.update(port for port, _ in needs.items() ^ self._needs.items())
+                self._hosts = {name: one for name, one in self._hosts.items() if not one[0].concerns(changed)}
+            self._needs, self._changed, self._is_outdated = needs, set(), False
+        return self._needs
+
     def _follow_attachments(self) -> None:
         attached = {(each.node, port) for port, each in self._store.state.attachments.items()}
         self._detached_s |= dict.fromkeys(self._attached - attached, time.monotonic())
@@ -155,7 +179,7 @@ class RunningView:
         return {port: each for port, each in bindings.items() if port not in left} if left else bindings
 
     def _follow_hosts(
-        self, chassis: Mapping[str, Row], facts: Mapping[str, HostFacts], down: Mapping[str, str]
+        self, chassis: Mapping[str, Row], facts: Mapping[str, HostFacts], down: Mapping[str, str], needs: Needs
     ) -> None:
         attached = defaultdict[str, dict[str, tuple[str, str]]](dict)
         for each in self._store.attachments():
@@ -175,7 +199,7 @@ class RunningView:
             if name in before and before[name][0] == seen:
                 self._hosts[name] = before[name]
             else:
-                self._hosts[name] = seen, workloads_on(seen, self._store.inventory, self._needs[1])
+                self._hosts[name] = seen, workloads_on(seen, self._store.inventory, needs)
 
     def _with_report(self, seen: Evidence, facts: HostFacts) -> Evidence:
         """Add what the host's switch shows."""

@@ -15,5 +15,7 @@ class WorkloadsReport:
     """Stray guests that keep losing their port."""
     once_bound: tuple[str, ...] = field(default_factory=tuple)
     """Stray guests that have had their port since they were plugged in."""
+    stopped: tuple[str, ...] = field(default_factory=tuple)
+    """Ports that are still bound to an interface whose device is gone."""
     unattached: tuple[str, ...] = field(default_factory=tuple)
     """Attachments that the agent has long been unable to set up, other than because their machine is off."""

@@ -108,6 +108,10 @@ def test_state_and_fault_follow_from_the_evidence(seen: dict[str, Any], state: S
     assert rules(Running(by_host={"n1": (workload,)})) == expected
 
 
+def test_a_stopped_guest_whose_port_is_still_bound_is_no_workload() -> None:
+    assert on(N1, bindings={"web": Binding()}, report=WorkloadsReport(stopped=("web",))) == ()
+
+
 def test_a_host_that_is_down_gives_one_reason_and_an_unreadable_sb_one_after_the_grace_period() -> None:
     theirs = (GatewayPort(port="cr", router="theirs", host="n1", physnet="ext", is_mapped=False),)
     assert rules(running(down={"n1": "silent", "g1": "silent"}, gateway_ports=theirs)) == [("workload.host_down", "n1")]

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
 from tests.lab.cluster.site import Site, ping
 from tests.waiting import eventually_sync
 
+from ovenbird.model.errors import UserError
 from ovenbird_lab.lab.faults import LinkDown
 
 pytestmark = pytest.mark.lab
@@ -41,7 +42,13 @@ class Stage:
 
     def declare(self, name: str, number: int, more: str = "") -> None:
         self.site.apply(port(name, number, more))
-        self.undo.callback(self.site.cli, "delete", "port", name, "--force", "--detach")
+        self.undo.callback(self._delete, name)
+
+    def _delete(self, name: str) -> None:
+        with suppress(UserError):  # not attached
+            self.site.api.delete(f"/v1/attachments/{name}")
+        with suppress(UserError):  # deleted by the test
+            self.site.api.post("/v1/delete", {"objects": [{"kind": "Port", "name": name}], "force": True})
 
     def plug(self, host: str, name: str, number: int = 99) -> None:
         node = self.site.lab.node(host)
@@ -101,7 +108,7 @@ def test_commands_see_guests_and_what_others_created_and_refuse_to_cut_them_off(
     with ThreadPoolExecutor(len(commands)) as pool:
         for done in pool.map(lambda each: site.cli(*each[0], given=each[1]), commands):
             assert (done.status, "--force" in done.err) == (3, True), done
-    assert ping(site.workload("vm3"), "192.168.1.71")
+    eventually_sync(lambda: ping(site.workload("vm3"), "192.168.1.71"), within_s=10)
     assert site.cli("plan", "-f", "-", given=port("web", 71, "hosts: [n1, n2]")).status == 0
 
     theirs = [{"name": "their-router", "port": "cr-their-gw", "active": "g1", "physnet": "ext"}]
@@ -110,7 +117,7 @@ def test_commands_see_guests_and_what_others_created_and_refuse_to_cut_them_off(
     costs = {one["host"]: " ".join(one["costs"]) for one in site.api.get("/v1/upgrade")["hosts"]}
     for host, name in (("n1", "web"), ("n2", "their-vm"), ("g1", "their-router")):
         assert name in costs[host]
-        assert name in site.cli("check", "--without", host).out
+        assert name in str(site.api.get(f"/v1/hosts/{host}/loss")["consequences"])
     assert stage.reasons() == set()
 
     site.lab.node("n1").run(["ip", "link", "del", "web"], timeout_s=10).checked()  # stopped; its OVS port stays
@@ -141,7 +148,6 @@ def test_running_workloads_without_a_network_degrade_the_cluster_and_a_guests_ow
     site.api.post("/v1/attachments", {"port": "clash", "node": "n1", "spec": {"type": "namespace"}})
     stage.nbctl("lrp-del-gateway-chassis their-gw g1 -- lrp-set-gateway-chassis their-gw nobody")
 
-    # By then the agent has seen them bound.
     eventually_sync(lambda: site.facts("n2")["workloads"]["plugged"] == 8, within_s=10)
     eventually_sync(lambda: stage.guests().get(("deleted", "n2")) == ("guest", "attached"), within_s=10)
     site.lab.node("n2").run(["ip", "link", "del", "stopped"], timeout_s=10).checked()

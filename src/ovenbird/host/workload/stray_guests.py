@@ -7,31 +7,26 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterable, Mapping
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.workload.guests import plugged_in
-from ovenbird.model.layout import Layout
 from ovenbird.model.workload_facts import WorkloadsReport
-from ovenbird.ovsdb import Replica, Row
+from ovenbird.ovsdb import Row
 from ovenbird.plan.host.guests import port_of
 from ovenbird.plan.host.stray_guests import MOST, Guest, looked
 
 LOOK_S = 1.0
-NO_DEVICE = -1
-"""The `ofport` of an interface that a stopped guest left behind."""
+INSTALLED, INSTALLED_AT = "ovn-installed", "ovn-installed-ts"
+"""ovn-controller sets both when it binds an interface, and removes only the first when it releases it."""
 
 
 class StrayGuests:
     """Looks from time to time. `ports`, `macs` and `report` are for the host's facts."""
 
-    def __init__(self, chassis: Chassis, layout: Layout) -> None:
+    def __init__(self, chassis: Chassis) -> None:
         self._chassis = chassis
         self._guests: Mapping[str, Guest] = {}
-        self._path = layout.root / "run/ovenbird/bound-interfaces"
-        self._once_bound = frozenset[str]()
-        """UUIDs of interfaces. Kept in a file, or a restart would make a deleted port look like a misspelt one."""
         self.ports: tuple[str, ...] = ()
         self.macs: Mapping[str, str] = {}
         self.report: WorkloadsReport | None = None
@@ -39,46 +34,43 @@ class StrayGuests:
     async def run(self) -> None:
         """Look until cancelled."""
         await self._chassis.settled.wait()
-        with suppress(OSError, ValueError):
-            self._once_bound = frozenset(self._path.read_text(encoding="ascii").split())
         while True:
             replica, before = self._chassis.replica, (self.ports, self.macs, self.report)
             if replica is not None and replica.synced:
-                self._look(_plugged(replica), time.monotonic())
+                self._look(plugged_in(replica), time.monotonic())
             else:
                 self.report = None
             if before != (self.ports, self.macs, self.report):
                 self._chassis.news.set()
             await asyncio.sleep(LOOK_S)
 
-    def _look(self, plugged: Mapping[str, Row], now_s: float) -> None:
-        ids = {port: row["external_ids"] for port, row in plugged.items()}
-        in_force = {port: one.get("ovn-installed-ts", "") for port, one in ids.items()}
+    def _look(self, interfaces: Iterable[Row], now_s: float) -> None:
+        ids, stale = _by_port(interfaces)
+        in_force = {port: one.get(INSTALLED_AT, "") if INSTALLED in one else "" for port, one in ids.items()}
         self._guests = guests = looked(self._guests, in_force, now_s)
-        self._remember(
-            frozenset(row.uuid for port, row in plugged.items() if in_force[port] or row.uuid in self._once_bound)
-        )
         self.macs = {port: one["attached-mac"] for port, one in ids.items() if "attached-mac" in one}
         strays = [port for port, guest in guests.items() if guest.is_stray(now_s)]
         # Neutron's metadata ports are never bound, and must not crowd out real guests.
-        strays.sort(key=lambda port: (plugged[port].uuid not in self._once_bound, port not in self.macs, port))
+        strays.sort(key=lambda port: (INSTALLED_AT not in ids[port], port not in self.macs, port))
         self.ports = tuple(sorted(strays[:MOST]))
         self.report = WorkloadsReport(
-            plugged=len(plugged),
+            plugged=len(ids),
             flapping=tuple(port for port in self.ports if guests[port].is_flapping(now_s)),
-            once_bound=tuple(port for port in self.ports if plugged[port].uuid in self._once_bound),
+            once_bound=tuple(port for port in self.ports if INSTALLED_AT in ids[port]),
+            stopped=tuple(sorted(stale - ids.keys()))[:MOST],
         )
 
-    def _remember(self, once_bound: frozenset[str]) -> None:
-        if once_bound != self._once_bound:
-            self._once_bound = once_bound
-            with suppress(OSError):
-                self._path.write_text("\n".join(sorted(once_bound)), encoding="ascii")
 
-
-def _plugged(replica: Replica) -> dict[str, Row]:
-    """Return the live interfaces of br-int by the port that they name."""
-    live = [row for row in plugged_in(replica) if row["ofport"] != NO_DEVICE]
+def _by_port(interfaces: Iterable[Row]) -> tuple[dict[str, Mapping[str, str]], set[str]]:
+    """Return the `external_ids` of live interfaces by the port that they name, and the ports that stale ones hold."""
+    live, stale = {}, set()
     # Of two interfaces that name one port, the one that has it counts.
-    live.sort(key=lambda row: ("ovn-installed-ts" in row["external_ids"], row.uuid))
-    return {port: row for row in live if (port := port_of(row["name"], row["type"], row["external_ids"]))}
+    for row in sorted(interfaces, key=lambda row: (INSTALLED in row["external_ids"], row.uuid)):
+        ids = row["external_ids"]
+        if port := port_of(row["name"], row["type"], ids):
+            # When a device is deleted, the userspace datapath keeps its ofport, and OVN its binding.
+            if row["ofport"] != -1 and row["mac_in_use"]:
+                live[port] = ids
+            elif INSTALLED in ids:
+                stale.add(port)
+    return live, stale

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
@@ -49,11 +49,15 @@ class Evidence:
     is_down: bool = False
     is_sb_readable: bool = True
 
+    def concerns(self, ports: Iterable[str]) -> bool:
+        """Whether any of these ports is on the host."""
+        return any(port in self.bindings or port in self.attachments or port in self.strays for port in ports)
+
 
 def workloads_on(seen: Evidence, inventory: InventoryView, needs: Mapping[str, frozenset[str]]) -> tuple[Workload, ...]:
     """Return a host's workloads by port; `needs`: declared port -> physical networks that its host must reach."""
     declared, found = inventory.of_kind("Port"), []
-    for port in sorted({*seen.bindings, *seen.attachments, *seen.strays}):
+    for port in sorted((seen.bindings.keys() - seen.report.stopped) | {*seen.attachments, *seen.strays}):
         binding = seen.bindings.get(port)
         if port in seen.attachments:
             kind = Kind.ATTACHMENT
