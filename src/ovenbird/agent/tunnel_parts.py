@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from ovenbird.agent.sections import Section
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.tunnels import TunnelProbes
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
@@ -11,4 +14,5 @@ from ovenbird.ovsdb import Client
 
 def tunnel_parts(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
     """Return the tasks, and what they report."""
-    return Section({}, lambda facts: facts)
+    probes = TunnelProbes(host, chassis, layout, cluster.underlay_mtu)
+    return Section({"tunnel-probes": probes.run}, lambda facts: replace(facts, tunnels=probes.report()))

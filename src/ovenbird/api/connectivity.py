@@ -6,7 +6,9 @@ declared is found out by OVN's tracer afterwards, and is no failure.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import asdict
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -19,12 +21,14 @@ from ovenbird.api.ports import attachments_json
 from ovenbird.api.trace import Tracer
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.echoes import CLOSED, MARK, OPEN, Echo, EchoOrder, EchoReport
-from ovenbird.model.errors import OvenbirdError, UserError
+from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.objects import Key
+from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S
 from ovenbird.plan.declared.packet_sizes import CompileContext
 from ovenbird.plan.packet.connectivity import SMALL, Ping, chosen, ping_to, pings_of
 from ovenbird.plan.packet.ends import End, target_of
 from ovenbird.plan.packet.flow import Protocol, Stop
+from ovenbird.plan.packet.tunnels import Crossing, blame, crossings
 
 READY_S = 4.0
 ANSWER_S = 10.0
@@ -32,6 +36,7 @@ ANSWER_S = 10.0
 MOST_NAMED = 20
 MOST_TRACED = 8
 """Pings without an answer whose way is followed: each takes a second or more."""
+BUSY = "somebody else has workloads ping just now"
 
 Reports = Mapping[str, EchoReport | None]
 """By host."""
@@ -62,7 +67,7 @@ class Connectivity:
                 {**told, "state": _state(ping, at, reports, places)}
                 for at, (told, ping) in enumerate(zip(answers, pings, strict=True))
             ]
-            await self._explain(pings, answers)
+            await self._explain(pings, answers, places)
         return {
             "cluster": self._service.cluster.name,
             "observer": self._service.node,
@@ -96,28 +101,68 @@ class Connectivity:
             mark=MARK,
             does=f"had workloads send {len(echoes)} pings",
             is_over="pings of workloads are over",
-            busy="somebody else has workloads ping just now",
+            busy=BUSY,
         )
         hosts, store = {host for echo in echoes for host in (echo.host, echo.to_host) if host}, self._service.store
         reports = await ask_hosts(store, asking, order, hosts, lambda facts: facts.echoes, timeout_s=ANSWER_S)
         return {host: each if each and not each.trouble else None for host, each in reports.items()}
 
-    async def _explain(self, pings: Sequence[Ping], answers: Sequence[dict[str, Any]]) -> None:
-        """Say of pings without an answer what drops them."""
-        silent = [at for at, told in enumerate(answers) if told["state"] in ("silent", "sent")]
-        for at in silent[:MOST_TRACED]:
-            ping, told = pings[at], answers[at]
-            try:
-                traced = await self._tracer.follow(ping.source, ping.target, ping.flow.protocol)
-            except OvenbirdError as error:
-                told["why"] = {"rule": error.code, "message": error.message, "hint": error.hint}
-                continue
-            if told["state"] == "sent" and traced["why"] is None:
-                continue
-            told["state"] = "silent"
-            told["why"] = _why(ping, traced)
-            if told["why"]["rule"] == "security_group":
-                told["state"] = "refused"
+    async def _explain(
+        self, pings: Sequence[Ping], answers: Sequence[dict[str, Any]], places: Mapping[str, str]
+    ) -> None:
+        """Say of pings that failed what drops them: OVN's tables, or else a tunnel on their path."""
+        failed = [
+            at for state in ("silent", "sent", "small") for at, one in enumerate(answers) if one["state"] == state
+        ]
+        crossed = {at: await self._trace(pings[at], answers[at]) for at in failed[:MOST_TRACED]}
+        for at in failed[MOST_TRACED:]:
+            if (ping := pings[at]).about in ("network", "router"):  # these go straight to the receiver's host
+                crossed[at] = crossings([("", ping.host), ("", places.get(ping.receiver, ""))])
+        path_mtus = await self._probe({each for some in crossed.values() for each in some})
+        for at, some in crossed.items():
+            is_small = answers[at]["state"] == "small"
+            if stop := blame(some, path_mtus, self._service.cluster.underlay_mtu, is_small=is_small):
+                answers[at].update(state="small" if is_small else "silent", why=asdict(stop))
+
+    async def _trace(self, ping: Ping, answer: dict[str, Any]) -> list[Crossing]:
+        """Add what OVN's tracer finds to the answer; return the tunnels that may be the cause instead."""
+        try:
+            traced = await self._tracer.follow(ping.source, ping.target, ping.flow.protocol)
+        except OvenbirdError as error:
+            answer["why"] = {"rule": error.code, "message": error.message, "hint": error.hint}
+            return []
+        if answer["state"] == "silent" or (answer["state"] == "sent" and traced["why"] is not None):
+            answer["why"] = _why(ping, traced)
+            answer["state"] = "refused" if answer["why"]["rule"] == "security_group" else "silent"
+        if traced["verdict"] == "dropped":
+            return []
+        return crossings((hop["object"], hop["host"]) for hop in traced["hops"])
+
+    async def _probe(self, tunnels: Collection[Crossing]) -> dict[Crossing, int]:
+        """Have hosts probe tunnels now; return the path MTU of those that fail, 0 where nothing passes."""
+        store = self._service.store
+        reports = {
+            node.name: node.facts.tunnels for node in store.nodes() if node.age_s(time.time()) <= HEARTBEAT_STALE_S
+        }
+        able = {host for host, report in reports.items() if report is not None}
+        peers: dict[str, tuple[str, ...]] = {}
+        for host, peer in sorted(each for each in tunnels if each[0] in able):
+            peers[host] = (*peers.get(host, ()), peer)
+        if not peers:
+            return {}
+        order = partial(EchoOrder, echoes=(), tunnels=peers, underlay_mtu=self._service.cluster.underlay_mtu)
+        asking = Asking(mark=MARK, does="had hosts probe tunnels", is_over="tunnel probes are over", busy=BUSY)
+        try:
+            found = await ask_hosts(store, asking, order, peers, lambda facts: facts.echoes, timeout_s=ANSWER_S)
+        except Refused:  # the results of the pings are worth having without this
+            return {}
+        answering = {host for host, report in reports.items() if report is not None and report.answers}
+        return {
+            (host, fault.peer): fault.path_mtu
+            for host, report in found.items()
+            for fault in (report.tunnels if report else ())
+            if fault.path_mtu or fault.peer in answering
+        }
 
 
 def _why(ping: Ping, traced: Mapping[str, Any]) -> dict[str, str]:

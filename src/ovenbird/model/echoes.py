@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from ovenbird.model.host_orders import HostOrder
+from ovenbird.model.tunnel_facts import TunnelFault
 
 MARK = ":echoes"
 """No host has such a name: the other marks are by host."""
@@ -41,6 +42,9 @@ class EchoOrder(HostOrder):
     """All that are sent at the same time."""
 
     echoes: tuple[Echo, ...]
+    tunnels: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """Host -> peers whose tunnels it is to probe instead, to explain pings that failed."""
+    underlay_mtu: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,5 +56,7 @@ class EchoReport:
     """Number of a ping -> size of the greatest packet that was answered."""
     arrived: tuple[int, ...] = field(default_factory=tuple)
     """Numbers of the datagrams that came to workloads of this host."""
+    tunnels: tuple[TunnelFault, ...] = field(default_factory=tuple)
+    """Those of the probed tunnels that fail."""
     trouble: str = ""
     """Why some could not be sent."""

@@ -1,7 +1,7 @@
-"""Changes flows of a provider bridge, many at once, by ovs-ofctl(8).
+"""Changes flows of a bridge, many at once, by ovs-ofctl(8).
 
 Whose they are, what they do and when they end is their owners' matter: each has a cookie of its own. Must never touch
-flows of a bridge that OVN programs.
+a flow of OVN's; the tunnel probes' two flows are the only ones that Ovenbird adds to br-int.
 """
 
 from __future__ import annotations

@@ -14,6 +14,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.tunnels import check_tunnels
 from ovenbird.host.wire.echo import LEAST, request
 from ovenbird.host.wire.echo_ear import EchoEar, answers, arrivals
 from ovenbird.host.wire.openflow import THROUGH_TABLES, Connection
@@ -22,6 +23,7 @@ from ovenbird.model.echoes import Echo, EchoOrder, EchoReport
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
+from ovenbird.plan.host.tunnel_probes import SMALL_BYTES
 
 TRIES, TRY_S = 3, 0.8
 """The first packet may be lost while somebody on the way asks for a hardware address."""
@@ -41,16 +43,21 @@ class Echoing(Obeying[EchoOrder, EchoReport]):
         super().__init__(EchoOrder, chassis.news)
         self._node = node
         self._chassis = chassis
+        self._layout = layout
         self._bridge: Path = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
 
     async def _carried_out(self, order: EchoOrder) -> EchoReport | None:
         sane = [echo for echo in order.echoes[:MOST] if _is_sane(echo)]
         own = [echo for echo in sane if echo.host == self._node]
         awaited = [echo for echo in sane if echo.udp and echo.to_host == self._node]
-        if not own and not awaited:
+        peers = order.tunnels.get(self._node, ()) if SMALL_BYTES < order.underlay_mtu <= GREATEST else ()
+        if not own and not awaited and not peers:
             return None
         exchange = Exchange(order.id, self._chassis.workloads(), own, awaited)
         try:
+            if peers:
+                faults = await check_tunnels(self._chassis, self._layout, peers, order.underlay_mtu)
+                return EchoReport(id=order.id, tunnels=faults)
             await self._exchange(exchange)
         except (OvenbirdError, OSError, EOFError, TimeoutError) as error:
             return EchoReport(id=order.id, trouble=str(error) or type(error).__name__)

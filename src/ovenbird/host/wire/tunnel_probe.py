@@ -1,0 +1,115 @@
+"""Probes that go through br-int's tunnel ports, and that the peer's Open vSwitch sends back (ADR 0029).
+
+They have VNI 0, which OVN gives to no network: a peer without the two flows drops them, and no guest can send or get
+one. Sizes are those of the outer IP packet.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import struct
+from collections.abc import Collection, Mapping
+
+from ovenbird.host.wire.openflow import HANDSHAKE_S, Connection
+from ovenbird.model.errors import Unavailable
+
+COOKIE = 0x6F76656E70726F62
+"""OVN's own cookies have 32 bits."""
+FLOWS = 2
+CONTROLLER_ID = 0x6F76
+"""Keeps replies away from ovn-controller, which listens as controller 0."""
+_REQUEST, _REPLY, _SOURCE = (bytes.fromhex(f"026f76656e0{last}") for last in "123")
+_ETHERTYPE = 0x88B5
+"""IEEE 802 local experimental."""
+_OUTER_BYTES = 20 + 8 + 8
+"""IPv4, UDP and Geneve. Probes lack OVN's option, and are that much longer inside."""
+_FRAME = struct.Struct("!6s6sH8s")
+"""Destination, source, ethertype, token; zeros follow."""
+
+_ERROR, _VENDOR, _GET_CONFIG, _SET_CONFIG, _PACKET_IN, _PACKET_OUT, _STATS_REQUEST = 1, 4, 7, 9, 10, 13, 16
+_NICIRA, _SET_CONTROLLER_ID, _VENDOR_STATS, _AGGREGATE, _NXM_COOKIE = 0x2320, 20, 0xFFFF, 1, 0x00013C08
+_FROM_CONTROLLER, _ANY_PORT, _ALL_TABLES, _NO_BUFFER, _WHOLE_PACKET = 0xFFFD, 0xFFFF, 0xFF, 0xFFFFFFFF, 0xFFFF
+_OUT = struct.Struct("!IHHHHHH")
+"""ofp_packet_out: buffer, in_port, length of the actions; then one output action: type, length, port, max_len."""
+_IN = struct.Struct("!6xH2x")
+"""ofp_packet_in: in_port."""
+_ASK_AGGREGATE = struct.Struct("!HHII4xHHB3x")
+"""A vendor's statistics request, then nx_flow_stats_request: out_port, match_len, table_id."""
+_FLOW_COUNT = struct.Struct("!32xI")
+
+
+def flows(address: str) -> list[str]:
+    """Return what `ovs-ofctl add-flows` needs to install the flows on the host with that tunnel endpoint."""
+    match = f"cookie={COOKIE:#x},table=0,priority=65000,tun_id=0,tun_dst={address},dl_type={_ETHERTYPE:#x}"
+    return [
+        f"delete table=0,cookie={COOKIE:#x}/-1",
+        f"add {match},dl_dst={_REQUEST.hex(':')},actions=mod_dl_dst:{_REPLY.hex(':')},in_port",
+        f"add {match},dl_dst={_REPLY.hex(':')},actions=controller(id={CONTROLLER_ID})",
+    ]
+
+
+def request(token: bytes, size: int) -> bytes:
+    """Return the frame of a probe."""
+    return _FRAME.pack(_REQUEST, _SOURCE, _ETHERTYPE, token).ljust(size - _OUTER_BYTES, b"\0")
+
+
+def reply_in(packet_in: bytes, token: bytes) -> tuple[int, int] | None:
+    """Return the port and the size of the reply in a packet-in's body; None for anything else."""
+    frame = packet_in[_IN.size :]
+    if not frame.startswith(_FRAME.pack(_REPLY, _SOURCE, _ETHERTYPE, token)):
+        return None
+    return _IN.unpack_from(packet_in)[0], len(frame) + _OUTER_BYTES
+
+
+class ProbeConnection(Connection):
+    """A connection to br-int for probes. Call `listen` first."""
+
+    _token = b""
+    _returned: dict[int, set[int]]
+
+    async def listen(self) -> None:
+        """Have the replies sent to this connection."""
+        self._returned = {}
+        self._send(_VENDOR, struct.pack("!II6xH", _NICIRA, _SET_CONTROLLER_ID, CONTROLLER_ID))
+        # The flags are the whole bridge's handling of fragments, and must stay as they are.
+        flags = (await self._ask(_GET_CONFIG, b"", least_bytes=2))[:2]
+        self._send(_SET_CONFIG, flags + struct.pack("!H", _WHOLE_PACKET))
+
+    async def probe(self, sizes: Mapping[int, Collection[int]], wait_s: float) -> dict[int, set[int]] | None:
+        """Send probes by port number; return the sizes that came back, or None if this host's flows are gone."""
+        self._token, self._returned = os.urandom(8), {port: set() for port in sizes}
+        for port, each in sizes.items():
+            output = _OUT.pack(_NO_BUFFER, _FROM_CONTROLLER, 8, 0, 8, port, 0)
+            for size in each:
+                self._send(_PACKET_OUT, output + request(self._token, size))
+        await asyncio.sleep(wait_s)
+        # Replies are queued before this answer, so none is missed however late this process runs.
+        return self._returned if await self.has_flows() else None
+
+    async def has_flows(self) -> bool:
+        """Whether the probes' flows are installed: ovn-controller removes them when it connects."""
+        return await self._flow_count(0, _ANY_PORT, struct.pack("!IQ", _NXM_COOKIE, COOKIE)) == FLOWS
+
+    async def outputs_to(self, port: int) -> bool:
+        """Whether any flow sends to a port. Open vSwitch reads every flow for this."""
+        return await self._flow_count(_ALL_TABLES, port, b"") > 0
+
+    async def _flow_count(self, table: int, out_port: int, match: bytes) -> int:
+        head = _ASK_AGGREGATE.pack(_VENDOR_STATS, 0, _NICIRA, _AGGREGATE, out_port, len(match), table)
+        body = await self._ask(_STATS_REQUEST, head + match + bytes(-len(match) % 8), least_bytes=_FLOW_COUNT.size)
+        return int(_FLOW_COUNT.unpack_from(body)[0])
+
+    async def _ask(self, kind: int, body: bytes, *, least_bytes: int) -> bytes:
+        """Return the answer to a request, and note the replies to probes that come before it."""
+        number = self._send(kind, body)
+        async with asyncio.timeout(HANDSHAKE_S):
+            while True:
+                got, answered, answer = await self._next()
+                if got == _PACKET_IN:
+                    if (reply := reply_in(answer, self._token)) and reply[0] in self._returned:
+                        self._returned[reply[0]].add(reply[1])
+                elif answered == number:
+                    if got == _ERROR or len(answer) < least_bytes:
+                        raise Unavailable(f"{self._path} refuses an OpenFlow request", evidence=answer[:4].hex())
+                    return answer

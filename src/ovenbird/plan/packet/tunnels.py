@@ -1,0 +1,40 @@
+"""Which tunnels a failed ping crosses, and whether one of them explains the failure. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from itertools import pairwise
+
+from ovenbird.plan.cluster.health_tunnels import tunnel_down, tunnel_too_small
+from ovenbird.plan.cluster.verdict import Reason
+from ovenbird.plan.packet.flow import Stop
+
+Crossing = tuple[str, str]
+"""From host, to host."""
+
+
+def crossings(hops: Iterable[tuple[str, str]]) -> list[Crossing]:
+    """Return the tunnels on a path of (object, host). From an external network a packet needs none to go on."""
+    return [
+        (host, onward)
+        for (name, host), (_, onward) in pairwise(hops)
+        if host and onward and host != onward and not name.startswith("ExternalNetwork/")
+    ]
+
+
+def blame(crossed: Iterable[Crossing], path_mtus: Mapping[Crossing, int], mtu: int, *, is_small: bool) -> Stop | None:
+    """Return the first failing tunnel that explains a ping; `path_mtus` has 0 for those that pass nothing.
+
+    A small MTU explains only a ping whose small packets were answered.
+    """
+    for host, peer in crossed:
+        path_mtu = path_mtus.get((host, peer))
+        if path_mtu == 0 and not is_small:
+            return _stop("tunnel_down", tunnel_down(host, [peer]))
+        if path_mtu and is_small:
+            return _stop("tunnel_mtu", tunnel_too_small(host, [peer], path_mtu, mtu))
+    return None
+
+
+def _stop(rule: str, reason: Reason) -> Stop:
+    return Stop(rule, reason.message, reason.hint)
