@@ -134,7 +134,7 @@ class Connectivity:
         if answer["state"] == "silent" or (answer["state"] == "sent" and traced["why"] is not None):
             answer["why"] = _why(ping, traced)
             answer["state"] = "refused" if answer["why"]["rule"] == "security_group" else "silent"
-        if traced["verdict"] == "dropped":
+        if traced["verdict"] == "dropped" and answer["state"] != "small":
             return []
         return crossings((hop["object"], hop["host"]) for hop in traced["hops"])
 
