@@ -233,6 +233,7 @@ def test_an_old_mapping_changes_only_together_with_the_patch_ports_of_vlan_netwo
         SetKeys({"ovn-bridge-mappings": "ext:br-ext,ext_vlans:br-ext_vlans"}, frozenset()),
         MovePort("bridge br-ext", "bridge br-ext_vlans", "rack", "patch-rack_localnet-to-br-int"),
     )
+    assert plan_vlan_move(view, {"public_localnet": "ext"}) == (), "SB does not know all patch ports"
     assert plan_vlan_move(applied(wanted()), localnets) == ()
 
 

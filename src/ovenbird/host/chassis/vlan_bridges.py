@@ -1,8 +1,8 @@
 """Moves VLAN networks from the provider bridge, where earlier versions had them, to their own bridge.
 
-If only the mapping changed, ovn-controller would delete both ends of each patch port and create them again, and the
-networks would be down until their flows were rebuilt. So the ports and the mapping move in one transaction, which
-leaves br-int and its flows as they are. Only SB knows which ports those are: until it answers, nothing changes.
+If only the mapping changed, ovn-controller would recreate both ends of each patch port and their flows; and one that
+started recently deletes no ports, so all its transactions would fail on duplicate names. So the ports and the mapping
+move in one transaction, which leaves br-int alone. Only SB knows which ports to move: until it answers, nothing does.
 """
 
 from __future__ import annotations
@@ -42,13 +42,15 @@ async def move_vlans(cluster: Cluster, host: Host, layout: Layout, chassis: Chas
 
 
 async def _localnets(cluster: Cluster) -> dict[str, str]:
-    """Return the `network_name` of each localnet port."""
+    """Return the `network_name` of each port that ovn-controller patches to a provider bridge."""
     remotes = cluster.remotes(Database.SB)
     async with Client(Database.SB.value, remotes, tls=tls_of(cluster), leader_only=False) as client:
         await client.wait_connected(timeout_s=ANSWER_S)
         txn = Transaction()
-        txn.select("Port_Binding", where=[("type", "==", "localnet")], columns=["logical_port", "options"])
-        rows = (await client.transact(txn, timeout_s=ANSWER_S)).rows(0)
+        for kind in ("localnet", "l2gateway"):
+            txn.select("Port_Binding", where=[("type", "==", kind)], columns=["logical_port", "options"])
+        result = await client.transact(txn, timeout_s=ANSWER_S)
+    rows = (*result.rows(0), *result.rows(1))
     return {row["logical_port"]: row["options"].get("network_name", "") for row in rows}
 
 

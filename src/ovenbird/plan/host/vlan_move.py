@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from fnmatch import fnmatch
 
 from ovenbird.plan.declared.names import vlans_of
 from ovenbird.plan.host.switch import (
@@ -20,13 +21,16 @@ from ovenbird.plan.host.switch import (
 
 
 def plan_vlan_move(view: SwitchView, localnets: Mapping[str, str]) -> tuple[SwitchStep, ...]:
-    """Return the steps of one transaction; `localnets` maps each localnet port in SB to its `network_name`."""
-    mappings = view.external_ids.get(MAPPINGS, "")
+    """Return the steps of one transaction; `localnets` maps SB's localnet and l2gateway ports to their `network_name`.
+
+    A bridge with a patch port that SB does not know (SB was rebuilt, or its member lags) is left as it is.
+    """
+    mappings, known = view.external_ids.get(MAPPINGS, ""), set(map(localnet_patch, localnets))
     moves: list[SwitchStep] = []
     bridges: dict[str, str] = {}
     for physnet in sharing_a_bridge(mappings):
         old, new = view.bridges.get(provider_bridge(physnet)), view.bridges.get(vlan_bridge(physnet))
-        if old is None or new is None:
+        if old is None or new is None or any(fnmatch(name, localnet_patch("*")) for name in old.ports.keys() - known):
             continue
         bridges[vlans_of(physnet)] = vlan_bridge(physnet)
         names = sorted(localnet_patch(port) for port, network in localnets.items() if network == vlans_of(physnet))
