@@ -119,9 +119,11 @@ def test_status_names_guests_that_claim_one_port_or_one_that_does_not_exist_or_h
     told = ("guests on n1 and n2 claim Port/guest", *misspelt)
     try:
         eventually_sync(lambda: all(each in site.cli("status").out for each in told), within_s=30, every_s=1)
-        site.apply(declared().replace(MAC, "52:54:00:00:00:71"))
+        unplug(site, "n2")
+        other_mac = declared().replace(MAC, "52:54:00:00:00:71")
+        assert site.cli("apply", "-f", "-", "--force", given=other_mac).status == 0
         wrong = f"the guest of Port/guest on n1 has the MAC address {MAC}, and not the port's"
-        eventually_sync(lambda: wrong in site.cli("status").out, within_s=10)
+        eventually_sync(lambda: wrong in site.cli("status").out, within_s=30, every_s=1)
     finally:
         site.lab.node("n1").run(
             ["sh", "-c", "ovs-vsctl del-port typo -- del-port wbe2; ip link del wbe2"], timeout_s=10
