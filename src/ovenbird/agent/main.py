@@ -264,7 +264,7 @@ class Agent:
 
         orders = Orders(self._host.name, self.chassis, self._layout, client, self._marks, news)
         self._add("orders", orders.run)
-        own_health = self._add_section(health_parts(self._host, self._layout, self.chassis, news))
+        own_health = self._add_section(health_parts(self._host, self._layout, self.chassis, client, news))
 
         async def look() -> HostFacts:
             whom = (self.tier, self.chassis, fitness, self.southbound, strain, outside, bird)

@@ -46,6 +46,7 @@ from ovenbird.pacemaker.look import Glances
 from ovenbird.plan.capabilities import who_does
 from ovenbird.plan.cluster.clocks import clock_warnings
 from ovenbird.plan.cluster.database_model import reminders
+from ovenbird.plan.cluster.distributed import cut_off_floating_ips
 from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S, Health, judge
 from ovenbird.plan.cluster.health_load_balancers import target_warnings
 from ovenbird.plan.cluster.health_workloads import workload_warnings
@@ -156,17 +157,19 @@ class StatusReporter:
         sb_cfg, sb_cfg_age_s = self._sb_cfg()
         sb_has, silent_s = self._northd.look()
         told = service.told()
+        reports = {
+            name: Report(facts=node.facts, host_now_s=node.heartbeat_s + node.age_s(now_s))
+            for name, node in nodes.items()
+            if node.age_s(now_s) <= HEARTBEAT_STALE_S
+        }
         snapshot = Snapshot(
             cluster=service.cluster.name,
             observer=service.node,
             at_s=now_s,
             hosts=service.cluster.hosts,
             underlay_mtu=service.cluster.underlay_mtu,
-            reports={
-                name: Report(facts=node.facts, host_now_s=node.heartbeat_s + node.age_s(now_s))
-                for name, node in nodes.items()
-                if node.age_s(now_s) <= HEARTBEAT_STALE_S
-            },
+            reports=reports,
+            cut_off=tuple(cut_off_floating_ips(reports, running, service.store.inventory)),
             contacts=contacts,
             running=running,
             load_balancers=load_balancer_views(service),

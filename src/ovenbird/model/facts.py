@@ -373,6 +373,8 @@ class HostFacts:
     """Required measurement that has been missing for longer than the grace period -> why."""
     switch: Mapping[str, Finding] = field(default_factory=dict)
     """The flows of br-int, and the uplinks of a host that is not a gateway."""
+    upstream: Mapping[str, Finding] = field(default_factory=dict)
+    """The next hops of external networks, as probed from a host that has uplinks and is not a gateway."""
     interfaces: tuple[str, ...] | None = None
     """Those that could be an uplink. None: not known, or too many."""
     repairs: tuple[RepairReport, ...] = field(default_factory=tuple)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from tests.lab.cluster.site import DISTRIBUTED, FLOATING, GATEWAYS, OUTSIDE, Site, ping
+from tests.lab.cluster.site import COMPUTES, DISTRIBUTED, FLOATING, GATEWAYS, OUTSIDE, Site, ping
 from tests.lab.cluster.test_failover import PORTS
 from tests.waiting import eventually_sync
 
@@ -80,11 +80,16 @@ def test_a_gateway_that_never_reached_the_next_hop_of_the_others_loses_its_route
     expect(site, "gateway.bad", active, f"{OUTSIDE} has never answered ARP, but answers {standby}")
 
 
-def test_a_dead_uplink_of_a_compute_host_is_named(breakable: Site) -> None:
+def test_a_compute_host_whose_uplink_is_dead_or_leads_nowhere_is_named(breakable: Site) -> None:
     site = breakable
-    LinkDown(lab=site.lab, node="n2", interface="eth1").inject()
+    for host in COMPUTES:
+        NextHopCut(lab=site.lab, node=host).inject()
     assert not ping(site.outside, DISTRIBUTED)
-    expect(site, "host.uplink", "n2", "eth1 has no carrier")
+    expect(site, "host.no_upstream", "n2", "FloatingIP/on-host")
+    eventually_sync(lambda: site.facts("n1")["upstream"]["next hop of public"]["state"] != "ok", within_s=15)
+    assert not reported(site, "host.no_upstream", "n1"), "its workloads leave through the gateways"
+    LinkDown(lab=site.lab, node="n1", interface="eth1").inject()
+    expect(site, "host.uplink", "n1", "eth1 has no carrier")
 
 
 def test_missing_evidence_and_broken_tasks_are_named_and_move_nothing(breakable: Site) -> None:

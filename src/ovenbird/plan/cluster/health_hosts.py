@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import groupby
 
 from ovenbird.model.facts import HostFacts, State
+from ovenbird.model.problems import first_few
 from ovenbird.plan.cluster.certificates import cure_for_other_ca
 from ovenbird.plan.cluster.observation import Reach, Snapshot
 from ovenbird.plan.cluster.verdict import Reason, because, degraded, unknown
@@ -17,6 +19,12 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
         if contact.reach is Reach.REJECTED:
             message = f"{name} is reachable, but its certificate is rejected{because(contact.why)}"
             yield degraded("host.certificate_rejected", name, message, cure_for_other_ca(name))
+    for name, group in groupby(snapshot.cut_off, key=lambda each: each.host):
+        cut_off = list(group)
+        names = first_few([f"FloatingIP/{each.floating_ip}" for each in cut_off])
+        message = f"{name} does not reach the upstream router, which cuts off {names}: {cut_off[0].evidence}"
+        hint = f"Check the cabling and the VLANs of the uplink of {name}, or set `distributed: false`"
+        yield degraded("host.no_upstream", name, message, hint)
     for host in snapshot.hosts:
         if (report := snapshot.reports.get(host.name)) is not None:
             yield from _tasks(host.name, report.facts)

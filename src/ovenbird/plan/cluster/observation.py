@@ -235,6 +235,15 @@ class Drift:
     detail: str
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CutOff:
+    """A distributed floating IP on a host whose uplink does not lead to the upstream router."""
+
+    host: str
+    floating_ip: str
+    evidence: str
+
+
 class Reach(Enum):
     """What a connection to the agent's port of a host showed."""
 
@@ -280,6 +289,7 @@ class Snapshot:
     """By host; only those whose last heartbeat is recent."""
     contacts: Mapping[str, Contact] = field(default_factory=dict)
     """By host; only those whose agents do not report."""
+    cut_off: tuple[CutOff, ...] = ()
     running: Running = field(default_factory=Running)
     load_balancers: tuple[LoadBalancerView, ...] = ()
     address_owners: Mapping[tuple[str, str], str] = field(default_factory=dict)

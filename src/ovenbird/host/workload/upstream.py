@@ -1,0 +1,57 @@
+"""Probes the upstream next hops from a compute host, whose uplink may have a carrier and still lead nowhere.
+
+Only distributed floating IPs depend on that, and nothing fails over, so it probes slowly: every compute host of a
+large cluster asks the same router.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.wire.arp_probe import Target
+from ovenbird.host.wire.next_hops import NextHops
+from ovenbird.model.cluster import Host
+from ovenbird.model.facts import Finding
+from ovenbird.model.foreign_json import read_object
+from ovenbird.ovsdb import Client, Replica
+from ovenbird.plan.declared.names import localnet_port
+from ovenbird.plan.gateways.next_hops import hops_asked
+from ovenbird.plan.gateways.probing import SLOW_S
+from ovenbird.plan.host.switch import provider_bridge
+
+PROBE_S = 5.0
+_TABLES = {"Object": ("kind", "name", "spec")}
+_WHERE = {"Object": [("kind", "==", "ExternalNetwork")]}
+
+
+class Upstream:
+    """The next hops of the external networks to which OVN has connected this host; `report` is for its facts."""
+
+    def __init__(self, host: Host, chassis: Chassis, client: Client) -> None:
+        self.report: dict[str, Finding] = {}
+        self._chassis = chassis
+        self._client = client
+        self._probes = {physnet: NextHops(provider_bridge(physnet)) for physnet in host.uplinks}
+
+    async def run(self) -> None:
+        """Probe until cancelled."""
+        try:
+            async with Replica(self._client, _TABLES, where=_WHERE) as replica:
+                while True:
+                    self._probe(replica)
+                    await asyncio.sleep(SLOW_S if any(each.doubts for each in self._probes.values()) else PROBE_S)
+        finally:
+            for probes in self._probes.values():
+                probes.close()
+
+    def _probe(self, replica: Replica) -> None:
+        connected, found = self._chassis.logical_ports(), dict[str, Finding]()
+        rows = (row for row in replica.table("Object").values() if localnet_port(row["name"]) in connected)
+        specs = {row["name"]: read_object(row["spec"]) for row in rows}
+        for physnet, probes in self._probes.items():
+            hops = hops_asked({name: spec for name, spec in specs.items() if spec.get("physnet") == physnet}, ())
+            probes.want({name: Target(hop.address, hop.vlan) for name, hop in hops.items() if ":" not in hop.address})
+            found |= probes.tick(count_silence=self._chassis.held is False, switch_turned_s=time.monotonic())
+        self.report = found
