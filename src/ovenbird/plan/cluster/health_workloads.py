@@ -21,6 +21,7 @@ from ovenbird.plan.cluster.observation import Snapshot
 from ovenbird.plan.cluster.running import Fault, GatewayPort, Running, Workload
 from ovenbird.plan.cluster.verdict import UNKNOWN_GRACE_S, Reason, degraded, unknown
 
+LIST_THEM = "`ovenbird port list` shows the state of each workload"
 MOVE_THEM = "Ovenbird does not move others' routers: repair the gateway, or move them in the system that created them"
 
 
@@ -66,7 +67,8 @@ def _faults(running: Running) -> Iterator[Reason]:
     for (fault, host), (first, *others) in alike.items():
         message = f"the workload of port {first.port} on {host} has no network: {first.detail}"
         message += f" (likewise {first_few([each.port for each in others])})" if others else ""
-        yield degraded(f"workload.{fault.value}", first.port, message, first.cure)
+        hint = first.cure if "`" in first.cure else f"{first.cure}; {LIST_THEM}"
+        yield degraded(f"workload.{fault.value}", first.port, message, hint)
 
 
 def _contested(running: Running, contested: Sequence[Workload]) -> Iterator[Reason]:
@@ -77,7 +79,7 @@ def _contested(running: Running, contested: Sequence[Workload]) -> Iterator[Reas
     for port, there in sorted(hosts.items()):
         places = " and ".join(sorted(there) if len(there) > 1 else [*there, "another host"])
         message = f"guests on {places} claim Port/{port}, and take it from each other"
-        yield degraded("workload.contested", port, message, "stop all but one")
+        yield degraded("workload.contested", port, message, f"stop all but one; {LIST_THEM}")
 
 
 def _unclaimed(running: Running) -> Iterator[Reason]:
