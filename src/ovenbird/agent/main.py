@@ -28,6 +28,7 @@ from ovenbird.central.retiring import retiring
 from ovenbird.central.tier import CentralTier
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
+from ovenbird.host.chassis.tunnel_neighbors import keep_tunnel_neighbors
 from ovenbird.host.chassis.vlan_bridges import move_vlans
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.errors import Refused
@@ -206,6 +207,7 @@ class Agent:
         self._add("vswitchd", chassis.run_vswitchd)
         self._add("ovn-controller", chassis.run_controller)
         self._add("filter", chassis.run_filter)
+        self._add("tunnel-neighbors", lambda: keep_tunnel_neighbors(chassis))
         self._add("vlan-bridges", lambda: move_vlans(self._cluster, self._host, self._layout, chassis))
         self.southbound = Southbound(
             self._cluster,
