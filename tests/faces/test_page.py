@@ -24,6 +24,16 @@ from ovenbird.model.cluster import Database
 HOSTILE = "</script><script>window.hostile=1</script><img src=x onerror=window.hostile=2>{{data}}"
 TAB = "\ue004"
 """WebDriver's number for that key."""
+SPOIL_TABLES = """
+const text = arguments[0], real = window.fetch, row = {name: text, where: text, note: text, state: "unknown"};
+window.fetch = async (path, ...more) => {
+  const answer = await real(path, ...more);
+  if (path !== "v1/page" || !answer.ok) return answer;
+  return Response.json({...await answer.json(), tables: [{title: "Workloads", command: "x", count: 7, shown: [row]}]});
+};
+document.dispatchEvent(new Event("visibilitychange"));
+"""
+"""Gives the page a workload with a name as other systems may choose it."""
 
 
 def plant(tier: Central, text: str) -> None:
@@ -110,6 +120,11 @@ def test_a_browser_shows_it_live_and_says_when_it_is_old(
         api.post("/v1/apply", {"documents": [{"text": network}]})
         eventually_sync(lambda: "created Network/live" in window.text("#events"), within_s=10)
         eventually_sync(lambda: "live" in window.run("return document.querySelector('svg').textContent"), within_s=10)
+
+        window.run(SPOIL_TABLES, HOSTILE)
+        eventually_sync(lambda: window.text("#tables").count(HOSTILE) == 3, within_s=10)
+        assert "and 6 more" in window.text("#tables")
+        assert window.run("return window.hostile ?? null") is None
 
         api.post("/v1/pause", {"reason": "a new switch", "for_s": 600})
         eventually_sync(lambda: "PAUSED by" in window.text("#verdict"), within_s=10)

@@ -203,7 +203,7 @@ class Conditions:
 
     def _through(self, router: str) -> Iterator[Condition]:
         """Yield what a router means for the addresses behind it."""
-        for found in (*self._unlisted(), *map(self.forwarding, self.legs(router))):
+        for found in (self.declared("Router", router), *self._unlisted(), *map(self.forwarding, self.legs(router))):
             if found.state != WELL:
                 yield Condition(found.state, f"Router/{router}: {found.note}")
 
