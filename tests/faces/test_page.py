@@ -53,7 +53,7 @@ def forget(tier: Central) -> None:
 @pytest.fixture
 def planted(tier: Central, api: Client) -> Iterator[None]:
     plant(tier, HOSTILE)
-    eventually_sync(lambda: api.get("/v1/page")["events"][0]["text"] == HOSTILE, within_s=10)
+    eventually_sync(lambda: HOSTILE in [one["text"] for one in api.get("/v1/page")["events"][:1]], within_s=10)
     yield
     forget(tier)
 
