@@ -1,0 +1,111 @@
+"""An undisturbed lab must stay HEALTHY beside CPU load: scripts/test-steady runs this module."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import click
+from tests.faces.command import ovenbird
+
+from ovenbird.api.client import Client
+from ovenbird.model.errors import OvenbirdError
+from ovenbird_lab.lab.faults.cpu_load import LONGEST_S, CpuLoad
+from ovenbird_lab.lab.lab import Lab, remove
+from ovenbird_lab.lab.readiness import wait_ready
+from ovenbird_lab.lab.spec import sized
+
+EXAMPLES = Path(__file__).parents[2] / "examples"
+HOMES = {"vm1": "n1", "vm2": "n2", "vm3": "n2"}
+EVERY_S = 1.0
+SERVER = """
+import socket, select
+udp = socket.socket(type=socket.SOCK_DGRAM)
+udp.bind(("", 53))
+tcp = [socket.create_server(("", port)) for port in (22, 8080)]
+while True:
+    for ready in select.select([udp, *tcp], [], [])[0]:
+        udp.recv(99) if ready is udp else ready.accept()[0].close()
+"""
+"""Listens wherever examples/load-balancer.yaml has a target."""
+
+
+def samples(lab: Lab, duration_s: float) -> Iterator[list[str]]:
+    """Yield the reasons of each status, from the central hosts in turn, under CPU load; [] is HEALTHY."""
+    sockets = itertools.cycle(lab.central_sockets())
+    end_s = time.monotonic() + duration_s
+    while time.monotonic() < end_s:
+        renew_s = min(end_s, time.monotonic() + LONGEST_S / 2)  # the load ends on its own after LONGEST_S
+        with busy(lab):
+            while (began_s := time.monotonic()) < renew_s:
+                yield reasons(Client([next(sockets)]))
+                time.sleep(max(0.0, began_s + EVERY_S - time.monotonic()))
+
+
+def reasons(api: Client) -> list[str]:
+    try:
+        status = api.get("/v1/status")
+    except OvenbirdError as error:
+        return [f"no status: {error}"]
+    if status["verdict"] == "healthy":
+        return []
+    return [status["verdict"].upper(), *(f"{one['rule']}: {one['message']}" for one in status["reasons"])]
+
+
+@contextmanager
+def busy(lab: Lab) -> Iterator[None]:
+    """Run two busy processes per core, half on a gateway and half on a compute host."""
+    with ExitStack() as stack:
+        for node in ("g1", "n1"):
+            load = CpuLoad(lab=lab, node=node, processes=len(os.sched_getaffinity(0)))
+            load.inject()
+            stack.callback(load.heal)
+            load.verify_injected()
+        yield
+
+
+def prepare(lab: Lab) -> None:
+    def cli(*words: str) -> None:
+        done = ovenbird(*words, env={"OVENBIRD_LAB": lab.name}, timeout_s=120)
+        assert done.status == 0, done
+
+    wait_ready(lab, timeout_s=120, progress=lambda _line: None)
+    cli("apply", "-f", str(EXAMPLES / "quickstart.yaml"), "--wait")
+    for port, node in HOMES.items():
+        cli("port", "attach", port, "--node", node, "--wait")
+        # It ends with its node.
+        lab.node(node).workload(port).popen(["python3", "-c", SERVER], stdin=subprocess.DEVNULL)
+    cli("apply", "-f", str(EXAMPLES / "load-balancer.yaml"), "--wait")
+    cli("wait", "--for", "healthy", "--timeout", "60")
+
+
+@click.command()
+@click.argument("seconds", type=click.IntRange(1), default=900)
+def main(seconds: int) -> None:
+    """Sample the status of an undisturbed lab under CPU load for SECONDS; exit with 1 unless it is always HEALTHY."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    name, count, alarms = f"steady-{os.getpid()}", 0, 0
+    try:
+        lab = Lab.create(sized(name))
+        prepare(lab)
+        click.echo(f"lab {name} is HEALTHY; sampling its status for {seconds} s under CPU load")
+        began_s = time.monotonic()
+        for found in samples(lab, seconds):
+            count, alarms = count + 1, alarms + bool(found)
+            if found:
+                click.echo(f"{time.monotonic() - began_s:6.0f} s  " + "\n          ".join(found))
+    finally:
+        remove(name)
+    click.echo(f"{count - alarms} of {count} samples were HEALTHY")
+    sys.exit(1 if alarms else 0)
+
+
+if __name__ == "__main__":
+    main()
