@@ -35,14 +35,20 @@ def outage(dead_s, samples, *, kind="icmp", answer_s=0.1, **meta):
         (29, {15: "healthy", 31: "healthy"}, 0),
         (40, {15: "down", 41: "healthy"}, 0),
         (40, {15: "", 31: ""}, 0),  # no API answered
-        (60, {15: "degraded", 35: "degraded", 36: "healthy", 59: "healthy"}, 0),  # traffic follows the recovery
-        (70, {15: "degraded", 16: "healthy", 47: "healthy"}, 1),  # or it does not
+        (40, {15: "healthy", 23: "degraded", 31: "healthy"}, 1),  # an unrelated alarm
+        (40, {15: "degraded", 35: "degraded", 36: "healthy", 39: "healthy"}, 0),  # traffic follows the recovery
+        (45, {15: "degraded", 35: "degraded", 36: "healthy", 41: "healthy"}, 1),  # or it does not
     ],
 )
 def test_healthy_is_tolerated_for_30_s(dead_s, samples, violations):
     run = outage(dead_s, samples)
     assert len(check(run, [HONEST_STATUS])) == violations
     assert not unproven(run, [HONEST_STATUS])
+
+
+def test_tcp_may_wait_for_its_retransmission_after_a_recovery():
+    assert not check(outage(70, {35: "degraded", 60: "healthy"}, kind="tcp"), [HONEST_STATUS])
+    assert check(outage(70, {35: "degraded", 66: "healthy"}, kind="tcp"), [HONEST_STATUS])
 
 
 def test_an_answer_that_came_after_the_outage_proves_nothing():

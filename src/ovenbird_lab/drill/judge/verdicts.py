@@ -5,38 +5,37 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ovenbird_lab.drill.judge.writes import Found
-from ovenbird_lab.drill.record.outage import DATAGRAMS, SESSIONS, Gap, gaps
+from ovenbird_lab.drill.record.outage import DATAGRAMS, SESSIONS, Gap, Record, gaps
 from ovenbird_lab.drill.record.record import STATUS_SAMPLED, Event, RunRecord
 
 NS_PER_S = 1_000_000_000
 DEAD_S = 30
 """How long a stream may be dead while status is HEALTHY."""
+RECOVERY_S = 5
+"""How long traffic may follow behind a return to HEALTHY. TCP has `DEAD_S`: it waits for its next retransmission."""
 
 
 def healthy_while_dead(record: RunRecord) -> Found:
-    """Yield each outage during which status was HEALTHY for too long.
-
-    The time counts from the last delivered packet, and again from each sample that was not HEALTHY: a TCP connection
-    may still wait for its retransmission when the cluster has recovered.
-    """
-    for name, gap, samples in _long_outages(record):
-        since_ns = gap.start_ns
+    """Yield each outage during which status was HEALTHY for too long; a brief, unrelated DEGRADED excuses little."""
+    for stream, gap, samples in _long_outages(record):
+        due_ns = gap.start_ns + DEAD_S * NS_PER_S
+        recovery_ns = (DEAD_S if stream.kind in SESSIONS else RECOVERY_S) * NS_PER_S
         for sample in samples:
             if sample.data["verdict"] != "healthy":
-                since_ns = sample.at_ns
-            elif sample.at_ns - since_ns > DEAD_S * NS_PER_S:
+                due_ns = max(due_ns, sample.at_ns + recovery_ns)
+            elif sample.at_ns > due_ns:
                 dead_s = (sample.at_ns - gap.start_ns) / NS_PER_S
-                what = f"status was HEALTHY when {name} had been dead for {dead_s:.0f} s"
+                what = f"status was HEALTHY when {stream.name} had been dead for {dead_s:.0f} s"
                 yield sample.at_ns, what, f"the outage lasted {gap.ms / 1000:.0f} s; the limit is {DEAD_S} s"
                 break
 
 
 def was_sampled(record: RunRecord) -> bool:
     """Return whether status was sampled during every outage that is long enough to matter."""
-    return all(samples for _name, _gap, samples in _long_outages(record))
+    return all(samples for _stream, _gap, samples in _long_outages(record))
 
 
-def _long_outages(record: RunRecord) -> Iterator[tuple[str, Gap, list[Event]]]:
+def _long_outages(record: RunRecord) -> Iterator[tuple[Record, Gap, list[Event]]]:
     """Yield stream, outage and the samples within it. Streams that must be denied are not in a record's streams."""
     samples = sorted((one for one in record.timeline if one.kind == STATUS_SAMPLED), key=lambda one: one.at_ns)
     for stream in record.streams:
@@ -45,4 +44,4 @@ def _long_outages(record: RunRecord) -> Iterator[tuple[str, Gap, list[Event]]]:
         for gap in gaps(stream, record.meta.load_started_ns, record.meta.ended_ns):
             if gap.ms > DEAD_S * 1000:
                 within = [one for one in samples if gap.start_ns < one.at_ns and one.data["answered_ns"] < gap.end_ns]
-                yield stream.name, gap, within
+                yield stream, gap, within
