@@ -48,14 +48,14 @@ def test_a_tunnel_s_next_hop_is_resolved_again_when_its_entry_is_gone(site: Site
     eventually_sync(lambda: n2.address in n1.run(["ovs-appctl", "tnl/neigh/show"]).stdout.split(), within_s=5)
 
 
-@pytest.mark.parametrize(("paused", "code"), [("n1", "not_attached"), ("n2", "not_realised")])
-def test_the_wait_lasts_until_every_chassis_has_the_flows(site: Site, paused: str, code: str) -> None:
+@pytest.mark.parametrize(("paused", "status", "message"), [("n1", 75, "not_attached"), ("n2", 0, "not there yet: n2")])
+def test_the_wait_names_a_chassis_without_the_flows(site: Site, paused: str, status: int, message: str) -> None:
     port = f"late-{paused}"
     declared = f"{{kind: Port, name: {port}, spec: {{network: blue}}}}"
     assert site.cli("apply", "-f", "-", "--wait", given=declared).status == 0
     site.controller(paused, "debug/pause")
     try:
-        done = site.cli("port", "attach", port, "--node", "n1", "--static", "--wait", "--timeout", "3", "-o", "json")
+        done = site.cli("port", "attach", port, "--node", "n1", "--static", "--wait", "--timeout", "5", "-o", "json")
     finally:
         site.controller(paused, "debug/resume")
-    assert (done.status, done.json["error"]["code"]) == (75, code)
+    assert (done.status, message in done.out + done.err) == (status, True), done

@@ -7,16 +7,16 @@ from collections.abc import Sequence
 
 from ovenbird.api.client import Client, path_to
 from ovenbird.cli.output import say
-from ovenbird.cli.wait import shortfall, wait_for
-from ovenbird.model.errors import Degraded, Timeout
+from ovenbird.cli.wait import wait_for
+from ovenbird.model.errors import Timeout
 
 POLL_S = 0.1
-LONGEST_REQUEST_S = 3600.0
-"""The longest wait that the API accepts."""
+OTHERS_S = 10.0
+"""How long the chassis may take. One that is down or cut off must not fail every attachment in the cluster."""
 
 
 def wait_flows(client: Client, ports: Sequence[str], node: str, timeout_s: float, *, deadline: float) -> None:
-    """Return when SB binds the ports to the node and every live chassis has acted on that. Raises `Timeout`."""
+    """Wait until SB binds the ports to the node, or raise `Timeout`; then for the chassis, and warn of late ones."""
     for port in ports:
         # A server of an older version does not report the host.
         while client.get(path_to("objects", "Port", port)).get("host", node) != node:
@@ -29,9 +29,6 @@ def wait_flows(client: Client, ports: Sequence[str], node: str, timeout_s: float
                 )
             time.sleep(POLL_S)
     # nb_cfg is raised after the claim, so a chassis that confirms it has seen the claim.
-    left_s = min(LONGEST_REQUEST_S, max(0.0, deadline - time.monotonic()))
-    error = shortfall(wait_for(client, None, left_s), timeout_s)
-    if isinstance(error, Degraded):  # a dead chassis sends no traffic
-        say(error.message)
-    elif error is not None:
-        raise error
+    left_s = min(OTHERS_S, max(0.0, deadline - time.monotonic()))
+    if (realised := wait_for(client, None, left_s))["state"] != "done":
+        say(f"warning: attached, but not reachable from every chassis yet: {realised['detail']}; see `ovenbird status`")
