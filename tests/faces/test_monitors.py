@@ -80,7 +80,7 @@ async def test_over_the_network_hosts_and_the_token_are_answered(
 
     await eventually(answers, within_s=10)
     assert await asyncio.to_thread(ask, "Bearer ") == 401, "there is no token yet"
-    token.parent.mkdir(parents=True)
+    token.parent.mkdir(parents=True, exist_ok=True)
     token.write_text("a-secret\n", encoding="ascii")
     try:
         assert await asyncio.to_thread(ask, "Bearer a-secret") == 200

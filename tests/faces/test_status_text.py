@@ -10,10 +10,12 @@ from tests.core.cluster.test_health import DEAD_G1, healthy, router, told
 
 from ovenbird.api.render import matters, rendered
 from ovenbird.cli.status import as_text
-from ovenbird.model.facts import NorthdState
+from ovenbird.model.facts import NO_FACTS, NorthdState
 from ovenbird.plan.cluster.health import judge
 from ovenbird.plan.cluster.heartbeat import Pulse, evidence
-from ovenbird.plan.cluster.observation import Member, MemberState
+from ovenbird.plan.cluster.observation import Member, MemberState, Report
+
+REPORTS = {name: Report(facts=NO_FACTS, host_now_s=0.0) for name in ("g1", "g2")}
 
 IN_ORDER = """\
 HEALTHY  cluster lab, as seen from c1 at 13:46:40
@@ -78,7 +80,11 @@ def text_of(snapshot, monkeypatch) -> str:
 
 
 def test_in_order(monkeypatch):
-    assert text_of(healthy(), monkeypatch) == IN_ORDER
+    assert text_of(healthy(reports=REPORTS), monkeypatch) == IN_ORDER
+
+
+def test_a_standby_without_a_recent_report_is_unknown(monkeypatch):
+    assert text_of(healthy(), monkeypatch).endswith("g2 (99) unknown")
 
 
 def test_on_demand_it_tells_who_does_what(monkeypatch):

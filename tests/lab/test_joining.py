@@ -212,12 +212,9 @@ def test_hosts_with_certificates_of_another_ca_are_not_called_powered_off(bare: 
     assert {one["host"] for one in listed if not one["current"]} == set(names)
 
     for name in names:  # as the status and `join` advise
-        node, word, move = bare.node(name), token(bare, name), "mv /etc/ovenbird/tls /etc/ovenbird/tls.old"
-        assert move in ovenbird(node, "join", word).stderr
-        node.run(move.split()).checked(subject="mv")
-        ovenbird(node, "join", word).checked(subject="join")
-        restart_agent(node)
-        node.run(["rm", "-r", "/etc/ovenbird/tls.old"]).checked(subject="rm")
+        node, word = bare.node(name), token(bare, name)
+        assert "--replace-ca" in ovenbird(node, "join", word).stderr
+        ovenbird(node, "join", word, "--replace-ca").checked(subject="join")
     eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
 
 

@@ -17,6 +17,7 @@ from ovenbird.api.hosts.contact import contact_hosts
 from ovenbird.api.hosts.copies import with_copies
 from ovenbird.api.hosts.members import (
     CONTROL_TIMEOUT_S,
+    ask_again,
     ask_members,
     ask_own,
     counts,
@@ -74,6 +75,7 @@ from ovenbird.plan.cluster.unrest import TROUBLE, unrest
 from ovenbird.plan.declared.address_owners import address_owners
 from ovenbird.plan.declared.legs import Leg, legs_of
 from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
+from ovenbird.plan.gateways.fitness import FRESH_S
 
 DRIFT_SHOWN = 5
 GLANCE_S = 1.0
@@ -133,11 +135,13 @@ class StatusReporter:
             return self._glance[1:]
 
     async def look(self) -> Snapshot:
-        """Return what is to be seen now; takes 3 s at most, when half of what is asked hangs."""
+        """Return what is to be seen now; takes 4.5 s at most, when half of what is asked hangs."""
         service = self._service
         views, own, local_northd, contacts = await asyncio.gather(
             ask_members(service.cluster), ask_own(self.layout), self.own_northd(), self._contacts()
         )
+        alive = {service.node, *(node.name for node in service.store.nodes() if node.age_s(time.time()) <= FRESH_S)}
+        views = await ask_again(views, service.cluster, alive)
         views = await with_lists(views, service.cluster, own)
         seen, why = await self._southbound(views)
         running = service.running.now()

@@ -154,6 +154,9 @@ def init(
 @click.command(epilog="Example: ovenbird join TOKEN --uplink ext=eth1")
 @click.argument("token")
 @host_options
+@click.option(
+    "--replace-ca", is_flag=True, help="For a host of this cluster that missed a CA rotation: trust the token's CA."
+)
 @output_option
 def join(
     token: str,
@@ -163,6 +166,7 @@ def join(
     name: str,
     yes: bool,
     dry_run: bool,
+    replace_ca: bool,
     output: str,
 ) -> None:
     """Make this host part of a cluster.
@@ -210,7 +214,7 @@ def join(
         cluster = enter(door, host, [Role(role) for role in roles], layout, _keep_shared)
     else:
         door = Door(invited)
-        is_new = not is_certified(layout, door)
+        is_new = not is_certified(layout, door, replace_ca=replace_ca)
         _bring(lack, yes=yes, dry_run=dry_run)
         if not is_new:
             say(f"{invited.host} is in cluster {cluster.name} already")

@@ -123,10 +123,11 @@ def _own_context(keys: Path) -> ssl.SSLContext:
     return context
 
 
-def is_certified(layout: Layout, door: Door) -> bool:
+def is_certified(layout: Layout, door: Door, *, replace_ca: bool = False) -> bool:
     """Whether this host, which is in a cluster, can show a certificate that counts there.
 
-    Raises an OvenbirdError when it cannot, and the door's token does not help it.
+    Raises an OvenbirdError when it cannot, and the door's token does not help it. `replace_ca`: the operator
+    confirms that the cluster is this host's own, although it has another CA.
     """
     own, token = layout.node_file.read_text("utf-8").strip(), door.token
     counting, stranger = False, False
@@ -140,12 +141,11 @@ def is_certified(layout: Layout, door: Door) -> bool:
     if own != token.host:
         hint = f"`ovenbird host add {own}` on a central host prints one for it"
         raise UserError(f"the token is for {token.host}, and this host is {own}", code="another_host", hint=hint)
-    if stranger:
+    if stranger and not replace_ca:
         message = f"{own} trusts another authority than cluster {token.cluster} has now"
         hint = (
             f"if `ovenbird get hosts` on a central host still lists {own}, as after a snapshot was restored: "
-            f"`mv {layout.keys} {layout.keys}.old`, the same command again, then `systemctl restart ovenbird`. "
-            f"Otherwise, {FORGET}"
+            f"run the same command with --replace-ca. Otherwise, {FORGET}"
         )
         raise Refused(message, code="another_authority", subject=own, hint=hint)
     return False

@@ -83,7 +83,6 @@ def test_dhcp_tells_the_size_that_passes_and_it_passes_everywhere(site: Site) ->
         "VLAN": ("vm4", OUTSIDE_VLAN),
     }
     for vm, target in paths.values():
-        # Eventually: the very first packet through a tunnel of the userspace datapath is lost to its ARP lookup.
         eventually_sync(lambda vm=vm, target=target: ping(site.workload(vm), target, size=WORKLOAD_MTU), within_s=5)
     status, said = ping_output(site.workload("vm1"), OUTSIDE, size=WORKLOAD_MTU + 1)
     assert status != 0

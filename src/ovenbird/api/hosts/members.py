@@ -19,6 +19,7 @@ from ovenbird.plan.cluster.observation import DatabaseView, Member, MemberState
 from ovenbird.process.keys import tls_of
 
 PROBE_TIMEOUT_S = 1.0
+SECOND_TRY_S = 1.5
 CONTROL_TIMEOUT_S = 1.0
 
 Statuses = Mapping[Database, RaftStatus]
@@ -38,6 +39,22 @@ async def ask_members(cluster: Cluster, timeout_s: float = PROBE_TIMEOUT_S) -> t
         )
         for database in Database
     )
+
+
+async def ask_again(
+    views: tuple[DatabaseView, ...], cluster: Cluster, alive: Collection[str]
+) -> tuple[DatabaseView, ...]:
+    """Give members that did not answer a second, longer try if their hosts are `alive`: a busy host is no fault."""
+    hosts = {host.name: host for host in cluster.centrals if host.name in alive}
+
+    async def member(database: Database, one: Member) -> Member:
+        is_slow = one.state is MemberState.UNKNOWN and one.host in hosts
+        return await ask_member(cluster, database, hosts[one.host], SECOND_TRY_S) if is_slow else one
+
+    async def view(database: Database, first: DatabaseView) -> DatabaseView:
+        return replace(first, members=tuple(await asyncio.gather(*(member(database, one) for one in first.members))))
+
+    return tuple(await asyncio.gather(*map(view, Database, views)))
 
 
 async def ask_member(cluster: Cluster, database: Database, host: Host, timeout_s: float = PROBE_TIMEOUT_S) -> Member:

@@ -97,10 +97,7 @@ def cure(host: str) -> str:
 
 def cure_for_other_ca(host: str) -> str:
     """Return what brings back a host whose certificate or CA is not the cluster's any more."""
-    return (
-        f"Run `ovenbird host add {host}` on a central host. Then, on {host}: "
-        "`mv /etc/ovenbird/tls /etc/ovenbird/tls.old`, the join command that it printed, `systemctl restart ovenbird`"
-    )
+    return f"Run `ovenbird host add {host}` on a central host, then `ovenbird join TOKEN --replace-ca` on {host}"
 
 
 def troubles(
