@@ -28,10 +28,10 @@ from ovenbird.model.facts import (
     NorthdState,
     OutsideReport,
     PackagesReport,
-    StrainReport,
     parse_northd,
 )
 from ovenbird.model.lenient_json import NOT_KNOWN
+from ovenbird.model.strain_facts import StrainReport
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec, Running

@@ -19,6 +19,7 @@ from ovenbird.model.flow_counts import FlowCountReport
 from ovenbird.model.foreign_json import read_object
 from ovenbird.model.lenient_json import NOT_KNOWN, from_json, to_json
 from ovenbird.model.log_requests import LogReport
+from ovenbird.model.strain_facts import StrainReport
 from ovenbird.model.tunnel_facts import TunnelsReport
 from ovenbird.model.workload_facts import WorkloadsReport
 
@@ -193,33 +194,6 @@ class OutsideReport:
     """By MAC address."""
     released: Mapping[str, int] = field(default_factory=dict)
     """MAC address -> when it was let go (unix milliseconds)."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Flap:
-    """A BFD session that went down and came back, as one end saw it."""
-
-    peer: str
-    at_s: float
-    """Unix seconds."""
-    waited_ms: int
-    """Longest wait of ovs-vswitchd for a processor just before; a class."""
-    stolen_ms: int = 0
-    """Longest time just before in which the host's own host, a hypervisor, kept a processor from it; a class."""
-
-    @property
-    def late_ms(self) -> int:
-        """How late BFD may have been for either reason."""
-        return max(self.waited_ms, self.stolen_ms)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StrainReport:
-    """How busy a host is."""
-
-    waited_ms: int = 0
-    """Longest wait of ovs-vswitchd for a processor lately; a class (`plan.gateways.bfd_timers`)."""
-    flaps: tuple[Flap, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -21,7 +21,8 @@ from ovenbird.controller.gateways.silent_hops import workload_seen
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.model import foreign_json
 from ovenbird.model.cluster import Database
-from ovenbird.model.facts import NO_FACTS, ClaimReport, Finding, Flap, HostFacts, State, read_facts
+from ovenbird.model.facts import NO_FACTS, ClaimReport, Finding, HostFacts, State, read_facts
+from ovenbird.model.strain_facts import Flap
 from ovenbird.plan.cluster.outage_estimate import Seen, estimate
 from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
 

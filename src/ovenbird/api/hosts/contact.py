@@ -21,7 +21,7 @@ async def contact_hosts(cluster: Cluster, hosts: Sequence[Host]) -> dict[str, Co
     asked, tls = hosts[:MOST_HOSTS], tls_of(cluster)
     try:
         context = tls.context() if tls is not None and asked else None
-    except OSError:  # this host's own keys cannot be read, which is reported by itself
+    except OSError:  # this host's own keys cannot be read, which another rule reports
         return {}
     found = await asyncio.gather(*(_contact(host, context) for host in asked))
     return {host.name: contact for host, contact in zip(asked, found, strict=True)}

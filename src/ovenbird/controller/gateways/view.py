@@ -14,7 +14,8 @@ from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.gateways.placing import carried_routers
 from ovenbird.model.cluster import Cluster, Role
-from ovenbird.model.facts import NO_FACTS, DaemonReport, StrainReport
+from ovenbird.model.facts import NO_FACTS, DaemonReport
+from ovenbird.model.strain_facts import StrainReport
 from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S
 from ovenbird.plan.declared.legs import legs_of
 from ovenbird.plan.declared.rows import Placement

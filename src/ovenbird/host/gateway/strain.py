@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.model.facts import Flap, StrainReport
+from ovenbird.model.strain_facts import Flap, StrainReport
 from ovenbird.plan.gateways.bfd_timers import wait_class
 from ovenbird.process import daemon, stolen
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from ovenbird.model.cluster import Bfd, Cluster
-from ovenbird.model.facts import Flap, StrainReport
+from ovenbird.model.strain_facts import Flap, StrainReport
 
 INTERVALS_MS = (50, 100, 200, 500)
 """A policy's own is where it begins."""
