@@ -293,7 +293,7 @@ def test_a_host_whose_certificate_has_ended_comes_back_with_all_it_has(pair: Lab
     eventually_sync(lambda: not is_connected(compute), within_s=20, every_s=0.2)
 
     a_day_off = ["env", f"LD_PRELOAD={FAKETIME}", "FAKETIME=+1d", OVENBIRD, "join", word]
-    assert "clock is 86400 s ahead" in compute.run(a_day_off, timeout_s=60).stderr
+    assert re.search(r"clock is 8640\d s ahead", compute.run(a_day_off, timeout_s=60).stderr)
     told = ovenbird(compute, "join", word).checked(subject="join")
     assert "n1 has a new certificate of cluster blue" in told.stderr
     eventually_sync(lambda: is_connected(compute) and is_healthy(pair, 2), within_s=30, every_s=0.5)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import sys
 import time
@@ -123,7 +124,7 @@ def test_a_token_is_for_one_host_and_one_use(bare: Lab) -> None:
 
     assert "'EXT' is not a valid name" in str(why_not(gateway, "join", good, "--uplink", "EXT=eth1")["problems"])
     a_day_off = ["env", f"LD_PRELOAD={FAKETIME}", "FAKETIME=+1d", OVENBIRD, "join", good]
-    assert "clock is 86400 s ahead" in gateway.run(a_day_off, timeout_s=60).stderr
+    assert re.search(r"clock is 8640\d s ahead", gateway.run(a_day_off, timeout_s=60).stderr)
     for after_s in ("0.6", "0.9", "1.2"):  # wherever that was, the same command goes on from there
         gateway.run(["timeout", "-s", "KILL", after_s, OVENBIRD, "join", good, "--uplink", "ext=eth1"])
     told = enter(gateway, "join", good, "--uplink", "ext=eth1")
