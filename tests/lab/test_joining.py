@@ -288,7 +288,8 @@ def test_databases_grow_and_shrink_with_the_role_central(bare: Lab) -> None:
 
 def test_a_central_host_leaves_alive_and_another_one_dead(bare: Lab) -> None:
     first, third = bare.node("c1"), bare.node("c3")
-    assert "cannot remove itself" in ovenbird(first, "host", "remove", "c1").stderr
+    # An election would be named first.
+    eventually_sync(lambda: "cannot remove itself" in ovenbird(first, "host", "remove", "c1").stderr, within_s=30)
     done = ovenbird(first, "host", "remove", "c3").checked(subject="remove").stdout
     assert "3 of 3 members live, a majority is 2; after this step 2 of 2, a majority is 2" in done
     assert done.endswith("c3 has left the cluster\n")
@@ -315,17 +316,16 @@ def test_the_last_central_host_recovers_and_one_that_was_given_up_leaves_by_itse
 
     assert eventually_sync(recovered, within_s=60, every_s=0.5) == ["nb", "sb", "ovenbird"]
     assert members(bare) == on_all("c1")
+    bare.power_on("c2")  # with its old disk
+    second.disk("/etc/ovenbird/cluster.yaml").unlink()  # which labs give their nodes
     eventually_sync(lambda: ovenbird(first, "host", "remove", "c2").ok, within_s=60, every_s=0.5)
+    start_agent(second)  # at once: its members can ask the others only until its address is blocked, after 10 s
 
     def hosts() -> list[str]:
         done = ovenbird(first, "get", "hosts", "-o", "json")
         return [one["name"] for one in json.loads(done.stdout)["objects"]] if done.ok else []
 
     eventually_sync(lambda: hosts() == ["c1", "g1"], within_s=60, every_s=0.5)
-
-    bare.power_on("c2")  # with its old disk: it is a host of no cluster now
-    second.disk("/etc/ovenbird/cluster.yaml").unlink()  # which labs give their nodes
-    start_agent(second)
     eventually_sync(lambda: second.path("/var/lib/ovenbird/cluster.left").exists(), within_s=60, every_s=0.5)
     assert members(bare) == on_all("c1")
     enter(second, "join", token(bare, "c2"))
