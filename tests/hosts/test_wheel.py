@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import subprocess
 import sys
@@ -49,6 +50,12 @@ def install(machine: Machine) -> None:
     machine.do("python3", "-m", "venv", "/opt/ovenbird")
     pip = ("/opt/ovenbird/bin/pip", "install", "--no-index", "--find-links", "/srv/wheels", "ovenbird")
     machine.do(*pip, timeout_s=600)
+
+
+def rules(host: Machine) -> list[str]:
+    """Return the rules behind the verdict."""
+    said = host.run(OVENBIRD, "status", "-o", "json").stdout
+    return [one["rule"] for one in json.loads(said or "{}").get("reasons", ())]
 
 
 def is_healthy(host: Machine) -> bool:
@@ -102,7 +109,7 @@ def test_a_host_of_a_wheel_joins_and_leaves(hosts: list[Machine]) -> None:
     program, *words = first.do(OVENBIRD, "host", "add", "h2").split()
     assert program == "ovenbird"
     second.do(OVENBIRD, *words, "--uplink", "ext=eth1", "--yes", timeout_s=900)
-    eventually_sync(lambda: is_healthy(first), within_s=120, every_s=1)
+    eventually_sync(lambda: rules(first) == ["database.two_members"], within_s=120, every_s=1)
     assert '"h2"' in first.do(OVENBIRD, "get", "hosts", "-o", "json")
 
     left = second.run(OVENBIRD, "uninstall", "--purge", timeout_s=300)
