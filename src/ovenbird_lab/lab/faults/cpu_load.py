@@ -46,9 +46,12 @@ class CpuLoad(Fault):
         return len(self._running()) >= self.processes
 
     def undo(self) -> None:
-        """End them."""
-        for process in self._running():
+        """End them, and wait until they are gone: the same fault may follow at once."""
+        running = self._running()
+        for process in running:
             process.signal(signal.SIGKILL)
+        for process in running:
+            process.wait_gone(timeout_s=START_TIMEOUT_S)
 
     def _running(self) -> list[Process]:
         return [process for process in self.lab.node(self.node).processes() if _is_marked(process)]
