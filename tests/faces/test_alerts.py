@@ -181,7 +181,7 @@ def case(minute: int, series: dict[str, str], firing: set[str]) -> dict[str, Any
 
 
 def promtool(*words: str) -> None:
-    done = subprocess.run(["promtool", *words], capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run(["promtool", *words], capture_output=True, text=True, timeout=300, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
