@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine
 from tests.hosts.pair import packages_of
 from tests.hosts.trio import UPLINKS, Trio
@@ -13,17 +14,16 @@ from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
 ADDRESS = f"{UNDERLAY}.100"
-SUFFIXES = {"bookworm": "deb12", "trixie": "deb13"}
 RISK = ("--accept-risk", "two-actives")
 
 
 @contextmanager
-def made_site(release: str, packages: Path, disks: Path, wires: Wires, *how: str) -> Iterator[Trio]:
+def made_site(release: str, packages: Packages, disks: Path, wires: Wires, *how: str) -> Iterator[Trio]:
     """Make one cluster of them by what an administrator types; the third one is the witness, unless a risk is accepted.
 
     `how`: further words of `ovenbird init`.
     """
-    (package,) = packages.glob(f"ovenbird_*+{SUFFIXES[release]}_*.deb")
+    package = packages(release)
     made = Trio(release, package, disks, wires, packages_of(release))
     try:
         made.begin()

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
+import functools
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.hosts.images import CHECKOUT, PYTHON
+from tests.hosts.debs import Packages, build
 from tests.hosts.wires import Wires
 
 
@@ -34,13 +33,6 @@ def disks(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="session")
-def packages() -> Path:
-    """The folder with the Debian packages of this checkout. They are made if something is newer than they are."""
-    made = CHECKOUT / "dist"
-    parts = [CHECKOUT / name for name in ("scripts/package", "requirements.txt", "pyproject.toml", "LICENSE")]
-    parts += [path for name in ("src", "packaging", "examples") for path in (CHECKOUT / name).rglob("*")]
-    newest_s = max(path.stat().st_mtime for path in parts if path.is_file() and path.suffix != ".pyc")
-    if sum(path.stat().st_mtime > newest_s for path in made.glob("*.deb")) < len(PYTHON):
-        quick = {"DPKG_DEB_COMPRESSOR_TYPE": "gzip", "DPKG_DEB_COMPRESSOR_LEVEL": "1"}
-        subprocess.run([CHECKOUT / "scripts" / "package"], check=True, timeout=3000, env=os.environ | quick)
-    return made
+def packages(tmp_path_factory: pytest.TempPathFactory) -> Packages:
+    """This checkout's package for a release of Debian, built when a test first asks for it."""
+    return functools.cache(functools.partial(build, directory=tmp_path_factory.mktemp("packages")))

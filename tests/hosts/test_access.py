@@ -14,6 +14,7 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine
 from tests.hosts.trio import UPLINKS, Trio
 from tests.hosts.wires import UNDERLAY, Wires
@@ -42,9 +43,9 @@ def described(trio: Trio) -> str:
 
 
 @pytest.fixture(scope="module")
-def trio(packages: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
+def trio(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three machines with the package and a cluster file, and workloads that reach each other."""
-    (package,) = packages.glob("ovenbird_*+deb12_*.deb")
+    package = packages("bookworm")
     made = Trio("bookworm", package, disks, wires)
     try:
         for machine in made.all:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.hosts.debs import Packages
 from tests.hosts.images import CHECKOUT, root_with
 from tests.hosts.machine import Machine
 from tests.hosts.wires import OUTSIDE, Wires
@@ -70,9 +71,9 @@ DOCUMENT = (CHECKOUT / "docs" / "workloads.md").read_text(encoding="utf-8")
 
 
 @pytest.fixture(scope="module")
-def host(packages: Path, disks: Path, wires: Wires) -> Iterator[Machine]:
+def host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
     """The only host of a cluster, with both, the image and the ports. A Linux bridge has its interface."""
-    (package,) = packages.glob("ovenbird_*+deb13_*.deb")
+    package = packages("trixie")
     made = Machine("h1", 1, root_with("trixie", "incus-base", "lxc", "busybox-static"), disks / "incus", wires)
     try:
         made.place("/root/ovenbird.deb").write_bytes(package.read_bytes())

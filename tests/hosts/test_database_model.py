@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.hosts.debs import Packages
 from tests.hosts.pair import packages_of
 from tests.hosts.trio import Trio
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
@@ -19,9 +20,9 @@ CHANGE_S = 600
 
 
 @pytest.fixture(scope="module")
-def site(packages: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
+def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three central hosts with RAFT, and workloads."""
-    (package,) = packages.glob("ovenbird_*+deb12_*.deb")
+    package = packages("bookworm")
     made = Trio("bookworm", package, disks, wires, packages_of("bookworm"))
     try:
         made.begin()

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
+from tests.hosts.debs import Packages
 from tests.hosts.images import needed
 from tests.hosts.machine import Machine
 from tests.hosts.trio import PACKAGE, Trio
@@ -20,9 +21,9 @@ FILES = "/var/lib/ovn/*.db /var/lib/ovenbird/*.db"
 
 
 @pytest.fixture(scope="module")
-def site(packages: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
+def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three machines as one healthy cluster with workloads."""
-    (package,) = packages.glob("ovenbird_*+deb12_*.deb")
+    package = packages("bookworm")
     made = Trio("bookworm", package, disks, wires, needed())
     try:
         start(made, made.all)

@@ -13,6 +13,7 @@ from tests.hosts import stock
 from tests.hosts.acting import await_change, watched
 from tests.hosts.active_backup import ADDRESS, RISK, both, made_site
 from tests.hosts.card import given_cards
+from tests.hosts.debs import Packages
 from tests.hosts.images import CHECKOUT
 from tests.hosts.machine import Machine
 from tests.hosts.stock import Stock
@@ -36,7 +37,7 @@ LET_GO_S = 7.0
 
 
 @pytest.fixture
-def site(packages: Path, tmp_path: Path, wires: Wires) -> Iterator[Trio]:
+def site(packages: Packages, tmp_path: Path, wires: Wires) -> Iterator[Trio]:
     """Two hosts that have neither a witness nor fences at first."""
     with made_site("bookworm", packages, tmp_path, wires, *RISK) as made:
         yield made

@@ -17,6 +17,7 @@ import pytest
 from tests.hosts.acting import watched
 from tests.hosts.active_backup import ADDRESS, RISK, active, both, made_site
 from tests.hosts.card import Card, fence, given_cards
+from tests.hosts.debs import Packages
 from tests.hosts.images import CHECKOUT
 from tests.hosts.machine import Machine
 from tests.hosts.trio import Trio
@@ -59,7 +60,9 @@ def balancer(wires: Wires, disks: Path) -> Iterator[subprocess.Popen[bytes]]:
 
 
 @pytest.fixture(scope="module")
-def site(balancer: object, packages: Path, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
+def site(
+    balancer: object, packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Config
+) -> Iterator[Trio]:
     """The machines; `balancer` answers before they ask."""
     release = pytestconfig.getoption("--release")
     with made_site(release, packages, disks, wires, "--load-balancer", *RISK) as made:

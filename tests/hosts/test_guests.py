@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.hosts.debs import Packages
 from tests.hosts.images import CHECKOUT
 from tests.hosts.machine import Machine
 from tests.hosts.trio import Trio
@@ -73,9 +74,9 @@ DOMAIN = """
 
 
 @pytest.fixture(scope="module")
-def trio(packages: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
+def trio(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three hosts of a cluster, two of them with libvirt and a system for guests."""
-    (package,) = packages.glob("ovenbird_*+deb13_*.deb")
+    package = packages("trixie")
     made = Trio("trixie", package, disks, wires, further=PACKAGES)
     try:
         for machine in made.all:

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from tests.hosts.debs import SUFFIXES, Packages
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.trio import PACKAGE, UPLINKS, WORKLOADS, Trio
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
@@ -16,7 +17,6 @@ from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
-RELEASES = {"bookworm": "deb12", "trixie": "deb13"}
 DEBIANS = (
     "openvswitch-switch", "ovsdb-server", "ovs-vswitchd", "ovn-central", "ovn-ovsdb-server-nb", "ovn-ovsdb-server-sb",
     "ovn-northd", "ovn-host", "ovn-controller", "bird",
@@ -24,10 +24,10 @@ DEBIANS = (
 """Debian's own units of what Ovenbird runs."""
 
 
-@pytest.fixture(scope="module", params=RELEASES)
-def trio(request: pytest.FixtureRequest, packages: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
+@pytest.fixture(scope="module", params=SUFFIXES)
+def trio(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three machines with the package, and a network whose workloads reach each other."""
-    (package,) = packages.glob(f"ovenbird_*+{RELEASES[request.param]}_*.deb")
+    package = packages(request.param)
     made = Trio(request.param, package, disks, wires)
     try:
         for machine in made.all:

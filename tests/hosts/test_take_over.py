@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.hosts.debs import Packages
 from tests.hosts.images import root_of
 from tests.hosts.machine import Machine
 from tests.hosts.trio import PACKAGE
@@ -18,10 +19,10 @@ DATABASE = "/var/lib/ovn/ovnnb_db.db"
 
 
 @pytest.fixture
-def host(packages: Path, disks: Path, wires: Wires) -> Iterator[Machine]:
+def host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
     """A machine that runs Debian's OVN."""
     machine = Machine("h1", 21, root_of("trixie"), disks / "earlier", wires)
-    machine.place(PACKAGE).write_bytes(next(packages.glob("ovenbird_*+deb13_*.deb")).read_bytes())
+    machine.place(PACKAGE).write_bytes(packages("trixie").read_bytes())
     machine.boot()
     install(machine, "ovn-central", "ovn-host")
     yield machine

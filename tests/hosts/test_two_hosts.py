@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from tests.hosts.acting import NB_PORT, watched
 from tests.hosts.active_backup import ADDRESS, active, both, change, made_site
+from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.trio import Trio
 from tests.hosts.wires import OUTSIDE, Wires
@@ -24,7 +25,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 
 
 @pytest.fixture(scope="module")
-def site(packages: Path, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
+def site(packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
     """The machines as one healthy cluster, by what an administrator types."""
     with made_site(pytestconfig.getoption("--release"), packages, disks, wires) as made:
         yield made

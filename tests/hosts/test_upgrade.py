@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.hosts.debs import Packages
 from tests.hosts.images import CHECKOUT, root_to_upgrade
 from tests.hosts.machine import BOOT_S, Machine, reboot
 from tests.hosts.trio import WORKLOADS, Trio
@@ -60,9 +61,9 @@ MOST_DECLARING_S = 5.0
 
 
 @pytest.fixture(scope="module")
-def site(packages: Path, disks: Path, wires: Wires) -> Iterator[Trio]:
+def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three machines with Debian 12, a healthy cluster."""
-    (older,), (newer,) = (list(packages.glob(f"ovenbird_*+{name}_*.deb")) for name in ("deb12", "deb13"))
+    older, newer = packages("bookworm"), packages("trixie")
     made = Trio("bookworm", older, disks, wires, root=root_to_upgrade("bookworm", "trixie"))
     try:
         for machine in made.all:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from tests.hosts.checkout import wheels
+from tests.hosts.debs import Packages
 from tests.hosts.images import CHECKOUT, root_of
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.test_package import DEBIANS, running
@@ -63,10 +64,10 @@ def is_healthy(host: Machine) -> bool:
 
 
 def test_a_host_of_a_wheel_gets_its_system_part_even_after_a_power_cut_and_loses_it_again(
-    hosts: list[Machine], packages: Path
+    hosts: list[Machine], packages: Packages
 ) -> None:
     host, _ = hosts
-    (package,) = packages.glob("ovenbird_*+deb12_*.deb")
+    package = packages("bookworm")
     shutil.copy(package, host.place(PACKAGE))
     host.power_on()
     install(host)

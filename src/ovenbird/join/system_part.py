@@ -134,20 +134,25 @@ def _require_no_workloads() -> None:
         )
 
 
-def files(python: str) -> dict[Path, str]:
-    """Return all files of the system's part with their texts, for an installation that has this Python."""
+def files(python: str, home: Path = OWN, units: Path = UNITS) -> dict[Path, str]:
+    """Return all files of the system's part with their texts. The Debian package is built from these, too."""
     source = _source()
-    found = {OWN / "bin" / path.name: path for path in sorted(source.iterdir()) if path.is_file() and not path.suffix}
-    found |= {UNITS / path.name: path for path in sorted(source.glob("*.service"))}
-    texts = {path: _placed(origin.read_text("utf-8"), python) for path, origin in found.items()}
+    found = {home / "bin" / path.name: path for path in sorted(source.iterdir()) if path.is_file() and not path.suffix}
+    found |= {units / path.name: path for path in sorted(source.glob("*.service"))}
+    texts = {path: _placed(origin.read_text("utf-8"), python, home) for path, origin in found.items()}
     left_alone = (source / "left-alone.conf").read_text("utf-8")
     for line in (source / "left-alone.units").read_text("utf-8").splitlines():
         unit, marker = line.split()
-        texts[UNITS / f"{unit}.service.d" / "ovenbird.conf"] = left_alone.replace("@FILE@", marker)
-    texts[OCF_AGENT] = texts.pop(OWN / "bin" / "ocf-databases")
+        texts[units / f"{unit}.service.d" / "ovenbird.conf"] = left_alone.replace("@FILE@", marker)
+    texts[OCF_AGENT] = texts.pop(home / "bin" / "ocf-databases")
     texts[NEEDRESTART] = (source / "needrestart.conf").read_text("utf-8")
     texts[LOGROTATE] = (source / "logrotate.conf").read_text("utf-8")
     return texts
+
+
+def is_program(path: Path) -> bool:
+    """Return whether one of these files is executable."""
+    return path.parent.name == "bin" or path == OCF_AGENT
 
 
 def started_at_boot(texts: Mapping[Path, str]) -> list[str]:
@@ -197,8 +202,8 @@ def _source() -> Path:
     return PACKAGED if PACKAGED.is_dir() else CHECKOUT
 
 
-def _placed(text: str, python: str) -> str:
-    return text.replace(f"{OF_PACKAGE}/bin/python3", python).replace(str(OF_PACKAGE), str(OWN))
+def _placed(text: str, python: str, home: Path = OWN) -> str:
+    return text.replace(f"{OF_PACKAGE}/bin/python3", python).replace(str(OF_PACKAGE), str(home))
 
 
 def _kept_by_others() -> bool:
@@ -223,7 +228,7 @@ def missing(packages: Sequence[str]) -> Iterator[str]:
 
 def _write(texts: Mapping[Path, str]) -> None:
     for path, text in texts.items():
-        (write_program if path.is_relative_to(OWN) or path == OCF_AGENT else write_public)(path, text)
+        (write_program if is_program(path) else write_public)(path, text)
 
 
 def install(packages: tuple[str, ...]) -> None:

@@ -1,0 +1,1 @@
+"""What scripts/package runs. None of it is installed."""
