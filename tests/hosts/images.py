@@ -45,14 +45,18 @@ def root_of(release: str) -> Path:
 
 def root_with(release: str, *packages: str) -> Path:
     """Return the same with further packages, as apt leaves them on a system where nothing has started since."""
-    base = root_of(release)
+    return _with_packages(root_of(release), *packages)
+
+
+def _with_packages(base: Path, *packages: str) -> Path:
     name = f"{base.name}-{hashlib.sha256(' '.join(packages).encode()).hexdigest()[:12]}"
     return made_from(base, name, lambda root: [[*_apt(root), "install", "--yes", "--no-install-recommends", *packages]])
 
 
-def root_with_all(release: str) -> Path:
-    """Return the same with all that Ovenbird and its tests need."""
-    return root_with(release, *needed())
+def root_with_all(release: str, *further: str) -> Path:
+    """Return the same with all that Ovenbird and its tests need, and with further packages."""
+    root = root_with(release, *needed())
+    return _with_packages(root, *further) if further else root
 
 
 def root_to_upgrade(release: str, newer: str) -> Path:
