@@ -6,14 +6,20 @@ import fcntl
 import hashlib
 import os
 import platform
+import re
 import shutil
 import subprocess
 import sys
 import tomllib
+from collections.abc import Iterator
+from importlib.metadata import Distribution
 from pathlib import Path
 
-CHECKOUT = Path(__file__).resolve().parents[1]
+from tools.version import CHECKOUT
+
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ovenbird-package"
+APACHE = "The Apache License 2.0 is in /usr/share/common-licenses/Apache-2.0."
+_LICENSE = re.compile("LICEN[CS]E|COPYING|NOTICE")
 _PIP_S = 1800
 
 
@@ -34,3 +40,25 @@ def installed(python: str) -> Path:
             subprocess.run([*pip, "--target", partial, "--constraint", pins, *options], check=True, timeout=_PIP_S)
             partial.rename(site)
     return site
+
+
+def oldest_libc(site: Path) -> str:
+    """Return the oldest glibc with which all of these libraries work."""
+    wheels = [re.findall(r"manylinux_2_(\d+)_", path.read_text("utf-8")) for path in site.glob("*.dist-info/WHEEL")]
+    return f"2.{max((min(map(int, minors)) for minors in wheels if minors), default=17)}"
+
+
+def licenses(site: Path) -> Iterator[str]:
+    """Yield the name and the license texts of each library, for the package's copyright file."""
+    for directory in sorted(site.glob("*.dist-info")):
+        metadata = Distribution.at(directory).metadata
+        title = f"{metadata['Name']} {metadata['Version']}"
+        files = sorted(path for path in directory.rglob("*") if path.is_file() and _LICENSE.match(path.name))
+        if not files:
+            raise SystemExit(f"{title} cannot be bundled: {directory} has no license file")
+        yield "\n\n".join([f"{title}\n{'=' * len(title)}", *map(_license, files)])
+
+
+def _license(file: Path) -> str:
+    text = file.read_text("utf-8").strip()
+    return APACHE if text.split()[:4] == ["Apache", "License", "Version", "2.0,"] else text

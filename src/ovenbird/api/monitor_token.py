@@ -24,7 +24,7 @@ def is_monitors(shown: str, file: Path) -> bool:
 
 def token_hint(file: Path) -> str:
     """Return what to do for a monitor that is not known."""
-    return f"send `Authorization: Bearer TOKEN` with what {file} on this host holds; docs/watch.md makes one"
+    return f"send `Authorization: Bearer TOKEN` with what {file} on this host holds; see `ovenbird docs watch`"
 
 
 def shown_token(request: Request) -> str:

@@ -15,8 +15,13 @@ def completion(shell: str) -> None:
 
     It completes commands, options, objects, hosts, labs and drills.
     """
+    click.echo(script(shell))
+
+
+def script(shell: str) -> str:
+    """Return the completion script of a shell."""
     from ovenbird.cli.main import cli
 
     found = get_completion_class(shell)
     assert found is not None
-    click.echo(found(cli, {}, "ovenbird", "_OVENBIRD_COMPLETE").source())
+    return found(cli, {}, "ovenbird", "_OVENBIRD_COMPLETE").source()

@@ -17,6 +17,7 @@ from typing import Any, ClassVar
 import click
 from click.core import ParameterSource
 
+from ovenbird import __version__
 from ovenbird.cli.completion import complete_contexts, complete_labs
 from ovenbird.cli.output import report_bug, report_error
 from ovenbird.cli.servers import Servers
@@ -118,6 +119,7 @@ class LazyGroup(click.Group):
         "lab": ("ovenbird_lab.cli.lab:lab", "Run a whole cluster on this machine."),
         "drill": ("ovenbird_lab.cli.drill:drill", "Break things on purpose and measure."),
         "agent": ("ovenbird.cli.agent:agent", "Run this host's agent."),
+        "docs": ("ovenbird.cli.docs:docs", "Print a page of the documentation; without PAGE, list them."),
         "example": ("ovenbird.cli.example:example", "Print an example file; without NAME, list them."),
         "completion": ("ovenbird.cli.completion_script:completion", "Print the completion script of a shell."),
         "version": ("ovenbird.cli.version:version", "Print the version."),
@@ -199,7 +201,7 @@ class LazyGroup(click.Group):
     metavar="FILE",
     help="Ask a file that `ovenbird bundle` has made: status, check, events, get, graph, gateway, host.",
 )
-@click.version_option(package_name="ovenbird", message="ovenbird %(version)s")
+@click.version_option(__version__, message="ovenbird %(version)s")
 @click.pass_context
 def cli(
     ctx: click.Context, servers: tuple[str, ...], lab: str | None, context: str | None, bundle: Path | None

@@ -19,7 +19,8 @@ Data goes to stdout, talk to stderr. With `-o json` or `-o yaml`, stdout holds e
 fails, that document is `{"error": {code, message, subject, evidence, hint, exit_status, problems}}`. Usage errors are
 always text on stderr. Colours are used on terminals only, and not with `NO_COLOR` set.
 
-Completion: `eval "$(_OVENBIRD_COMPLETE=bash_source ovenbird)"` (also `zsh_source`, `fish_source`).
+The Debian package installs this reference as `man ovenbird`, and completion for bash, zsh and fish. Without it:
+`eval "$(ovenbird completion bash)"`.
 """
 
 

@@ -1,0 +1,87 @@
+"""Each build's version sorts after the previous one's: for dpkg, for pip and for the agents."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+from packaging.version import Version
+from tests.waiting import eventually_sync
+from tools.version import build_version
+
+from ovenbird.model.versions import is_older
+
+TIME_S = 1_700_000_000
+
+
+def git(root: Path, *words: str | Path, time_s: int = TIME_S) -> None:
+    who = ("-c", "user.name=a", "-c", "user.email=a@example.org")
+    environment = {"PATH": os.environ["PATH"], "GIT_COMMITTER_DATE": f"{time_s} +0900"}
+    subprocess.run(["git", "-C", root, *who, *words], env=environment, check=True, capture_output=True, timeout=60)
+
+
+def commit(root: Path, time_s: int) -> str:
+    git(root, "add", ".")
+    git(root, "commit", "--allow-empty", "--message=change", time_s=time_s)
+    return build_version(root)
+
+
+def assert_ascending(*versions: str) -> None:
+    for older, newer in pairwise(versions):
+        assert str(Version(newer)) == newer
+        assert Version(older) < Version(newer)
+        assert is_older(older, newer)
+        subprocess.run(["dpkg", "--compare-versions", f"{older}+deb13", "lt", f"{newer}+deb12"], check=True, timeout=60)
+
+
+@pytest.fixture
+def root(tmp_path: Path) -> Path:
+    made = tmp_path / "checkout"
+    (made / "src/ovenbird").mkdir(parents=True)
+    (made / "src/ovenbird/__init__.py").write_text('__version__ = "0.1.0"\n')
+    (made / "src/ovenbird/other.py").touch()
+    git(made, "init")
+    commit(made, TIME_S)
+    return made
+
+
+def test_later_commits_sort_later_also_in_the_same_second_or_with_a_clock_that_is_behind(root: Path):
+    first = build_version(root)
+    assert first == "0.1.0.20231114221320"
+    later = [commit(root, TIME_S + offset_s) for offset_s in (0, 0, -3600, 1)]
+    assert_ascending("0.1.0", first, *later, "0.1.1")
+
+
+def test_an_edit_and_a_deletion_sort_after_the_commit_and_a_rebuild_keeps_the_version(root: Path):
+    clean = build_version(root)
+    (root / "notes.txt").touch()
+    assert build_version(root) == clean
+    (root / "src/ovenbird/new.py").touch()
+    edited = build_version(root)
+
+    def is_next_second() -> bool:
+        (root / "notes.txt").touch()
+        return int((root / "notes.txt").stat().st_ctime) > int((root / "src/ovenbird/new.py").stat().st_ctime)
+
+    eventually_sync(is_next_second, within_s=5)
+    assert build_version(root) == edited
+    (root / "src/ovenbird/other.py").unlink()
+    assert_ascending(clean, edited, build_version(root))
+
+
+def test_a_shallow_clone_and_an_archive_have_their_commits_version(root: Path, tmp_path: Path):
+    version = commit(root, TIME_S + 60)
+    git(tmp_path, "clone", "--depth=1", root.as_uri(), "shallow")
+    assert build_version(tmp_path / "shallow") == version
+
+    git(root, "archive", "--prefix=archive/", "--output", tmp_path / "archive.tar", "HEAD")
+    commit(root, TIME_S + 120)
+    subprocess.run(
+        ["tar", "-xf", tmp_path / "archive.tar", "-C", root], check=True, timeout=60
+    )  # in another repository
+    assert build_version(root / "archive") == version
+    (root / "archive/src/ovenbird/other.py").touch()
+    assert_ascending(version, build_version(root / "archive"))

@@ -1,0 +1,40 @@
+"""Where Ovenbird's messages, units and examples refer to its documentation."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+ROOT = Path(__file__).parents[1]
+BY_COMMAND = re.compile(r"ovenbird docs ([a-z][\w/#-]*)")
+BY_FILE = re.compile(r"[\w/-]+\.md\b(?:#[\w-]+)?")
+
+
+def messages() -> Iterator[tuple[Path, str]]:
+    """Yield the strings of the product that users may see: all but the docstrings of what is no command."""
+    for path in sorted((ROOT / "src/ovenbird").rglob("*.py")):
+        text = path.read_text("utf-8")
+        if ".md" not in text and "ovenbird docs" not in text:
+            continue
+        nodes = list(ast.walk(ast.parse(text)))
+        unseen = {node.value for node in nodes if isinstance(node, ast.Expr)}
+        unseen -= {getattr(node.body[0], "value", None) for node in nodes if _is_command(node)}
+        for node in nodes:
+            if isinstance(node, ast.Constant) and isinstance(node.value, str) and node not in unseen:
+                yield path.relative_to(ROOT), node.value
+
+
+def _is_command(node: ast.AST) -> bool:
+    return isinstance(node, ast.FunctionDef) and any(
+        re.match(r"\w+\.(command|group)\b", ast.unparse(one)) for one in node.decorator_list
+    )
+
+
+def references() -> set[str]:
+    """Return every page and section that is named, as `ovenbird docs` takes it."""
+    files = [path for name in ("packaging", "examples") for path in (ROOT / name).rglob("*") if path.is_file()]
+    texts = [text for _, text in messages()] + [path.read_text("utf-8") for path in files if path.suffix != ".pyc"]
+    named = {one for text in texts for one in (*BY_COMMAND.findall(text), *BY_FILE.findall(text))}
+    return {one.removeprefix("/usr/share/doc/ovenbird/") for one in named}
