@@ -59,6 +59,11 @@ def root_with_all(release: str, *further: str) -> Path:
     return _with_packages(root, *further) if further else root
 
 
+def root_with_ifupdown() -> Path:
+    """Return Debian 12 with what a host needs to have its address on an OVS bridge of its own."""
+    return root_with("bookworm", "ifupdown", "openvswitch-switch")
+
+
 def root_to_upgrade(release: str, newer: str) -> Path:
     """Return the same with all that Ovenbird needs, whose apt has the packages to make it a newer release."""
     base = root_with_all(release)
@@ -134,5 +139,5 @@ def _run(words: list[str]) -> None:
 if __name__ == "__main__":
     from tests.hosts.checkout import root_with_tools
 
-    root_of("bookworm")
+    root_with_ifupdown()
     root_with_tools("trixie")

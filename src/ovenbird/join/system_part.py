@@ -22,6 +22,7 @@ from ovenbird.join.key_files import write_program, write_public
 from ovenbird.join.this_host import bad_host
 from ovenbird.model.errors import Problem, Refused, Unavailable
 from ovenbird.model.problems import first_few
+from ovenbird.process.unit import unit_of
 
 PACKAGED = Path(__file__).parents[1] / "packaging"
 CHECKOUT = Path(__file__).parents[3] / "packaging"
@@ -34,6 +35,7 @@ NEEDRESTART = Path("/etc/needrestart/conf.d/ovenbird.conf")
 LOGROTATE = Path("/etc/logrotate.d/ovenbird")
 OCF_AGENT = Path("/usr/lib/ocf/resource.d/ovenbird/databases")
 AGENT = "ovenbird.service"
+START_SWITCH = "ovenbird-switch.conf"
 RELEASES = ("12", "13")
 """Of Debian."""
 _SYSTEMD = Path("/run/systemd/system")
@@ -59,13 +61,15 @@ class Lack:
 
     def steps(self) -> list[str]:
         """Return what `bring` will do, for people."""
-        left_alone = sorted(path.parent.name.partition(".")[0] for path in self.files if _is_drop_in(path))
+        drop_ins = list(filter(_is_drop_in, self.files))
+        left_alone = sorted(path.parent.name.partition(".")[0] for path in drop_ins if path.name != START_SWITCH)
         told = {
             "install Debian's packages": self.packages,
             "keep Debian's units from what Ovenbird runs:": left_alone,
             f"write to {UNITS}:": [path.name for path in self.files if path.parent == UNITS],
             "write": [str(path) for path in self.files if path in (NEEDRESTART, LOGROTATE, OCF_AGENT)],
             f"write to {OWN}/bin:": [path.name for path in self.files if path.is_relative_to(OWN)],
+            "start Open vSwitch with": [path.parent.stem for path in drop_ins if path.name == START_SWITCH],
             "start at boot:": self.units,
         }
         return [f"{what} {', '.join(names)}" for what, names in told.items() if names]
@@ -140,10 +144,16 @@ def files(python: str, home: Path = OWN, units: Path = UNITS) -> dict[Path, str]
     found = {home / "bin" / path.name: path for path in sorted(source.iterdir()) if path.is_file() and not path.suffix}
     found |= {units / path.name: path for path in sorted(source.glob("*.service"))}
     texts = {path: _placed(origin.read_text("utf-8"), python, home) for path, origin in found.items()}
+    template = (source / "daemon.unit").read_text("utf-8")
+    for line in (source / "daemon.units").read_text("utf-8").splitlines():
+        daemon, description = line.split(maxsplit=1)
+        texts[units / unit_of(daemon)] = template.replace("@NAME@", daemon).replace("@DESCRIPTION@", description)
     left_alone = (source / "left-alone.conf").read_text("utf-8")
     for line in (source / "left-alone.units").read_text("utf-8").splitlines():
         unit, marker = line.split()
         texts[units / f"{unit}.service.d" / "ovenbird.conf"] = left_alone.replace("@FILE@", marker)
+    for unit in ("multi-user.target", "ovs-vswitchd.service"):
+        texts[units / f"{unit}.d" / START_SWITCH] = (source / "start-switch.conf").read_text("utf-8")
     texts[OCF_AGENT] = texts.pop(home / "bin" / "ocf-databases")
     texts[NEEDRESTART] = (source / "needrestart.conf").read_text("utf-8")
     texts[LOGROTATE] = (source / "logrotate.conf").read_text("utf-8")

@@ -23,6 +23,7 @@ from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.explain import did_you_mean, name_hint
 from ovenbird.model.layout import Layout
 from ovenbird.model.names import NAME_PATTERN
+from ovenbird.plan.host.switch import MARK, provider_bridge
 
 PROGRAMS = {
     "ovn-northd": "ovn-central",
@@ -78,7 +79,7 @@ def look(name: str, address: str, uplinks: Mapping[str, str]) -> tuple[ThisHost 
             problems.append(Problem(message=message, hint=did_you_mean(link, links.keys() - {"lo"})))
         elif (bridge := links[link].get("master", _OWN_MASTER)) != _OWN_MASTER:
             message = f"{link} belongs to {bridge}, so Open vSwitch cannot take it for {physnet}"
-            hint = f'give another interface, or a cable to {bridge}: see "A host with a Linux bridge" in install.md'
+            hint = f'give another interface, or a veth pair to {bridge}: see "A host with a bridge" in install.md'
             problems.append(Problem(message=message, hint=hint))
     if problems:
         return None, problems
@@ -96,6 +97,7 @@ def obstacles(host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> I
         yield Problem(message="packages are missing", hint=f"apt install {' '.join(sorted(unknown))}")
     if "openvswitch-switch" not in missing:  # its tools read databases
         yield from _foreign(layout)
+        yield from _uplinks_in_use(host.uplinks, layout)
     ports = sorted({DOOR_PORT, *(port for database in Database for port in database.ports)})
     taken = [port for port in ports if _is_taken(host.address, port)]
     if taken:
@@ -115,6 +117,18 @@ def _foreign(layout: Layout) -> Iterator[Problem]:
         elif database is Database.NB and _asked("ovsdb-tool", "query", str(file), _ROWS) != _NO_ROWS:
             hint = f"move {file} away; `ovenbird import` takes them over from there, once there is a cluster"
             yield Problem(message=f"this host has networks of another OVN in {file}", hint=hint)
+
+
+def _uplinks_in_use(uplinks: Mapping[str, str], layout: Layout) -> Iterator[Problem]:
+    """Yield uplinks that are part of an OVS bridge of the operator's: an interface cannot be in two bridges."""
+    vsctl = ("ovs-vsctl", "--timeout=5", f"--db={layout.ovs_socket}")
+    for physnet, link in uplinks.items():
+        bridge = link if _runs(*vsctl, "br-exists", link) else _output(*vsctl, "iface-to-br", link)
+        is_ours = _runs(*vsctl, "get", "Port", link, f"external_ids:{MARK}")
+        if bridge not in ("", provider_bridge(physnet)) and not is_ours:
+            message = f"{link} is part of the OVS bridge {bridge}, so it cannot be the uplink of {physnet}"
+            hint = f'give another interface, or a veth pair to {bridge}: see "A host with a bridge" in install.md'
+            yield Problem(message=message, hint=hint)
 
 
 def _address(links: Mapping[str, Mapping[str, Any]], problems: list[Problem]) -> str:
@@ -149,6 +163,12 @@ def _is_taken(address: str, port: int) -> bool:
 def _runs(*words: str) -> bool:
     done = subprocess.run(words, capture_output=True, timeout=_COMMAND_S, check=False, env=_environment())
     return done.returncode == 0
+
+
+def _output(*words: str) -> str:
+    """Return what a command prints; nothing if it fails."""
+    done = subprocess.run(words, capture_output=True, text=True, timeout=_COMMAND_S, check=False, env=_environment())
+    return done.stdout.strip()
 
 
 def _asked(*words: str) -> Any:

@@ -85,6 +85,11 @@ class Layout:
         return self.root / "run/ovenbird/handed-over"
 
     @property
+    def hold_tunnels(self) -> Path:
+        """There from a boot until the tunnels have been opened; `packaging/open-vswitch` creates it."""
+        return self.root / "run/ovenbird/hold-tunnels"
+
+    @property
     def ovn_run(self) -> Path:
         """Sockets and pid files of OVN's daemons."""
         return self.root / "run/ovn"

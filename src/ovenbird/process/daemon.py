@@ -176,10 +176,11 @@ async def start(spec: DaemonSpec) -> Running:
     for path in (spec.pidfile, spec.log, Path(spec.control)):
         path.parent.mkdir(parents=True, exist_ok=True)
     command = ("nice", "-n", str(spec.niceness), *spec.command_line())
-    if unit.are_wanted():
-        runs, stop = lambda: find(spec) is not None, _stop_command(spec)
-        await unit.start(spec.name, command, env=spec.env, stop=stop, runs=runs, timeout_s=START_TIMEOUT_S)
-    else:
+    runs, stop = lambda: find(spec) is not None, _stop_command(spec)
+    in_unit = unit.are_wanted() and await unit.start(
+        spec.name, command, env=spec.env, stop=stop, runs=runs, timeout_s=START_TIMEOUT_S
+    )
+    if not in_unit:
         open_files.allow(os.getpid())  # the daemon inherits it
         await run(*command, timeout_s=START_TIMEOUT_S, env=spec.env)
     async with asyncio.timeout(START_TIMEOUT_S):

@@ -1,18 +1,19 @@
-"""Runs a daemon as a systemd unit of its own: `ovenbird-ovs-vswitchd.service` and the like.
+"""Runs a daemon in a systemd unit of its own: `ovenbird-ovn-northd.service` and the like.
 
-So systemctl(1) shows it, the journal has its log, and nothing that is done to the agent's unit touches it. Such a unit
-has no file: systemd-run(1) makes it with each start. Who keeps the daemon is the supervisor, here as elsewhere; a unit
-that somebody stops is started again by it. Only the agent's own unit asks for this, by an environment variable.
+So systemctl(1) shows it, the journal has its log, and nothing that is done to the agent's unit touches it. The unit
+files are installed with Ovenbird (`packaging/daemon.unit`) and run a script that is written here before each start.
+The supervisor restarts a daemon, here as elsewhere. The agent's own unit enables this, by an environment variable.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-import re
+import shlex
 import time
 from collections.abc import Callable, Mapping, Sequence
-from enum import Enum
+from dataclasses import dataclass
+from pathlib import Path
 
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.process.command import CommandFailed, run
@@ -20,22 +21,25 @@ from ovenbird.process.command import CommandFailed, run
 ASKED_BY = "OVENBIRD_DAEMON_UNITS"
 JOURNAL = ("-vsyslog:info", "--syslog-method=unix:/dev/log")
 """Options of Open vSwitch's daemons: syslog(3) would make them wait for a journal that hangs."""
-PROPERTIES = (
-    "Type=forking",  # the main process is the one that systemd inherits: the daemon's own monitor
-    # As in ovenbird.service; Debian's own units of Open vSwitch set the same.
-    "LimitNOFILE=1048576",
-    "OOMScoreAdjust=-900",
-    "TasksMax=infinity",
-    # Units stop in the opposite order: first who uses the network, the handover, and the agent, which would start it.
-    "Before=network.target ovenbird.service ovenbird-handover.service",
-    "IgnoreOnIsolate=yes",
-    "TimeoutStartSec=infinity",  # a large database takes its time, and is adopted then
-    "TimeoutStopSec=15",
-)
+STARTED_AT_BOOT = frozenset({"ovsdb-server", "ovs-vswitchd"})
+"""Daemons that start before the agent, and whose unit files therefore contain the command."""
+SCRIPTS = Path("/run/ovenbird/daemons")
+RUNTIME_UNITS = Path("/run/systemd/system")
 POLL_S = 0.05
 STOP_S = 30.0
 HOST_STOPS_S = 1.0
 LAST_LINES = 5
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class State:
+    """What systemd reports about a unit."""
+
+    is_loaded: bool
+    is_transient: bool
+    """Made by systemd-run(1), as earlier versions did. It hides the unit file for as long as it is loaded."""
+    is_active: bool
+    is_changing: bool
 
 
 def are_wanted(environ: Mapping[str, str] = os.environ) -> bool:
@@ -48,6 +52,18 @@ def unit_of(daemon: str) -> str:
     return f"ovenbird-{daemon}.service"
 
 
+def script(command: Sequence[str], env: Mapping[str, str], stop: Sequence[str]) -> str:
+    """Return the shell script that a unit runs with `start` or `stop`. Without a `stop` command it sends SIGTERM."""
+    exports = "".join(f"export {name}={shlex.quote(value)}\n" for name, value in env.items())
+    stopping = shlex.join(stop) or 'kill "$MAINPID"'
+    return (
+        f"{exports}case $1 in\n"
+        f"    start) exec {shlex.join(command)} ;;\n"
+        f'    stop) [ -z "$MAINPID" ] || {stopping} ;;\n'  # systemd also runs this after the daemon has exited
+        "esac\n"
+    )
+
+
 async def start(
     daemon: str,
     command: Sequence[str],
@@ -56,48 +72,60 @@ async def start(
     stop: Sequence[str],
     runs: Callable[[], bool],
     timeout_s: float,
-) -> None:
-    """Run a command that leaves a daemon behind, in the daemon's unit; return when the command has ended.
+) -> bool:
+    """Run a command that leaves a daemon behind, in the daemon's unit. Return False if that unit is not installed.
 
-    `stop` is a command that has the daemon end in order; empty where a signal does. `runs` tells whether the daemon is
-    there by now: somebody may have had systemd restart it. Raises `CommandFailed` with what the command has said,
-    `Timeout` or `TimeoutError`.
+    `runs` returns whether the daemon is there by now: somebody may have had systemd restart it. Raises `CommandFailed`
+    with the command's output, `Timeout` or `TimeoutError`.
     """
     unit, began_s = unit_of(daemon), time.time()
     async with asyncio.timeout(timeout_s):
-        while (state := await _state(unit)) is not State.FREE:
+        while (state := await _state(unit)).is_active or state.is_changing:
             if runs():
-                return
-            if state is State.LEFT:
+                return True
+            if not state.is_changing:  # some process is left
                 await run("systemctl", "stop", unit, timeout_s=STOP_S)
             await asyncio.sleep(POLL_S)
-    options = [f"--description={daemon}, kept by ovenbird.service", *(f"--property={one}" for one in PROPERTIES)]
-    if stop:  # no quotes, variables or the like: systemd 252 loses what has them when its units are loaded again
-        options.append(f"--property=ExecStop=-{' '.join(stop)}")
-        options.append("--property=KillSignal=SIGCONT")  # follows at once, while the daemon still does as it was told
-    options += [f"--setenv={name}={value}" for name, value in env.items()]
+    if daemon not in STARTED_AT_BOOT:
+        _write(SCRIPTS / daemon, script(command, env, stop))
+        if state.is_transient:
+            _write(RUNTIME_UNITS / f"{unit}.d" / "ovenbird.conf", _commands_of(daemon))
+    if state.is_transient or not state.is_loaded:  # systemd remembers the file of a transient unit that is gone
+        await run("systemctl", "daemon-reload", timeout_s=timeout_s)
+        if not (await _state(unit)).is_loaded:
+            return False
     try:
-        await run("systemd-run", "--quiet", "--collect", f"--unit={unit}", *options, *command, timeout_s=timeout_s)
+        await run("systemctl", "start", unit, timeout_s=timeout_s)
     except CommandFailed as error:
         while await _is_host_stopping():  # systemd starts nothing any more
             await asyncio.sleep(HOST_STOPS_S)
         said = f"{await _last_words(unit, began_s)}{error.evidence}"
         raise CommandFailed(tuple(command), error.status, said) from None
+    return True
 
 
-class State(Enum):
-    """What systemd does with a unit whose daemon does not run."""
+def _commands_of(daemon: str) -> str:
+    """Return a drop-in that replaces the old command line of a transient unit."""
+    sh = f"/bin/sh {SCRIPTS / daemon}"
+    return f"[Service]\nExecStart=\nExecStart={sh} start\nExecStop=\nExecStop=-{sh} stop\nKillSignal=SIGCONT\n"
 
-    FREE = "it can be started"
-    CHANGING = "systemd starts or stops it"
-    LEFT = "some process of it is left"
+
+def _write(file: Path, text: str) -> None:
+    file.parent.mkdir(parents=True, exist_ok=True)
+    new = file.with_suffix(".new")
+    new.write_text(text, encoding="utf-8")
+    new.rename(file)
 
 
 async def _state(unit: str) -> State:
-    shown = await run("systemctl", "show", "--property=ActiveState", "--property=Job", unit)
-    if re.search(r"^Job=[1-9]|=(de)?activating$", shown, re.MULTILINE):
-        return State.CHANGING
-    return State.LEFT if "ActiveState=active" in shown else State.FREE
+    shown = await run("systemctl", "show", "--property=LoadState,Transient,ActiveState,Job", unit)
+    values = dict(line.split("=", 1) for line in shown.splitlines())
+    return State(
+        is_loaded=values["LoadState"] in ("loaded", "masked"),  # a masked unit fails to start, as its author wants
+        is_transient=values["Transient"] == "yes",
+        is_active=values["ActiveState"] == "active",
+        is_changing=values.get("Job", "") not in ("", "0") or values["ActiveState"].endswith("activating"),
+    )
 
 
 async def _is_host_stopping() -> bool:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import logging
+import shutil
+
 from ovenbird.model.cluster import Cluster
+from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.switch import Datapath
 from ovenbird.process import allocator, precedence
@@ -10,6 +14,7 @@ from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.keys import tls_of, tls_options
 
+NOT_CONVERTED = "conf_db.not_converted"
 VSWITCH_SCHEMA = "/usr/share/openvswitch/vswitch.ovsschema"
 REALTIME_THREADS = {
     Datapath.SYSTEM: frozenset({"monitor"}),
@@ -19,7 +24,10 @@ REALTIME_THREADS = {
 main one, which forwards. Where the kernel forwards, the main one would keep it from a processor instead (ksoftirqd is
 an ordinary thread). Nor those whose work grows with what workloads send (handler, revalidator) or never ends (pmd)."""
 USERSPACE_ONLY = "--disable-system"
-"""Option of ovs-vswitchd that keeps it from the kernel's datapath."""
+"""Option of ovs-vswitchd that keeps it from the kernel's datapath. Its unit omits it: the operator's own bridges may
+use that datapath."""
+
+_log = logging.getLogger(__name__)
 
 
 def ovs_database(layout: Layout) -> DaemonSpec:
@@ -75,7 +83,17 @@ def _environment(layout: Layout) -> dict[str, str]:
 
 
 async def ensure_conf_db(layout: Layout) -> None:
-    """Make Open vSwitch's own database if there is none."""
-    if not layout.conf_db.exists():
-        layout.conf_db.parent.mkdir(parents=True, exist_ok=True)
-        await run("ovsdb-tool", "create", str(layout.conf_db), VSWITCH_SCHEMA)
+    """Create Open vSwitch's own database, or convert it to the installed schema and keep a copy, as ovs-ctl does."""
+    file = layout.conf_db.resolve()
+    if not file.exists() or file.stat().st_size == 0:  # a power loss can leave it empty
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.unlink(missing_ok=True)
+        await run("ovsdb-tool", "create", str(file), VSWITCH_SCHEMA)
+        return
+    try:
+        if (await run("ovsdb-tool", "needs-conversion", str(file), VSWITCH_SCHEMA)).strip() == "yes":
+            version = (await run("ovsdb-tool", "db-version", str(file))).strip()
+            shutil.copy2(file, f"{file}.backup{version}")
+            await run("ovsdb-tool", "convert", str(file), VSWITCH_SCHEMA)
+    except (OvenbirdError, OSError) as error:  # Open vSwitch also works with an older schema
+        _log.warning(NOT_CONVERTED, extra={"error": str(error)})

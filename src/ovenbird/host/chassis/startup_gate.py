@@ -2,9 +2,9 @@
 
 Open vSwitch brings its tunnels' BFD up by itself, so a gateway that came back would draw traffic that it has no flows
 for. Two means keep BFD down meanwhile. `flow-restore-wait` (ovs-vswitchd.conf.db(5), Open_vSwitch.other_config) makes
-ovs-vswitchd process no packet at all. Where the underlay itself goes through Open vSwitch that would also cut
-ovn-controller off from SB, and it installs no flows without SB; so there the tunnels' packets are dropped on the
-underlay's bridge, and everything else passes. What is dropped ends by itself if this agent does.
+ovs-vswitchd process no packet at all, on any bridge. Where the host's own traffic may go through Open vSwitch, only the
+tunnels are blocked instead (`host.chassis.tunnel_block`). A boot never waits: `packaging/open-vswitch` disables BFD
+before ovs-vswitchd starts, and leaves a file that asks for the block.
 
 A gateway is let go in two steps: first it hears the other gateways, then everybody. One that sees a workload's host
 before it sees the gateway that carries a router by now would take itself for the best that lives, and answer as well.
@@ -13,7 +13,7 @@ ovn-controller is paused until all of them are there.
 Without flows it is of no use to anybody, so it waits for them as long as it takes. A host with workloads of its own, or
 without other gateways, waits a few seconds only.
 And on a gateway that is not the only one the next ovs-vswitchd is told to wait as soon as this one works, so that
-one that its own monitor has started again, or the host's boot, is held as well. A running one does not read it again.
+one that its own monitor has restarted is held as well. A running one does not read it again.
 """
 
 from __future__ import annotations
@@ -23,15 +23,16 @@ import logging
 import math
 import re
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from ovenbird.host.chassis.pause import paused
 from ovenbird.host.chassis.switch import root_row
+from ovenbird.host.chassis.tunnel_block import FilterBlock, FlowBlock
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Replica, Transaction
-from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
+from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, MAPPINGS
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec, Running
@@ -43,13 +44,11 @@ LONGEST_S = 10.0
 """The longest wait for flows where no other gateway can carry on meanwhile."""
 POLL_S = 0.05
 RENEW_S = 3.0
-"""The flow that holds the tunnels is renewed so often."""
+"""The block of the tunnels is renewed this often."""
 BRIDGES_S = 3.0
 """How long a new ovs-vswitchd may take to have its bridges."""
 CALM_LOOKS = 4
 """The flows are complete when their number stayed the same this many times."""
-GENEVE = "udp,tp_dst=6081"
-COOKIE = "0x6f76656e"
 GATEWAYS_FIRST_S = 2.5
 """How long other gateways may take to be seen: BFD sends once a second while a session is down (RFC 5880, 6.8.3)."""
 SERVING = "ovenbird-serving"
@@ -78,12 +77,13 @@ class StartupGate:
         self._gateways = dict(gateways)
         self._renewed_s = 0.0
         self._narrowed = False
-        """Whether the tunnels are held by a flow."""
+        """Whether the tunnels are blocked, and everything else passes."""
         self._client = client
         self._replica = replica
         self._layout = layout
         self._controller = controller
         self._underlay_bridge = underlay_bridge
+        self._tunnels = FlowBlock(self._bridge(underlay_bridge)) if underlay_bridge else FilterBlock()
 
     async def prepare(self) -> None:
         """Have the next ovs-vswitchd wait, if conf.db still holds tunnels from before."""
@@ -109,41 +109,37 @@ class StartupGate:
         await self._client.transact(txn)
 
     async def narrow(self) -> None:
-        """Where the underlay goes through the switch: let all but the tunnels pass."""
+        """Block only the tunnels: after a boot, and where a waiting switch would stop the host's own traffic."""
         self._narrowed = False
-        if self._is_waiting and self._underlay_bridge:
-            began = time.monotonic()
-            while not self._narrowed:
-                try:
-                    await self._drop()
-                    self._narrowed = True
-                except OvenbirdError as error:
-                    # One that its own monitor has just started has no bridges yet; it drops everything meanwhile.
-                    if time.monotonic() - began > BRIDGES_S:
-                        _log.warning(SWITCH_NOT_HELD, extra={"error": str(error)})
-                        break
-                    await asyncio.sleep(POLL_S)
-            await self._set_wait(False)
-
-    async def _drop(self) -> None:
-        # The timeout opens the tunnels even if this agent dies now.
-        drop = f"cookie={COOKIE},priority=65000,hard_timeout={LONGEST_S:.0f},{GENEVE},actions=drop"
-        await run("ovs-ofctl", "add-flow", self._bridge(self._underlay_bridge), drop, timeout_s=5)
-        self._renewed_s = time.monotonic()
-
-    async def _renew(self) -> None:
-        if self._narrowed and time.monotonic() - self._renewed_s >= RENEW_S:
+        is_in_the_way = self._is_waiting and (self._underlay_bridge or self._has_other_bridges)
+        if not (is_in_the_way or self._layout.hold_tunnels.exists()):
+            return
+        began = time.monotonic()
+        while not self._narrowed:
             try:
-                await self._drop()
+                await self._tunnels.block()
+                self._narrowed, self._renewed_s = True, time.monotonic()
             except OvenbirdError as error:
-                _log.warning(SWITCH_NOT_HELD, extra={"error": str(error)})
+                # One that its own monitor has just started has no bridges yet; it drops everything meanwhile.
+                if time.monotonic() - began > BRIDGES_S:
+                    _log.warning(SWITCH_NOT_HELD, extra={"error": str(error)})
+                    break
+                await asyncio.sleep(POLL_S)
+        await self._set_wait(False)
+
+    async def _try_to_block(self, but: Iterable[str] = ()) -> None:
+        try:
+            await self._tunnels.block(but)
+            self._renewed_s = time.monotonic()
+        except OvenbirdError as error:
+            _log.warning(SWITCH_NOT_HELD, extra={"error": str(error)})
 
     async def release(self, held: Running | None) -> None:
         """Open the tunnels as soon as the switch has its flows and may serve; not at all if that process is gone.
 
         Without other gateways that can carry on it is opened after the longest time, whatever it has.
         """
-        if not (self._is_waiting or self._underlay_bridge):
+        if not (self._is_waiting or self._narrowed or self._underlay_bridge):
             return
         began = time.monotonic()
         is_spare = self._gateways and self._is_held and not self._has_workloads
@@ -152,7 +148,7 @@ class StartupGate:
             return
         if self._gateways and self._is_held:
             async with paused(self._controller):
-                await (self._open_to_gateways() if self._narrowed else self._open())
+                await (self._try_to_block(self._gateways.values()) if self._narrowed else self._open())
                 await self._see_gateways()
         await self._open()
         took_ms = round((time.monotonic() - began) * 1000)
@@ -166,22 +162,10 @@ class StartupGate:
             count = await self._flow_count()
             calm = calm + 1 if count == last and count > 0 else 0
             last = count
-            await self._renew()
+            if self._narrowed and time.monotonic() - self._renewed_s >= RENEW_S:
+                await self._try_to_block()
             await asyncio.sleep(POLL_S)
         return last
-
-    async def _open_to_gateways(self) -> None:
-        """Let the tunnels to the other gateways pass, and no others."""
-        allow = [
-            f"cookie={COOKIE},priority=65001,hard_timeout={LONGEST_S:.0f},{GENEVE},{field}={address},actions=NORMAL"
-            for address in self._gateways.values()
-            for field in (("ipv6_src", "ipv6_dst") if ":" in address else ("nw_src", "nw_dst"))
-        ]
-        try:
-            words = ("ovs-ofctl", "add-flows", self._bridge(self._underlay_bridge), "-")
-            await run(*words, stdin="".join(f"{flow}\n" for flow in allow), timeout_s=5)
-        except OvenbirdError as error:
-            _log.warning(SWITCH_NOT_HELD, extra={"error": str(error)})
 
     async def _see_gateways(self) -> None:
         """Return when BFD is up with the other gateways, or cannot be expected any more."""
@@ -202,15 +186,23 @@ class StartupGate:
         return frozenset(unseen)
 
     async def _open(self) -> None:
-        if self._underlay_bridge:
-            cookie = f"cookie={COOKIE}/-1"
-            await run("ovs-ofctl", "del-flows", self._bridge(self._underlay_bridge), cookie, timeout_s=5)
+        if self._narrowed or self._underlay_bridge:
+            await self._tunnels.open()
+        self._layout.hold_tunnels.unlink(missing_ok=True)
         if self._is_waiting:
             await self._set_wait(False)
 
     @property
     def _is_held(self) -> bool:
         return self._narrowed or not self._underlay_bridge
+
+    @property
+    def _has_other_bridges(self) -> bool:
+        """Whether there are bridges that are not OVN's: the operator may reach the host through one."""
+        root = root_row(self._replica)
+        mappings = root["external_ids"].get(MAPPINGS, "").split(",") if root is not None else ()
+        ours = {INTEGRATION_BRIDGE, *(mapping.partition(":")[2] for mapping in mappings)}
+        return any(row["name"] not in ours for row in self._replica.table("Bridge").values())
 
     @property
     def _has_workloads(self) -> bool:
