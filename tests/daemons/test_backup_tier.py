@@ -210,7 +210,7 @@ async def test_another_host_goes_on_with_all_that_was_written_and_the_first_foll
     assert await first.order("start") == 0
     await eventually(lambda: first.score() == 50, within_s=20)
     assert await first.switches() == 4
-    assert (first.layout.database_file(Database.NB).parent / "ovnnb_db.db.former-2").exists()
+    assert (first.layout.database_file(Database.NB).parent / "ovnnb_db.db.former-2").stat().st_mode & 0o777 == 0o600
 
 
 async def test_a_host_that_stood_still_takes_nothing_before_it_knows_that_it_is_active(hosts: list[Machine]) -> None:

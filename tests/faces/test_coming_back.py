@@ -37,7 +37,8 @@ async def test_a_token_helps_only_a_host_that_needs_it(tmp_path: Path) -> None:
     now, before = Authority.new("blue"), Authority.new("blue")
     keys = write_keys(tmp_path / "door", now, "c1", address)
     write_authority(keys, now)
-    service: Any = SimpleNamespace(cluster=Cluster(name="blue", hosts=(), declared=True, tls=str(keys)))
+    cluster = Cluster(name="blue", hosts=(), declared=True, tls=str(keys))
+    service: Any = SimpleNamespace(cluster=cluster, store=SimpleNamespace(synced=False))
     serving = asyncio.create_task(serve_tls(make_door(service, lambda *_: asyncio.sleep(0)), address, keys))
 
     def door(authority: Authority, invited: str = "h2") -> Door:

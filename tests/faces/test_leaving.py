@@ -2,20 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import json
-import random
 import ssl
 from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.waiting import eventually
+from tests.faces.joining import joinable
 
-from ovenbird.api.hosts.door import make_door
-from ovenbird.api.server import serve_tls
 from ovenbird.join.authority import Authority, new_key, request
 from ovenbird.join.key_files import write_host
 from ovenbird.model.cluster import DOOR_PORT, KEY_FILES
@@ -33,35 +29,17 @@ def ask_to_leave(address: str, trusted: Path, own: Path | None) -> Any:
     if own is not None:
         context.load_cert_chain(own / KEY_FILES[1], own / KEY_FILES[2])
     with contextlib.closing(HTTPSConnection(address, DOOR_PORT, timeout=10, context=context)) as connection:
-        connection.request("POST", "/v1/leave", json.dumps({"host": "h3"}))
+        connection.request("POST", "/v1/leave", json.dumps({"host": "g1", "force": True}))
         return json.loads(connection.getresponse().read())
 
 
-async def test_a_host_is_known_by_its_certificate(tmp_path: Path) -> None:
-    address = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.1"
-    authority = Authority.new("ours")
-    first = write_keys(tmp_path / "h1", authority, "h1", address)
-    second = write_keys(tmp_path / "h2", authority, "h2", "10.0.0.2")
-    strange = write_keys(tmp_path / "other", Authority.new("theirs"), "h2", "10.0.0.2")
-
-    async def remove(host: str, force: bool) -> Any:
-        return {"left": host}
-
-    service: Any = None  # what joins asks it, what leaves does not
-    serving = asyncio.create_task(serve_tls(make_door(service, remove), address, first))
-
-    async def asked(own: Path | None) -> Any:
-        return await asyncio.to_thread(ask_to_leave, address, first, own)
-
-    async def answers() -> bool:
-        with contextlib.suppress(ConnectionRefusedError):
-            return bool(await asked(second))
-        return False
-
-    await eventually(answers, within_s=10)
-    assert await asked(second) == {"left": "h2"}
-    assert (await asked(None))["error"]["code"] == "no_certificate"
-    with pytest.raises((ssl.SSLError, ConnectionError)):
-        await asked(strange)
-    serving.cancel()
-    await asyncio.gather(serving, return_exceptions=True)
+def test_a_host_is_known_by_its_certificate(tmp_path: Path) -> None:
+    with joinable(tmp_path) as site:
+        keys = site.tier.layout("c1").keys
+        own = write_keys(tmp_path / "n1", site.authority, "n1", "10.0.0.2")
+        strange = write_keys(tmp_path / "other", Authority.new("theirs"), "n1", "10.0.0.2")
+        assert ask_to_leave(site.address, keys, None)["error"]["code"] == "no_certificate"
+        with pytest.raises((ssl.SSLError, ConnectionError)):
+            ask_to_leave(site.address, keys, strange)
+        assert ask_to_leave(site.address, keys, own)["left"]["host"] == "n1"
+        assert (site.roles("n1"), site.roles("g1")) == (None, ["gateway"])

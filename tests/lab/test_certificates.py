@@ -33,6 +33,7 @@ from tests.waiting import eventually_sync
 from ovenbird.api.client import Client
 from ovenbird.join.authority import Authority, new_key, read_certificate, request
 from ovenbird.join.key_files import read_authority, write_host
+from ovenbird.join.token import read_token
 from ovenbird.model.cluster import Database
 from ovenbird.plan.cluster.certificates import DAY_S
 from ovenbird.process.schemas import SCHEMAS
@@ -366,6 +367,7 @@ def test_the_authority_is_replaced_while_everything_goes_on(pair: Lab) -> None:
     ovenbird(first, "access", "add", "anna", "--role", "read").checked(subject="access")
     with busy(pair, "second"):
         told = first.run(words, timeout_s=200).checked(subject="rotate-ca").stderr  # it goes on from there
+    assert "Prometheus" in told
     assert "anna: whoever of them has not used the cluster meanwhile needs a new token" in told
     assert stranger.wait(timeout=20) != 0, "its connection has ended"
     stranger.stdout.close()
@@ -397,8 +399,12 @@ def test_the_sites_own_authority_takes_its_place(pair: Lab) -> None:
     certificate, key = own_authority_of(first)[1::2]
     wrong = ovenbird(first, "cert", "rotate-ca", "--ca-cert", certificate, "--ca-key", f"{KEYS}/host-key.pem")
     assert (wrong.status, "the key is not that of the certificate" in wrong.stderr) == (2, True)
+    unused = read_token(token(pair, "n2"))
     with pinging(pair):
         told = asked(first, "cert", "rotate-ca", "--ca-cert", certificate, "--ca-key", key)["certificates"]
+    body = json.dumps({"host": "n2", "secret": unused.secret, "request": request(new_key(), "n2"), "settings": {}})
+    joined = first.run(["curl", "-sSk", "-d", body, f"https://{ADDRESS['c1']}:6660/v1/join"]).checked(subject="curl")
+    assert json.loads(joined.stdout)["error"]["code"] == "token_unknown"
     assert {one["host"]: one["issuer"] for one in told} == {"c1": "O=Network", "n1": "O=Network"}
     cut_all_connections(pair)
     eventually_sync(lambda: is_healthy(pair, 2), within_s=30, every_s=0.5)

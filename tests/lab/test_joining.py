@@ -94,6 +94,8 @@ def test_three_hosts_become_one_encrypted_cluster(bare: Lab) -> None:
     hosts = asked(third, "get", "hosts")["objects"]
     assert [one["name"] for one in hosts] == ["c1", "c2", "c3"]
     assert {one["issuer"] for one in asked(third, "cert", "list")["certificates"]} == {"O=Network"}
+    invitations = ["ovsdb-client", "dump", "unix:/run/ovenbird/db.sock", "Ovenbird", "Invitation", "host"]
+    eventually_sync(lambda: not {"c2", "c3"} & set(first.run(invitations).checked().stdout.split()), within_s=10)
 
 
 def own_authority_of(node: Node) -> list[str]:
@@ -170,6 +172,7 @@ def test_settings_of_hosts_change_everywhere_by_one_command(bare: Lab) -> None:
     first.run([OVENBIRD, "apply", "-f", "-"], stdin=declared).checked(subject="apply")
     files = [node.path("/var/lib/ovenbird/cluster.yaml") for node in bare.nodes.values()]
     eventually_sync(lambda: all("weight: 7" in file.read_text() for file in files), within_s=30)
+    assert {file.stat().st_mode & 0o777 for file in files} == {0o600}, "it may have BGP passwords"
     eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
     moved = first.run([OVENBIRD, "apply", "-f", "-", "-o", "json"], stdin=declared.replace("0.4", "0.44"))
     assert "address of a host cannot change" in moved.stdout
@@ -295,6 +298,7 @@ def test_a_central_host_leaves_alive_and_another_one_dead(bare: Lab) -> None:
     assert done.endswith("c3 has left the cluster\n")
     assert members(bare) == on_all("c1", "c2")
     eventually_sync(lambda: not third.pids().keys() - {"ovs-vswitchd", "ovsdb-server"}, within_s=30)
+    assert not third.path("/etc/ovenbird/tls/ca-key.pem").exists()
     enter(third, "join", token(bare, "c3"))
     eventually_sync(lambda: members(bare) == on_all("c1", "c2", "c3"), within_s=60, every_s=0.5)
     eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)

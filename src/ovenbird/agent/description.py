@@ -17,7 +17,7 @@ from ovenbird.central.port_filter import open_ports
 from ovenbird.central.retiring import retiring
 from ovenbird.host.chassis.daemons import ovn_controller
 from ovenbird.join.encrypted import goes_by_file
-from ovenbird.join.key_files import write_public
+from ovenbird.join.key_files import delete_authority_key, write_secret
 from ovenbird.join.renewal import told
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.cluster_file import ClusterFile, parse_cluster, render_cluster
@@ -33,6 +33,7 @@ from ovenbird.process.keys import tls_of
 
 DESCRIPTION_CHANGED = "description.changed"
 HOST_LEFT = "host.left"
+CA_KEY_DELETED = "authority.key_given_up"
 DESCRIPTION_ODD = "description.odd"
 FAREWELL_S = 5.0
 ASK_S = 10.0
@@ -57,7 +58,9 @@ def read_description(layout: Layout, given: Path | None = None) -> ClusterFile:
             hint="`ovenbird init` makes one, `ovenbird join TOKEN` joins one; or write the description to that file",
         ) from None
     except OSError as error:
-        raise UserError(f"cannot read the cluster description {path}: {error.strerror}", subject=str(path)) from error
+        message = f"cannot read the cluster description {path}: {error.strerror}"
+        hint = "run the command with sudo" if isinstance(error, PermissionError) else ""
+        raise UserError(message, subject=str(path), hint=hint) from error
     found = parse_cluster(text, file=str(path))
     cluster = replace(found.cluster, declared=declared)
     return replace(found, cluster=replace(cluster, access=read_access(layout)) if cluster.names_hosts else cluster)
@@ -68,6 +71,8 @@ async def leave(cluster: Cluster, host: Host, layout: Layout) -> None:
 
     Open vSwitch goes on: the host's own address may be on it. Databases serve until the others do without them.
     """
+    if delete_authority_key(layout.keys):  # first: the rest may take long, or be interrupted
+        _log.warning(CA_KEY_DELETED)
     controller = replace(ovn_controller(cluster, layout, is_gateway=False), exit_command=("exit",))
     with suppress(Timeout):
         await daemon.stop(controller)  # which takes the chassis and its tunnels away (ovn-controller(8))
@@ -138,7 +143,7 @@ class Description:
         """Whether that is another cluster than this agent runs for; then the copy says so."""
         if found == self._cluster:
             return False
-        write_public(self._layout.known_cluster, render_cluster(found))
+        write_secret(self._layout.known_cluster, render_cluster(found))
         _log.warning(DESCRIPTION_CHANGED, extra={"hosts": [host.name for host in found.hosts]})
         return True
 

@@ -45,12 +45,14 @@ from ovenbird.api.running import guarded, reported_interfaces, require_no_guest
 from ovenbird.api.trace import CALL_S, Tracer
 from ovenbird.api.upgrade import upgrade_calls
 from ovenbird.controller.declared.journal import Asker, asker
+from ovenbird.controller.declared.proposals import Guard
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import UserError
 from ovenbird.model.objects import KINDS, Key
 from ovenbird.model.schema import json_schema
-from ovenbird.plan.admission.hosts import HOST_KINDS
+from ovenbird.plan.admission.hosts import HOST_KINDS, check_remote
+from ovenbird.plan.declared.change import Admission
 from ovenbird.plan.declared.legs import router_of
 
 READ_S = 10.0
@@ -82,7 +84,9 @@ class Api:
         interfaces = None if force else reported_interfaces(self._service)
         apply = partial(self._store.apply, documents, dry_run=dry_run, interfaces=interfaces)
         outcome = await self._addresses.probing(
-            lambda probed: guarded(self._service, lambda guard: apply(guard=guard, probed=probed), force=force)
+            lambda probed: guarded(
+                self._service, lambda guard: apply(guard=_authorized(guard), probed=probed), force=force
+            )
         )
         return await asyncio.to_thread(outcome_json, replace(outcome, warnings=(*outcome.warnings, *arithmetic)))
 
@@ -311,6 +315,20 @@ def _for_users(call: Call) -> Route:
         return await call.answering(request)
 
     return Route(call.path, asked, methods=list(call.methods or ()))
+
+
+def _authorized(guard: Guard | None) -> Guard | None:
+    """Return a guard that first checks the permissions of a remote user, which `force` does not override."""
+    by = asker.get()
+    if by is None or not by.address:
+        return guard
+
+    def check(admission: Admission) -> None:
+        check_remote(admission.changes)
+        if guard is not None:
+            guard(admission)
+
+    return check
 
 
 def _flag(body: dict[str, Any], name: str) -> bool:

@@ -190,10 +190,12 @@ class Lead:
 
 @dataclass(frozen=True, slots=True)
 class Invite:
-    """A host that may join, and for how long."""
+    """A host or witness that may join, and for how long. Without roles, the host's first join chooses them."""
 
     host: str
     valid_s: int = 24 * 3600
+    roles: list[Literal["central", "gateway", "compute"]] = field(default_factory=list)
+    witness: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -175,18 +175,17 @@ async def on_http_exception(request: Request, error: Exception) -> Response:
     return answer({"error": told.to_json()}, status)
 
 
-async def json_body(request: Request) -> dict[str, Any]:
+async def json_body(request: Request, *, max_bytes: int = MAX_BODY_BYTES) -> dict[str, Any]:
     """Return the request's JSON object; raises UserError `bad_request` when it is too large, late or malformed."""
     body = bytearray()
     try:
         async with asyncio.timeout(BODY_TIMEOUT_S):
             async for chunk in request.stream():
                 body += chunk
+                if len(body) > max_bytes:
+                    raise _too_large(max_bytes)
                 if len(body) > GREAT_BODY_BYTES:
                     _take_great(request)
-                if len(body) > MAX_BODY_BYTES:
-                    limit = f"{MAX_BODY_BYTES // 1024 // 1024} MiB"
-                    raise UserError(f"the request is larger than {limit}", code=BAD_REQUEST, hint="apply it in parts")
     except TimeoutError:
         raise UserError(f"the request did not arrive within {BODY_TIMEOUT_S:g} s", code=BAD_REQUEST) from None
     try:
@@ -199,6 +198,12 @@ async def json_body(request: Request) -> dict[str, Any]:
         raise UserError("the request is not a JSON object", code=BAD_REQUEST)
     setattr(request.state, DRY_RUN, data.get("dry_run") is True)
     return data
+
+
+def _too_large(max_bytes: int) -> UserError:
+    if max_bytes < 2**20:
+        return UserError(f"the request is larger than {max_bytes // 2**10} KiB", code=BAD_REQUEST)
+    return UserError(f"the request is larger than {max_bytes // 2**20} MiB", code=BAD_REQUEST, hint="apply it in parts")
 
 
 def field(data: dict[str, Any], name: str, *types: type, default: Any = ...) -> Any:

@@ -7,6 +7,7 @@ import: load it in a thread.
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import Mapping
 from typing import Any
 
@@ -30,6 +31,8 @@ SILENT_S = 10.0
 
 PEER = "peer"
 """Key of a request's state: the host of the cluster whose certificate the client has shown, or ""."""
+PEER_CERTIFICATE = "peer_certificate"
+"""Key of a request's state: that certificate as PEM, or ""."""
 USER = "user"
 """Key of a request's state: the `User` of this host who has opened the socket; None from elsewhere."""
 
@@ -43,7 +46,7 @@ class Connection(H11Protocol):
         """Serve it, or refuse to."""
         super().connection_made(transport)
         who = {PEER: _host_of(transport.get_extra_info("peercert")), USER: user_of(transport.get_extra_info("socket"))}
-        self.app_state = {**self.app_state, **who}
+        self.app_state = {**self.app_state, **who, PEER_CERTIFICATE: _pem_of(transport.get_extra_info("ssl_object"))}
         if len(self.connections) > MOST + MOST_REFUSED:
             transport.abort()
             return
@@ -78,6 +81,11 @@ def _host_of(certificate: Mapping[str, Any] | None) -> str:
     """Return whose certificate it is, as ssl(3) tells of one that the authority has signed."""
     names = dict(pair for part in (certificate or {}).get("subject", ()) for pair in part)
     return str(names.get("commonName", ""))
+
+
+def _pem_of(connection: ssl.SSLObject | None) -> str:
+    der = connection.getpeercert(binary_form=True) if connection is not None else None
+    return ssl.DER_cert_to_PEM_cert(der) if der else ""
 
 
 async def refuse(scope: Scope, receive: Receive, send: Send) -> None:

@@ -221,6 +221,8 @@ class Succession:
             aside = server.file.with_name(f"{server.file.name}.{mark}")
             if not aside.exists():
                 half = aside.with_suffix(".half")
+                half.unlink(missing_ok=True)
+                half.touch(mode=0o600)  # the Ovenbird database has BGP passwords
                 await asyncio.to_thread(shutil.copyfile, server.file, half)
                 half.rename(aside)
             for older in sorted(server.file.parent.glob(f"{server.file.name}.former-*"), key=_age_s)[FORMERS:]:

@@ -39,10 +39,12 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     from ovenbird.agent.main import Agent, Ending
     from ovenbird.agent.single import only_agent
     from ovenbird.model.layout import Layout
+    from ovenbird.process.own_secrets import restrict_old_files
 
     faulthandler.enable()  # where it stood when systemd ended it because it stood still
     os.umask(os.umask(NOT_FOR_OTHERS) | NOT_FOR_OTHERS)
     layout = Layout(root)
+    restrict_old_files(layout)
     described = read_description(layout, cluster_file)
     name = node_name(layout, node)
     find_host(described.cluster, name)

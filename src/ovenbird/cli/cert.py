@@ -66,6 +66,7 @@ def rotate(servers: Servers, ca_cert: Path | None, ca_key: Path | None, output: 
     path = f"/v1/certificates/{'own-authority' if own else 'rotate-authority'}"
     answer = servers.client().post(path, own, timeout_s=ROTATE_TIMEOUT_S)
     emit(answer, output, lambda: as_text(answer))
+    say("Prometheus cannot scrape until its copy of the CA certificate is replaced by /etc/ovenbird/tls/ca.pem")
     if people := answer.get("people"):
         say(
             f"{', '.join(people)}: whoever of them has not used the cluster meanwhile needs a new token for `ovenbird "

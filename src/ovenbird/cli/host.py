@@ -9,6 +9,7 @@ import click
 
 from ovenbird.cli.completion import complete_kind
 from ovenbird.cli.force import force_option
+from ovenbird.cli.init import parse_roles
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.removal import removed_text, take_out
 from ovenbird.cli.replace import replace
@@ -24,18 +25,26 @@ def host() -> None:
     """Invite, restart and remove hosts, see who keeps the databases."""
 
 
-@host.command(epilog="Example: ovenbird host add h2")
+@host.command(epilog="Example: ovenbird host add h2 --roles gateway,compute")
 @click.argument("name", type=WORD)
-@click.option("--valid-hours", type=click.IntRange(1, 720), default=24, show_default=True, help="How long it counts.")
+@click.option(
+    "--roles", callback=parse_roles, default="", metavar="ROLE,...",
+    help="The roles that NAME gets: central, gateway, compute.  [default: `ovenbird join` chooses]",
+)  # fmt: skip
+@click.option(
+    "--valid-hours", type=click.IntRange(1, 720), default=24, show_default=True, help="Hours until the token expires."
+)
 @click.option("--witness", is_flag=True, help="NAME is to have the third vote between two central hosts, nothing else.")
 @output_option
 @click.pass_obj
-def add(servers: Servers, name: str, valid_hours: int, witness: bool, output: str) -> None:
+def add(servers: Servers, name: str, roles: tuple[str, ...], valid_hours: int, witness: bool, output: str) -> None:
     """Invite host NAME: print the command that makes it part of this cluster.
 
-    The command is for one host and holds a secret. Another one for the same host makes the first void.
+    The command contains a secret token for one join of that host. A new token for the same host revokes the previous
+    one. Without --roles, whoever has the token can join as a central host, which gets the CA key.
     """
-    answer = servers.client().post("/v1/hosts/invite", {"host": name, "valid_s": valid_hours * 3600})
+    body = {"host": name, "valid_s": valid_hours * 3600, "roles": list(roles), "witness": witness}
+    answer = servers.client().post("/v1/hosts/invite", body)
     emit(answer, output, lambda: f"ovenbird {'witness' if witness else 'join'} {answer['token']}")
 
 

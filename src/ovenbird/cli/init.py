@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from ovenbird.join.authority import Authority
     from ovenbird.join.system_part import Lack
     from ovenbird.join.this_host import ThisHost
+    from ovenbird.join.token import Token
     from ovenbird.model.cluster import Cluster, Role
 
 UP_S = 90.0
@@ -35,7 +36,8 @@ def _uplinks(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ..
     return found
 
 
-def _roles(_ctx: click.Context, _param: click.Parameter, value: str) -> tuple[str, ...]:
+def parse_roles(_ctx: click.Context, _param: click.Parameter, value: str) -> tuple[str, ...]:
+    """Return the roles in an option's value."""
     words = tuple(word.strip() for word in value.split(",") if word.strip())
     if unknown := set(words) - {"central", "gateway", "compute"}:
         raise click.BadParameter(f"unknown: {', '.join(sorted(unknown))}; roles are central, gateway, compute")
@@ -51,7 +53,9 @@ def host_options(function: Any) -> Any:
         ),
         click.option("--name", type=WORD, default="", help="Name of this host.  [default: its hostname]"),
         click.option("--address", type=WORD, default="", help="Its address for the other hosts.  [default: found out]"),
-        click.option("--roles", callback=_roles, default="", metavar="ROLE,...", help="central, gateway, compute."),
+        click.option(
+            "--roles", callback=parse_roles, default="", metavar="ROLE,...", help="central, gateway, compute."
+        ),
         click.option(
             "--uplink", "uplinks", multiple=True, callback=_uplinks, metavar="NET=IF",
             help="Interface that leads to a physical network, such as ext=eth1; repeat for more.",
@@ -172,19 +176,18 @@ def join(
     """Make this host part of a cluster.
 
     TOKEN is what `ovenbird host add` has printed on a host of that cluster. The first three hosts keep the databases,
-    unless --roles says otherwise. Everything that is in the way is told before anything is changed, and the command may
-    be repeated. A host of the cluster whose certificate has ended gets a new one, and keeps all that it has.
+    unless the token or --roles says otherwise. All problems are reported before anything is changed, and the command
+    may be repeated. A host of the cluster whose certificate has expired gets a new one, and keeps all that it has.
     """
     from ovenbird.join.enter import check_way, enter, known
     from ovenbird.join.knock import Door
     from ovenbird.join.renewal import come_back, is_certified
     from ovenbird.join.system_part import lacking
-    from ovenbird.join.token import read_token
     from ovenbird.model.cluster import Role
     from ovenbird.model.errors import Refused
     from ovenbird.model.layout import Layout
 
-    layout, invited = Layout(), read_token(token)
+    layout, invited = Layout(), _host_token(token, roles)
     cluster, lack = known(layout), lacking()
     is_new = cluster is None
     if cluster is not None and cluster.name != invited.cluster:
@@ -224,6 +227,15 @@ def join(
             cluster = come_back(door, layout)
             say(f"{invited.host} has a new certificate of cluster {cluster.name}")
     _finish(cluster, invited.host, changed=is_new or bool(lack), dry_run=dry_run, output=output)
+
+
+def _host_token(text: str, roles: Sequence[str]) -> Token:
+    """Read a token, and refuse what the cluster would refuse only after packages have been installed."""
+    from ovenbird.join.token import Purpose, read_token
+
+    token = read_token(text)
+    token.scope.check(token.host, Purpose.HOST, roles)
+    return token
 
 
 def _print_resources(cluster: Cluster) -> None:

@@ -81,7 +81,7 @@ def check_names(hosts: Mapping[str, Mapping[str, Any]], old: str, new: str) -> N
 
 def invitation(client: Client, new: str, spec: Mapping[str, Any]) -> str:
     """Return the command that makes a new host what the old one was."""
-    token = client.post("/v1/hosts/invite", {"host": new, "valid_s": VALID_S})["token"]
+    token = client.post("/v1/hosts/invite", {"host": new, "valid_s": VALID_S, "roles": spec["roles"]})["token"]
     uplinks = [f"--uplink {net}={interface}" for net, interface in (spec.get("uplinks") or {}).items()]
     return " ".join(["ovenbird join", token, "--roles", ",".join(spec["roles"]), *uplinks])
 

@@ -32,9 +32,10 @@ def witness(token: str, address: str, output: str) -> None:
     """
     from ovenbird.agent.identity import source_to
     from ovenbird.join.knock import Door
-    from ovenbird.join.token import read_token
+    from ovenbird.join.token import Purpose, read_token
 
     door = Door(read_token(token))
+    door.token.scope.check(door.token.host, Purpose.WITNESS)
     door.greet()
     answer = asyncio.run(_introduce(door, address or source_to(door.token.doors[0])))
     emit(answer, output, lambda: f"{answer['witness']} is the witness of cluster {answer['cluster']}")

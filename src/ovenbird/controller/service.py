@@ -34,6 +34,7 @@ from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.reconcile import AUDIT_EVERY_S, Reconciler
 from ovenbird.controller.reconcile.state_events import StateEvents
 from ovenbird.controller.reconcile.upgrade import Upgrade
+from ovenbird.controller.reconcile.used_invitations import delete_used_invitations
 from ovenbird.controller.running import RunningView
 from ovenbird.controller.supervisor import keep_running
 from ovenbird.model.cluster import Cluster, Database
@@ -170,6 +171,7 @@ class ControllerService:
             "neighbors": self.neighbors.run,
             "dead-targets": self.dead_targets.run,
             "left-hosts": self.left_hosts.run,
+            "used-invitations": lambda: delete_used_invitations(self.store, lambda: self.leadership.is_leader),
             "running": self.running.run,
             "upgrade": self.upgrade.run,
             "state-events": self.state_events.run,

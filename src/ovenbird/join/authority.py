@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
@@ -48,11 +48,14 @@ def fingerprint(certificate: str) -> str:
 
 def public_half(signing_request: str) -> str:
     """Return by what the key of a request is known. Raises ValueError when it is no valid request."""
-    found = x509.load_pem_x509_csr(signing_request.encode())
-    if not found.is_signature_valid:
-        raise ValueError("the signature is not the key's own")
     form = serialization.PublicFormat.SubjectPublicKeyInfo
-    return hashlib.sha256(found.public_key().public_bytes(_DER, form)).hexdigest()
+    return hashlib.sha256(_requested_key(signing_request).public_bytes(_DER, form)).hexdigest()
+
+
+def join_id_of(certificate: str) -> str:
+    """Return the id of the join from which a host's certificate descends; "" if it has none."""
+    subject = x509.load_pem_x509_certificate(certificate.encode()).subject
+    return next((str(each.value) for each in subject.get_attributes_for_oid(NameOID.SERIAL_NUMBER)), "")
 
 
 def read_certificate(certificate: str) -> CertificateReport:
@@ -104,21 +107,21 @@ class Authority:
         )
         return cls(_text(builder.sign(key, hashes.SHA256())), _pem(key))
 
-    def sign(self, signing_request: str, host: str, address: str, *, life: timedelta = HOST_LIFE) -> str:
+    def sign(
+        self, signing_request: str, host: str, address: str, *, join_id: str = "", life: timedelta = HOST_LIFE
+    ) -> str:
         """Return the certificate of a host for the key of its request. Raises ValueError for a bad request.
 
         `life`: longer where nobody will renew it; it never outlives the authority's own.
         """
         own = x509.load_pem_x509_certificate(self.certificate.encode())
-        found = x509.load_pem_x509_csr(signing_request.encode())
-        if not found.is_signature_valid:
-            raise ValueError("the signature is not the key's own")
+        join = [x509.NameAttribute(NameOID.SERIAL_NUMBER, join_id)] if join_id else []
         names = [x509.DNSName(host), x509.IPAddress(ipaddress.ip_address(address))]
         both = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         signer = _private(self.key)
         ends = min(datetime.now(UTC) + life, own.not_valid_after_utc)
         builder = (
-            _builder(_name(host), own.subject, found.public_key(), ends)
+            _builder(x509.Name([*join, *_name(host)]), own.subject, _requested_key(signing_request), ends)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(x509.SubjectAlternativeName(names), critical=False)
             .add_extension(x509.ExtendedKeyUsage(both), critical=False)
@@ -138,6 +141,16 @@ class Authority:
 
 _DER = serialization.Encoding.DER
 _PART = re.compile(r"-----BEGIN [^-]+-----.+?-----END [^-]+-----\n?", re.DOTALL)
+
+
+def _requested_key(signing_request: str) -> CertificatePublicKeyTypes:
+    try:
+        found = x509.load_pem_x509_csr(signing_request.encode())
+        if not found.is_signature_valid:
+            raise ValueError("the signature is not the key's own")
+        return found.public_key()
+    except (x509.InvalidVersion, UnsupportedAlgorithm) as error:
+        raise ValueError(str(error)) from error
 
 
 def _name(text: str) -> x509.Name:

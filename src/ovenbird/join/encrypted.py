@@ -18,6 +18,7 @@ from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
 from ovenbird.plan.cluster.encryption import Offer, is_same
+from ovenbird.process.own_secrets import restrict_old_files
 
 
 def goes_by_file(layout: Layout) -> bool:
@@ -63,5 +64,6 @@ def follow(cluster: Cluster, host: Host, layout: Layout, offer: Offer) -> None:
 
 def _change_over(cluster: Cluster, host: Host, layout: Layout) -> None:
     write_public(layout.node_file, f"{host.name}\n")
-    write_public(layout.known_cluster, render_cluster(cluster))
+    write_secret(layout.known_cluster, render_cluster(cluster))
     layout.cluster_file.rename(layout.former_cluster_file)
+    restrict_old_files(layout)

@@ -15,6 +15,7 @@ from ovenbird.join.authority import Authority, new_key, request
 from ovenbird.join.encrypted import goes_by_file
 from ovenbird.join.key_files import (
     AUTHORITY_KEY,
+    delete_authority_key,
     write_host,
     write_public,
     write_secret,
@@ -42,7 +43,11 @@ def known(layout: Layout) -> Cluster | None:
         )
     if not layout.known_cluster.exists():
         return None
-    return parse_cluster(layout.known_cluster.read_text("utf-8"), str(layout.known_cluster)).cluster
+    try:
+        text = layout.known_cluster.read_text("utf-8")
+    except PermissionError:
+        raise UserError(f"only root may read {layout.known_cluster}", hint="run the command with sudo") from None
+    return parse_cluster(text, str(layout.known_cluster)).cluster
 
 
 def first_cluster(
@@ -75,7 +80,7 @@ def begin(cluster: Cluster, layout: Layout, authority: Authority | None = None) 
     write_public(layout.permission, "")
     if not cluster.has_backups:
         write_public(layout.access_file, f"{Access.BY_ROLE.value}\n")
-    write_public(layout.known_cluster, render_cluster(cluster))
+    write_secret(layout.known_cluster, render_cluster(cluster))
 
 
 def check_way(door: Door, host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> None:
@@ -99,7 +104,8 @@ def enter(
     if is_new:
         write_secret(key_file, new_key())
     key = key_file.read_text("ascii")
-    settings = {"address": host.address, "uplinks": dict(host.uplinks), "roles": [role.value for role in roles]}
+    wanted = [role.value for role in roles] or list(door.token.scope.roles)  # an older server ignores the scope
+    settings = {"address": host.address, "uplinks": dict(host.uplinks), "roles": wanted}
     try:
         answer = door.join(request(key, host.name), settings)
     except (Refused, UserError):
@@ -109,13 +115,15 @@ def enter(
         raise
     if answer["authority_key"]:
         write_secret(layout.keys / AUTHORITY_KEY, answer["authority_key"])
+    else:
+        delete_authority_key(layout.keys)  # from an earlier life as a central host
     if keep is not None and answer.get("corosync"):
         keep(answer["corosync"])
     write_host(layout.keys, key=key, certificate=answer["certificate"], trusted=answer["trusted"])
     write_public(layout.node_file, f"{host.name}\n")
     cluster = parse_cluster(answer["description"]).cluster
     write_public(layout.access_file, f"{answer.get('access', Access.SHARED.value)}\n")
-    write_public(layout.known_cluster, answer["description"])
+    write_secret(layout.known_cluster, answer["description"])
     return cluster
 
 

@@ -45,6 +45,15 @@ def write_authority(directory: Path, *authorities: Authority) -> None:
     write_public(directory / KEY_FILES[0], "".join(each.certificate for each in authorities))
 
 
+def delete_authority_key(directory: Path) -> bool:
+    """Delete the CA key; return whether there was one."""
+    try:
+        (directory / AUTHORITY_KEY).unlink()
+    except FileNotFoundError:
+        return False
+    return True
+
+
 def write_host(directory: Path, *, key: str, certificate: str, trusted: str) -> None:
     """Store a host's own key and certificate, and the one that it trusts; daemons that run take them at once."""
     trusted_file, certificate_file, key_file = KEY_FILES

@@ -15,13 +15,21 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from ovenbird.join.authority import Authority, are_pair, fingerprint, new_key, parts, read_certificate, request
+from ovenbird.join.authority import (
+    Authority,
+    are_pair,
+    fingerprint,
+    join_id_of,
+    new_key,
+    parts,
+    read_certificate,
+    request,
+)
 from ovenbird.join.key_files import (
     AUTHORITY_KEY,
     read_authority,
     write_authority,
     write_host,
-    write_public,
     write_secret,
 )
 from ovenbird.join.knock import Door, ask, clock_problem
@@ -82,11 +90,18 @@ def renew(cluster: Cluster, host: Host, keys: Path, source: str = "") -> None:
     signing_request = request(key, host.name)
     if authority is not None and not source:
         _check_clock(read_certificate(authority.certificate), "the cluster's authority", host.name)
-        certificate = authority.sign(signing_request, host.name, host.address)
+        certificate = authority.sign(signing_request, host.name, host.address, join_id=_own_join_id(keys))
         all_trusted = (keys / KEY_FILES[0]).read_text("ascii")
         take({"certificate": certificate, "trusted": all_trusted, "authority_key": ""}, key, host.name, keys)
         return
     take(_asked(cluster, host, keys, signing_request, source), key, host.name, keys)
+
+
+def _own_join_id(keys: Path) -> str:
+    try:
+        return join_id_of((keys / KEY_FILES[1]).read_text("ascii"))
+    except (OSError, ValueError):  # a central host also replaces a certificate that is lost or damaged
+        return ""
 
 
 def of_corosync(cluster: Cluster, host: Host, keys: Path) -> dict[str, str]:
@@ -176,7 +191,7 @@ def come_back(door: Door, layout: Layout) -> Cluster:
     answer = door.certificate(request(key, door.token.host))
     take(answer, key, door.token.host, keys)
     cluster = parse_cluster(answer["description"]).cluster
-    write_public(layout.known_cluster, answer["description"])
+    write_secret(layout.known_cluster, answer["description"])
     return cluster
 
 

@@ -10,13 +10,14 @@ import hashlib
 import json
 import re
 import secrets
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass, field
+from enum import StrEnum
 from typing import Any, TypeVar
 
 from pydantic import TypeAdapter
 
-from ovenbird.model.errors import UserError
+from ovenbird.model.errors import Refused, UserError
 
 _MARK = "ovb1-"
 """Form of the text; another form gets another mark."""
@@ -31,6 +32,58 @@ _BROKEN = re.compile(r"\s+")
 """A terminal may have broken the word, and people copy that."""
 
 
+class Purpose(StrEnum):
+    """What a join token is for."""
+
+    HOST = "host"
+    WITNESS = "witness"
+
+
+_COMMANDS = {Purpose.HOST.value: "ovenbird join", Purpose.WITNESS.value: "ovenbird witness"}
+
+
+@dataclass(frozen=True, slots=True)
+class Scope:
+    """What a join token allows.
+
+    It is the start of the secret (`host.compute.RANDOM`), so the hash that the cluster stores covers it: a token with
+    an edited scope is unknown there. Older versions pass such a secret on like any other.
+    """
+
+    purpose: str = ""
+    """A `Purpose`; "" in tokens of older versions, which serve either."""
+    roles: tuple[str, ...] = ()
+    """The roles that the host gets; none: its first join chooses them."""
+
+    @classmethod
+    def of(cls, secret: str) -> Scope:
+        """Return the scope that a secret states."""
+        words = secret.split(".")[:-1]
+        return cls(words[0], tuple(words[1:])) if words else cls()
+
+    def new_secret(self) -> str:
+        """Return a new secret with this scope."""
+        return ".".join([self.purpose, *self.roles, new_secret()])
+
+    def check(self, host: str, purpose: Purpose, roles: Collection[str] = ()) -> None:
+        """Raise Refused unless the token is for that purpose, and for these roles if any are given."""
+        if self.purpose not in ("", purpose):
+            add = f"ovenbird host add {host}{' --witness' if purpose is Purpose.WITNESS else ''}"
+            raise Refused(
+                f"the token of {host} is for `{_COMMANDS.get(self.purpose, 'another command')}`",
+                code="token_purpose",
+                subject=host,
+                hint=f"`{add}` on a central host prints one for `{_COMMANDS[purpose]}`",
+            )
+        if self.roles and roles and set(roles) != set(self.roles):
+            raise Refused(
+                f"the token of {host} is for exactly these roles: {', '.join(self.roles)}",
+                code="token_roles",
+                subject=host,
+                hint=f"`ovenbird host add {host} --roles ROLE,...` on a central host prints one for other roles",
+            )
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Token:
     """One invitation, as the invited host knows it."""
@@ -42,6 +95,11 @@ class Token:
     authority: str
     """`authority.fingerprint` of the certificate that hosts of this cluster trust."""
     secret: str = field(repr=False)
+
+    @property
+    def scope(self) -> Scope:
+        """What it allows."""
+        return Scope.of(self.secret)
 
     def text(self) -> str:
         """Return the word."""
@@ -82,4 +140,4 @@ def new_secret() -> str:
 
 def hidden(secret: str) -> str:
     """Return by what the cluster knows a secret, without knowing it."""
-    return hashlib.sha256(secret.encode()).hexdigest()
+    return hashlib.sha256(secret.encode(errors="replace")).hexdigest()

@@ -1,13 +1,25 @@
-"""The secrets that lie in this host's files, to be found wherever they were written."""
+"""The secrets in this host's files: kept from other users, and listed so that they can be redacted."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 import yaml
 
+from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
 from ovenbird.model.redaction import secrets_in
+
+
+def restrict_old_files(layout: Layout) -> None:
+    """Set mode 0600 on the files with BGP passwords that older versions left readable by all users."""
+    database = layout.database_file(Database.OVENBIRD)
+    copies = database.parent.glob(f"{database.name}.former-*")
+    left = layout.known_cluster.with_suffix(".left")
+    for path in (layout.known_cluster, left, layout.former_cluster_file, *copies):
+        with suppress(OSError):  # missing, or on a read-only file system: no reason not to start
+            path.chmod(0o600)
 
 
 def own_secrets(layout: Layout) -> Iterator[str]:

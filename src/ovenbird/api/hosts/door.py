@@ -7,7 +7,6 @@ This module takes 0.3 s to import: load it in a thread.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -20,17 +19,20 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.routing import BaseRoute
 
-from ovenbird.api.boundary import BAD_REQUEST, field, json_body, on_http_exception
+from ovenbird.api.boundary import BAD_REQUEST, field, on_http_exception
 from ovenbird.api.calls import Call, Right
-from ovenbird.api.connections import PEER
+from ovenbird.api.connections import PEER, PEER_CERTIFICATE
+from ovenbird.api.hosts.limits import Limits, claimed_host, small_body
 from ovenbird.api.hosts.witness import TAKE_S, take_witness
-from ovenbird.controller.declared import invitations
+from ovenbird.api.monitor_token import address_of
+from ovenbird.controller.declared import invitations, joins, proposals
 from ovenbird.controller.declared.journal import Asker, asker
+from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.authority import Authority, public_half
+from ovenbird.join.authority import Authority, join_id_of, public_half
 from ovenbird.join.key_files import AUTHORITY_KEY, read_authority
 from ovenbird.join.renewal import FORGET
-from ovenbird.join.token import hidden
+from ovenbird.join.token import Purpose, Scope, hidden
 from ovenbird.model.cluster import KEY_FILES, Cluster, Role
 from ovenbird.model.cluster import Host as Declared
 from ovenbird.model.cluster_file import render_cluster
@@ -44,10 +46,8 @@ from ovenbird.pacemaker.shared import read_shared
 
 HOST_JOINED = "host.joined"
 HOST_CERTIFIED = "host.certified"
-HOST_NOT_CERTIFIED = "host.not_certified"
 WANTED_CENTRALS, WANTED_WITH_BACKUPS = 3, 2
 """So many hosts become central when nobody says otherwise."""
-SLOWED_S = 0.5
 JOIN_S = 30.0
 LEAVE_S = 60.0
 
@@ -58,24 +58,25 @@ def make_door(
     service: ControllerService, remove: Callable[[str, bool], Awaitable[Any]], further: Sequence[BaseRoute] = ()
 ) -> Starlette:
     """Return the application; `remove` takes a host out, by force or not, `further` routes guard themselves."""
-    door = Door(service)
+    door, limited = Door(service), Limits().around
 
     async def leave(request: Request) -> Any:
-        host = getattr(request.state, PEER)
+        host, body = getattr(request.state, PEER), await small_body(request)
         if not host:
             raise Refused("only a host with a certificate of this cluster can leave it", code="no_certificate")
-        _on_behalf(host, request)
-        return await remove(host, field(await json_body(request), "force", bool, default=False))
+        asker.set(Asker(name=host, address=address_of(request)))
+        await door.check_certificate(request)
+        return await remove(host, field(body, "force", bool, default=False))
 
     async def witness(request: Request) -> Any:
         return await take_witness(service, request)
 
     routes = [
-        Call("/v1/witness", witness, Right.NONE, timeout_s=TAKE_S, method="POST"),
-        Call("/v1/authority", door.authority, Right.NONE, timeout_s=JOIN_S),
-        Call("/v1/join", door.join, Right.NONE, timeout_s=JOIN_S, method="POST"),
-        Call("/v1/certificate", door.certificate, Right.NONE, timeout_s=JOIN_S, method="POST"),
-        Call("/v1/leave", leave, Right.NONE, timeout_s=LEAVE_S, method="POST"),
+        Call("/v1/witness", limited(witness), Right.NONE, timeout_s=TAKE_S, method="POST"),
+        Call("/v1/authority", limited(door.authority), Right.NONE, timeout_s=JOIN_S),
+        Call("/v1/join", limited(door.join), Right.NONE, timeout_s=JOIN_S, method="POST"),
+        Call("/v1/certificate", limited(door.certificate), Right.NONE, timeout_s=JOIN_S, method="POST"),
+        Call("/v1/leave", limited(leave), Right.NONE, timeout_s=LEAVE_S, method="POST"),
         *further,
     ]
     return Starlette(routes=routes, exception_handlers={HTTPException: on_http_exception})
@@ -86,16 +87,18 @@ class Door:
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
-        self._joining = asyncio.Lock()
 
     async def authority(self, request: Request) -> Any:
         """Tell whom hosts of this cluster trust, what a host can check before it joins, and whether it was removed."""
         cluster, host = self._service.cluster, getattr(request.state, PEER)
-        is_removed = bool(host) and self._has_removed(host)
+        is_removed = bool(host) and self._service.store.synced and self._is_removed(request)
         knows = bool(host) and not is_removed and self._service.store.synced  # its old description may lead nowhere
         told = {
             "time_s": time.time(),
             "underlay_mtu": cluster.underlay_mtu,
+            "databases": cluster.databases,
+            "datapath": cluster.datapath,
+            "needs_central": self._service.store.synced and Role.CENTRAL.value in self._roles({}),
             "is_removed": is_removed,
             "description": render_cluster(described(self._service)) if knows else "",
         }
@@ -103,97 +106,93 @@ class Door:
 
     async def join(self, request: Request) -> Any:
         """Take a host in: its place in the description, its certificate, and on central hosts the authority's key."""
-        body = await json_body(request)
-        name, secret = field(body, "host", str), field(body, "secret", str)
+        body = await small_body(request)
+        name, secret = claimed_host(request, body), field(body, "secret", str)
         signing_request, settings = field(body, "request", str), field(body, "settings", dict)
         authority, key = signing(self._service.cluster), _key_of(signing_request)
-        store = self._service.store
-        await store.ready(JOIN_S)
-        _on_behalf(name, request)
-        try:
-            await store.write(lambda: invitations.use(store.state, name, hidden(secret), key))
-        except Refused as error:
-            await self._turned_away(name, request, error)
-            raise
-        async with self._joining:
-            try:
-                cluster = await self._taken_in(name, settings)
-            except (Refused, UserError):  # the host may come again, with other settings and another key
-                await store.write(lambda: invitations.free(store.state, name))
-                raise
-        host = cluster.host(name)
-        assert host is not None
+        await self._service.store.ready(JOIN_S)
+        await self._service.store.write(lambda: self._propose_join(name, secret, key, settings))
+        host, answer = self._issue(authority, signing_request, name, joins.id_of(hidden(secret)))
         _log.info(
             HOST_JOINED, extra={"host": name, "address": host.address, "roles": [one.value for one in host.roles]}
         )
-        access = self._service.cluster.access.value
-        return {**_issued(authority, signing_request, cluster, host), "access": access}
+        return {**answer, "access": self._service.cluster.access.value}
 
     async def certificate(self, request: Request) -> Any:
-        """Certify a host of the cluster anew. Only its name comes from the host, and has to be proven."""
-        body = await json_body(request)
-        name, secret = field(body, "host", str), field(body, "secret", str, default="")
+        """Issue a new certificate to a host of the cluster, which proves its name by a token or its current one."""
+        body = await small_body(request)
+        name, secret = claimed_host(request, body), field(body, "secret", str, default="")
         signing_request, shown = field(body, "request", str), getattr(request.state, PEER)
         authority, key = signing(self._service.cluster), _key_of(signing_request)
         store = self._service.store
         await store.ready(JOIN_S)
-        _on_behalf(name, request)
-        try:
-            if secret:
-                await store.write(lambda: invitations.use(store.state, name, hidden(secret), key))
-            elif not shown and (awaited := self._awaited(name, request)):
-                await store.write(lambda: invitations.use(store.state, name, awaited, key))
-            elif shown != name:
-                raise _unproven(name, shown)
-            cluster = described(self._service)
-            host = cluster.host(name)
-            if host is None:
-                if secret:  # it may join with it, as a new host
-                    await store.write(lambda: invitations.free(store.state, name))
-                message = f"{name} was removed from the cluster"
-                raise Refused(message, code="host_left", subject=name, hint=FORGET)
-        except Refused as error:
-            await self._turned_away(name, request, error)
-            raise
+        if secret or not shown:
+            secret_hash = hidden(secret) if secret else self._awaited(name, request)
+            await store.write(lambda: self._propose_return(name, secret_hash, Scope.of(secret), key))
+            join_id = joins.id_of(secret_hash)
+        elif shown == name:
+            await self.check_certificate(request)
+            join_id = join_id_of(getattr(request.state, PEER_CERTIFICATE))
+        else:
+            raise _unproven(name, shown)
+        host, answer = self._issue(authority, signing_request, name, join_id)
         _log.info(HOST_CERTIFIED, extra={"host": name, "address": host.address, "invited": bool(secret)})
-        return _issued(authority, signing_request, cluster, host)
+        return answer
 
-    def _has_removed(self, host: str) -> bool:
-        store = self._service.store
-        return store.synced and store.inventory.get(Key("Host", host)) is None
+    async def check_certificate(self, request: Request) -> None:
+        """Raise Refused if the client's certificate is that of an earlier host of its name."""
+        store, name = self._service.store, getattr(request.state, PEER)
+
+        def check() -> Proposal[None]:
+            if joins.is_superseded(store.state, getattr(request.state, PEER_CERTIFICATE)):
+                message = f"this certificate is of a former host: {name} has joined again since"
+                raise Refused(message, code="host_left", subject=name, hint=FORGET)
+            return invitations.NOTHING
+
+        await store.write(check)  # writes nothing, but judges by the newest state
+
+    def _is_removed(self, request: Request) -> bool:
+        state = self._service.store.state
+        is_declared = state.inventory.get(Key("Host", getattr(request.state, PEER))) is not None
+        return not is_declared or joins.is_superseded(state, getattr(request.state, PEER_CERTIFICATE))
 
     def _awaited(self, name: str, request: Request) -> str:
-        """Return the invitation of a host that can prove nothing yet: the cluster is only being encrypted.
+        """Return the secret's hash for a host that can prove nothing yet, as the cluster is only being encrypted.
 
         Its address has to do, once: a second key is refused. What it could change before was open to everybody.
         """
-        cluster, store = described(self._service), self._service.store
-        host = cluster.host(name)
-        is_there = host is not None and request.client is not None and request.client.host == host.address
-        if not is_there or not cluster.unencrypted or name not in store.state.invitations:
-            return ""
-        return store.state.invitations[name].secret
+        cluster, state = described(self._service), self._service.store.state
+        host, node = cluster.host(name), state.nodes.get(name)
+        is_there = host is not None and address_of(request) == host.address
+        has_keys = node is not None and node.facts.certificate is not None and bool(node.facts.certificate.serial)
+        if not is_there or has_keys or not cluster.unencrypted or name not in state.invitations:
+            raise _unproven(name, "")
+        return state.invitations[name].secret
 
-    async def _turned_away(self, name: str, request: Request, error: Refused) -> None:
-        """Log who came without a proof that counts, and be slow to say so."""
-        address = request.client.host if request.client is not None else ""
-        told = {"host": name, "address": address, "shown": getattr(request.state, PEER), "error": error.message}
-        _log.warning(HOST_NOT_CERTIFIED, extra=told)
-        await asyncio.sleep(SLOWED_S)
+    def _propose_join(self, name: str, secret: str, key: str, settings: dict[str, Any]) -> Proposal[Any]:
+        """Propose to use a token and declare the host. A repeated join changes nothing."""
+        state, scope = self._service.store.state, Scope.of(secret)
+        invitation = invitations.valid(state, name, hidden(secret), key)
+        scope.check(name, Purpose.HOST)
+        there = state.inventory.spec(Host, name)
+        roles = settings.get("roles") or scope.roles or (there.roles if there else self._roles(settings))
+        spec = _spec(name, {**settings, "roles": tuple(roles) if isinstance(roles, list) else roles})
+        scope.check(name, Purpose.HOST, spec.roles)
+        if invitation.key and there is not None:
+            _check_repeat(name, there, spec)
+            return invitations.NOTHING
+        documents = [Document("Host", name, spec)]
+        change = proposals.apply(state, self._service.cluster, documents, dry_run=False, joining={name})
+        return invitations.use_to_join(state, invitation, key, change)
 
-    async def _taken_in(self, name: str, settings: dict[str, Any]) -> Cluster:
-        """Declare the host, and return the cluster with it."""
-        inventory = self._service.store.inventory
-        there = inventory.spec(Host, name)
-        roles = settings.pop("roles", None) or (there.roles if there else self._roles(settings))
-        try:
-            spec = Host.model_validate({**settings, "roles": tuple(roles)})
-        except ValidationError as error:
-            told = explain(error, Host)
-            problems = [Problem(message=message, kind="Host", name=name, hint=hint) for _, message, hint in told]
-            raise UserError(f"{name} cannot join so", subject=name, problems=problems) from error
-        await self._service.store.apply([Document("Host", name, spec)], joining={name})
-        return described(self._service)
+    def _propose_return(self, name: str, secret_hash: str, scope: Scope, key: str) -> Proposal[Any]:
+        """Propose to use the token of a declared host, which stays as it is."""
+        state = self._service.store.state
+        invitation, there = invitations.valid(state, name, secret_hash, key), state.inventory.spec(Host, name)
+        if there is None:
+            raise _removed(name)
+        scope.check(name, Purpose.HOST, there.roles)
+        return invitations.use_to_join(state, invitation, key)
 
     def _roles(self, settings: dict[str, Any]) -> list[str]:
         hosts = [host.spec for host in self._service.store.inventory.of_kind("Host").values()]
@@ -202,10 +201,51 @@ class Door:
         central = [Role.CENTRAL.value] if centrals < wanted else []
         return [*central, *([Role.GATEWAY.value] if settings.get("uplinks") else []), Role.COMPUTE.value]
 
+    def _issue(
+        self, authority: Authority, signing_request: str, name: str, join_id: str
+    ) -> tuple[Declared, dict[str, Any]]:
+        """Return a host of the cluster and what it gets; the CA key goes to central hosts alone."""
+        cluster = described(self._service)
+        host, keys = cluster.host(name), Path(cluster.tls)
+        if host is None:
+            raise _removed(name)
+        shared = read_shared() if host.is_central and cluster.has_backups else None
+        return host, {
+            "certificate": authority.sign(signing_request, host.name, host.address, join_id=join_id),
+            "trusted": (keys / KEY_FILES[0]).read_text("ascii"),
+            "authority_key": (keys / AUTHORITY_KEY).read_text("ascii") if host.is_central else "",
+            "description": render_cluster(cluster),
+            "corosync": shared.to_json() if shared is not None else {},
+        }
 
-def _on_behalf(host: str, request: Request) -> None:
-    """Have changes noted as those of a host; none is made before it has proven its name."""
-    asker.set(Asker(name=host, address=request.client.host if request.client is not None else ""))
+
+def _spec(name: str, settings: dict[str, Any]) -> Host:
+    try:
+        return Host.model_validate(settings)
+    except ValidationError as error:
+        told = explain(error, Host)
+        problems = [Problem(message=message, kind="Host", name=name, hint=hint) for _, message, hint in told]
+        raise UserError(f"{name} cannot join so", subject=name, problems=problems) from error
+
+
+def _check_repeat(name: str, there: Host, wanted: Host) -> None:
+    """Raise Refused if a repeated join asks for other settings than the host has."""
+    differs = {
+        "roles": set(wanted.roles) != set(there.roles),
+        "address": wanted.address != there.address,
+        "uplinks": bool(wanted.uplinks) and wanted.uplinks != there.uplinks,
+    }
+    if changed := [setting for setting, is_changed in differs.items() if is_changed]:
+        raise Refused(
+            f"{name} has already joined with this token, which cannot change its {' or '.join(changed)}",
+            code="token_used",
+            subject=name,
+            hint=f"repeat the first command unchanged, or get a new token: `ovenbird host add {name}`",
+        )
+
+
+def _removed(name: str) -> Refused:
+    return Refused(f"{name} was removed from the cluster", code="host_left", subject=name, hint=FORGET)
 
 
 def _key_of(signing_request: str) -> str:
@@ -223,19 +263,6 @@ def _unproven(name: str, shown: str) -> Refused:
         subject=name,
         hint=f"`ovenbird host add {name}` on a central host, then `ovenbird join TOKEN` on {name}",
     )
-
-
-def _issued(authority: Authority, signing_request: str, cluster: Cluster, host: Declared) -> dict[str, Any]:
-    """Return what a host of the cluster gets; the authority's key goes to central hosts alone."""
-    keys = Path(cluster.tls)
-    shared = read_shared() if host.is_central and cluster.has_backups else None
-    return {
-        "certificate": authority.sign(signing_request, host.name, host.address),
-        "trusted": (keys / KEY_FILES[0]).read_text("ascii"),
-        "authority_key": (keys / AUTHORITY_KEY).read_text("ascii") if host.is_central else "",
-        "description": render_cluster(cluster),
-        "corosync": shared.to_json() if shared is not None else {},
-    }
 
 
 def signing(cluster: Cluster) -> Authority:

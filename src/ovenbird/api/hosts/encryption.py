@@ -152,8 +152,11 @@ class Encryption:
         store, now_s = self._service.store, int(time.time())
         for name in hosts:
             there = store.state.invitations.get(name)
-            if there is None or (there.expires_s < now_s and not there.key):
-                fresh = InvitationRecord(host=name, secret=hidden(new_secret()), expires_s=now_s + INVITED_S)
+            if there is None or there.expires_s < now_s:
+                # One that was used is only extended: it stays reserved for the key of the interrupted host.
+                used = there if there is not None and there.key else None
+                fresh = used or InvitationRecord(host=name, secret=hidden(new_secret()), expires_s=0)
+                fresh = replace(fresh, expires_s=now_s + INVITED_S)
                 await store.write(lambda: invite(store.state, fresh))  # noqa: B023
         await self._note()
         told = told_certificates(self._service)

@@ -29,7 +29,7 @@ from ovenbird.controller.declared.records import InvitationRecord
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
 from ovenbird.join.authority import fingerprint
-from ovenbird.join.token import Token, hidden, new_secret
+from ovenbird.join.token import Purpose, Scope, Token, hidden
 from ovenbird.model.cluster import Database, Host, Role
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import OvenbirdError, Problem, Refused, Timeout, Unavailable, UserError
@@ -220,7 +220,8 @@ def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
     async def invite(request: Request) -> Any:
         body = await json_body(request)
         valid_s = field(body, "valid_s", int, default=INVITED_S)
-        return await invited(service, field(body, "host", str), valid_s)
+        scope = _scope(field(body, "witness", bool, default=False), field(body, "roles", list, default=[]))
+        return await invited(service, field(body, "host", str), valid_s, scope)
 
     return [
         Call("/v1/hosts/invite", invite, Right.CENTRAL, timeout_s=READ_S, method="POST", takes=bodies.Invite),
@@ -229,13 +230,22 @@ def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
     ]
 
 
-async def invited(service: ControllerService, host: str, valid_s: int) -> dict[str, Any]:
+def _scope(is_witness: bool, roles: list[Any]) -> Scope:
+    known = [role.value for role in Role]
+    if any(role not in known for role in roles):
+        raise UserError(f"unknown role in {roles}", hint=f"roles are {', '.join(known)}")
+    if is_witness and roles:
+        raise UserError("a witness has no roles", hint="give either --witness or --roles")
+    return Scope(Purpose.WITNESS if is_witness else Purpose.HOST, tuple(role for role in known if role in roles))
+
+
+async def invited(service: ControllerService, host: str, valid_s: int, scope: Scope) -> dict[str, Any]:
     """Invite a host to join; return the token and until when it counts. Raises Refused where no host can join."""
     if not _HOST_NAME.fullmatch(host):
         raise UserError(f"{host!r} is not a valid host name", subject=host, hint=name_hint(host))
     if not 0 < valid_s <= LONGEST_INVITED_S:
         raise UserError(f"a token is valid for 1 to {LONGEST_INVITED_S} seconds", subject=host)
-    authority, secret = signing(service.cluster), new_secret()
+    authority, secret = signing(service.cluster), scope.new_secret()
     await service.store.ready(READ_S)
     cluster = described(service)
     expires_s = int(time.time()) + valid_s

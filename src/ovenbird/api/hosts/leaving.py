@@ -11,10 +11,13 @@ import asyncio
 import logging
 import time
 from contextlib import nullcontext
+from pathlib import Path
 from typing import Any
 
+from ovenbird.api.hosts.certificates import told_certificates
 from ovenbird.api.hosts.removals import removing
 from ovenbird.api.running import require_safe
+from ovenbird.controller.declared import joins
 from ovenbird.controller.declared.invitations import TABLE as INVITATION
 from ovenbird.controller.declared.journal import Deed
 from ovenbird.controller.declared.records import CLUSTER_UUID, gateway_uuid, object_uuid
@@ -23,7 +26,8 @@ from ovenbird.controller.declared.unpacking import unpack_first
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.errors import Timeout
+from ovenbird.join.key_files import read_authority
+from ovenbird.model.errors import Refused, Timeout
 from ovenbird.model.objects import Host, Key
 from ovenbird.model.removed_hosts import MARK, with_removed
 from ovenbird.ovsdb import Transaction
@@ -41,6 +45,7 @@ async def leave(service: ControllerService, name: str, *, dry_run: bool, force: 
     """Take a host out; return what it carried. Raises Refused while workloads are on it, unless forced."""
     store = service.store
     if not force:
+        _check_ca_key(service, name)
         await require_safe(service, lambda running: removal_refusal(name, running, service.cluster))
     workloads = [each.port for each in service.running.now().on(name)]
     operations = GatewayOperations(service)
@@ -56,6 +61,18 @@ async def leave(service: ControllerService, name: str, *, dry_run: bool, force: 
         await store.write(lambda: _forget(store.state, name))
     _log.warning(HOST_LEFT, extra={"host": name, "routers": carried})
     return told
+
+
+def _check_ca_key(service: ControllerService, name: str) -> None:
+    """Raise Refused if no other host has the CA key: a removed host deletes its copy."""
+    holders = {host for host, certificate in told_certificates(service).items() if certificate.signs}
+    if holders == {name} and (name == service.node or read_authority(Path(service.cluster.tls)) is None):
+        raise Refused(
+            f"only {name} has the CA key, and a removed host deletes it",
+            code="last_ca_key",
+            subject=name,
+            hint=f"wait until `ovenbird cert list` shows another host that signs; if {name} is lost, use --force",
+        )
 
 
 async def await_drained(operations: GatewayOperations, name: str) -> None:
@@ -83,6 +100,7 @@ def _forget(state: DeclaredState, name: str) -> Proposal[None]:
     txn.delete("Gateway", uuid=gateway_uuid(name))
     txn.delete("Attachment", where=[("node", "==", name)])
     txn.delete(INVITATION, uuid=row_uuid(INVITATION, name))
+    joins.forget(txn, state, name)
     txn.update("Cluster", {"revision": revision}, uuid=CLUSTER_UUID)
     marks = state.cluster.marks if state.cluster is not None else None
     if marks is not None:

@@ -31,6 +31,7 @@ from ovenbird.api.hosts.certificates import (
     wanted_hosts,
 )
 from ovenbird.api.hosts.door import signing
+from ovenbird.controller.declared import invitations
 from ovenbird.controller.declared.orders import put_mark
 from ovenbird.controller.service import ControllerService
 from ovenbird.join.authority import Authority, are_pair, read_certificate
@@ -64,6 +65,8 @@ async def rotate(service: ControllerService, own: Authority | None = None) -> di
         _check_own(own, now, is_open=is_open)
     if not is_open:
         _check_free(service)
+        store = service.store  # a stolen token must not get a certificate of the new CA
+        await store.write(lambda: invitations.delete(store.state, store.state.invitations.values()))
         now.append(own or Authority.new(service.cluster.name, time.strftime("%Y-%m-%d", time.gmtime())))
         new = short(now[-1].certificate)
     await _step(service, keys, now, new)

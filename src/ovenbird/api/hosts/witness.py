@@ -6,18 +6,18 @@ certificate. Each call may be repeated.
 
 from __future__ import annotations
 
-import hashlib
 import logging
 from typing import Any
 
 from pydantic import ValidationError
 from starlette.requests import Request
 
-from ovenbird.api.boundary import field, json_body
+from ovenbird.api.boundary import field
+from ovenbird.api.hosts.limits import claimed_host, small_body
 from ovenbird.controller.declared import invitations
-from ovenbird.controller.declared.journal import Asker, asker
+from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.token import hidden
+from ovenbird.join.token import Purpose, Scope, hidden
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.explain import explain
@@ -34,33 +34,38 @@ _log = logging.getLogger(__name__)
 
 async def take_witness(service: ControllerService, request: Request) -> Any:
     """Take in a witness."""
-    body = await json_body(request)
-    name, secret = field(body, "host", str), field(body, "secret", str)
+    body = await small_body(request)
+    name, secret = claimed_host(request, body), field(body, "secret", str)
     address, authority = field(body, "address", str), field(body, "authority", str)
     certificate = field(body, "certificate", str, default="")
     cluster, store = service.cluster, service.store
-    if not cluster.has_backups:
-        hint = "a third central host gives such databases a majority"
-        raise Refused("only active-backup databases have a witness", code="no_backups", subject=cluster.name, hint=hint)
-    settings = _settings(service, address)
+    key = hidden(authority)
+
+    def propose() -> Proposal[None]:
+        invitation = invitations.valid(store.state, name, hidden(secret), key)
+        Scope.of(secret).check(name, Purpose.WITNESS)
+        _settings(service, address)  # a witness that is refused keeps its token
+        return invitations.use(store.state, invitation, key)
+
     await store.ready(TAKE_S)
-    asker.set(Asker(name=name, address=request.client.host if request.client is not None else ""))
-    key = hashlib.sha256(authority.encode()).hexdigest()
-    await store.write(lambda: invitations.use(store.state, name, hidden(secret), key))
+    await store.write(propose)
     if not certificate:
         return {"request": await ask(authority, cluster.name)}
     shared = read_shared()
     if shared is None:
         raise Refused("this host has no key of Corosync", code="no_key", hint="ask another central host: --server")
     write_shared(await accept(shared, address, authority, certificate))
-    await store.apply([Document("Cluster", cluster.name, settings)])
+    await store.apply([Document("Cluster", cluster.name, _settings(service, address))])
     _log.info(WITNESS_TAKEN_IN, extra={"witness": name, "address": address})
     return {"cluster": cluster.name, "witness": address}
 
 
 def _settings(service: ControllerService, address: str) -> Settings:
-    """Return the cluster's settings with that witness. Raises UserError where it cannot be one."""
+    """Return the cluster's settings with that witness. Raises Refused or UserError where it cannot be one."""
     cluster = service.cluster
+    if not cluster.has_backups:
+        hint = "a third central host gives such databases a majority"
+        raise Refused("only active-backup databases have a witness", code="no_backups", subject=cluster.name, hint=hint)
     if address == cluster.address or any(host.address == address and host.is_central for host in cluster.hosts):
         hint = "any other machine that both central hosts reach will do"
         raise UserError(f"{address} is a central host's: it has a vote already", subject=address, hint=hint)

@@ -10,11 +10,12 @@ from collections.abc import Collection, Iterable, Mapping
 from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.declared_cluster import cluster_of
 from ovenbird.model.documents import Document, bad_input
-from ovenbird.model.errors import Problem, UserError
+from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.explain import did_you_mean
 from ovenbird.model.objects import OF_HOSTS, Host, Key
 from ovenbird.model.objects import Cluster as Settings
 from ovenbird.plan.admission.findings import Findings, Place
+from ovenbird.plan.declared.change import Change
 from ovenbird.plan.declared.inventory import Inventory, InventoryView
 from ovenbird.plan.pacemaker.site import obstacles, site_of
 
@@ -77,6 +78,30 @@ def refusals(keys: Iterable[Key]) -> list[Problem]:
         for key in sorted(keys)
         if key.kind in HOST_KINDS
     ]
+
+
+def check_remote(changes: Iterable[Change]) -> None:
+    """Raise Refused for changes that only a user of a central host may make: each can lead a machine to the CA key."""
+    problems = [
+        Problem(message=what, kind=change.key.kind, name=change.key.name)
+        for change in changes
+        if change.old is not None and change.new is not None
+        if (what := _privileged(change.old.spec, change.new.spec))
+    ]
+    if problems:
+        message = "only a user of a central host may make this change; nothing was changed"
+        raise Refused(message, code="central_only", problems=problems, hint="run the command on a central host as root")
+
+
+def _privileged(before: object, after: object) -> str:
+    match before, after:
+        case (Host() as old, Host() as new) if CENTRAL in new.roles and CENTRAL not in old.roles:
+            return "would get the role central, and with it the CA key"
+        case (Host() as old, Host() as new) if CENTRAL in new.roles and new.address != old.address:
+            return f"{new.address} would get a central host's access to the databases"
+        case (Settings() as old, Settings() as new) if new.databases != old.databases:
+            return "the database model decides what every host may write"
+    return ""
 
 
 def _check_change(

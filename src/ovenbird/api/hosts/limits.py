@@ -1,0 +1,72 @@
+"""Limits of the join, witness and renewal endpoints, which anybody on the network can reach."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import re
+from typing import Any
+
+from starlette.requests import Request
+
+from ovenbird.api.boundary import BAD_REQUEST, Handler, field, json_body, let_come
+from ovenbird.api.connections import PEER
+from ovenbird.api.monitor_token import ADDRESS_BURST, ADDRESS_RATE, SLOWED_S, address_of
+from ovenbird.api.rates import Rates
+from ovenbird.controller.declared.journal import Asker, asker
+from ovenbird.model.errors import Refused, Unavailable, UserError
+from ovenbird.model.names import NAME_PATTERN
+
+HOST_NOT_CERTIFIED = "host.not_certified"
+MAX_BODY_BYTES = 64 * 1024
+"""The largest real request, a witness's with two certificates, has about 4 kB."""
+LOG_RATE, LOG_BURST = 0.1, 5
+"""Refusals of one address that are logged: per second, and at once after a pause."""
+_HOST_NAME = re.compile(NAME_PATTERN)
+
+_log = logging.getLogger(__name__)
+
+
+class Limits:
+    """Limits each address's requests, and slows down and logs those that are refused."""
+
+    def __init__(self) -> None:
+        self._requests = Rates(ADDRESS_RATE, ADDRESS_BURST)
+        self._logged = Rates(LOG_RATE, LOG_BURST)
+
+    def around(self, handler: Handler) -> Handler:
+        """Return a handler within the limits."""
+
+        async def limited(request: Request) -> Any:
+            address = address_of(request)
+            asker.set(None)
+            try:
+                self._requests.take(address)
+            except Unavailable:
+                await let_come(request)
+                raise
+            try:
+                return await handler(request)
+            except Refused as error:
+                if (by := asker.get()) is not None:
+                    if self._logged.has(address):
+                        fields = {"host": by.name, "address": address, "shown": getattr(request.state, PEER)}
+                        _log.warning(HOST_NOT_CERTIFIED, extra={**fields, "error": error.message})
+                    await asyncio.sleep(SLOWED_S)
+                raise
+
+        return limited
+
+
+async def small_body(request: Request) -> dict[str, Any]:
+    """Return the JSON object of a request, which is too small to take a slot of the large ones."""
+    return await json_body(request, max_bytes=MAX_BODY_BYTES)
+
+
+def claimed_host(request: Request, body: dict[str, Any]) -> str:
+    """Return the host that a request speaks for, and attribute changes to it. Raises UserError for an invalid name."""
+    name: str = field(body, "host", str)
+    if not _HOST_NAME.fullmatch(name):
+        raise UserError('"host" of the request is not a valid host name', code=BAD_REQUEST)
+    asker.set(Asker(name=name, address=address_of(request)))
+    return name

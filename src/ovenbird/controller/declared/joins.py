@@ -1,0 +1,75 @@
+"""The latest join of each host, in `Cluster.marks`: it distinguishes a host from earlier ones of the same name.
+
+The certificate issued at a join has the join's id, and each renewal copies it. So only the holder of the key that
+joined, or of a key that descends from it, can renew. Nothing is written at a renewal, which can thus fail at any point.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass
+
+from ovenbird.controller.declared.records import CLUSTER_UUID, InvitationRecord
+from ovenbird.controller.declared.state import DeclaredState
+from ovenbird.join.authority import EARLY, join_id_of, read_certificate
+from ovenbird.model.foreign_json import read_object
+from ovenbird.model.lenient_json import from_json
+from ovenbird.ovsdb import Transaction
+
+MARK = ":join:"
+"""Followed by the host's name; the value is a `Join` as JSON."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Join:
+    """The first use of a host's token."""
+
+    id: str
+    begins_s: int
+    """Unix seconds from which a certificate issued at that moment is valid."""
+
+
+def id_of(secret_hash: str) -> str:
+    """Return the id of the join that uses a token."""
+    return secret_hash[:32]
+
+
+def latest(state: DeclaredState, host: str) -> Join | None:
+    """Return a host's latest join; None if it ran `init`, or joined before joins were recorded."""
+    return from_json(Join, read_object(state.marks.get(MARK + host, "")))
+
+
+def record(txn: Transaction, state: DeclaredState, invitation: InvitationRecord, now_s: float) -> None:
+    """Have a transaction record a join in place of the host's previous one."""
+    if _has_marks(state):
+        join = Join(id=id_of(invitation.secret), begins_s=int(now_s - EARLY.total_seconds()))
+        forget(txn, state, invitation.host)
+        txn.mutate("Cluster", "marks", "insert", {MARK + invitation.host: json.dumps(asdict(join))}, uuid=CLUSTER_UUID)
+
+
+def forget(txn: Transaction, state: DeclaredState, host: str) -> None:
+    """Have a transaction delete the record of a host's join."""
+    if _has_marks(state):
+        txn.mutate("Cluster", "marks", "delete", (MARK + host,), uuid=CLUSTER_UUID)
+
+
+def is_superseded(state: DeclaredState, certificate: str) -> bool:
+    """Whether the name in a certificate has joined again since, so that it is now another host's."""
+    found, join_id = read_certificate(certificate), join_id_of(certificate)
+    join = latest(state, found.host)
+    if join is None:
+        return False
+    # Older versions issue certificates without an id, also during a rolling upgrade.
+    return join_id != join.id if join_id else (found.begins_s or 0) <= join.begins_s
+
+
+def is_reported(state: DeclaredState, invitation: InvitationRecord) -> bool:
+    """Whether a host has joined with this invitation, and has reported a certificate issued since."""
+    join, node = latest(state, invitation.host), state.nodes.get(invitation.host)
+    if join is None or join.id != id_of(invitation.secret) or node is None or node.facts.certificate is None:
+        return False
+    return (node.facts.certificate.begins_s or 0) >= join.begins_s
+
+
+def _has_marks(state: DeclaredState) -> bool:
+    return state.cluster is not None and state.cluster.marks is not None

@@ -1,0 +1,22 @@
+"""Deletes a host's invitation once the host has reported: from then on no join needs to be repeated."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+
+from ovenbird.controller.declared import invitations
+from ovenbird.controller.declared.store import Store
+from ovenbird.model.errors import Timeout, Unavailable
+
+LOOK_S = 1.0
+
+
+async def delete_used_invitations(store: Store, is_leader: Callable[[], bool]) -> None:
+    """Delete them while this process leads, until cancelled."""
+    while True:
+        await asyncio.sleep(LOOK_S)
+        if is_leader() and store.synced and invitations.finished(store.state):
+            with suppress(Timeout, Unavailable):  # the next round tries again
+                await store.write(lambda: invitations.delete(store.state, invitations.finished(store.state)))

@@ -1,0 +1,131 @@
+"""A cluster with declared hosts on loopback, and hosts that join it: the real API and database, without agents."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import socket
+import ssl
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from tests.faces.central import Central, describe
+from tests.waiting import eventually_sync
+
+from ovenbird.api.client import Client
+from ovenbird.api.hosts import limits
+from ovenbird.join.authority import Authority
+from ovenbird.join.enter import enter
+from ovenbird.join.knock import Door, ask
+from ovenbird.join.renewal import first_keys, look
+from ovenbird.join.this_host import ThisHost
+from ovenbird.join.token import Token, read_token
+from ovenbird.model.cluster import DOOR_PORT, KEY_FILES, Cluster, Database, Role
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.facts import HostFacts
+from ovenbird.model.layout import Layout
+from ovenbird.plan.declared.rows import row_uuid
+
+
+class Site:
+    """One central host, c1, whose join endpoints answer."""
+
+    def __init__(self, tier: Central, authority: Authority) -> None:
+        self.tier = tier
+        self.authority = authority
+        self.address = tier.cluster.hosts[0].address
+        self.api = Client([tier.socket()])
+        self._numbers = itertools.count(1)
+
+    def is_listening(self) -> bool:
+        with contextlib.suppress(ConnectionRefusedError), socket.create_connection((self.address, DOOR_PORT), 10):
+            return True
+        return False
+
+    def new_host(self, name: str = "") -> NewHost:
+        """Return a machine with an empty disk, and a name and address of its own."""
+        number = next(self._numbers)
+        return NewHost(self, name or f"h{number}", f"10.0.0.{number}", Layout(self.tier.directory / f"disk{number}"))
+
+    def token(self, host: str, **more: Any) -> Token:
+        return read_token(self.api.post("/v1/hosts/invite", {"host": host, **more})["token"])
+
+    def roles(self, host: str) -> list[str] | None:
+        hosts = self.api.get("/v1/objects", query={"kind": "Host"})["objects"]
+        return next((sorted(one["spec"]["roles"]) for one in hosts if one["name"] == host), None)
+
+    def remove(self, host: str) -> None:
+        self.api.post("/v1/hosts/remove", {"host": host, "force": True})
+
+    def post(self, path: str, body: Any, keys: Path | None = None) -> dict[str, Any]:
+        """Send a request over the network, with a host's certificate if its keys are given."""
+        context = ssl.create_default_context(cadata=self.authority.certificate)
+        if keys is not None:
+            context.load_cert_chain(keys / KEY_FILES[1], keys / KEY_FILES[2])
+        return ask("blue", [self.address], context, "POST", path, body)
+
+    def transact(self, *operations: dict[str, Any]) -> Any:
+        remote = f"unix:{self.tier.layout('c1').database_run(Database.OVENBIRD)}.sock"
+        words = ["ovsdb-client", "transact", remote, json.dumps(["Ovenbird", *operations])]
+        results = json.loads(subprocess.run(words, capture_output=True, check=True, timeout=20).stdout)
+        assert not any("error" in result for result in results), results
+        return results
+
+    def put(self, table: str, name: str, /, **row: Any) -> None:
+        """Write a row with the UUID that Ovenbird gives it."""
+        uuid = row_uuid(table, name)
+        where = [["_uuid", "==", ["uuid", uuid]]]
+        if not self.transact({"op": "update", "table": table, "where": where, "row": row})[0]["count"]:
+            self.transact({"op": "insert", "table": table, "uuid": uuid, "row": row})
+
+    def invited(self) -> set[str]:
+        (result,) = self.transact({"op": "select", "table": "Invitation", "where": [], "columns": ["host"]})
+        return {row["host"] for row in result["rows"]}
+
+
+class NewHost:
+    """A machine that runs the code of `ovenbird join` on its own directory."""
+
+    def __init__(self, site: Site, name: str, address: str, layout: Layout) -> None:
+        self.site = site
+        self.name = name
+        self.address = address
+        self.layout = layout
+
+    def join(self, token: Token, *roles: str) -> Cluster:
+        door = Door(token)
+        door.greet()
+        host = ThisHost(name=self.name, address=self.address, interface="eth0", mtu=1500, uplinks={})
+        return enter(door, host, [Role(role) for role in roles], self.layout)
+
+    def report(self, **changes: Any) -> None:
+        """Write the heartbeat that its agent would write."""
+        facts = HostFacts(certificate=replace(look(self.layout.keys), **changes)).to_text()
+        self.site.put("Node", self.name, name=self.name, heartbeat_s=int(time.time()), facts=facts)
+
+
+def refusal(action: Callable[..., Any], *args: Any) -> str:
+    """Return the code of the error that an action must raise."""
+    with pytest.raises(OvenbirdError) as caught:
+        action(*args)
+    return caught.value.code
+
+
+@contextlib.contextmanager
+def joinable(directory: Path) -> Iterator[Site]:
+    """Run the site; refusals are not delayed."""
+    cluster, authority = describe(1, name="blue"), Authority.new("blue")
+    with Central(directory, cluster) as tier, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(limits, "SLOWED_S", 0)
+        keys = tier.layout("c1").keys
+        first_keys("blue", cluster.hosts[0], keys, authority)
+        tier.start_api(cluster=replace(cluster, tls=str(keys), declared=True))
+        site = Site(tier, authority)
+        eventually_sync(site.is_listening, within_s=20)
+        yield site
