@@ -64,6 +64,17 @@ def root_with_ifupdown() -> Path:
     return root_with("bookworm", "ifupdown", "openvswitch-switch")
 
 
+def root_with_file(release: str, package: Path) -> Path:
+    """Return the bare system with a package file installed. Its name must change when its content does."""
+    base = root_of(release)
+    install = ("install", "--yes", "--no-install-recommends", f"/root/{package.name}")
+    return made_from(
+        base,
+        f"{base.name}-{package.stem}",
+        lambda root: [["cp", str(package), f"{root}/root"], [*_apt(root), *install]],
+    )
+
+
 def root_to_upgrade(release: str, newer: str) -> Path:
     """Return the same with all that Ovenbird needs, whose apt has the packages to make it a newer release."""
     base = root_with_all(release)
