@@ -1,6 +1,6 @@
 # Makes one cluster of the hosts of the group `ovenbird`. Whatever is done already is left as it is, so a new host, or a
 # new version of the package, takes the same command:
-#   ansible-playbook -i hosts.yaml ovenbird.yaml -e package=dist/ovenbird_0.1.0+deb12_amd64.deb
+#   ansible-playbook -i hosts.yaml ovenbird.yaml -e package="$(realpath dist/ovenbird_*+deb12_amd64.deb)"
 - name: Install the package
   hosts: ovenbird
   become: true
