@@ -24,4 +24,6 @@ def script(shell: str) -> str:
 
     found = get_completion_class(shell)
     assert found is not None
-    return found(cli, {}, "ovenbird", "_OVENBIRD_COMPLETE").source()
+    source = found(cli, {}, "ovenbird", "_OVENBIRD_COMPLETE").source()
+    # click's test for a file in zsh's fpath holds only at the first call, so the second Tab would complete nothing.
+    return source.replace("$zsh_eval_context[-1] == loadautofunc", "$funcstack[1] == _ovenbird")
