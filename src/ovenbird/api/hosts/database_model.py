@@ -185,7 +185,10 @@ class DatabaseModel:
                 hint = f"`systemctl status ovenbird` on {name}"
                 yield Problem(message="its agent is silent", kind="Host", name=name, hint=hint)
             elif version != __version__:
-                message, hint = f"it has Ovenbird {version}, and this host {__version__}", "update the package there"
+                message, hint = (
+                    f"it has Ovenbird {version}, and this host {__version__}",
+                    "install the same package on both",
+                )
                 yield Problem(message=message, kind="Host", name=name, hint=hint)
             if name != self._service.node and host is not None and host.roles == {Role.CENTRAL}:
                 hint = "give it the role compute, too: it does without `central` for a minute"

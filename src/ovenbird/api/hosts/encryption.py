@@ -140,7 +140,10 @@ class Encryption:
                 hint = f"`systemctl status ovenbird` on {host.name}"
                 yield Problem(message="its agent is silent", kind="Host", name=host.name, hint=hint)
             elif version != __version__:
-                message, hint = f"it has Ovenbird {version}, and this host {__version__}", "update the package there"
+                message, hint = (
+                    f"it has Ovenbird {version}, and this host {__version__}",
+                    "install the same package on both",
+                )
                 yield Problem(message=message, kind="Host", name=host.name, hint=hint)
 
     def _is_heard(self, host: str) -> bool:
