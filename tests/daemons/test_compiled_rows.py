@@ -155,6 +155,25 @@ async def test_vlan_comes_and_goes(ovn):
         public = replace(PUBLIC, spec=PUBLIC.spec.model_copy(update={"vlan": vlan}))
         await declare(ovn, public)
         assert ovn.binding("public_localnet", "tag") == tag
+        after_northd = ovn.nbctl("get", "Logical_Switch_Port", "public_localnet", "tag", "tag_request")
+        assert after_northd.split() == [tag or "[]"] * 2
+
+
+async def test_a_vlan_of_an_older_version_gets_its_request_in_place(ovn):
+    tagged = [replace(PUBLIC, spec=PUBLIC.spec.model_copy(update={"vlan": 42})), R1, BLUE]
+    await declare(ovn, *tagged)
+    older = "clear Logical_Switch_Port public_localnet tag_request -- set Logical_Router_Port r1_public"
+    ovn.nbctl("--wait=sb", *older.split(), "options:gateway_mtu=1442")
+
+    def realised() -> tuple[object, ...]:
+        binding = [ovn.binding("public_localnet", column) for column in ("_uuid", "tunnel_key", "tag")]
+        return (*binding, flows(ovn, "r1", "check_pkt_larger"))
+
+    before = realised()
+    await eventually(lambda: audit(Inventory(tagged), CONTEXT, ovn.index()).steps, within_s=DEADLINE_S)
+    assert len((await declare(ovn, *tagged)).steps) == 2
+    assert realised() == before
+    assert flows(ovn, "r1", "check_pkt_larger(1456)"), "1442 bytes and an Ethernet header without a tag"
 
 
 async def test_moves_between_networks_and_routers(ovn):

@@ -12,7 +12,7 @@ from enum import Enum
 
 from ovenbird.model.versions import is_older
 
-NB_SCHEMAS = {"23.09": "7.1.0", "25.03": "7.11.0"}
+NB_SCHEMAS = {"23.09": "7.1.0", "25.03": "7.11.0", "26.03": "7.18.0"}
 """Release of OVN -> the schema of NB that it brings (ovn-nb.ovsschema)."""
 
 
@@ -31,6 +31,11 @@ class Capabilities:
     def chooses_by_ipv6(self) -> bool:
         """Whether load balancers can choose a target by a client's IPv6 address."""
         return self.is_since("25.03")
+
+    @property
+    def needs_tag_request(self) -> bool:
+        """Whether ovn-northd may clear a `tag` that has no `tag_request`. 26.03.2 does; 26.03.0 has the same schema."""
+        return self.is_since("26.03")
 
 
 LEAST = Capabilities()

@@ -74,7 +74,7 @@ def test_external_network_with_and_without_vlan():
     assert localnet.columns["tag"] is None
     tagged = declared("public", ExternalNetwork(physnet="ext", cidr="172.16.0.0/24", vlan=42))
     vlan = only(rows_of(tagged, key=tagged.key), "Logical_Switch_Port")
-    assert (vlan.columns["tag"], vlan.columns["tag_request"]) == (42, None)
+    assert (vlan.columns["tag"], vlan.columns["tag_request"]) == (42, 42)
     assert vlan.uuid == localnet.uuid
 
 

@@ -12,6 +12,7 @@ from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.objects import Declared, ExternalNetwork, Key, Network, Port, Router, RouterExternal, RouterGateways
 from ovenbird.plan.admission.admit import admit
 from ovenbird.plan.declared.inventory import Inventory
+from ovenbird.plan.declared.packet_sizes import internal_gateway_mtu
 from ovenbird.plan.declared.reach import why_not_on
 from ovenbird.plan.declared.rows import Gateway, NbRow, Placement
 from ovenbird.plan.gateways.placement import schedule
@@ -196,3 +197,10 @@ def test_a_workloads_host_needs_the_uplinks_that_its_packets_take():
         why_not_on(host(Role.COMPUTE), "vm", Inventory([PUBLIC, OVERLAY, blue, declared("vm", Port(network="blue"))]))
         is None
     )
+
+
+@pytest.mark.parametrize(("mtu", "gateway_mtu"), [(1400, 1396), (1282, 1280), (1280, 1280), (1000, 996)])
+def test_gateway_mtu_of_a_vlan_leaves_out_the_tag_but_stays_valid_for_ipv6(mtu: int, gateway_mtu: int):
+    network = RED.spec.model_copy(update={"mtu": mtu})
+    for router in (OVERLAY, BRIDGED):
+        assert internal_gateway_mtu(network, router.spec, CompileContext()) == gateway_mtu

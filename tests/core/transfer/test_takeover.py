@@ -140,3 +140,21 @@ def _with_options() -> dict[str, Any]:
     port = SCHEMA["tables"]["Logical_Switch_Port"]
     columns = {"name": {"type": "string"}, "options": TEXTS, "type": {"type": "string"}}
     return {"Logical_Switch_Port": {**port, "columns": columns}}
+
+
+@pytest.mark.parametrize(
+    ("version", "port", "tag_request"),
+    [
+        ("7.18.0", {"tag": 7}, 7),
+        ("7.18.0", {"tag": 7, "tag_request": 0}, 7),
+        ("7.18.0", {"tag": 7, "tag_request": 8}, 8),
+        ("7.18.0", {"tag": 7, "tag_request": 0, "parent_name": "vm"}, 0),
+        ("7.18.0", {}, None),
+        ("7.11.0", {"tag": 7}, None),
+    ],
+)
+def test_a_port_keeps_its_vlan_where_northd_clears_unrequested_tags(version, port, tag_request):
+    columns = dict.fromkeys(("name", "tag", "tag_request", "parent_name"), TEXTS)
+    ours = Content({"version": version, "tables": {"Logical_Switch_Port": {"columns": columns}}}, {})
+    (insert,) = take_over(nb(Logical_Switch_Port={"p": {"name": "p", **port}}), ours).operations
+    assert (insert["row"].get("tag"), insert["row"].get("tag_request")) == (port.get("tag"), tag_request)

@@ -102,3 +102,16 @@ def test_what_is_too_big_from_outside_is_answered_with_the_size_that_fits(site: 
         free = ["ping", "-n", "-c1", "-W1", "-M", "dont", "-s", "1472", address]
         eventually_sync(lambda free=free: site.outside.run(free, timeout_s=10).ok, within_s=10)
         site.outside.run(["ip", "route", "flush", "cache"])
+
+
+def test_the_size_limit_is_exact_on_a_vlan(site: Site) -> None:
+    """ovn-northd allows 4 bytes more where a localnet port has a `tag_request`, but the check sees no tag."""
+    address = "10.101.0.50"
+    site.apply(f"kind: FloatingIP\nname: tagged\nspec: {{network: tenant-uplink, port: vm4, address: {address}}}")
+    try:
+        eventually_sync(lambda: ping(site.outside, address, size=WORKLOAD_MTU), within_s=15)
+        too_big = WORKLOAD_MTU + 1
+        eventually_sync(lambda: "Frag needed" in ping_output(site.outside, address, size=too_big)[1], within_s=10)
+    finally:
+        site.outside.run(["ip", "route", "flush", "cache"])
+        site.delete(("FloatingIP", "tagged"))

@@ -12,6 +12,10 @@ from ovenbird.model.addresses import PHYSICAL_MTU, geneve_mtu
 from ovenbird.model.objects import ExternalNetwork, Network, Router
 from ovenbird.plan.declared.rows import Placement
 
+IPV6_LEAST_MTU = 1280
+"""RFC 8200 section 5: a router cannot report less."""
+VLAN_TAG_BYTES = 4
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CompileContext:
@@ -50,9 +54,9 @@ def internal_gateway_mtu(spec: Network, router: Router | None, context: CompileC
     northd applies it to both directions of the port.
     """
     if not is_tunnelled(spec, router):
-        return spec.mtu
+        return _gateway_mtu(spec.mtu, spec.vlan) if spec.mtu else None
     mtu = network_mtu(spec, router, context)
-    return mtu if mtu < context.tunnel_mtu else None
+    return _gateway_mtu(mtu, spec.vlan) if mtu < context.tunnel_mtu else None
 
 
 def external_gateway_mtu(spec: ExternalNetwork, router: Router | None, context: CompileContext) -> int | None:
@@ -63,5 +67,16 @@ def external_gateway_mtu(spec: ExternalNetwork, router: Router | None, context: 
     no tunnel on the way, networks with an MTU of their own see to it at their own ports.
     """
     if is_bridged(router):
-        return spec.mtu if spec.mtu != PHYSICAL_MTU else None
-    return min(spec.mtu, context.tunnel_mtu) if spec.mtu != context.tunnel_mtu else None
+        return _gateway_mtu(spec.mtu, spec.vlan) if spec.mtu != PHYSICAL_MTU else None
+    return _gateway_mtu(min(spec.mtu, context.tunnel_mtu), spec.vlan) if spec.mtu != context.tunnel_mtu else None
+
+
+def _gateway_mtu(mtu: int, vlan: int | None) -> int:
+    """Return the `gateway_mtu` that passes packets of `mtu` bytes and answers all larger ones.
+
+    Next to a localnet port with `tag_request`, ovn-northd allows for a VLAN tag that the packet does not have when it
+    is measured. Packets up to 4 bytes too large would pass the check and then be dropped without an ICMP error.
+    """
+    if vlan is None:
+        return mtu
+    return max(mtu - VLAN_TAG_BYTES, IPV6_LEAST_MTU) if mtu >= IPV6_LEAST_MTU else mtu - VLAN_TAG_BYTES

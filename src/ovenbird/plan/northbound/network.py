@@ -15,12 +15,10 @@ from ovenbird.plan.declared import names
 from ovenbird.plan.declared.addressing6 import leg_address6
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.legs import is_pinned, legs_of
-from ovenbird.plan.declared.packet_sizes import CompileContext, internal_gateway_mtu, network_mtu
+from ovenbird.plan.declared.packet_sizes import IPV6_LEAST_MTU, CompileContext, internal_gateway_mtu, network_mtu
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.northbound.gateway_router import network_leg_rows
 
-IPV6_LEAST_MTU = 1280
-"""RFC 8200 section 5: a router cannot tell less."""
 ADVERTISED_EVERY_S = "60"
 """At most. Who starts asks; this is for workloads that were there before the network had its prefix."""
 DHCP_LEASE_S = 43200
@@ -47,9 +45,9 @@ def _localnet_row(declared: Declared, switch: str, physnet: str, vlan: int | Non
             "type": "localnet",
             "addresses": frozenset(("unknown",)),
             "options": {"network_name": physnet},
-            # northd copies tag_request to tag and never clears tag, so tag itself is ours.
+            # Both: since 26.03.2 ovn-northd clears a tag that has no request, and before that it never clears one.
             "tag": vlan,
-            "tag_request": None,
+            "tag_request": vlan,
             "external_ids": {OWNER: str(declared.key)},
         },
         declared.key,

@@ -15,6 +15,7 @@ from typing import Any
 
 from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.objects import Key
+from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.cluster.election import CONTROL_UUID
 from ovenbird.plan.northbound.view import ActualRow
 from ovenbird.plan.transfer.foreign_names import Claim, claims
@@ -80,7 +81,7 @@ def take_over(theirs: Content, ours: Content) -> Takeover:
         elif uuid in ours.rows.get(table, {}):
             here += 1
         else:
-            coming.setdefault(table, {})[uuid] = _with_mac(row) if table == "Logical_Switch_Port" else row
+            coming.setdefault(table, {})[uuid] = _port(row, ours) if table == "Logical_Switch_Port" else row
     wanted = Content(ours.schema, coming)
     hung = tuple(_hang(theirs, ours, wanted))
     problems = [*_lost(wanted), *_taken(wanted, ours), *_loose(theirs, ours, wanted)]
@@ -112,6 +113,18 @@ def pairs(row: Row, column: str) -> dict[str, str]:
 
 def _names(rows: Mapping[str, Row]) -> tuple[str, ...]:
     return tuple(sorted(row.get("name", "") or uuid for uuid, row in rows.items()))
+
+
+def _port(row: Row, ours: Content) -> Row:
+    """Return a switch port with what our ovn-northd would otherwise change."""
+    return _with_mac(_with_tag_request(row) if Capabilities(ours.version).needs_tag_request else row)
+
+
+def _with_tag_request(row: Row) -> Row:
+    """Request the VLAN tag that a port has. Only where needed: a request overrides later writes to `tag`."""
+    request = _atoms(row["tag_request"]) if "tag_request" in row else []
+    is_requested = any(request) or (request and row.get("parent_name"))  # 0 asks for any free tag of the parent
+    return {**row, "tag_request": row["tag"]} if "tag" in row and not is_requested else row
 
 
 def _with_mac(row: Row) -> Row:
