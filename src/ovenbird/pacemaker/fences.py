@@ -9,7 +9,7 @@ import re
 import shutil
 from collections.abc import Iterator
 
-from ovenbird.join.system_part import install, missing
+from ovenbird.join.system_part import install
 from ovenbird.join.this_host import bad_host
 from ovenbird.model.errors import Down, Problem, Refused
 from ovenbird.pacemaker.cib import put_fence, take_fence
@@ -31,7 +31,7 @@ async def fence(site: Site, own: str, wanted: Fence) -> frozenset[str]:
     """
     _check(site, own, wanted.host, agent=wanted.agent)
     packages = packages_of(wanted.agent, platform.freedesktop_os_release().get("VERSION_ID", ""))
-    if lacking := tuple(await asyncio.to_thread(lambda: list(missing(packages)))):
+    if lacking := tuple(package for program, package in packages.items() if _path_of(program) is None):
         await asyncio.to_thread(install, lacking)
     await _ask(wanted)
     return await put_fence(site, wanted)
@@ -69,9 +69,13 @@ def _obstacles(site: Site, own: str, host: str, *, agent: str) -> Iterator[Probl
         yield Problem(message=f"{agent!r} is no fence agent", hint=f"their names are like {IPMI} or fence_redfish")
 
 
+def _path_of(program: str) -> str | None:
+    return shutil.which(program, path=f"{os.environ.get('PATH', '')}:/usr/sbin")
+
+
 async def _ask(wanted: Fence) -> None:
     """See that the card answers, by the program that Pacemaker will use."""
-    program = shutil.which(wanted.agent, path=f"{os.environ.get('PATH', '')}:/usr/sbin")
+    program = _path_of(wanted.agent)
     if program is None:
         hint = f"`ls /usr/sbin/fence_*` has all; {IPMI} is the usual one"
         raise bad_host([Problem(message=f"there is no fence agent {wanted.agent}", hint=hint)])

@@ -66,9 +66,16 @@ def test_fences_of_others_go_on_counting() -> None:
     assert value(cib, "stonith-enabled") == value(without_fence(cib, TWO, "h1"), "stonith-enabled") == "true"
 
 
+@pytest.mark.parametrize("agent", [IPMI, "fence_idrac", "fence_ilo4", "fence_ilo5", "fence_imm", "fence_ipmilanplus"])
+def test_aliases_of_the_ipmi_agent_need_its_package_and_ipmitool(agent: str) -> None:
+    assert packages_of(agent, "12") == {agent: "fence-agents", "ipmitool": "ipmitool"}
+    assert packages_of(agent, "13") == {agent: "fence-agents-ipmilan", "ipmitool": "ipmitool"}
+
+
 def test_debian_13_has_a_package_for_each_kind_of_card() -> None:
-    assert packages_of(IPMI, "12") == ("fence-agents", "ipmitool")
-    assert packages_of("fence_apc_snmp", "13") == ("fence-agents-apc-snmp",)
+    assert packages_of("fence_apc_snmp", "13") == {"fence_apc_snmp": "fence-agents-apc-snmp"}
+    assert packages_of("fence_ilo5_ssh", "13") == {"fence_ilo5_ssh": "fence-agents-ilo-ssh"}
+    assert packages_of("fence_xvm", "13") == {"fence_xvm": "fence-virt"}
 
 
 def test_all_that_is_in_the_way_is_told_at_once_and_nothing_is_asked() -> None:

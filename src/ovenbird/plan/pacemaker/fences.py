@@ -17,6 +17,17 @@ from ovenbird.plan.pacemaker.site import Site
 IPMI = "fence_ipmilan"
 IPMI_OPTIONS = {"lanplus": "1"}
 """What all cards of the last twenty years speak."""
+_PACKAGED_UNDER = {
+    "ipmilan": ("idrac", "ilo3", "ilo4", "ilo5", "imm", "ipmilanplus"),
+    "apc-snmp": ("tripplite_snmp",),
+    "compute": ("evacuate",),
+    "eps": ("epsr2",),
+    "ilo-ssh": ("ilo3_ssh", "ilo4_ssh", "ilo5_ssh"),
+    "ilo2": ("ilo",),
+    "lindy-pdu": ("lindypdu",),
+    "zvm": ("zvmip",),
+}
+"""Debian 13's packages fence-agents-*, with their agents of another name. Most of those are aliases."""
 _PREFIX = "ovenbird-fence-"
 _META = {"failure-timeout": "60s"}
 """A card that did not answer is asked again."""
@@ -36,11 +47,13 @@ class Fence:
     """Its parameters, the card's password among them."""
 
 
-def packages_of(agent: str, release: str) -> tuple[str, ...]:
-    """Return the packages of a release of Debian that have a fence agent, with what that calls."""
-    if release == "12":
-        return ("fence-agents", "ipmitool") if agent == IPMI else ("fence-agents",)
-    return (f"fence-agents-{agent.removeprefix('fence_').replace('_', '-')}",)  # together they are a gigabyte
+def packages_of(agent: str, release: str) -> dict[str, str]:
+    """Return a fence agent and the tool that it calls, each with its package in a release of Debian."""
+    name = agent.removeprefix("fence_")
+    part = next((part for part, agents in _PACKAGED_UNDER.items() if name in agents), name.replace("_", "-"))
+    own = "fence-virt" if name in ("virt", "xvm") else f"fence-agents-{part}"
+    package = "fence-agents" if release == "12" else own  # in Debian 13 all of them together are a gigabyte
+    return {agent: package, "ipmitool": "ipmitool"} if part == "ipmilan" else {agent: package}
 
 
 def fenced(cib: str, site: Site, fence: Fence) -> str:
