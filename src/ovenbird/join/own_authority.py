@@ -15,13 +15,15 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import rsa
+from cryptography.hazmat.primitives.asymmetric import dsa, ec, rsa
 
 from ovenbird.join.authority import Authority, SigningKey
 from ovenbird.model.errors import Problem, UserError
 
 LEAST_LEFT = timedelta(days=90)
 LEAST_RSA_BITS = 2048
+LEAST_CURVE_BITS = 224
+"""With the former, OpenSSL's security level 2: the default of Debian, and of Python."""
 
 
 def read_own(certificate_file: Path, key_file: Path) -> tuple[str, str]:
@@ -41,9 +43,11 @@ def read_own(certificate_file: Path, key_file: Path) -> tuple[str, str]:
 def own_authority(certificate: str, key: str) -> Authority:
     """Return the authority that hosts get for the site's. Raises UserError with everything that is wrong with it."""
     problems = list[Problem]()
-    found, private = _certificate(certificate, problems), _key(key, problems)
+    chain, private = _chain(certificate, problems), _key(key, problems)
+    found = chain[0] if chain else None
     if found is not None:
         problems += _troubles(found)
+    problems += (problem for each in chain for problem in _weaknesses(each))
     if found is not None and private is not None and private.public_key() != found.public_key():
         problems.append(Problem(message="the key is not that of the certificate"))
     if problems or found is None or private is None:
@@ -51,14 +55,16 @@ def own_authority(certificate: str, key: str) -> Authority:
     return Authority(_for_hosts(found, private), key)
 
 
-def _certificate(text: str, problems: list[Problem]) -> x509.Certificate | None:
+def _chain(text: str, problems: list[Problem]) -> list[x509.Certificate]:
+    """Return the CA's certificate, followed by those of its issuers if the file has them."""
     try:
-        found = x509.load_pem_x509_certificate(text.encode())
-        found.public_key(), found.extensions  # which are read only when somebody asks
+        chain = x509.load_pem_x509_certificates(text.encode())
+        for each in chain:
+            each.public_key(), each.extensions, each.subject, each.issuer  # which are parsed only on access
     except (ValueError, UnsupportedAlgorithm):
         problems.append(Problem(message="the certificate cannot be read", hint="`openssl x509 -in FILE -text` must"))
-        return None
-    return found
+        return []
+    return chain
 
 
 def _key(text: str, problems: list[Problem]) -> SigningKey | None:
@@ -70,16 +76,34 @@ def _key(text: str, problems: list[Problem]) -> SigningKey | None:
     except (ValueError, UnsupportedAlgorithm):
         pass
     else:
-        if isinstance(found, SigningKey) and not (isinstance(found, rsa.RSAPrivateKey) and _is_short(found)):
+        if isinstance(found, SigningKey):
             return found
-        message = f"the key is neither RSA of {LEAST_RSA_BITS} bits or more nor one of an elliptic curve"
+        message = "the key is neither RSA nor ECDSA"
         hint = "have an authority with such a key issued"
     problems.append(Problem(message=message, hint=hint))
     return None
 
 
-def _is_short(key: rsa.RSAPrivateKey) -> bool:
-    return key.key_size < LEAST_RSA_BITS
+def _weaknesses(certificate: x509.Certificate) -> Iterator[Problem]:
+    """Yield why TLS would reject a chain that has this certificate."""
+    name, key = certificate.subject.rfc4514_string(), certificate.public_key()
+    hint = f"have it reissued with RSA of {LEAST_RSA_BITS} bits or more, or with P-256, P-384 or P-521"
+    if isinstance(key, rsa.RSAPublicKey | dsa.DSAPublicKey) and key.key_size < LEAST_RSA_BITS:
+        yield Problem(message=f"the key of {name} is too weak for TLS: {key.key_size} bits", hint=hint)
+    elif isinstance(key, ec.EllipticCurvePublicKey) and key.key_size < LEAST_CURVE_BITS:
+        yield Problem(message=f"the key of {name} is too weak for TLS: curve {key.curve.name}", hint=hint)
+    # TLS does not check the signature of a root.
+    if certificate.issuer != certificate.subject and (digest := _weak_digest(certificate)):
+        hint = "have it reissued with SHA-256 or better"
+        yield Problem(message=f"the signature of {name} is too weak for TLS: {digest}", hint=hint)
+
+
+def _weak_digest(certificate: x509.Certificate) -> str:
+    try:
+        digest = certificate.signature_hash_algorithm
+    except UnsupportedAlgorithm:
+        return f"unknown algorithm {certificate.signature_algorithm_oid.dotted_string}"
+    return digest.name.upper() if isinstance(digest, hashes.MD5 | hashes.SHA1) else ""
 
 
 def _troubles(certificate: x509.Certificate) -> Iterator[Problem]:

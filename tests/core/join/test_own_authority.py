@@ -100,3 +100,47 @@ def test_a_bad_authority_is_refused_with_all_that_is_wrong(certificate: str, key
     said = [problem.message for problem in refused.value.problems]
     assert len(said) == len(why)
     assert all(part in message for part, message in zip(why, said, strict=True)), said
+
+
+P192, P256 = "ec -pkeyopt ec_paramgen_curve:P-192", "ec -pkeyopt ec_paramgen_curve:P-256"
+
+
+def chain(
+    directory: Path, *, key: str = P256, digest: str = "sha256", root_key: str = P256, root_digest: str = "sha256"
+) -> tuple[str, str]:
+    """Return an intermediate CA followed by its root, and its key. Only openssl still signs with SHA-1."""
+    request = "openssl req -x509 -noenc -days 900 -addext basicConstraints=critical,CA:TRUE"
+    for options in (
+        f"-newkey {root_key} -{root_digest} -subj /O=Root -keyout root.key -out root.pem",
+        f"-newkey {key} -{digest} -subj /O=Network -keyout own.key -out own.pem -CA root.pem -CAkey root.key",
+    ):
+        subprocess.run(f"{request} {options}".split(), cwd=directory, capture_output=True, check=True, timeout=60)
+    own, root, own_key = ((directory / name).read_text() for name in ("own.pem", "root.pem", "own.key"))
+    return own + root, own_key
+
+
+@pytest.mark.parametrize(
+    ("options", "weak"),
+    [
+        ({"key": P192}, ["key of O=Network"]),
+        ({"key": "rsa:1024"}, ["key of O=Network"]),
+        ({"digest": "sha1"}, ["signature of O=Network"]),
+        ({"root_key": P192}, ["key of O=Root"]),
+        ({"root_key": "rsa:1024", "digest": "md5"}, ["signature of O=Network", "key of O=Root"]),
+        ({"root_digest": "sha1"}, []),
+        ({"key": "ec -pkeyopt ec_paramgen_curve:P-224"}, []),
+        ({"root_key": "ed25519"}, []),
+    ],
+)
+def test_a_chain_is_refused_exactly_when_openssl_finds_it_too_weak(tmp_path: Path, options, weak: list[str]) -> None:
+    certificates, key = chain(tmp_path, **options)
+    (tmp_path / "host.pem").write_text(certificates)
+    assert bool(verified(tmp_path, "-auth_level", "2", "-CAfile", "root.pem")) == (not weak)
+    if not weak:
+        own_authority(certificates, key)
+        return
+    with pytest.raises(UserError) as refused:
+        own_authority(certificates, key)
+    assert [problem.message.partition(" is too weak")[0] for problem in refused.value.problems] == [
+        f"the {part}" for part in weak
+    ]
