@@ -13,20 +13,22 @@ from typing import Any
 HIDDEN = "(hidden)"
 SECRET_FIELDS = frozenset({"password", "secret", "token", "psk", "authkey"})
 SHORTEST = 4
-"""A shorter word is hidden in its field only: it may be part of anything."""
+"""A shorter word is hidden only after the name of a secret field: it may be part of anything."""
 _KEY = re.compile(r"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?(?:-----END \1-----|\Z)", re.DOTALL)
 _END_OF_KEY = re.compile(r"\A.*?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)
 """Where a text begins within a key."""
 _TOKEN = re.compile(r"\bov[a-z]1-[\w-]+")
 """Of hosts and of people, as `ovenbird.join.token` marks them."""
-_BEARER = re.compile(r"(?i)(\bbearer\s+)[^\s\"',]+")
+_BEARER = re.compile(r"(?i)\bbearer\s+(?P<value>[^\s\"',]+)")
 _WORDS = "|".join(sorted(SECRET_FIELDS))
-_LINE = re.compile(rf"(?im)^(\s*(?:- )?[\w-]{{0,40}}(?:{_WORDS})\s*:[ \t]+)\S.*$")
-"""A field of YAML that has a line of its own: all of it is the value, whatever is in it."""
-_FIELD = re.compile(
-    rf"""(?ix) ( ["']? \b [\w-]{{0,40}} (?:{_WORDS}) ["']? \s* [:=] \s* )
-    ( "(?:[^"\\]|\\.)*" | '(?:[^']|'')*' | [^\s,}}\]\[{{"']+ )"""
-)
+_LINE = re.compile(rf"(?im)^([ \t]*)(- )?[\w-]{{0,40}}(?:{_WORDS})[ \t]*:[ \t]+(?P<value>\S.*(?:\n+\1(?(2)  ) +\S.*)*)")
+"""A field of YAML that begins a line: the rest of it is the value, with the lines that are indented deeper."""
+_STRING = r'"[^"\\]*(?:\\.[^"\\]*)*"'
+_FIELD = re.compile(rf"""(?i)(?:{_WORDS})["']?\s*[:=]\s*(?P<value>{_STRING}|'(?:[^']|'')*'|[^\s,}}\]\[{{"']+)""")
+_SECRET_KEY = re.compile(rf'(?i)(?:{_WORDS})"$')
+_JSON_STRING = re.compile(rf"(?P<string>{_STRING})(?:(?P<colon>\s*:\s*)(?P<value>{_STRING}|[\w.+-]+)?)?")
+"""A string of JSON; if it is a key, with its value unless that is an array or an object."""
+_JSON_LINE = re.compile(r"(?m)^(\{.*\})$")
 
 
 def secrets_in(data: Any) -> Iterator[str]:
@@ -43,24 +45,80 @@ def secrets_in(data: Any) -> Iterator[str]:
 
 
 def redacted(text: str, known: Iterable[str] = ()) -> str:
-    """Return a text without what is secret."""
-    text = _KEY.sub(HIDDEN, text)
-    text = _END_OF_KEY.sub(HIDDEN, text)
-    text = _TOKEN.sub(HIDDEN, text)
-    text = _BEARER.sub(rf"\g<1>{HIDDEN}", text)
-    for secret in sorted(_written(known), key=len, reverse=True):
-        text = text.replace(secret, HIDDEN)
-    return _FIELD.sub(_hidden, _LINE.sub(rf"\g<1>{HIDDEN}", text))
+    """Return a text without what is secret.
+
+    JSON, also one object per line, stays valid. Its keys, and numbers and booleans outside secret fields, are kept
+    even if a password is spelled the same: the gap would give that password away.
+    """
+    return _Redactor(known).text(text)
 
 
-def _hidden(found: re.Match[str]) -> str:
-    """Return a field without its value: what was JSON or YAML still is."""
-    is_quoted = '"' in found[1] or found[2][0] in "\"'"
-    return found[1] + (f'"{HIDDEN}"' if is_quoted else HIDDEN)
+class _Redactor:
+    """The patterns for a set of known secrets."""
+
+    def __init__(self, known: Iterable[str]) -> None:
+        self._known = {form for secret in known for form in _written(secret) if form}
+        self._patterns = [_TOKEN, _BEARER, _LINE, _FIELD, *map(_pattern_of, self._known)]
+        self._strings: dict[str, str] = {}
+
+    def text(self, text: str) -> str:
+        if self._is_json(text):
+            return self._json(text)
+        text = _END_OF_KEY.sub(HIDDEN, _KEY.sub(HIDDEN, text))
+        return "".join(
+            self._json(part) if self._is_json(part) else self._plain(part) for part in _JSON_LINE.split(text)
+        )
+
+    def _is_json(self, text: str) -> bool:
+        if not text.lstrip().startswith(("{", "[")) or text.strip() in self._known:
+            return False
+        try:
+            json.loads(text)
+        except (ValueError, RecursionError):
+            return False
+        return True
+
+    def _json(self, text: str) -> str:
+        return _JSON_STRING.sub(self._json_part, text)
+
+    def _json_part(self, found: re.Match[str]) -> str:
+        string, colon, value = found["string"], found["colon"], found["value"] or ""
+        if not colon:
+            return self._string(string)
+        if _SECRET_KEY.search(string) and value not in ("", "null"):
+            value = f'"{HIDDEN}"'
+        elif value.startswith('"'):
+            value = self._string(value)
+        return _TOKEN.sub(HIDDEN, string) + colon + value
+
+    def _string(self, string: str) -> str:
+        if string not in self._strings:
+            content = json.loads(string)
+            clean = self.text(content)
+            self._strings[string] = string if clean == content else json.dumps(clean, ensure_ascii=False)
+        return self._strings[string]
+
+    def _plain(self, text: str) -> str:
+        """All patterns search the original: hiding one secret must not keep an overlapping one from being found."""
+        spans = (found.span(found.lastgroup or 0) for pattern in self._patterns for found in pattern.finditer(text))
+        parts, done = list[str](), 0
+        for start, end in sorted(spans, key=lambda span: (span[0], -span[1])):
+            if start >= done:
+                is_quoted = text[start] in "\"'" or text[max(0, start - 3) : start].rstrip().endswith('":')
+                parts += [text[done:start], f'"{HIDDEN}"' if is_quoted else HIDDEN]
+            done = max(done, end)
+        return "".join([*parts, text[done:]])
 
 
-def _written(known: Iterable[str]) -> set[str]:
-    """Return secrets in each way in which JSON and YAML write them."""
-    long = {each for each in known if len(each) >= SHORTEST}
-    escaped = {json.dumps(each, ensure_ascii=ascii)[1:-1] for each in long for ascii in (True, False)}
-    return long | escaped | {each.replace("'", "''") for each in long}
+def _pattern_of(secret: str) -> re.Pattern[str]:
+    if len(secret) < SHORTEST:
+        return re.compile(rf"""(?i:{_WORDS})[\s\\"':=]+(?P<value>{re.escape(secret)})(?!\w)""")
+    return re.compile(rf"(?<!\d){secret}(?!\d)" if secret.isdigit() else re.escape(secret))
+
+
+def _written(secret: str) -> set[str]:
+    """Return a secret in each way in which JSON, JSON within JSON, YAML and Python write it."""
+    forms = {secret, secret.strip(), secret.replace("'", "''"), repr(secret)[1:-1]}
+    for _ in range(2):
+        forms |= {json.dumps(form, ensure_ascii=ascii)[1:-1] for form in forms for ascii in (True, False)}
+    return forms

@@ -6,8 +6,10 @@ import json
 
 import pytest
 import yaml
+from hypothesis import example, given
+from hypothesis import strategies as st
 
-from ovenbird.model.redaction import HIDDEN, redacted, secrets_in
+from ovenbird.model.redaction import HIDDEN, SHORTEST, redacted, secrets_in
 
 KEY = "-----BEGIN EC PRIVATE KEY-----\nMHcCAQEEIB\nAwEHoUQD\n-----END EC PRIVATE KEY-----"
 
@@ -42,3 +44,59 @@ def test_nothing_is_left_of_a_secret(text: str):
 def test_what_is_no_secret_stays():
     text = '{"event": "database.planned_work", "host": "c1", "took_ms": 3}\n-----BEGIN CERTIFICATE-----\nabc\n'
     assert redacted(text, {"c1", ""}) == text
+
+
+AWKWARD = [
+    "65001",
+    "6500",
+    "true",
+    "null",
+    "neighbors",
+    "password",
+    "hidden",
+    '": "',
+    "it's",
+    "a\\",
+    "x",
+    "1",
+    '{"a": 1}',
+]
+
+
+@pytest.mark.parametrize("password", AWKWARD)
+def test_a_password_that_looks_like_json_changes_only_its_field(password: str):
+    def document(secret: str) -> dict[str, object]:
+        return {"neighbors": [{"asn": 65001, "password": secret, "up": True, "token": None, "took_s": 0.65001}]}
+
+    for indent in (None, 1):
+        assert json.loads(redacted(json.dumps(document(password), indent=indent), {password})) == document(HIDDEN)
+    line, clean = json.dumps(document(password)), json.dumps(document(HIDDEN))
+    assert redacted(f"{line}\n-\n{line}\n", {password}) == f"{clean}\n-\n{clean}\n"
+    nested = json.loads(redacted(json.dumps({"facts": line}), {password}))
+    assert json.loads(nested["facts"]) == document(HIDDEN)
+
+
+@given(st.text(min_size=SHORTEST).filter(lambda text: len(text.strip()) >= SHORTEST))
+@example("65001")
+@example('say "a\\b"')
+def test_any_password_is_hidden_within_a_string_of_json(password: str):
+    said = json.loads(redacted(json.dumps([f"<{password}>"]), {password}))[0]
+    assert HIDDEN in said
+    assert password not in said.replace(HIDDEN, "\0") or "\0" in password
+
+
+@pytest.mark.parametrize(
+    ("text", "known", "clean"),
+    [
+        ("neighbor 10.0.0.1 password ab; about", {"ab"}, "neighbor 10.0.0.1 password (hidden); about"),
+        ("password=two words left", {"two words"}, "password=(hidden) left"),
+        ("password=unknown", {"password"}, "(hidden)=(hidden)"),
+        ("abcdef", {"abcd", "cdef"}, "(hidden)"),
+        ("AS65001 at 1765001234", {"65001"}, "AS(hidden) at 1765001234"),
+        ('host[1]: {"token": 12, "a": 1}', (), 'host[1]: {"token": "(hidden)", "a": 1}'),
+        ("- password: folded\n    over lines\n  asn: 1\n", (), "- password: (hidden)\n  asn: 1\n"),
+        ("log " + json.dumps(json.dumps('a"bc')), {'a"bc'}, 'log "\\"(hidden)\\""'),
+    ],
+)
+def test_no_part_of_a_password_is_left_in_plain_text(text: str, known: set[str], clean: str):
+    assert redacted(text, known) == clean
