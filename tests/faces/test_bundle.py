@@ -104,6 +104,7 @@ def test_what_makes_no_sense_as_logs_is_refused() -> None:
         "no",
         "",
         b85encode(zlib.compress(b"[1]")).decode(),
+        b85encode(zlib.compress(b"[" * 100_000)).decode(),
         b85encode(zlib.compress(b" " * 2 * MOST_TEXT)).decode(),
     ):
         with pytest.raises(ValueError):

@@ -26,6 +26,7 @@ from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import NotConnected, OvsdbError, probe_server
 from ovenbird.plan.cluster.backups import superfluous
+from ovenbird.process.archive import MIB, BadArchive, Member, members
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.snapshot import write_snapshot
 
@@ -130,7 +131,8 @@ class Backups:
             Path(directory, ABOUT).write_text(json.dumps(asdict(about)), encoding="utf-8")
             whole = Path(directory, "whole")
             await asyncio.to_thread(_pack, Path(directory), whole)
-            await verify(whole)
+            # No limit of size may keep a cluster from making its own backups.
+            await verify(whole, limit_mib=sum(Path(directory, name).stat().st_size for name in _CONTENT) // MIB + 2)
             whole.replace(file)
         _log.info(BACKUP_MADE, extra={"file": str(file), "revision": about.revision, "bytes": file.stat().st_size})
         if to is None:
@@ -177,10 +179,10 @@ def _pack(directory: Path, whole: Path) -> None:
     whole.chmod(0o600)
 
 
-async def verify(file: Path) -> About:
+async def verify(file: Path, *, limit_mib: int | None = None) -> About:
     """Open every database of a backup, count, and return what it says of itself. Raises UserError: it is not whole."""
     with tempfile.TemporaryDirectory(prefix="ovenbird-backup-") as directory:
-        about = await _opened(file, Path(directory))
+        about = await _opened(file, Path(directory), limit_mib)
         found = await _look(Path(directory), about.cluster, about.host, about.made_s)
         if found != about:
             raise _not_whole(file, f"it says {about}, and holds {found}")
@@ -201,26 +203,43 @@ async def unpacked(file: Path, directory: Path, database: Database) -> Path:
     return directory / f"{database.short}.db"
 
 
-async def _opened(file: Path, directory: Path) -> About:
+async def _opened(file: Path, directory: Path, limit_mib: int | None = None) -> About:
+    if not file.exists():
+        raise UserError(f"{file} does not exist", subject=str(file), hint="`ovenbird backup list`")
     try:
-        await asyncio.to_thread(_unpack, file, directory)
-        return About(**json.loads((directory / ABOUT).read_text(encoding="utf-8")))
-    except FileNotFoundError as error:
-        if not file.exists():
-            raise UserError(f"{file} does not exist", subject=str(file), hint="`ovenbird backup list`") from error
-        raise _not_whole(file, str(error)) from error
-    except (tarfile.TarError, OSError, EOFError, KeyError, ValueError, TypeError) as error:
+        return About(**json.loads(await asyncio.to_thread(_unpack, file, directory, limit_mib)))
+    except (BadArchive, ValueError, TypeError, RecursionError) as error:
         raise _not_whole(file, str(error)) from error
 
 
-def _unpack(file: Path, directory: Path) -> None:
-    with tarfile.open(file, "r:gz") as packed:
-        for name in _CONTENT:  # nothing else, wherever it would go
-            content = packed.extractfile(packed.getmember(name))
-            if content is None:
-                raise ValueError(f"{name} is no file")
-            with (directory / name).open("wb") as unpacked:
-                shutil.copyfileobj(content, unpacked)
+def _unpack(file: Path, directory: Path, limit_mib: int | None) -> bytes:
+    """Write the databases of a backup into a directory, and return its `about.json`."""
+    about, missing = b"", set(_CONTENT)
+    for member in members(file, limit_mib):
+        if member.name == ABOUT:
+            about = member.read(MIB)
+        elif member.name in _CONTENT:  # nothing else, wherever it would go
+            _write(member, directory)
+        missing.discard(member.name)
+    if missing:
+        raise BadArchive(f"it has no {', '.join(sorted(missing))}")
+    return about
+
+
+def _write(member: Member, directory: Path) -> None:
+    try:
+        if member.size_bytes > (free := shutil.disk_usage(directory).free):
+            raise OSError(f"it has {member.size_bytes / 1e6:.1f} MB, and {free / 1e6:.1f} MB are free")
+        with (directory / member.name).open("wb") as unpacked:
+            unpacked.writelines(member.chunks)
+    except OSError as error:
+        raise Refused(
+            f"{member.name} cannot be unpacked in {directory.parent}",
+            code="no_room",
+            subject=str(directory.parent),
+            evidence=str(error),
+            hint="free disk space there, or set TMPDIR to a directory on another disk",
+        ) from error
 
 
 def _not_whole(file: Path, why: str) -> UserError:

@@ -9,7 +9,6 @@ import asyncio
 import json
 import re
 import shutil
-import tarfile
 import tempfile
 from collections.abc import Iterator
 from contextlib import suppress
@@ -30,6 +29,7 @@ from ovenbird.ovsdb import (
 )
 from ovenbird.ovsdb.transaction import read_answers
 from ovenbird.plan.transfer.takeover import Content, Takeover
+from ovenbird.process.archive import is_archive
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.keys import tls_of
 from ovenbird.process.snapshot import write_snapshot
@@ -136,15 +136,11 @@ async def _fetched(source: str, directory: Path) -> Path:
         raise UserError(f"{source} needs keys of that installation", subject=source, hint=hint)
     if source.startswith(("tcp:", "unix:")):
         await write_snapshot(source, Database.NB.value, copy, timeout_s=TOOL_S)
-    elif await asyncio.to_thread(_is_packed, Path(source)):
+    elif await asyncio.to_thread(is_archive, Path(source)):
         return await unpacked(Path(source), directory, Database.NB)
     else:
         await asyncio.to_thread(shutil.copyfile, source, copy)
     return copy
-
-
-def _is_packed(file: Path) -> bool:
-    return tarfile.is_tarfile(file)
 
 
 async def _is_clustered(file: Path) -> bool:

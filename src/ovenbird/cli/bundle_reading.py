@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import tarfile
 import time
 from collections.abc import Iterator
 from datetime import datetime
@@ -14,9 +13,12 @@ from urllib.parse import parse_qs, urlsplit
 
 from ovenbird.api.client import Client
 from ovenbird.model.errors import Unavailable, UserError
+from ovenbird.process.archive import MIB, BadArchive, members
 
 COMMANDS = frozenset({"status", "check", "events", "get", "graph", "gateway", "host"})
 """Those that may be asked of it."""
+MOST_ANSWER_BYTES = 64 * MIB
+"""`ovenbird bundle` leaves out answers of more than 16 Mi characters."""
 _MANIFEST = "manifest.json"
 
 
@@ -50,18 +52,24 @@ class BundleClient(Client):
 
     @cached_property
     def _parts(self) -> dict[str, Any]:
-        return self._read(_MANIFEST)
+        manifest = self._read(_MANIFEST)
+        if not {"files", "missing", "made"} <= manifest.keys():
+            raise self._unreadable(f"it has no valid {_MANIFEST}")
+        return manifest
 
     def _read(self, name: str) -> dict[str, Any]:
         try:
-            with tarfile.open(self._file) as archive:
-                for entry in archive:
-                    if entry.name.partition("/")[2] == name and (content := archive.extractfile(entry)) is not None:
-                        found: dict[str, Any] = json.load(content)
-                        return found
-        except (OSError, EOFError, tarfile.TarError, ValueError) as error:
-            evidence = str(error)
-        else:
-            evidence = f"it has no {name}"
+            text = b""
+            for member in members(self._file):
+                if member.name.partition("/")[2] == name:
+                    text = member.read(MOST_ANSWER_BYTES)
+            found = json.loads(text or "null")
+        except (BadArchive, ValueError, RecursionError, MemoryError) as error:
+            raise self._unreadable(str(error) or f"{name} does not fit into memory") from None
+        if not isinstance(found, dict):
+            raise self._unreadable(f"it has no valid {name}")
+        return found
+
+    def _unreadable(self, evidence: str) -> UserError:
         hint = "`ovenbird bundle` makes one"
-        raise UserError(f"{self._file} cannot be read as a bundle", code="bad_bundle", evidence=evidence, hint=hint)
+        return UserError(f"{self._file} cannot be read as a bundle", code="bad_bundle", evidence=evidence, hint=hint)

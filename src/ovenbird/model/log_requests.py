@@ -41,11 +41,9 @@ def pack(logs: Mapping[str, str]) -> str:
 def unpack(packed: str) -> dict[str, str]:
     """Return the logs that a host has sent, by name. Raises ValueError for what are none."""
     try:
-        unpacking = zlib.decompressobj()
-        text = unpacking.decompress(b85decode(packed), MOST_TEXT)
-    except zlib.error as error:
+        found = json.loads(zlib.decompressobj().decompress(b85decode(packed), MOST_TEXT))
+    except (zlib.error, RecursionError) as error:
         raise ValueError(str(error)) from None
-    found = json.loads(text)
     if not isinstance(found, dict):
         raise ValueError("no logs")
     return {str(name): str(each) for name, each in found.items()}
