@@ -27,7 +27,8 @@ def own_secrets(layout: Layout) -> Iterator[str]:
     for path in (layout.cluster_file, layout.known_cluster):
         if path.is_file():
             try:
-                for document in yaml.safe_load_all(path.read_text(encoding="utf-8", errors="replace")):
+                text = path.read_text(encoding="utf-8", errors="replace")
+                for document in yaml.load_all(text, yaml.BaseLoader):  # as written: 0123 is not 83, nor `yes` True
                     yield from secrets_in(document)
             except yaml.YAMLError:
                 pass

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 
 import pytest
 import yaml
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from ovenbird.model.layout import Layout
 from ovenbird.model.redaction import HIDDEN, SHORTEST, redacted, secrets_in
+from ovenbird.process.own_secrets import own_secrets
 
 KEY = "-----BEGIN EC PRIVATE KEY-----\nMHcCAQEEIB\nAwEHoUQD\n-----END EC PRIVATE KEY-----"
 
@@ -100,3 +103,10 @@ def test_any_password_is_hidden_within_a_string_of_json(password: str):
 )
 def test_no_part_of_a_password_is_left_in_plain_text(text: str, known: set[str], clean: str):
     assert redacted(text, known) == clean
+
+
+def test_passwords_of_the_cluster_file_are_known_as_they_are_written(tmp_path: Path):
+    layout = Layout(tmp_path)
+    layout.cluster_file.parent.mkdir(parents=True)
+    layout.cluster_file.write_text("neighbors: [{password: 0123}, {password: true}, {password: 1.50}]")
+    assert list(own_secrets(layout)) == ["0123", "true", "1.50"]
