@@ -8,13 +8,16 @@ import time
 from pathlib import Path
 from typing import Any
 
+import pytest
 from tests.controller_bench import SCHEMAS, databases, documents, network
 from tests.daemons.site import Site, cluster_of
 from tests.waiting import eventually
 
 from ovenbird.api.status import StatusReporter
+from ovenbird.api.upgrade import Upgrades
 from ovenbird.controller.events import DATABASE_CONVERTED
 from ovenbird.model.cluster import Database
+from ovenbird.model.errors import Refused
 from ovenbird.model.facts import NorthdState
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Transaction
@@ -68,6 +71,24 @@ async def test_the_databases_follow_when_the_last_host_has_the_newer_ovn(tmp_pat
             await eventually(lambda: forms() == wanted, within_s=30)
             await service.store.apply(documents(network("green", "192.168.2.0/24")))
             await eventually(lambda: {"blue", "green"} <= {key.name for key in service.nb.index.owners()}, within_s=30)
+
+
+async def test_an_untried_jump_is_refused_unless_forced(tmp_path: Path) -> None:
+    with databases(tmp_path, size=1, only=tuple(Database)) as dbs:
+        async with dbs.candidate("c1") as service, Client("Ovenbird", dbs.remotes[Database.OVENBIRD]) as agents:
+            await service.store.ready(30)
+            txn = Transaction()
+            for host in service.cluster.hosts:
+                facts = json.dumps({"versions": {**NEW, "ovn": "26.03.2"} if host.name == "g1" else OLD})
+                txn.insert("Node", {"name": host.name, "heartbeat_s": int(time.time()), "facts": facts})
+            await agents.transact(txn, timeout_s=5)
+            upgrades = Upgrades(service, Layout(tmp_path))
+            await eventually(lambda: len(service.store.state.nodes) == len(service.cluster.hosts), within_s=10)
+            with pytest.raises(Refused) as refused:
+                await upgrades.go_on("h1", again=False, dry_run=True)
+            (problem,) = refused.value.problems
+            assert all(part in problem.message for part in ("23.03 to 26.03", "g1", "24.03", "25.03", "--force"))
+            assert (await upgrades.go_on("h1", again=False, dry_run=True, force=True))["stage"] == "ready"
 
 
 async def test_ovn_northd_begins_once_the_databases_have_what_it_writes(tmp_path: Path) -> None:

@@ -177,6 +177,7 @@ class UpgradeHost:
     host: str
     again: bool = False
     dry_run: bool = False
+    force: bool = False
 
 
 @dataclass(frozen=True, slots=True)

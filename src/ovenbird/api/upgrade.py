@@ -39,7 +39,9 @@ from ovenbird.plan.cluster.upgrade_steps import (
     interrupted,
     is_behind,
     newest,
+    ovn_path,
     stage_of,
+    untried_jump,
     way_back,
     why_here,
 )
@@ -90,9 +92,10 @@ class Upgrades:
             "next": next((one.host.name for one in behind), None),
             "under_way": {"host": there.host, "stage": stage_of(there, now).value} if there and now else None,
             "way_back": way_back(),
+            "ovn_path": ovn_path(hosts),
         }
 
-    async def go_on(self, name: str, *, again: bool, dry_run: bool) -> dict[str, Any]:
+    async def go_on(self, name: str, *, again: bool, dry_run: bool, force: bool = False) -> dict[str, Any]:
         """Make a host ready for its packages and a reboot, or tell how far it is. Raises Refused with all reasons."""
         refuse_paused(self._service)
         await self._store.ready(READY_S)
@@ -106,7 +109,8 @@ class Upgrades:
             stage = None
         if stage in (Stage.AWAY, Stage.RETURNING, Stage.DONE):
             return self._told(one, stage, dry_run=dry_run)
-        if stage is not Stage.HALF and (reasons := await self._blocked(one, hosts)):
+        any_release = force or stage is not None  # an upgrade that has begun is not refused halfway
+        if stage is not Stage.HALF and (reasons := await self._blocked(one, hosts, any_release=any_release)):
             raise Refused(
                 f"{name} cannot be upgraded now",
                 code="upgrade_blocked",
@@ -178,9 +182,10 @@ class Upgrades:
     def _is_gateway(self, host: Host) -> bool:
         return host.name in self._service.gateways.names
 
-    async def _blocked(self, one: HostNow, hosts: Sequence[HostNow]) -> list[str]:
+    async def _blocked(self, one: HostNow, hosts: Sequence[HostNow], *, any_release: bool = False) -> list[str]:
         """Return all that is in the way of a host's upgrade."""
         found = list(in_the_way(one, hosts, self._there()))
+        found += () if any_release else untried_jump(one, hosts)
         has_backups = self._service.cluster.has_backups
         try:
             if one.host.is_central:
@@ -230,8 +235,8 @@ def upgrade_calls(service: ControllerService, layout: Layout) -> list[Call]:
     async def go_on(request: Request) -> Any:
         """Have a host carry and lead nothing, so that its packages can be upgraded; or tell how far that is."""
         body = await json_body(request)
-        again, dry_run = (field(body, name, bool, default=False) for name in ("again", "dry_run"))
-        return await upgrades.go_on(field(body, "host", str), again=again, dry_run=dry_run)
+        options = {name: field(body, name, bool, default=False) for name in ("again", "dry_run", "force")}
+        return await upgrades.go_on(field(body, "host", str), **options)
 
     async def call_off(request: Request) -> Any:
         """Put a host back in service that was to be upgraded."""

@@ -23,7 +23,7 @@ BOOT_S = 30.0
 LOOK_AGAIN_S = 1.0
 NAMES = {"ovenbird": "Ovenbird", "ovn": "OVN", "ovs": "Open vSwitch"}
 NEXT = {
-    "ready": "upgrade its packages (docs/upgrade.md), then reboot it",
+    "ready": "upgrade its packages (`ovenbird docs upgrade`), then reboot it",
     "half": "its packages are half upgraded: `dpkg --configure -a`, then the upgrade again, then reboot it",
     "reboot": "its packages are there: reboot it",
     "away": "its agent is silent: packages are being upgraded, or it reboots",
@@ -61,6 +61,7 @@ def status(servers: Servers, output: str) -> None:
 @click.argument("name", type=WORD, shell_complete=complete_kind("Host"))
 @click.option("--dry-run", is_flag=True, help="Say whether it can begin, change nothing.")
 @click.option("--again", is_flag=True, help="Begin anew, though NAME was upgraded within the last hour.")
+@click.option("--force", is_flag=True, help="Also to an OVN release for which a rolling upgrade is untried.")
 @click.option("--call-off", is_flag=True, help="Put NAME back in service as it is.")
 @click.option(
     "--timeout",
@@ -180,5 +181,7 @@ def as_plan(seen: Mapping[str, Any]) -> Iterator[str]:
         yield from (f"   BLOCKED: {why}" for why in one["blocked"])
     schemas = ", ".join(f"{name} {version or 'not known'}" for name, version in seen["schemas"].items())
     yield f"\nschemas: {schemas}"
+    if seen.get("ovn_path"):
+        yield f"OVN: {seen['ovn_path']}"
     yield f"way back: {seen['way_back']}"
     yield f"next: `ovenbird upgrade host {left[0]['host']}`"

@@ -18,7 +18,9 @@ from ovenbird.plan.cluster.upgrade_steps import (
     is_at_work,
     is_behind,
     newest,
+    ovn_path,
     stage_of,
+    untried_jump,
     why_here,
 )
 
@@ -115,3 +117,32 @@ def test_the_mark_is_read_as_it_was_written() -> None:
     assert upgrading_in({MARK: there.to_text()}) == there
     assert upgrading_in({MARK: "odd"}) is None
     assert upgrading_in(None) is None
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_refused"),
+    [
+        ("23.03.1", "23.03.3", False),
+        ("23.03.1", "24.03.2", False),
+        ("23.03.1", "25.03.0", False),
+        ("24.03.2", "24.09.0", False),
+        ("24.03.2", "26.03.2", False),
+        ("25.03.0", "26.03.2", False),
+        ("", "26.03.2", False),
+        ("23.03.1", "", False),
+        ("23.03.1", "23.09.0", True),
+        ("23.03.1", "26.03.2", True),
+        ("24.03.2", "26.09.0", True),
+        ("24.09.0", "25.03.0", True),
+        ("25.03.0", "27.03.0", True),
+    ],
+)
+def test_only_supported_or_tried_jumps_of_ovn_are_followed(old: str, new: str, is_refused: bool) -> None:
+    hosts = [host("h1", versions={"ovn": old}), host("n1", COMPUTE, versions={"ovn": new})]
+    assert [bool(list(untried_jump(one, hosts))) for one in hosts] == [is_refused, False]
+
+
+def test_a_host_that_missed_upgrades_may_catch_up() -> None:
+    hosts = [host("h1", versions={"ovn": "26.03.2"}), host("n1", COMPUTE)]
+    assert not list(untried_jump(hosts[1], hosts))
+    assert ovn_path(hosts) == "from 26.03 to any release up to 28.03 (supported by OVN)"

@@ -1,8 +1,12 @@
-"""When the databases may follow hosts that have got a newer OVN. Pure.
+"""Which OVN releases a cluster may go to host by host, and when its databases may follow. Pure.
 
-A newer ovn-controller reads what an older ovn-northd writes. The other way round it drops traffic, and an older
-ovsdb-server dies when a newer one converts a database. So the older ovn-northd goes on until every host has the newer
-OVN; then NB and SB get their newer form, and the newer ovn-northd begins.
+OVN supports rolling upgrades from an LTS release to any release up to the next LTS, and from any other release to the
+next LTS (Documentation/intro/install/ovn-upgrades.rst). Within that span the newer ovn-controller understands what the
+older ovn-northd writes. 23.03 to 25.03 is beyond it, and rests on our own trial: tests/hosts/test_upgrade.py.
+
+In that trial the older ovn-controller dropped traffic under the newer ovn-northd, and the older ovsdb-server died when
+the newer one converted a database. So the older ovn-northd keeps running until every host has the newer OVN; then NB
+and SB are converted, and the newer ovn-northd starts.
 """
 
 from __future__ import annotations
@@ -10,10 +14,40 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from ovenbird.model.cluster import Cluster
-from ovenbird.model.versions import is_older
+from ovenbird.model.versions import as_numbers, is_older
 
 OVN, OVS = "ovn", "ovs"
 """Packages as agents name them in `HostFacts.versions`."""
+TRIED = {"23.03": "25.03"}
+"""Rolling upgrades that OVN does not support, and that passed our own trial."""
+
+
+def release_of(version: str) -> str:
+    """Return 23.03 for 23.03.1; "" for what is not a version."""
+    return ".".join(version.split(".")[:2]) if len(as_numbers(version)) >= 2 else ""
+
+
+def next_lts(release: str) -> str:
+    """Return the first LTS release after a release. They appear in March of even years, since 22.03."""
+    year, month = as_numbers(release)
+    year += year % 2 or (2 if month >= 3 else 0)
+    return f"{max(year, 22)}.03"
+
+
+def _is_lts(release: str) -> bool:
+    year, month = as_numbers(release)
+    return year >= 22 and year % 2 == 0 and month == 3
+
+
+def can_roll(old: str, new: str) -> bool:
+    """Whether a rolling upgrade from one release to a later one is supported by OVN, or was tried."""
+    return new in (next_lts(old), TRIED.get(old)) or (_is_lts(old) and is_older(new, next_lts(old)))
+
+
+def rolling_targets(release: str) -> str:
+    """Describe the releases for which `can_roll` holds."""
+    supported = f"{'any release up to ' if _is_lts(release) else ''}{next_lts(release)} (supported by OVN)"
+    return f"{supported} or {TRIED[release]} (tried with Ovenbird only)" if release in TRIED else supported
 
 
 def waiting_for(cluster: Cluster, acting: str, versions: Mapping[str, Mapping[str, str]]) -> Iterator[str]:

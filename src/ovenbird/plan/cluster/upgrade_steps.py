@@ -11,7 +11,7 @@ from ovenbird.model.facts import MEMBER, HostFacts
 from ovenbird.model.problems import first_few
 from ovenbird.model.upgrading import Upgrading
 from ovenbird.model.versions import as_numbers, is_older
-from ovenbird.plan.cluster.newer_ovn import OVN, OVS
+from ovenbird.plan.cluster.newer_ovn import OVN, OVS, can_roll, release_of, rolling_targets
 
 OVENBIRD = "ovenbird"
 PACKAGES = (OVENBIRD, OVN, OVS)
@@ -120,6 +120,34 @@ def in_the_way(one: HostNow, hosts: Sequence[HostNow], under_way: Upgrading | No
     if one.host.is_central and first:
         why = "hosts without databases come before those with some"
         yield f"{first_few(first)} must have the newer packages first: {why}"
+
+
+def ovn_path(hosts: Sequence[HostNow]) -> str:
+    """Return which OVN releases the hosts may get; "" if the present one is not known."""
+    old = _northd_release(hosts)
+    return f"from {old} to {rolling_targets(old)}" if old else ""
+
+
+def untried_jump(one: HostNow, hosts: Sequence[HostNow]) -> Iterator[str]:
+    """Yield why a host should not follow others to their OVN. The target is unknown until a first host runs it."""
+    old, new = _northd_release(hosts), release_of(newest(hosts)[OVN])
+    ahead = [each.host.name for each in hosts if _release(each) == new]
+    if is_older(old, new) and not can_roll(old, new) and one.host.name not in ahead:
+        yield (
+            f"a rolling upgrade from OVN {old} to {new} is neither supported by OVN nor tried, and may drop traffic: "
+            f"first bring all hosts, also {first_few(ahead)}, to {rolling_targets(old)}, or accept the risk with "
+            "--force (`ovenbird docs upgrade#ovn-releases`)"
+        )
+
+
+def _northd_release(hosts: Sequence[HostNow]) -> str:
+    """Return the release of the ovn-northd that runs until the databases are converted."""
+    releases = (_release(one) for one in hosts if one.host.is_central)
+    return min(filter(None, releases), key=as_numbers, default="")
+
+
+def _release(one: HostNow) -> str:
+    return release_of(one.facts.versions.get(OVN, ""))
 
 
 def way_back() -> str:
