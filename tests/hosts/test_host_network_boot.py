@@ -108,6 +108,8 @@ def test_a_host_on_its_own_ovs_bridge_has_its_network_and_br_int_after_a_reboot(
     assert (refused.status, "vmbr0" in refused.stderr) == (2, True), refused.stderr
     bridged.do("ovenbird", "init", "--uplink", "ext=eth1", timeout_s=120)
     await_reachable(bridged, wires)
+    change = "ovenbird get host h1 -o yaml | sed s/eth1/eth0/ | ovenbird apply -f -"
+    assert "/uplinks/ext" in bridged.run("sh", "-c", change).stderr.replace(".", "/")
     bridged.path("/etc/systemd/system/guests.service").write_text(OPERATORS_UNIT)
     bridged.do("systemctl", "enable", "guests")
 

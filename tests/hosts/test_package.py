@@ -164,8 +164,9 @@ def test_who_is_behind_a_gateway_feels_nothing_of_its_reboot(trio: Trio) -> None
     with trio.nothing_lost(workload, OUTSIDE):
         gateway.run("systemctl", "poweroff")
         gateway.await_off()
-    gateway.boot()
-    trio.await_healthy()
+    with trio.nothing_lost(workload, OUTSIDE):  # its switch runs long before it has flows
+        gateway.boot()
+        trio.await_healthy()
 
 
 def test_hosts_come_back_after_a_reboot_one_by_one_and_all_at_once(trio: Trio) -> None:

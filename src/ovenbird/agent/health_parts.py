@@ -11,6 +11,7 @@ from ovenbird.agent.sections import Section
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.link import possible_uplinks, watch_links
 from ovenbird.host.chassis.switch_checks import SwitchChecks
+from ovenbird.host.chassis.uplinks import in_other_bridges
 from ovenbird.host.workload.upstream import Upstream
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import HostFacts
@@ -34,11 +35,12 @@ def health_parts(host: Host, layout: Layout, chassis: Chassis | None, client: Cl
             parts["upstream"] = upstream.run
 
     def add_facts(facts: HostFacts) -> HostFacts:
+        taken = {*chassis.workloads().values(), *in_other_bridges(chassis.replica)} if chassis is not None else ()
         facts = replace(
             facts,
             switch=checks.report() if checks is not None else {},
             upstream=upstream.report if upstream is not None else {},
-            interfaces=possible_uplinks(set(chassis.workloads().values()) if chassis is not None else ()),
+            interfaces=possible_uplinks(taken),
         )
         unknown = grace.overdue(missing_evidence(host, facts), time.monotonic())
         return replace(facts, tasks=task_health.report(), unknown=unknown)

@@ -79,7 +79,7 @@ def look(name: str, address: str, uplinks: Mapping[str, str]) -> tuple[ThisHost 
             problems.append(Problem(message=message, hint=did_you_mean(link, links.keys() - {"lo"})))
         elif (bridge := links[link].get("master", _OWN_MASTER)) != _OWN_MASTER:
             message = f"{link} belongs to {bridge}, so Open vSwitch cannot take it for {physnet}"
-            hint = f'give another interface, or a veth pair to {bridge}: see "A host with a bridge" in install.md'
+            hint = f"give another interface, or a veth pair to {bridge}: `ovenbird docs install#a-host-with-a-bridge`"
             problems.append(Problem(message=message, hint=hint))
     if problems:
         return None, problems
@@ -127,7 +127,7 @@ def _uplinks_in_use(uplinks: Mapping[str, str], layout: Layout) -> Iterator[Prob
         is_ours = _runs(*vsctl, "get", "Port", link, f"external_ids:{MARK}")
         if bridge not in ("", provider_bridge(physnet)) and not is_ours:
             message = f"{link} is part of the OVS bridge {bridge}, so it cannot be the uplink of {physnet}"
-            hint = f'give another interface, or a veth pair to {bridge}: see "A host with a bridge" in install.md'
+            hint = f"give another interface, or a veth pair to {bridge}: `ovenbird docs install#a-host-with-a-bridge`"
             yield Problem(message=message, hint=hint)
 
 

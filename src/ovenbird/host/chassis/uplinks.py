@@ -43,6 +43,16 @@ def _bridge(replica: Replica, physnet: str, interface: str) -> Finding:
     return Finding(State.OK)
 
 
+def in_other_bridges(replica: Replica | None) -> set[str]:
+    """Return the interfaces of OVS bridges that cannot be provider bridges: an interface cannot be in two bridges."""
+    if replica is None or not replica.synced:
+        return set()
+    ports, interfaces = replica.table("Port"), replica.table("Interface")
+    bridges = (row for row in replica.table("Bridge").values() if not row["name"].startswith(provider_bridge("")))
+    members = (uuid for bridge in bridges for port in bridge["ports"] for uuid in ports[port]["interfaces"])
+    return {interfaces[uuid]["name"] for uuid in members}
+
+
 def carrier(interface: str) -> Finding:
     """Return whether an interface exists, is up and has a carrier."""
     try:
