@@ -1,10 +1,11 @@
-"""Which chassis must see each other by BFD, as follows from the routers' gateway groups. Pure."""
+"""Which chassis must see each other by BFD, and which are not seen by their peers. Pure."""
 
 from __future__ import annotations
 
 from itertools import combinations, product
 
-from ovenbird.plan.cluster.observation import RouterView
+from ovenbird.plan.cluster.observation import HEARTBEAT_STALE_S, RouterView, Snapshot
+from ovenbird.plan.gateways.death import Watcher, dead_peers
 
 
 def sessions_needed(routers: tuple[RouterView, ...]) -> list[tuple[str, str]]:
@@ -21,3 +22,11 @@ def sessions_needed(routers: tuple[RouterView, ...]) -> list[tuple[str, str]]:
         pairs |= {(min(pair), max(pair)) for pair in combinations(names, 2)}
         pairs |= {(min(pair), max(pair)) for pair in product(names, peers - set(names))}
     return sorted(pairs)
+
+
+def unheard(snapshot: Snapshot) -> frozenset[str]:
+    """Return the chassis that most of those that watch them by BFD see down."""
+    return dead_peers(
+        Watcher(host=one.host, peer=one.peer, up=one.up, is_heard=one.age_s <= HEARTBEAT_STALE_S)
+        for one in snapshot.bfd
+    )

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.facts import NorthdState
-from ovenbird.plan.cluster.bfd_sessions import sessions_needed
+from ovenbird.plan.cluster.bfd_sessions import sessions_needed, unheard
 from ovenbird.plan.cluster.certificates import troubles
 from ovenbird.plan.cluster.health_addresses import address_rules
 from ovenbird.plan.cluster.health_databases import database_rules
@@ -21,12 +21,10 @@ from ovenbird.plan.cluster.health_load_balancers import load_balancer_rules
 from ovenbird.plan.cluster.health_pacemaker import pacemaker_rules
 from ovenbird.plan.cluster.health_tunnels import tunnel_rules
 from ovenbird.plan.cluster.health_workloads import workload_rules
+from ovenbird.plan.cluster.observation import HEARTBEAT_STALE_S as HEARTBEAT_STALE_S  # noqa: PLC0414 - exported
 from ovenbird.plan.cluster.observation import Chassis, Controller, Northd, RouterView, Snapshot
 from ovenbird.plan.cluster.verdict import Reason, Verdict, because, degraded, down, unknown
-from ovenbird.plan.gateways.death import Watcher, dead_peers
 
-HEARTBEAT_STALE_S = 15.0
-"""Three times the agents' period."""
 CONFIRM_STALE_S = 10.0
 """Twice the time after which a controller whose writes are not confirmed gives up."""
 LAG_GRACE_S = 10.0
@@ -190,14 +188,6 @@ def dead_rules(snapshot: Snapshot) -> Iterator[Reason]:
         by = ", ".join(sorted({one.host for one in snapshot.bfd if one.peer == name and one.up is False}))
         message = f"{name} is dead or cut off: {by} hear it no more"
         yield degraded("chassis.dead", name, message, f"see its power and its network; what {name} last said is old")
-
-
-def unheard(snapshot: Snapshot) -> frozenset[str]:
-    """Return the chassis that most of those that watch them by BFD see down."""
-    return dead_peers(
-        Watcher(host=one.host, peer=one.peer, up=one.up, is_heard=one.age_s <= HEARTBEAT_STALE_S)
-        for one in snapshot.bfd
-    )
 
 
 def bfd_rules(snapshot: Snapshot) -> Iterator[Reason]:

@@ -18,10 +18,10 @@ from enum import Enum
 
 from ovenbird.model.problems import first_few
 from ovenbird.model.targets import Listener, TargetView
+from ovenbird.plan.cluster.bfd_sessions import unheard
 from ovenbird.plan.cluster.load_balancers import LoadBalancerView
 from ovenbird.plan.cluster.observation import Snapshot
 from ovenbird.plan.cluster.verdict import UNKNOWN_GRACE_S, Reason, degraded, unknown
-from ovenbird.plan.gateways.death import Watcher, dead_peers
 
 MOST_WARNINGS = 20
 
@@ -118,11 +118,8 @@ def _by_check(view: LoadBalancerView, target: TargetView, host: str) -> TargetHe
 def _lost_ports(snapshot: Snapshot) -> dict[str, str]:
     """Return the ports that the cluster has failed, each with the cause."""
     running = snapshot.running
-    watchers = [
-        Watcher(host=one.host, peer=one.peer, up=one.up, is_heard=one.host in snapshot.reports) for one in snapshot.bfd
-    ]
     # A silent agent is not a dead host while BFD to that host is up.
-    heard = {one.peer for one in watchers if one.is_heard and one.up} - dead_peers(watchers)
+    heard = {one.peer for one in snapshot.bfd if one.up and one.host in snapshot.reports} - unheard(snapshot)
     dead = {host: f"{host} is down" for host in running.down if host not in heard}
     found = {port: dead[host] for port, host in running.bound.items() if host in dead}
     for each in running.workloads():

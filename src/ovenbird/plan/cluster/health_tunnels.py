@@ -14,10 +14,9 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from ovenbird.model.tunnel_facts import TunnelsReport
-from ovenbird.plan.cluster.bfd_sessions import sessions_needed
+from ovenbird.plan.cluster.bfd_sessions import sessions_needed, unheard
 from ovenbird.plan.cluster.observation import Snapshot
 from ovenbird.plan.cluster.verdict import Reason, degraded, unknown
-from ovenbird.plan.gateways.death import Watcher, dead_peers
 from ovenbird.plan.host.tunnel_probes import FAILED_LOSSES, ROUND_S
 
 MOST_NAMED = 5
@@ -28,9 +27,7 @@ Pair = tuple[str, str]
 
 def tunnel_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Judge the tunnels, and leave out what other rules say about a host or a BFD session."""
-    dead = dead_peers(
-        Watcher(host=one.host, peer=one.peer, up=one.up, is_heard=one.host in snapshot.reports) for one in snapshot.bfd
-    )
+    dead = unheard(snapshot)
     reports = {
         host: report.facts.tunnels
         for host, report in sorted(snapshot.reports.items())

@@ -17,6 +17,9 @@ from ovenbird.plan.cluster.quorum import majority
 from ovenbird.plan.cluster.running import Running
 from ovenbird.plan.pacemaker.report import PacemakerReport
 
+HEARTBEAT_STALE_S = 15.0
+"""Three times the agents' period."""
+
 
 class MemberState(Enum):
     """What a database member is, by its own word or by that of its host."""
