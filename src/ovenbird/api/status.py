@@ -147,6 +147,7 @@ class StatusReporter:
         running = service.running.now()
         now_s = time.time()
         nodes = {node.name: node for node in service.store.nodes()}
+        heard = self._heard(now_s)
         centrals = [nodes[host.name].facts for host in service.cluster.centrals if host.name in nodes]
         views = with_inconsistent(views, centrals, self.layout)
         pacemaker = None
@@ -163,8 +164,7 @@ class StatusReporter:
         told = service.told()
         reports = {
             name: Report(facts=node.facts, host_now_s=node.heartbeat_s + node.age_s(now_s))
-            for name, node in nodes.items()
-            if node.age_s(now_s) <= HEARTBEAT_STALE_S
+            for name, node in heard.items()
         }
         snapshot = Snapshot(
             cluster=service.cluster.name,
@@ -193,8 +193,7 @@ class StatusReporter:
             sb_cfg_due=self._northd.due,
             disks=tuple(
                 BadDisk(host=node.name, directory=directory, trouble=trouble)
-                for node in nodes.values()
-                if node.age_s(now_s) <= HEARTBEAT_STALE_S
+                for node in heard.values()
                 for directory, trouble in node.facts.disks.items()
             ),
             certificates=told_certificates(service),
@@ -205,8 +204,8 @@ class StatusReporter:
             routers=self._routers(seen, why),
             routers_why=why,
             fitness=tuple(self._fitness(nodes, now_s, told)),
-            autonomy=tuple(self._autonomy(nodes, now_s)),
-            not_learnt=tuple(self._not_learnt(nodes, now_s)),
+            autonomy=tuple(self._autonomy(heard)),
+            not_learnt=tuple(self._not_learnt(heard)),
             clock_ahead_s=service.realisation.clock_ahead_s,
             drained=frozenset(service.store.state.drained),
             apart=apart_in_nb(service.store.inventory, service.nb.index) if service.nb.synced else frozenset(),
@@ -223,9 +222,12 @@ class StatusReporter:
         )
         return replace(snapshot, warnings=(*snapshot.warnings, *target_warnings(snapshot)))
 
+    def _heard(self, now_s: float) -> dict[str, Node]:
+        """Return the hosts whose last heartbeat is recent."""
+        return {node.name: node for node in self._service.store.nodes() if node.age_s(now_s) <= HEARTBEAT_STALE_S}
+
     async def _contacts(self) -> dict[str, Contact]:
-        service, now_s = self._service, time.time()
-        heard = {node.name for node in service.store.nodes() if node.age_s(now_s) <= HEARTBEAT_STALE_S}
+        service, heard = self._service, self._heard(time.time())
         silent = [host for host in service.cluster.hosts if host.name not in heard and host.name != service.node]
         return await contact_hosts(service.cluster, sorted(silent, key=lambda host: not host.is_central))
 
@@ -352,23 +354,21 @@ class StatusReporter:
                     heard = tuple(bad) if sight.is_fresh else ()
                     yield GatewayFitness(name=sight.name, physnet=physnet, bad=heard, unfit=unfit)
 
-    def _autonomy(self, nodes: dict[str, Node], now_s: float) -> Iterable[Autonomy]:
+    def _autonomy(self, heard: dict[str, Node]) -> Iterable[Autonomy]:
         for host in self._service.cluster.hosts:
             if Role.GATEWAY in host.roles:
-                node = nodes.get(host.name)
-                if node is None or node.age_s(now_s) > HEARTBEAT_STALE_S:
+                if (node := heard.get(host.name)) is None:
                     yield Autonomy(name=host.name, why="its agent is not heard")
                 elif (told := node.facts.southbound) is None:
                     yield Autonomy(name=host.name, why="its agent does not tell")
                 else:
                     yield Autonomy(name=host.name, **asdict(told))
 
-    def _not_learnt(self, nodes: dict[str, Node], now_s: float) -> Iterable[NotLearnt]:
-        for node in nodes.values():
-            if node.age_s(now_s) <= HEARTBEAT_STALE_S:
-                for mac, claim in node.facts.outside.claims.items():
-                    if claim.state is Learnt.SILENT:
-                        yield NotLearnt(gateway=node.name, address=claim.address, mac=mac, next_hop=claim.next_hop)
+    def _not_learnt(self, heard: dict[str, Node]) -> Iterable[NotLearnt]:
+        for node in heard.values():
+            for mac, claim in node.facts.outside.claims.items():
+                if claim.state is Learnt.SILENT:
+                    yield NotLearnt(gateway=node.name, address=claim.address, mac=mac, next_hop=claim.next_hop)
 
     def _routers(self, seen: Southbound | None, why: str) -> tuple[RouterView, ...] | None:
         """Return the routers with an external leg; None when what is declared is not known."""
