@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ovenbird.model.facts import State
-from ovenbird.plan.cluster.observation import Snapshot
+from ovenbird.plan.cluster.observation import Report, Snapshot
 from ovenbird.plan.cluster.verdict import UNKNOWN_GRACE_S
 from ovenbird.plan.gateways.partition import Why, read
 
@@ -25,16 +25,21 @@ def gateway_findings(snapshot: Snapshot) -> Iterator[Found]:
 
 def unanswered_next_hops(snapshot: Snapshot) -> Iterator[Found]:
     """Yield the next hops that routers depend on and of which a gateway has had no sign for the grace period."""
-    needed = {what for router in snapshot.routers or () for what in router.measured}
     bad = {one.name for one in snapshot.fitness if one.bad}
     for name, report in sorted(snapshot.reports.items()):
-        for physnet, findings in report.facts.fitness.physnets.items() if name not in bad else ():
-            for what in sorted(needed & findings.keys()):
-                found = findings[what]
-                if found.state is State.UNKNOWN and report.lasted_s(found.since_s) >= UNKNOWN_GRACE_S:
-                    message = f"gateway {name} on physical network {physnet}: {what} is unknown: {found.evidence}"
-                    hint = "Check the next hop's address and VLAN in `ovenbird get externalnetworks`, and the cabling"
-                    yield "gateway.unknown", name, message, hint
+        for physnet, what, evidence in _unanswered(snapshot, report) if name not in bad else ():
+            message = f"gateway {name} on physical network {physnet}: {what} is unknown: {evidence}"
+            hint = "Check the next hop's address and VLAN in `ovenbird get externalnetworks`, and the cabling"
+            yield "gateway.unknown", name, message, hint
+
+
+def _unanswered(snapshot: Snapshot, report: Report) -> Iterator[tuple[str, str, str]]:
+    """Yield those of one gateway, each with its physical network and the evidence."""
+    for physnet, findings in report.facts.fitness.physnets.items():
+        for what, found in sorted(findings.items()):
+            is_overdue = found.state is State.UNKNOWN and report.lasted_s(found.since_s) >= UNKNOWN_GRACE_S
+            if is_overdue and any(what in router.measured for router in snapshot.routers or ()):
+                yield physnet, what, found.evidence
 
 
 def gateway_is_fit(snapshot: Snapshot, name: str) -> bool | None:
@@ -44,7 +49,7 @@ def gateway_is_fit(snapshot: Snapshot, name: str) -> bool | None:
     report = snapshot.reports.get(name)
     if report is None or report.facts.unknown or report.facts.tasks:
         return None
-    return None if any(subject == name for _, subject, _, _ in unanswered_next_hops(snapshot)) else True
+    return None if any(_unanswered(snapshot, report)) else True
 
 
 def _fitness(snapshot: Snapshot) -> Iterator[Found]:
