@@ -40,7 +40,9 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     from ovenbird.agent.single import only_agent
     from ovenbird.model.layout import Layout
     from ovenbird.process.own_secrets import restrict_old_files
+    from ovenbird.process.pidfd import require_pidfd
 
+    require_pidfd()
     faulthandler.enable()  # where it stood when systemd ended it because it stood still
     os.umask(os.umask(NOT_FOR_OTHERS) | NOT_FOR_OTHERS)
     layout = Layout(root)

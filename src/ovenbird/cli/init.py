@@ -16,6 +16,7 @@ from ovenbird.cli.words import WORD
 from ovenbird.model.errors import Problem, UserError
 
 if TYPE_CHECKING:
+    from ovenbird.cli.preflight import Preflight
     from ovenbird.join.authority import Authority
     from ovenbird.join.system_part import Lack
     from ovenbird.join.this_host import ThisHost
@@ -44,10 +45,16 @@ def parse_roles(_ctx: click.Context, _param: click.Parameter, value: str) -> tup
     return words
 
 
+ignore_firewall_option = click.option(
+    "--ignore-firewall", is_flag=True, help="Only warn about ports that ufw or firewalld blocks."
+)
+
+
 def host_options(function: Any) -> Any:
     """Give a verb the options that say what a host cannot find out."""
     for option in (
         click.option("--dry-run", is_flag=True, help="Check everything, change nothing."),
+        ignore_firewall_option,
         click.option(
             "-y", "--yes", is_flag=True, help="Install packages and units without asking, where there is no .deb."
         ),
@@ -77,6 +84,12 @@ def host_options(function: Any) -> Any:
     help="active-backup is for two hosts, or where Pacemaker runs; --address is then the one that all databases share.",
 )
 @click.option(
+    "--host-address",
+    type=WORD,
+    default="",
+    help="With active-backup: this host's own address for the other hosts.  [default: found out]",
+)
+@click.option(
     "--load-balancer", is_flag=True, help="With active-backup: --address is that of a load balancer of yours."
 )
 @click.option(
@@ -96,6 +109,7 @@ def host_options(function: Any) -> Any:
 def init(
     cluster_name: str,
     databases: str,
+    host_address: str,
     load_balancer: bool,
     accept_risk: str | None,
     prints: bool,
@@ -106,6 +120,7 @@ def init(
     address: str,
     name: str,
     yes: bool,
+    ignore_firewall: bool,
     dry_run: bool,
     output: str,
 ) -> None:
@@ -114,33 +129,34 @@ def init(
     Databases, gateway and workloads may all be on it; `ovenbird host add` invites more hosts. Everything that is in
     the way is told before anything is changed, and the command may be repeated.
     """
-    from ovenbird.join.enter import begin, first_cluster, known
+    from ovenbird.join.enter import begin, known
     from ovenbird.join.system_part import lacking
     from ovenbird.model.cluster import Role
     from ovenbird.model.layout import Layout
     from ovenbird.pacemaker.shared import new_shared, read_shared, write_shared
 
     layout, own_ca = Layout(), _own_authority(ca_cert, ca_key)
+    preflight = _preflight(ignore_firewall=ignore_firewall or prints)
     cluster, lack = known(layout), lacking()
     is_new = cluster is None
     backups = {
         "databases": databases, "address": address, "load_balancer": load_balancer, "accepted_risk": accept_risk or ""
     }  # fmt: skip
     if cluster is None:
-        host = _found(name, "" if databases != "raft" else address, uplinks)
+        host = _found(name, *_own_address(databases, address, host_address), uplinks)
         wanted = roles or ("central", *(["gateway"] if uplinks else []), "compute")
         if Role.CENTRAL.value not in wanted:
             raise UserError("the first host keeps the databases", hint="give it the role central, too")
         asked = (_checked(cluster_name), host, [Role(role) for role in wanted], layout)
         settings = backups if databases != "raft" else {}
-        cluster = first_cluster(*asked, lack.packages, settings)
+        cluster = preflight.first_host(*asked, lack.packages, settings)
         if prints:
             return _print_resources(cluster)
         own = host.name
         _bring(lack, yes=yes, dry_run=dry_run)
         if not dry_run:
             # Debian's tools see more by now.
-            begin(first_cluster(*asked, (), settings) if lack else cluster, layout, own_ca)
+            begin(preflight.first_host(*asked, (), settings) if lack else cluster, layout, own_ca)
             if cluster.has_backups and read_shared() is None:
                 write_shared(new_shared())
     else:
@@ -149,6 +165,7 @@ def init(
             hint = "`ovenbird cert rotate-ca --ca-cert FILE --ca-key FILE` replaces it"
             raise UserError(f"cluster {cluster.name} has its authority already", code="has_authority", hint=hint)
         say(f"{own} is in cluster {cluster.name} already")
+        preflight.member(own, cluster)
         _bring(lack, yes=yes, dry_run=dry_run)
     _finish(cluster, own, changed=is_new or bool(lack), dry_run=dry_run, output=output)
     if not dry_run and len(cluster.hosts) == 1:
@@ -169,6 +186,7 @@ def join(
     address: str,
     name: str,
     yes: bool,
+    ignore_firewall: bool,
     dry_run: bool,
     replace_ca: bool,
     output: str,
@@ -179,7 +197,7 @@ def join(
     unless the token or --roles says otherwise. All problems are reported before anything is changed, and the command
     may be repeated. A host of the cluster whose certificate has expired gets a new one, and keeps all that it has.
     """
-    from ovenbird.join.enter import check_way, enter, known
+    from ovenbird.join.enter import enter, known
     from ovenbird.join.knock import Door
     from ovenbird.join.renewal import come_back, is_certified
     from ovenbird.join.system_part import lacking
@@ -188,6 +206,7 @@ def join(
     from ovenbird.model.layout import Layout
 
     layout, invited = Layout(), _host_token(token, roles)
+    preflight = _preflight(ignore_firewall=ignore_firewall)
     cluster, lack = known(layout), lacking()
     is_new = cluster is None
     if cluster is not None and cluster.name != invited.cluster:
@@ -197,15 +216,9 @@ def join(
             hint="a host leaves its cluster by `ovenbird host remove` there",
         )
     if cluster is None:
-        host = _found(name, address, uplinks)
-        if host.name != invited.host:
-            raise UserError(
-                f"the token is for {invited.host}, and this host is {host.name}",
-                code="another_host",
-                hint=f"`ovenbird host add {host.name}` prints one for it; or --name {invited.host}",
-            )
+        host = _invited(invited.host, _found(name, address, "--address", uplinks))
         door = Door(invited)
-        check_way(door, host, layout, lack.packages)
+        preflight.joining_host(door, host, roles, layout, lack.packages)
         _bring(lack, yes=yes, dry_run=dry_run)
         if dry_run:
             say(f"{host.name} can join {invited.cluster}; nothing was changed")
@@ -213,10 +226,11 @@ def join(
             emit({**told, "changed": True, "dry_run": True}, output, str)
             return
         if lack:
-            check_way(door, host, layout)  # Debian's tools see more
+            preflight.joining_host(door, host, roles, layout)  # Debian's tools see more
         cluster = enter(door, host, [Role(role) for role in roles], layout, _keep_shared)
     else:
         door = Door(invited)
+        preflight.member(invited.host, cluster)
         is_new = not is_certified(layout, door, replace_ca=replace_ca)
         _bring(lack, yes=yes, dry_run=dry_run)
         if not is_new:
@@ -236,6 +250,16 @@ def _host_token(text: str, roles: Sequence[str]) -> Token:
     token = read_token(text)
     token.scope.check(token.host, Purpose.HOST, roles)
     return token
+
+
+def _preflight(*, ignore_firewall: bool) -> Preflight:
+    from ovenbird.cli.preflight import Preflight
+    from ovenbird.process.pidfd import require_pidfd
+
+    require_pidfd()
+    preflight = Preflight(ignore_firewall=ignore_firewall)
+    preflight.warn_of_system()
+    return preflight
 
 
 def _print_resources(cluster: Cluster) -> None:
@@ -262,12 +286,31 @@ def _own_authority(ca_cert: Path | None, ca_key: Path | None) -> Authority | Non
     return own_authority(**given) if given else None
 
 
-def _found(name: str, address: str, uplinks: dict[str, str]) -> ThisHost:
+def _own_address(databases: str, address: str, host_address: str) -> tuple[str, str]:
+    """Return the first host's address, if it was given, and the option that gives it."""
+    if databases != "raft":
+        return host_address, "--host-address"
+    if address and host_address not in ("", address):
+        raise UserError("with Raft, --address and --host-address are the same address", hint="give only one")
+    return host_address or address, "--address"
+
+
+def _found(name: str, address: str, option: str, uplinks: dict[str, str]) -> ThisHost:
     from ovenbird.join.this_host import bad_host, look
 
-    host, problems = look(name, address, uplinks)
+    host, problems = look(name, address, uplinks, option)
     if host is None:
         raise bad_host(problems)
+    return host
+
+
+def _invited(name: str, host: ThisHost) -> ThisHost:
+    if host.name != name:
+        raise UserError(
+            f"the token is for {name}, and this host is {host.name}",
+            code="another_host",
+            hint=f"`ovenbird host add {host.name}` prints one for it; or --name {name}",
+        )
     return host
 
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from ovenbird.cli.init import ignore_firewall_option
 from ovenbird.cli.output import emit, output_option
 from ovenbird.cli.words import WORD
 
@@ -19,8 +20,9 @@ if TYPE_CHECKING:
 @click.option(
     "--address", type=WORD, default="", help="Of this machine for the central hosts.  [default: the one on the way]"
 )
+@ignore_firewall_option
 @output_option
-def witness(token: str, address: str, output: str) -> None:
+def witness(token: str, address: str, ignore_firewall: bool, output: str) -> None:
     """Give two central hosts a third vote from this machine.
 
     When they lose sight of each other, the one that reaches the witness goes on, and the other one takes no more
@@ -31,13 +33,16 @@ def witness(token: str, address: str, output: str) -> None:
     be repeated.
     """
     from ovenbird.agent.identity import source_to
+    from ovenbird.cli.preflight import Preflight
     from ovenbird.join.knock import Door
     from ovenbird.join.token import Purpose, read_token
 
     door = Door(read_token(token))
     door.token.scope.check(door.token.host, Purpose.WITNESS)
     door.greet()
-    answer = asyncio.run(_introduce(door, address or source_to(door.token.doors[0])))
+    source = source_to(door.token.doors[0])
+    Preflight(ignore_firewall=ignore_firewall).witness([address, source], door.token.doors)
+    answer = asyncio.run(_introduce(door, address or source))
     emit(answer, output, lambda: f"{answer['witness']} is the witness of cluster {answer['cluster']}")
 
 

@@ -7,7 +7,6 @@ files are written out for another place, and the same scripts run when dpkg woul
 from __future__ import annotations
 
 import os
-import platform
 import pwd
 import re
 import shutil
@@ -18,6 +17,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ovenbird.join import programs
+from ovenbird.join.distribution import installs_packages
 from ovenbird.join.key_files import write_program, write_public
 from ovenbird.join.this_host import bad_host
 from ovenbird.model.errors import Problem, Refused, Unavailable
@@ -36,8 +37,6 @@ LOGROTATE = Path("/etc/logrotate.d/ovenbird")
 OCF_AGENT = Path("/usr/lib/ocf/resource.d/ovenbird/databases")
 AGENT = "ovenbird.service"
 START_SWITCH = "ovenbird-switch.conf"
-RELEASES = ("12", "13")
-"""Of Debian."""
 _SYSTEMD = Path("/run/systemd/system")
 _STEP_S = 120
 _SCRIPT_S = 400
@@ -65,7 +64,7 @@ class Lack:
         left_alone = sorted(path.parent.name.partition(".")[0] for path in drop_ins if path.name != START_SWITCH)
         told = {
             "install Debian's packages": self.packages,
-            "keep Debian's units from what Ovenbird runs:": left_alone,
+            "keep the distribution's units from what Ovenbird runs:": left_alone,
             f"write to {UNITS}:": [path.name for path in self.files if path.parent == UNITS],
             "write": [str(path) for path in self.files if path in (NEEDRESTART, LOGROTATE, OCF_AGENT)],
             f"write to {OWN}/bin:": [path.name for path in self.files if path.is_relative_to(OWN)],
@@ -81,11 +80,11 @@ def lacking() -> Lack:
         return Lack()
     wanted = files(sys.executable)
     lack = Lack(
-        packages=tuple(missing(dependencies())),
+        packages=tuple(missing(dependencies())) if installs_packages() else (),
         files={path: text for path, text in wanted.items() if _text(path) != text},
         units=tuple(unit for unit in started_at_boot(wanted) if not any(UNITS.glob(f"*.wants/{unit}"))),
     )
-    if lack and (problems := list(misfits(platform.freedesktop_os_release(), Path(sys.prefix)))):
+    if lack and (problems := [*programs.problems_with([programs.SYSTEMD]), *misfits(Path(sys.prefix))]):
         raise bad_host(problems)
     return lack
 
@@ -177,11 +176,8 @@ def dependencies() -> list[str]:
     return [one.split()[0] for one in found[1].split(",")]
 
 
-def misfits(release: Mapping[str, str], installation: Path) -> Iterator[Problem]:
-    """Yield why the agent cannot be a service of a system of this release, from this directory."""
-    if release.get("ID") != "debian" or release.get("VERSION_ID") not in RELEASES:
-        message = f"this is {release.get('PRETTY_NAME', 'an unknown system')}, Ovenbird is for Debian 12 and 13"
-        yield Problem(message=message, hint=f"elsewhere, run `ovenbird agent` by a unit {AGENT} of your own")
+def misfits(installation: Path) -> Iterator[Problem]:
+    """Yield why the agent cannot run as a service from this directory."""
     owner = installation.stat().st_uid
     if owner != 0:
         message = f"{installation} belongs to {_user(owner)}, who could change what would run as root"
@@ -230,10 +226,14 @@ def _text(path: Path) -> str:
 
 
 def missing(packages: Sequence[str]) -> Iterator[str]:
-    """Yield those packages that are not installed."""
-    words = ["dpkg-query", "--show", "--showformat", "${db:Status-Status} ${Package}\n", *packages]
-    shown = subprocess.run(words, capture_output=True, text=True, check=False, timeout=_STEP_S).stdout.splitlines()
-    return (package for package in packages if f"installed {package}" not in shown)
+    """Yield the packages that are not installed. On other systems than Debian, having their programs is enough."""
+    by_programs = set() if installs_packages() else {program.package for program in programs.ALL}
+    yield from dict.fromkeys(program.package for program in programs.absent(by_programs.intersection(packages)))
+    others = [package for package in packages if package not in by_programs]
+    if others and programs.is_installed("dpkg-query") and programs.is_installed("apt-get"):
+        words = ["dpkg-query", "--show", "--showformat", "${db:Status-Status} ${Package}\n", *others]
+        shown = subprocess.run(words, capture_output=True, text=True, check=False, timeout=_STEP_S).stdout.splitlines()
+        yield from (package for package in others if f"installed {package}" not in shown)
 
 
 def _write(texts: Mapping[Path, str]) -> None:
@@ -243,6 +243,8 @@ def _write(texts: Mapping[Path, str]) -> None:
 
 def install(packages: tuple[str, ...]) -> None:
     """Install packages of the distribution. Configuration that lies there already stays."""
+    if not programs.is_installed("apt-get"):
+        raise bad_host([programs.not_installed(programs.absent(packages))])
     options = ("--option", "DPkg::Lock::Timeout=300", "--option", "DPkg::Options::=--force-confold")
     words = ("apt-get", "install", "--yes", "--no-install-recommends", *options, *packages)
     if _apt(*words).returncode == 0:
@@ -269,6 +271,8 @@ def _apt(*words: str) -> subprocess.CompletedProcess[str]:
 def _script(name: str, *words: str, force: bool = False) -> None:
     """Run one of the Debian package's scripts."""
     text = _placed((_source() / "debian" / name).read_text("utf-8"), sys.executable)
+    # Debian's wrappers of systemctl may not exist, and their records are of the package's units only.
+    text = text.replace("deb-systemd-invoke", "systemctl").replace("deb-systemd-helper", "true")
     text = f"export OVENBIRD_FORCE=1\n{text}" if force else text
     done = subprocess.run(
         ["sh", "-c", text, name, *words], stdin=subprocess.DEVNULL, stdout=sys.stderr, check=False, timeout=_SCRIPT_S

@@ -11,13 +11,13 @@ import ipaddress
 import json
 import os
 import re
-import shutil
 import socket
 import subprocess
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from ovenbird.join import programs
 from ovenbird.model.cluster import DOOR_PORT, Database
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.explain import did_you_mean, name_hint
@@ -25,19 +25,6 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.plan.host.switch import MARK, provider_bridge
 
-PROGRAMS = {
-    "ovn-northd": "ovn-central",
-    "ovn-controller": "ovn-host",
-    "ovsdb-server": "openvswitch-switch",
-    "ovs-vswitchd": "openvswitch-switch",
-    "nft": "nftables",
-    "ip": "iproute2",
-    "udhcpc": "udhcpc",
-    "ethtool": "ethtool",
-    "ping": "iputils-ping",
-}
-"""What the agent runs -> the Debian package that has it."""
-_SBIN = "/usr/sbin:/sbin:/usr/bin:/bin"
 _COMMAND_S = 10
 _OWN_MASTER = "ovs-system"
 """What has an interface that Open vSwitch has taken already."""
@@ -61,14 +48,16 @@ class ThisHost:
     uplinks: Mapping[str, str]
 
 
-def look(name: str, address: str, uplinks: Mapping[str, str]) -> tuple[ThisHost | None, list[Problem]]:
+def look(
+    name: str, address: str, uplinks: Mapping[str, str], option: str = "--address"
+) -> tuple[ThisHost | None, list[Problem]]:
     """Return this host with what was not given found out, and everything that is wrong; None when it is too much."""
     problems: list[Problem] = []
     own = name or socket.gethostname().partition(".")[0]
     if not _HOST_NAME.fullmatch(own):
         problems.append(Problem(message=f"{own!r} cannot be a host's name here", hint=f"--name: {name_hint(own)}"))
     links = {link["ifname"]: link for link in _asked("ip", "-json", "address", "show")}
-    found = address or _address(links, problems)
+    found = address or _address(links, option, problems)
     interface = next((link for link, told in links.items() if found in _addresses(told)), "")
     if found and not interface:
         there = ", ".join(one for told in links.values() for one in _addresses(told))
@@ -91,11 +80,8 @@ def obstacles(host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> I
     """Yield what keeps a host that is in no cluster yet from becoming part of one; `coming` packages may be missing."""
     if os.geteuid() != 0:
         yield Problem(message="only root may do this", hint="sudo")
-    path = f"{os.environ.get('PATH', '')}:{_SBIN}"
-    missing = {package for program, package in PROGRAMS.items() if shutil.which(program, path=path) is None}
-    if unknown := missing.difference(coming):
-        yield Problem(message="packages are missing", hint=f"apt install {' '.join(sorted(unknown))}")
-    if "openvswitch-switch" not in missing:  # its tools read databases
+    yield from programs.problems_with([program for program in programs.HOST if program.package not in coming])
+    if not programs.absent(["openvswitch-switch"]):  # its tools read databases
         yield from _foreign(layout)
         yield from _uplinks_in_use(host.uplinks, layout)
     ports = sorted({DOOR_PORT, *(port for database in Database for port in database.ports)})
@@ -123,7 +109,7 @@ def _uplinks_in_use(uplinks: Mapping[str, str], layout: Layout) -> Iterator[Prob
     """Yield uplinks that are part of an OVS bridge of the operator's: an interface cannot be in two bridges."""
     vsctl = ("ovs-vsctl", "--timeout=5", f"--db={layout.ovs_socket}")
     for physnet, link in uplinks.items():
-        bridge = link if _runs(*vsctl, "br-exists", link) else _output(*vsctl, "iface-to-br", link)
+        bridge = link if _runs(*vsctl, "br-exists", link) else programs.output_of(*vsctl, "iface-to-br", link).strip()
         is_ours = _runs(*vsctl, "get", "Port", link, f"external_ids:{MARK}")
         if bridge not in ("", provider_bridge(physnet)) and not is_ours:
             message = f"{link} is part of the OVS bridge {bridge}, so it cannot be the uplink of {physnet}"
@@ -131,7 +117,7 @@ def _uplinks_in_use(uplinks: Mapping[str, str], layout: Layout) -> Iterator[Prob
             yield Problem(message=message, hint=hint)
 
 
-def _address(links: Mapping[str, Mapping[str, Any]], problems: list[Problem]) -> str:
+def _address(links: Mapping[str, Mapping[str, Any]], option: str, problems: list[Problem]) -> str:
     """Return the address by which others reach this host: of the interface of the default route, or the only one."""
     default = [route["dev"] for route in _asked("ip", "-json", "route", "show", "default")]
     found = [one for name in default[:1] for one in _addresses(links.get(name, {}))]
@@ -140,7 +126,7 @@ def _address(links: Mapping[str, Mapping[str, Any]], problems: list[Problem]) ->
         return found[0]
     there = ", ".join(found)
     message = "this host has several addresses" if found else "this host has no address"
-    hint = f"choose the one on the network between the hosts: --address, one of {there}" if found else "give it one"
+    hint = f"choose the one on the network between the hosts: {option}, one of {there}" if found else "give it one"
     problems.append(Problem(message=message, hint=hint))
     return ""
 
@@ -161,27 +147,17 @@ def _is_taken(address: str, port: int) -> bool:
 
 
 def _runs(*words: str) -> bool:
-    done = subprocess.run(words, capture_output=True, timeout=_COMMAND_S, check=False, env=_environment())
+    done = subprocess.run(words, capture_output=True, timeout=_COMMAND_S, check=False, env=programs.environment())
     return done.returncode == 0
-
-
-def _output(*words: str) -> str:
-    """Return what a command prints; nothing if it fails."""
-    done = subprocess.run(words, capture_output=True, text=True, timeout=_COMMAND_S, check=False, env=_environment())
-    return done.stdout.strip()
 
 
 def _asked(*words: str) -> Any:
     """Return what a command prints as JSON."""
     try:
-        done = subprocess.run(words, capture_output=True, timeout=_COMMAND_S, check=True, env=_environment())
+        done = subprocess.run(words, capture_output=True, timeout=_COMMAND_S, check=True, env=programs.environment())
         return json.loads(done.stdout or "[]")
     except (OSError, subprocess.SubprocessError, ValueError) as error:
         raise UserError(f"`{' '.join(words)[:80]}` failed: {error}", subject=words[0]) from error
-
-
-def _environment() -> dict[str, str]:
-    return {**os.environ, "PATH": f"{os.environ.get('PATH', '')}:{_SBIN}"}
 
 
 def bad_host(problems: list[Problem]) -> UserError:

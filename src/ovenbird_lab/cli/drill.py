@@ -13,6 +13,7 @@ from ovenbird.cli.completion import complete_drills
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import UserError
+from ovenbird.process.pidfd import require_pidfd
 from ovenbird_lab.cli.drill_list import describe, list_
 from ovenbird_lab.cli.drill_live import heal_live, run_live
 from ovenbird_lab.cli.drill_report import compare, figures, goals, rejudge, report
@@ -29,6 +30,7 @@ REPORTS = Path("reports")
 @click.group()
 def drill() -> None:
     """Break things on purpose and measure."""
+    require_pidfd()
 
 
 @drill.command(

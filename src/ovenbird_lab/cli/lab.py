@@ -19,6 +19,7 @@ from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.words import WORD
 from ovenbird.model.decoding import decoded
 from ovenbird.model.errors import Refused, UserError
+from ovenbird.process.pidfd import require_pidfd
 from ovenbird_lab.cli.lab_fault import fault
 from ovenbird_lab.cli.lab_name import DEFAULT, chosen, given, name_option, opened
 
@@ -33,6 +34,7 @@ NEWER = "made by a newer Ovenbird"
 @click.group(epilog="Example: ovenbird lab up && ovenbird status")
 def lab() -> None:
     """Run a whole cluster on this machine."""
+    require_pidfd()
 
 
 lab.add_command(fault)

@@ -8,11 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from ovenbird.join.programs import HOST
 from ovenbird.join.system_part import OF_PACKAGE, OWN, UNITS, Lack, dependencies, files, misfits, started_at_boot
-from ovenbird.join.this_host import PROGRAMS
 
 PYTHON = "/opt/ovenbird/bin/python3"
-DEBIAN = {"ID": "debian", "VERSION_ID": "12", "PRETTY_NAME": "Debian 12"}
 
 
 def test_units_call_only_programs_that_are_written_with_them():
@@ -35,7 +34,7 @@ def test_debians_units_are_left_alone_as_the_package_does_it():
 
 
 def test_apt_is_asked_for_all_that_the_agent_runs():
-    assert set(PROGRAMS.values()) <= set(dependencies())
+    assert {program.package for program in HOST} <= set(dependencies())
 
 
 def test_people_are_told_each_change():
@@ -47,22 +46,13 @@ def test_people_are_told_each_change():
     assert Lack().steps() == []
 
 
-@pytest.mark.parametrize(
-    ("release", "installation", "told"),
-    [
-        (DEBIAN, "/usr", ""),
-        ({**DEBIAN, "VERSION_ID": "13"}, "/usr", ""),
-        ({**DEBIAN, "VERSION_ID": "11", "PRETTY_NAME": "Debian 11"}, "/usr", "this is Debian 11"),
-        ({"ID": "ubuntu", "VERSION_ID": "12"}, "/usr", "an unknown system"),
-        (DEBIAN, "/tmp", "/tmp will not stay"),
-    ],
-)
-def test_what_does_not_fit_is_told(release: dict[str, str], installation: str, told: str):
-    found = [problem.message for problem in misfits(release, Path(installation))]
+@pytest.mark.parametrize(("installation", "told"), [("/usr", ""), ("/tmp", "/tmp will not stay")])
+def test_what_does_not_fit_is_told(installation: str, told: str):
+    found = [problem.message for problem in misfits(Path(installation))]
     assert len(found) == bool(told)
     assert told in "".join(found)
 
 
 def test_what_others_can_change_never_runs_as_root(tmp_path: Path):
     os.chown(tmp_path, 12345, -1)
-    assert "belongs to user 12345" in next(misfits(DEBIAN, tmp_path)).message
+    assert "belongs to user 12345" in next(misfits(tmp_path)).message

@@ -1,0 +1,142 @@
+"""The preflight of `init`, `join` and `witness`: which findings refuse the command, and which only warn."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from ovenbird.cli.output import say
+from ovenbird.join import programs
+from ovenbird.join.distribution import installs_packages, is_tested, os_release
+from ovenbird.join.enter import check_way, first_cluster
+from ovenbird.join.firewall import check_host, check_witness
+from ovenbird.join.knock import Door
+from ovenbird.join.this_host import ThisHost, bad_host
+from ovenbird.join.token import Token
+from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.errors import Problem, Unavailable, UserError
+from ovenbird.model.layout import Layout
+from ovenbird.pacemaker.look import own_addresses
+from ovenbird.plan.firewall.findings import Finding, Severity
+from ovenbird.plan.pacemaker.site import site_on
+
+_USUAL_CENTRALS = 3
+
+
+class Preflight:
+    """The checks of one command. Each warning is shown once."""
+
+    def __init__(self, *, ignore_firewall: bool) -> None:
+        self._ignored = {Severity.WARNING, *([Severity.BLOCKER] if ignore_firewall else [])}
+        self._shown: set[str] = set()
+
+    def warn_of_system(self) -> None:
+        """Warn if this system is untested, or lacks optional programs that will not be installed."""
+        if not is_tested(release := os_release()):
+            name = release.get("PRETTY_NAME", "this system")
+            self._warn(f"{name} is untested: Ovenbird is tested on Debian 12 and 13 only")
+        for program in () if installs_packages() else programs.HOST:
+            if program.only_for and not programs.is_installed(program.name):
+                self._warn(f"{program.name} is not installed: {program.only_for} will not work")
+
+    def first_host(
+        self,
+        name: str,
+        found: ThisHost,
+        roles: Sequence[Role],
+        layout: Layout,
+        coming: Collection[str],
+        backups: Mapping[str, Any],
+    ) -> Cluster:
+        """Return the new cluster, as `first_cluster` does. Raises UserError with all problems."""
+        host = _described(found, roles)
+        with self._new_host(host, Cluster(name=name, hosts=(host,), **backups)):
+            cluster = first_cluster(name, found, roles, layout, coming, backups)
+            if cluster.has_backups:
+                _check_virtual_ip(cluster)
+        return cluster
+
+    def joining_host(
+        self, door: Door, found: ThisHost, roles: Sequence[str], layout: Layout, coming: Collection[str] = ()
+    ) -> None:
+        """Raise UserError with all that would keep this host from joining."""
+        try:
+            greeting = door.greet()
+        except Unavailable:
+            findings = check_host(*_expected(door.token, {}, found, roles), is_new=True)
+            if any(finding.is_outgoing for finding in findings):  # the likely cause
+                self._judge(findings)
+            raise
+        with self._new_host(*_expected(door.token, greeting, found, roles)):
+            check_way(door, found, layout, coming)
+
+    def member(self, name: str, cluster: Cluster) -> None:
+        """Only warn about a host that is in the cluster already."""
+        host = cluster.host(name)
+        for finding in check_host(host, cluster, is_new=False) if host else ():
+            self._warn_of(finding)
+
+    def witness(self, addresses: Sequence[str], centrals: Sequence[str]) -> None:
+        """Raise UserError if central hosts could not reach a witness here."""
+        self._judge(check_witness(addresses, centrals))
+
+    @contextmanager
+    def _new_host(self, host: Host, cluster: Cluster) -> Iterator[None]:
+        """Raise the problems that the body finds together with those of the system and its firewall."""
+        problems: list[Problem] = []
+        try:
+            yield
+        except UserError as error:
+            if not error.problems:
+                raise
+            problems += error.problems
+        if cluster.has_backups and host.is_central and not installs_packages():
+            problems += programs.problems_with(programs.PACEMAKER)
+        self._judge(check_host(host, cluster, is_new=True), problems)
+
+    def _judge(self, findings: Sequence[Finding], others: Iterable[Problem] = ()) -> None:
+        refused = [finding for finding in findings if finding.severity not in self._ignored]
+        for finding in findings:
+            if finding not in refused:
+                self._warn_of(finding)
+        if problems := [*others, *(Problem(message=finding.message, hint=finding.hint) for finding in refused)]:
+            error = bad_host(problems)
+            if commands := [command for finding in refused for command in finding.commands]:
+                can_ignore = all(finding.severity is Severity.BLOCKER for finding in refused)
+                otherwise = " (or add --ignore-firewall)" if can_ignore else ""
+                error.hint = "\n".join([f"run these commands, then try again{otherwise}:", *commands])
+            elif any(finding.severity is Severity.BLOCKER for finding in refused):
+                error.hint = "--ignore-firewall proceeds despite blocked ports"
+            raise error
+
+    def _warn_of(self, finding: Finding) -> None:
+        line = Problem(message=finding.message, hint=finding.hint).render()
+        self._warn("\n      ".join([f"{line}; to change that:" if finding.commands else line, *finding.commands]))
+
+    def _warn(self, text: str) -> None:
+        if text not in self._shown:
+            self._shown.add(text)
+            say(f"warning: {text}")
+
+
+def _described(found: ThisHost, roles: Iterable[Role]) -> Host:
+    return Host(name=found.name, address=found.address, roles=frozenset(roles), uplinks=found.uplinks)
+
+
+def _expected(token: Token, greeting: Mapping[str, Any], found: ThisHost, roles: Sequence[str]) -> tuple[Host, Cluster]:
+    """Return this host and the cluster as they will be, by the little that is known before the join."""
+    needs_central = greeting.get("needs_central", len(token.doors) < _USUAL_CENTRALS)  # older versions do not say
+    usual = [Role.COMPUTE, *([Role.CENTRAL] if needs_central else [])]
+    host = _described(found, [Role(role) for role in roles or token.scope.roles] or usual)
+    centrals = tuple(Host(name=address, address=address, roles=frozenset(Role)) for address in token.doors)
+    settings = {key: greeting[key] for key in ("databases", "datapath") if key in greeting}
+    return host, Cluster(name=token.cluster, hosts=centrals, **settings)
+
+
+def _check_virtual_ip(cluster: Cluster) -> None:
+    try:
+        site_on(cluster, asyncio.run(own_addresses()))
+    except UserError as error:
+        raise bad_host([Problem(message=error.message, hint=error.hint)]) from None

@@ -1,0 +1,132 @@
+"""Reads this machine's firewall and its place in the network, for `ovenbird.plan.firewall`. Changes nothing."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from ipaddress import IPv4Address, IPv4Interface, ip_address
+from pathlib import Path
+from typing import Any
+
+from ovenbird.join.programs import output_of
+from ovenbird.model.cluster import Cluster, Host
+from ovenbird.plan.firewall.findings import Attachment, Finding, Move, Severity, findings
+from ovenbird.plan.firewall.frontends import Firewall, Firewalld, Ufw
+from ovenbird.plan.firewall.iptables import parse_iptables
+from ovenbird.plan.firewall.nftables import parse_nftables
+from ovenbird.plan.firewall.ports import Group, groups_of
+from ovenbird.plan.firewall.ruleset import Ruleset
+from ovenbird.plan.host.switch import UNDERLAY_BRIDGE, provider_bridge
+
+
+def check_host(host: Host, cluster: Cluster, *, is_new: bool) -> list[Finding]:
+    """Return what the firewall would break of a host. `cluster` has the other hosts, as far as they are known."""
+    others = [other for other in cluster.hosts if other.name != host.name]
+    members = {other.address: groups_of(other.roles, is_active_backup=cluster.has_backups) for other in others}
+    peers = {group: [address for address, groups in members.items() if group in groups] for group in Group}
+    peers[Group.WITNESS] = [cluster.witness] if cluster.witness else []
+    own = _attachment(host.address, groups_of(host.roles, is_active_backup=cluster.has_backups), peers)
+    if own is None:
+        return []
+    if is_new:
+        own = replace(
+            own, moves=tuple(_moves(host, own.interface, cluster.datapath)), listening=frozenset(_listening())
+        )
+    if cluster.has_backups and not cluster.load_balancer:
+        own = replace(own, virtual_ip=next(_ipv4([cluster.address]), None))
+    return _check([own, *_bgp_links(host)])
+
+
+def check_witness(addresses: Sequence[str], centrals: Sequence[str]) -> list[Finding]:
+    """Return what the firewall would break of a witness at the first of these addresses that it has."""
+    found = (_attachment(address, {Group.WITNESS}, {Group.ACTIVE_BACKUP: centrals}) for address in addresses)
+    own = next(filter(None, found), None)
+    return _check([own]) if own else []
+
+
+def _check(attachments: Sequence[Attachment]) -> list[Finding]:
+    if os.geteuid() != 0:  # reported elsewhere
+        return []
+    found: list[Finding] = []
+    for firewall in _firewalls([move.bridge for move in attachments[0].moves]):
+        if firewall is None:
+            hint = "install nftables, or compare them with `ovenbird docs install#firewall`"
+            found.append(Finding(Severity.WARNING, "firewalld is running, but its rules cannot be read", hint=hint))
+        else:
+            found += [finding for attachment in attachments for finding in findings(firewall, attachment)]
+    return found
+
+
+def _firewalls(bridges: Sequence[str]) -> Iterator[Firewall | None]:
+    """Yield the active firewalls; None for one that cannot be read."""
+    if (added := output_of("ufw", "show", "added")) and "-N ufw-user-input" in output_of("iptables", "-S"):
+        yield Ufw(_iptables(), added)
+    if output_of("systemctl", "is-active", "firewalld.service"):
+        table = output_of("nft", "--json", "list", "table", "inet", "firewalld")
+        ruleset = parse_nftables(table) if table else _iptables()
+        zones = {
+            one: output_of("firewall-cmd", "--permanent", "--get-zone-of-interface", one).strip() for one in bridges
+        }
+        yield Firewalld(ruleset, zones) if any(name.startswith("IN_") for name in ruleset.chains) else None
+
+
+def _iptables() -> Ruleset:
+    return parse_iptables(output_of("iptables", "-S"), output_of("ip6tables", "-S"))
+
+
+def _attachment(address: str, groups: Collection[Group], peers: Mapping[Group, Sequence[str]]) -> Attachment | None:
+    """Describe the interface that has an IPv4 address; None if there is none."""
+    for link in _links():
+        entries = link.get("addr_info", ())
+        own = next((one for one in entries if one["local"] == address and one["family"] == "inet"), None)
+        if own is not None:
+            return Attachment(
+                groups=frozenset(groups),
+                address=IPv4Interface(f"{address}/{own['prefixlen']}"),
+                interface=link["ifname"],
+                peers={group: tuple(_ipv4(known)) for group, known in peers.items()},
+            )
+    return None
+
+
+def _ipv4(texts: Iterable[str]) -> Iterator[IPv4Address]:
+    """Yield those that are IPv4 addresses; a mistake in the input is reported elsewhere."""
+    for text in texts:
+        with suppress(ValueError):
+            yield IPv4Address(text)
+
+
+def _bgp_links(host: Host) -> Iterator[Attachment]:
+    for neighbor in host.bgp.neighbors if host.bgp else ():
+        for route in json.loads(output_of("ip", "-json", "route", "get", neighbor.address) or "[]"):
+            if link := _attachment(route.get("prefsrc", ""), {Group.BGP}, {Group.BGP: [neighbor.address]}):
+                yield link
+
+
+def _links() -> list[dict[str, Any]]:
+    return list(json.loads(output_of("ip", "-json", "-details", "address", "show") or "[]"))
+
+
+def _moves(host: Host, underlay: str, datapath: str) -> Iterator[Move]:
+    """Yield the interfaces whose addresses the agent will move to a bridge."""
+    bridges = {interface: provider_bridge(physnet) for physnet, interface in host.uplinks.items()}
+    has_module = Path("/sys/module/openvswitch").exists() or output_of("modprobe", "--show-depends", "openvswitch")
+    is_userspace = datapath == "netdev" or (datapath == "auto" and not has_module)
+    for link in _links() if host.is_chassis else ():
+        name, kind = link["ifname"], link.get("linkinfo", {}).get("info_kind")
+        if name == underlay and is_userspace and link["link_type"] == "ether" and kind != "tun":
+            bridges.setdefault(name, UNDERLAY_BRIDGE)
+        addresses = tuple(ip_address(one["local"]) for one in link.get("addr_info", ()) if one["scope"] == "global")
+        if name in bridges and addresses:
+            yield Move(name, bridges[name], addresses)
+
+
+def _listening() -> Iterator[int]:
+    """Yield the TCP ports that are open on more than the loopback interface."""
+    for line in output_of("ss", "--no-header", "--listening", "--tcp", "--numeric").splitlines():
+        address, _, port = line.split()[3].rpartition(":")
+        if not address.startswith(("127.", "[::1]", "[::ffff:127.")):
+            yield int(port)

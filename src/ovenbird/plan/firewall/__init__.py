@@ -1,0 +1,1 @@
+"""Which ports a host needs, and whether its firewall lets them through."""

@@ -1,0 +1,179 @@
+"""Decides what a firewall would break on a host, and which commands prevent that."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from enum import Enum
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address
+
+from ovenbird.model.cluster import Database
+from ovenbird.plan.firewall.frontends import Firewall
+from ovenbird.plan.firewall.ports import SERVICES, Group, Service, port_ranges
+from ovenbird.plan.firewall.ruleset import INPUT, OUTPUT, Address, Packet, Ruleset, address_of, number
+
+ANYWHERE = IPv4Network("0.0.0.0/0")
+_SSH_PORT = 22
+_STRANGERS = (IPv4Address("192.0.2.1"), IPv6Address("2001:db8::1"))
+
+
+class Severity(Enum):
+    """What follows from a finding."""
+
+    WARNING = "warning"
+    BLOCKER = "blocker"
+    """The cluster would not work; the operator may proceed anyway."""
+    LOCKOUT = "lockout"
+    """SSH or another running service would become unreachable."""
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """One thing that the firewall would break."""
+
+    severity: Severity
+    message: str
+    commands: tuple[str, ...] = ()
+    hint: str = ""
+    is_outgoing: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """An interface whose addresses will move to a bridge."""
+
+    interface: str
+    bridge: str
+    addresses: tuple[Address, ...]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Attachment:
+    """A machine on one network, and what it does there."""
+
+    groups: frozenset[Group]
+    address: IPv4Interface
+    interface: str
+    peers: Mapping[Group, tuple[IPv4Address, ...]] = field(default_factory=dict)
+    """The other machines, as far as they are known."""
+    virtual_ip: IPv4Address | None = None
+    moves: tuple[Move, ...] = ()
+    listening: frozenset[int] = frozenset()
+    """TCP ports of services that run now."""
+
+    @property
+    def subnet(self) -> IPv4Network:
+        """Where peers that are not known yet are expected."""
+        return self.address.network if self.address.network.prefixlen < 31 else ANYWHERE
+
+
+def findings(firewall: Firewall, host: Attachment) -> list[Finding]:
+    """Return everything that the firewall would break. Their commands must be run in this order."""
+    bridges = {move.interface: move.bridge for move in host.moves}
+    lost = {move.interface: ports for move in host.moves if (ports := _lost(firewall.ruleset, move, host.listening))}
+    commands = tuple(firewall.copy_commands(bridges, lost))
+    found = [_unbound(firewall.name, bridges, lost, commands)] if lost or commands else []
+    # If there is such a finding, the bridge is about to get the interface's rules.
+    interface = host.interface if found else bridges.get(host.interface, host.interface)
+    for chain in (INPUT, OUTPUT):
+        for is_optional in (False, True):
+            found += _closed(firewall, host, interface, chain, is_optional=is_optional)
+    return found
+
+
+def _unbound(name: str, bridges: Mapping[str, str], lost: Mapping[str, set[int]], commands: tuple[str, ...]) -> Finding:
+    moves = " and ".join(f"from {interface} to {bridge}" for interface, bridge in bridges.items())
+    message = f"this host's addresses will move {moves}, where {name} has other rules"
+    if lost:
+        message += f": that would lock out TCP {', '.join(port_ranges(set[int]().union(*lost.values())))}"
+    hint = "" if commands else "give the bridge the same rules as the interface, in the same order"
+    return Finding(Severity.LOCKOUT if lost else Severity.BLOCKER, message, commands, hint)
+
+
+def _lost(ruleset: Ruleset, move: Move, listening: Collection[int]) -> set[int]:
+    """Return the ports in use that some client reaches through the interface, but not through the bridge."""
+    if not any(name != "lo" for name in ruleset.values("interface")):
+        return set()
+    clients = {*_STRANGERS, *_edges(ruleset, "saddr")}
+    packets = (
+        Packet(chain=INPUT, interface=move.interface, local=local, remote=remote, protocol="tcp", port=port)
+        for port in {_SSH_PORT, *listening}
+        for local in move.addresses
+        for remote in clients
+        if remote.version == local.version
+    )
+    reached = (packet for packet in packets if not ruleset.verdict(packet).is_blocked)
+    return {one.port for one in reached if ruleset.verdict(replace(one, interface=move.bridge)).is_blocked}
+
+
+def _edges(ruleset: Ruleset, address_field: str) -> set[Address]:
+    """Return addresses from every range that the rules tell apart."""
+    ranges = [one for one in ruleset.values(address_field) if isinstance(one, range)]
+    last = number(IPv6Address(2**128 - 1))
+    return {address_of(min(edge, last)) for one in ranges for edge in (one.start, one.stop - 1, one.stop)}
+
+
+def _closed(firewall: Firewall, host: Attachment, interface: str, chain: str, *, is_optional: bool) -> list[Finding]:
+    """Return the blocked ports of one direction, with one finding for each network of peers."""
+    blocked: dict[IPv4Network, list[tuple[Service, Packet]]] = defaultdict(list)
+    for service in SERVICES:
+        own, other = (service.servers, service.clients) if chain == INPUT else (service.clients, service.servers)
+        if own in host.groups and service.is_optional == is_optional:
+            for port in service.ports:
+                ends = {"local": host.address.ip, "remote": host.address.ip}
+                packet = Packet(chain=chain, interface=interface, protocol=service.protocol, port=port, **ends)
+                for peers, sample in _blocked(firewall.ruleset, host, other, packet):
+                    blocked[peers].append((service, sample))
+    severity = Severity.WARNING if is_optional else Severity.BLOCKER
+    return [_finding(firewall, severity, peers, samples) for peers, samples in blocked.items()]
+
+
+def _blocked(ruleset: Ruleset, host: Attachment, group: Group, packet: Packet) -> Iterator[tuple[IPv4Network, Packet]]:
+    """Yield blocked packets, each with the network to open the port for.
+
+    Every known peer must get through. If none is known, any address of the subnet will do: an operator who allows
+    single addresses knows which hosts will join.
+    """
+    is_database = packet.chain == INPUT and any(packet.port == database.client_port for database in Database)
+    subnet = ANYWHERE if group is Group.WITNESS else host.subnet
+    known = host.peers.get(group, ())
+    for local in (host.address.ip, *([host.virtual_ip] if is_database and host.virtual_ip else [])):
+        remotes = known or _candidates(ruleset, host, subnet, "saddr" if packet.chain == INPUT else "daddr")
+        packets = [replace(packet, local=local, remote=remote) for remote in remotes]
+        if known:
+            for one in (one for one in packets if ruleset.verdict(one).is_blocked):
+                yield subnet if subnet.prefixlen and one.remote in subnet else IPv4Network(one.remote), one
+        elif all(ruleset.verdict(one).is_blocked for one in packets):
+            yield subnet, packets[0]
+
+
+def _candidates(ruleset: Ruleset, host: Attachment, subnet: IPv4Network, address_field: str) -> list[IPv4Address]:
+    """Return addresses that other hosts could have, one at least from every range; the nearest first."""
+    own = host.address.ip
+    edges = {int(one) for one in (own, *_edges(ruleset, address_field)) if one.version == 4}
+    inside = range(int(subnet.network_address) + 1, int(subnet.broadcast_address))
+    near = {edge + step for edge in edges for step in (-1, 0, 1) if edge + step in inside} - {int(own)}
+    return [IPv4Address(one) for one in sorted(near, key=lambda one: (abs(one - int(own)), -one))]
+
+
+def _finding(
+    firewall: Firewall, severity: Severity, peers: IPv4Network, samples: list[tuple[Service, Packet]]
+) -> Finding:
+    named: dict[tuple[str, str], list[int]] = defaultdict(list)
+    alike: dict[tuple[str, str], list[Packet]] = defaultdict(list)
+    for service, packet in samples:
+        named[service.protocol, service.name].append(packet.port)
+        alike[packet.protocol, firewall.ruleset.verdict(packet).dropped_in].append(packet)
+    commands, hints = [], []
+    for (_, chain), packets in alike.items():
+        opening = list(firewall.open_commands(packets[0], [one.port for one in packets], peers))
+        commands += opening
+        hints += [] if opening else [f"a rule in the chain {chain} blocks it: change that rule"]
+    if commands and peers == ANYWHERE:
+        hints.append("the other hosts are not known yet: if strangers can reach this host, allow only their addresses")
+    ports = ", ".join(f"{kind.upper()} {','.join(port_ranges(ones))} ({name})" for (kind, name), ones in named.items())
+    remote = str(peers).removesuffix("/32") if peers.prefixlen else "any address"
+    is_outgoing = samples[0][1].chain == OUTPUT
+    message = f"{firewall.name} blocks {ports} {'to' if is_outgoing else 'from'} {remote}"
+    return Finding(severity, message, tuple(dict.fromkeys(commands)), "; ".join(dict.fromkeys(hints)), is_outgoing)

@@ -1,0 +1,70 @@
+"""Every port that Ovenbird and its daemons use between machines. docs/install.md has the same table."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+from enum import Enum
+
+from ovenbird.model.cluster import DOOR_PORT, Database, Role
+
+WITNESS_PORT = 5403
+_NB, _SB, _OWN = Database.NB, Database.SB, Database.OVENBIRD
+
+
+class Group(Enum):
+    """Machines that use the same ports."""
+
+    HOSTS = "every host"
+    CENTRAL = "central hosts"
+    NOT_CENTRAL = "hosts that are not central"
+    RAFT = "central hosts, with Raft"
+    ACTIVE_BACKUP = "central hosts, with active-backup"
+    CHASSIS = "gateways and compute hosts"
+    WITNESS = "the witness"
+    BGP = "gateways with `bgp`, and their neighbors"
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """Ports with one purpose."""
+
+    name: str
+    protocol: str
+    ports: tuple[int, ...]
+    servers: Group
+    clients: Group
+    is_optional: bool = False
+
+
+SERVICES = (
+    Service("API", "tcp", (DOOR_PORT,), Group.CENTRAL, Group.HOSTS),
+    Service("databases", "tcp", (_SB.client_port, _OWN.client_port), Group.CENTRAL, Group.HOSTS),
+    Service("databases", "tcp", (_NB.client_port,), Group.CENTRAL, Group.CENTRAL),
+    Service("databases", "tcp", (_SB.central_port, _OWN.central_port), Group.RAFT, Group.RAFT),
+    Service("Raft", "tcp", tuple(database.raft_port for database in Database), Group.RAFT, Group.RAFT),
+    Service("Corosync", "udp", (5405,), Group.ACTIVE_BACKUP, Group.ACTIVE_BACKUP),
+    Service("corosync-qnetd", "tcp", (WITNESS_PORT,), Group.WITNESS, Group.ACTIVE_BACKUP),
+    Service("Geneve", "udp", (6081,), Group.CHASSIS, Group.CHASSIS),
+    Service("BGP", "tcp", (179,), Group.BGP, Group.BGP),
+    Service("BFD", "udp", (3784,), Group.BGP, Group.BGP),
+    Service("monitoring", "tcp", (DOOR_PORT,), Group.NOT_CENTRAL, Group.CENTRAL, is_optional=True),
+)
+
+
+def groups_of(roles: Collection[Role], *, is_active_backup: bool) -> frozenset[Group]:
+    """Return the groups of a host with these roles."""
+    central = (Group.CENTRAL, Group.ACTIVE_BACKUP if is_active_backup else Group.RAFT)
+    chassis = [Group.CHASSIS] if Role.GATEWAY in roles or Role.COMPUTE in roles else []
+    return frozenset({Group.HOSTS, *chassis, *(central if Role.CENTRAL in roles else [Group.NOT_CENTRAL])})
+
+
+def port_ranges(ports: Iterable[int], separator: str = "-") -> list[str]:
+    """Return ports in order, with consecutive ones as a range."""
+    runs: list[list[int]] = []
+    for port in sorted(set(ports)):
+        if runs and runs[-1][-1] == port - 1:
+            runs[-1][1:] = [port]
+        else:
+            runs.append([port])
+    return [separator.join(map(str, run)) for run in runs]

@@ -1,0 +1,159 @@
+"""With ufw or firewalld active, the preflight prints commands; after exactly those, the cluster works."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from tests.hosts.debs import Packages
+from tests.hosts.images import root_with_all
+from tests.hosts.machine import Machine, reboot
+from tests.hosts.trio import PACKAGE
+from tests.hosts.wires import UNDERLAY, Wires
+from tests.waiting import eventually_sync
+
+from ovenbird.pacemaker.host import PACKAGES
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
+
+Boot = Callable[..., list[Machine]]
+PACEMAKER = (*PACKAGES, "corosync-qdevice", "corosync-qnetd")
+SSH_PORT = 2222
+SSH_SOCKET = f"[Socket]\nListenStream={SSH_PORT}\nAccept=yes\n[Install]\nWantedBy=sockets.target\n"
+SSH_ON_ETH0 = {
+    "ufw": f"ufw allow in on eth0 from {UNDERLAY}.250 to any port {SSH_PORT} proto tcp && ufw --force enable",
+    "firewalld": "systemctl enable --now firewalld && firewall-cmd --permanent --zone=work --add-interface=eth0"
+    f" && firewall-cmd --permanent --zone=work --add-port={SSH_PORT}/tcp && firewall-cmd --reload",
+}
+
+
+@pytest.fixture
+def boot(disks: Path, wires: Wires, packages: Packages, request: pytest.FixtureRequest) -> Iterator[Boot]:
+    """Boots one machine for each firewall named. Its stand-in for SSH is open on eth0, and nothing else is."""
+    made: list[Machine] = []
+    release = request.config.getoption("--release")
+    wires.give_desk(f"{UNDERLAY}.250")
+
+    def booted(*firewalls: str, has_pacemaker: bool = False) -> list[Machine]:
+        root = root_with_all(release, "ufw", "firewalld", *(PACEMAKER if has_pacemaker else ()))
+        for number in range(1, len(firewalls) + 1):
+            made.append(machine := Machine(f"h{number}", 60 + number, root, disks / f"firewall-{number}", wires))
+            shutil.copy(packages(release), machine.place(PACKAGE))
+            machine.write("/etc/systemd/system/greet.socket", SSH_SOCKET)
+            machine.write("/etc/systemd/system/greet@.service", "[Service]\nExecStart=true\n")
+            machine.power_on()
+        for machine, firewall in zip(made, firewalls, strict=True):
+            machine.await_up()
+            machine.do("dpkg", "--install", PACKAGE, timeout_s=300)
+            machine.do("sh", "-c", "systemctl disable --now firewalld && systemctl enable --now greet.socket")
+            machine.do("sh", "-c", SSH_ON_ETH0[firewall], timeout_s=120)
+        return made
+
+    yield booted
+    for machine in made:
+        machine.remove()
+
+
+def connects(wires: Wires, machine: Machine, port: int = SSH_PORT) -> bool:
+    return wires.outside("timeout", "2", "bash", "-c", f": < /dev/tcp/{machine.address}/{port}").returncode == 0
+
+
+def refusal(machine: Machine, *command: str) -> tuple[str, list[str]]:
+    """Return the problems of a command that must be refused, and the commands that it prints."""
+    done = machine.run(*command, "-o", "json", timeout_s=120)
+    assert done.status == 2, done.stdout + done.stderr
+    assert not machine.run("test", "-e", "/etc/ovenbird/node").ok
+    error = json.loads(done.stdout)["error"]
+    assert error["code"] == "unfit_host"
+    return "\n".join(problem["message"] for problem in error["problems"]), error["hint"].splitlines()[1:]
+
+
+def follow_advice(machine: Machine, *command: str) -> str:
+    """Run a command, then what its refusal prints, then the command again; return the problems."""
+    problems, commands = refusal(machine, *command)
+    print(problems, *commands, sep="\n")  # noqa: T201 - shown by -rP
+    machine.do("sh", "-ec", "\n".join(commands), timeout_s=300)
+    machine.do(*command, timeout_s=300)
+    return problems
+
+
+def invitation(first: Machine, *words: str) -> list[str]:
+    return first.do("ovenbird", "host", "add", *words).split()
+
+
+def rules(machine: Machine) -> set[str] | None:
+    status = json.loads(machine.run("ovenbird", "status", "-o", "json").stdout or "{}")
+    return {reason["rule"] for reason in status["reasons"]} if "reasons" in status else None
+
+
+def test_a_cluster_works_behind_both_firewalls_and_no_host_is_locked_out(boot: Boot, wires: Wires) -> None:
+    hosts = first, second = boot("ufw", "firewalld")
+    first.do("ufw", "allow", "6641:6643/tcp")
+    first.do("ufw", "deny", "6664/tcp")
+    init = ("ovenbird", "init", "--uplink", "ext=eth0")
+    assert str(SSH_PORT) in refusal(first, *init, "--ignore-firewall")[0]
+    problems = follow_advice(first, *init)
+    assert set(re.findall(r"\b6\d{3}\b", problems)) == {"6644", "6645", "6660", "6661", "6663", "6664", "6081"}
+
+    second.do("firewall-cmd", "--zone=work", "--add-rich-rule=rule family=ipv4 port port=6644 protocol=tcp reject")
+    assert "br-phy" in follow_advice(second, *invitation(first, "h2"), "--uplink", "ext=eth1")
+    for is_rebooted in (False, True):
+        if is_rebooted:
+            reboot(hosts)
+        eventually_sync(lambda: rules(first) == {"database.two_members"}, within_s=240, every_s=1)
+        for host, bridge in zip(hosts, ("br-ext", "br-phy"), strict=True):
+            assert host.address in host.do("ip", "address", "show", "dev", bridge)
+            assert connects(wires, host)
+            assert "warning" not in host.run("ovenbird", "init", "--dry-run").stderr
+
+
+def test_ignored_ports_are_warnings_and_really_blocked(boot: Boot, wires: Wires) -> None:
+    (host,) = boot("ufw")
+    host.do("ufw", "allow", f"{SSH_PORT}/tcp")
+    host.do("ufw", "allow", "6660/tcp")
+    done = host.run("ovenbird", "init", "--ignore-firewall", timeout_s=300)
+    assert done.ok, done.stderr
+    assert "6642" in done.stderr
+    assert "6660" not in done.stderr
+    eventually_sync(lambda: connects(wires, host, 6660), within_s=60)
+    assert host.listens(6642)
+    assert not connects(wires, host, 6642)
+    assert "6642" in host.run("ovenbird", "init").stderr
+
+
+def test_firewalld_with_its_iptables_backend(boot: Boot) -> None:
+    (host,) = boot("firewalld")
+    host.do("sed", "-i", "s/^FirewallBackend=.*/FirewallBackend=iptables/", "/etc/firewalld/firewalld.conf")
+    host.do("systemctl", "restart", "firewalld")
+    host.do("firewall-cmd", "--zone=work", "--add-port=6600-6699/tcp")
+    problems = follow_advice(host, "ovenbird", "init", "--dry-run")
+    assert re.findall(r"\b6\d{3}\b", problems) == ["6081"]
+    assert str(SSH_PORT) in problems
+
+
+def test_a_host_that_may_not_connect_out_is_told_so(boot: Boot) -> None:
+    first, second = boot("firewalld", "ufw")
+    first.do("firewall-cmd", "--set-default-zone=trusted")
+    first.do("firewall-cmd", "--zone=trusted", "--change-interface=eth0")
+    first.do("ovenbird", "init", timeout_s=300)
+    second.do("ufw", "default", "deny", "outgoing")
+    problems = follow_advice(second, *invitation(first, "h2"), "--roles", "compute")
+    assert set(re.findall(r"\b6\d{3}\b", problems)) == {"6642", "6660", "6661", "6081"}
+
+
+def test_two_hosts_and_their_witness_work_behind_firewalls(boot: Boot) -> None:
+    first, second, witness = boot("ufw", "firewalld", "ufw", has_pacemaker=True)
+    first.do("ip", "address", "add", "10.97.0.1/24", "dev", "eth1")
+    init = ("ovenbird", "init", "--databases", "active-backup", "--address", f"{UNDERLAY}.100")
+    assert "--host-address" in first.run(*init).stderr
+    problems = follow_advice(first, *init, "--host-address", first.address)
+    assert set(re.findall(r"\b[56]\d{3}\b", problems)) == {"5405", "6081", "6641", "6642", "6660", "6661"}
+    assert re.findall(r"\b[56]\d{3}\b", follow_advice(witness, *invitation(first, "w1", "--witness"))) == ["5403"]
+    problems = follow_advice(second, *invitation(first, "h2"))
+    assert "5405" in problems
+    assert "Raft" not in problems
+    eventually_sync(lambda: first.run("ovenbird", "status").ok, within_s=240, every_s=1)
