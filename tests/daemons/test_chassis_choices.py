@@ -30,9 +30,7 @@ async def choose(name, datapath, address="10.0.0.1", uplink="up0", **fields):
     except Refused as error:
         left = [str(path) for path in layout.root.rglob("*") if path.is_file()]
         return {"code": error.code, "subject": error.subject, "hint": error.hint, "left": left}
-    remembered = layout.state_dir / "underlay.json"
-    known = json.loads(remembered.read_text()) if remembered.exists() else {"interface": ""}
-    return {"datapath": chassis.datapath.value, "taken": known["interface"]}, chassis, layout
+    return {"datapath": chassis.datapath.value, "taken": chassis.addresses.own}, chassis, layout
 
 async def play():
     for line in ("link set lo up", "link add own0 type veth peer name far0", "link add up0 type veth peer name far1",
@@ -65,7 +63,7 @@ def found(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
 
 @pytest.mark.parametrize("datapath", ["system", "netdev"])
 def test_an_uplink_may_have_the_host_s_own_address(found: dict[str, Any], datapath: str) -> None:
-    assert found[f"shared {datapath}"] == {"datapath": datapath, "taken": "own0"}, "what moves it back is kept"
+    assert found[f"shared {datapath}"] == {"datapath": datapath, "taken": "own0"}
 
 
 def test_the_userspace_datapath_finds_the_interface_of_the_host_s_address(found: dict[str, Any]) -> None:

@@ -205,6 +205,7 @@ class Agent:
         self._add("conf-db", chassis.run_database)
         self._add("switch", chassis.run_switch)
         self._add("vswitchd", chassis.run_vswitchd)
+        self._add("addresses", chassis.run_addresses)
         self._add("ovn-controller", chassis.run_controller)
         self._add("filter", chassis.run_filter)
         self._add("tunnel-neighbors", lambda: keep_tunnel_neighbors(chassis))

@@ -8,15 +8,19 @@ import time
 from pathlib import Path
 
 from ovenbird.model.cluster import Cluster, Database, Host
-from ovenbird.model.errors import Timeout
-from ovenbird.model.facts import CONNECTED, MEMBER, HostFacts, read_facts
+from ovenbird.model.errors import Down, Problem, Timeout
+from ovenbird.model.facts import CONNECTED, MEMBER, HostFacts, State, read_facts
+from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
+from ovenbird.plan.host.evidence import MOVE
+from ovenbird.process.given_up import all_given_up
 from ovenbird.process.keys import tls_of
 
 UNIT = "ovenbird.service"
 _SYSTEMD = Path("/run/systemd/system")
 _START_S = 60
 _POLL_S = 0.25
+_CONNECT_S = 1.0
 
 
 def start(*, anew: bool) -> bool:
@@ -26,31 +30,45 @@ def start(*, anew: bool) -> bool:
     """
     if not _SYSTEMD.exists():
         return False
+    for each in all_given_up(Layout()):  # whoever repeats the command wants another attempt
+        each.file.unlink(missing_ok=True)
     subprocess.run(["systemctl", "enable", "--quiet", UNIT], check=True, timeout=_START_S)
     subprocess.run(["systemctl", "restart" if anew else "start", UNIT], check=True, timeout=_START_S)
     return True
 
 
 async def await_up(cluster: Cluster, host: Host, *, timeout_s: float) -> None:
-    """Return once the host's agent has told the cluster that all it is for works. Raises Timeout."""
+    """Return once the host's agent has told the cluster that all it is for works.
+
+    Raises `Timeout`, or `Down` as soon as a move of the host's addresses was given up.
+    """
     deadline_s = time.monotonic() + timeout_s
     why = "no database answers"
     remotes, tls = cluster.remotes(Database.OVENBIRD), tls_of(cluster)
     async with Client(Database.OVENBIRD.value, remotes, tls=tls) as client:
         while time.monotonic() < deadline_s:
+            _raise_if_given_up(host)
             txn = Transaction()
             txn.select("Node", where=[("name", "==", host.name)], columns=["facts"])
             try:
-                await client.wait_connected(timeout_s=max(0.1, deadline_s - time.monotonic()))
+                await client.wait_connected(timeout_s=_CONNECT_S)
                 rows = (await client.transact(txn, timeout_s=5)).rows(0)
                 why = lacking(host, read_facts(rows[0]["facts"])) if rows else "its agent has not reported"
                 if not why:
+                    _raise_if_given_up(host)
                     return
             except OvsdbError as error:
                 why = str(error)
             await asyncio.sleep(_POLL_S)
     hint = f"`journalctl -u {UNIT}` on {host.name} says what it waits for; it goes on trying"
     raise Timeout(f"{host.name} is not up after {timeout_s:g} s: {why}", subject=host.name, hint=hint)
+
+
+def _raise_if_given_up(host: Host) -> None:
+    if problems := [Problem(message=each.message, hint=each.hint) for each in all_given_up(Layout())]:
+        message = f"{host.name} is in the cluster, but Open vSwitch could not take over its network interface"
+        hint = "the host has its earlier network configuration; see `ovenbird docs host-network`"
+        raise Down(message, code="move_given_up", subject=host.name, hint=hint, problems=problems)
 
 
 def lacking(host: Host, facts: HostFacts) -> str:
@@ -60,4 +78,5 @@ def lacking(host: Host, facts: HostFacts) -> str:
         return f"of its databases only {', '.join(serving) or 'none'} takes part"
     if host.is_chassis and facts.controller != CONNECTED:
         return "its ovn-controller is not connected to SB"
-    return ""
+    moves = (finding for name, finding in facts.switch.items() if name.startswith(MOVE))
+    return next((finding.evidence for finding in moves if finding.state is not State.OK), "")

@@ -13,21 +13,13 @@ import time
 
 from ovenbird.host.chassis import daemons
 from ovenbird.host.chassis.datapath import choose_datapath, remember_datapath
+from ovenbird.host.chassis.host_addresses import HostAddresses
 from ovenbird.host.chassis.link import give_to_userspace, has_interface, interface_indexes, keep_in_userspace
 from ovenbird.host.chassis.provider_ports import ProviderPorts
-from ovenbird.host.chassis.reach import answering, is_lost, others
 from ovenbird.host.chassis.rebuilt import is_filled
 from ovenbird.host.chassis.startup_gate import StartupGate
 from ovenbird.host.chassis.switch import DATABASE, TABLES, is_settled, transaction_of, view_of
-from ovenbird.host.chassis.underlay import (
-    Underlay,
-    carriers_of,
-    give_up,
-    has_come_back,
-    place,
-    settle,
-    without_uplink,
-)
+from ovenbird.host.chassis.underlay import carriers_of
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Replica
@@ -35,9 +27,7 @@ from ovenbird.plan.host.switch import (
     INTEGRATION_BRIDGE,
     AddBridge,
     Datapath,
-    RemovePort,
     SetBridge,
-    SwitchStep,
     WantedPort,
     in_words,
     keeping_flows,
@@ -45,7 +35,6 @@ from ovenbird.plan.host.switch import (
     plan_switch,
     provider_bridge,
     vlan_bridge,
-    wanted_switch,
 )
 from ovenbird.process import daemon
 from ovenbird.process.command import run
@@ -77,15 +66,14 @@ class Chassis:
     """One chassis host. Use `await prepare()`, then run the parts; `replica` is the live view of Open vSwitch."""
 
     def __init__(
-        self, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath, underlay: Underlay | None
+        self, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath, addresses: HostAddresses
     ) -> None:
         self.datapath = datapath
         self.settled = asyncio.Event()
         """Settings and links are in place."""
         self._cluster = cluster
         self._host = host
-        self._underlay = underlay
-        self._remembered = layout.state_dir / "underlay.json"
+        self.addresses = addresses
         self._attached: dict[str, WantedPort] = {}
         self._absent: set[str] = set()
         self._uplinks: dict[str, int] = {}
@@ -116,8 +104,7 @@ class Chassis:
     async def prepare(cls, cluster: Cluster, host: Host, layout: Layout) -> Chassis:
         """Look at the host and return its chassis; nothing is started. Raises `Refused` when the underlay is wrong."""
         datapath = await choose_datapath(cluster.datapath, layout)
-        host, underlay = await settle(host, datapath, layout.state_dir / "underlay.json")
-        return cls(cluster, host, layout, datapath, underlay)
+        return cls(cluster, host, layout, datapath, await HostAddresses.prepare(cluster, host, layout, datapath))
 
     @property
     def specs(self) -> tuple[DaemonSpec, ...]:
@@ -180,7 +167,7 @@ class Chassis:
             await self._database.up.wait()
         remember_datapath(self.datapath, self._layout)
         remotes = [self._layout.ovs_socket]
-        reached = await self._reached()
+        await self.addresses.take_over()
         async with Client(DATABASE, remotes, leader_only=False) as client, Replica(client, TABLES) as replica:
             await replica.ready(timeout_s=SETTLE_TIMEOUT_S)
             self.replica = replica
@@ -195,12 +182,16 @@ class Chassis:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._keep_settings(client, replica))
                 group.create_task(self._watch_changes(replica))
-                group.create_task(self._confirm_uplink(reached))
 
     async def run_vswitchd(self) -> None:
         """Keep ovs-vswitchd; whenever it is back, addresses and links are asserted again."""
         await self._configured.wait()
         await self._vswitchd.run()
+
+    async def run_addresses(self) -> None:
+        """Keep the host's addresses on the bridges that have their interfaces."""
+        await self.settled.wait()
+        await self.addresses.run(self._ask, is_forwarding=lambda: self._let_go is not None)
 
     async def run_controller(self) -> None:
         """Keep ovn-controller, started once it has something to work with."""
@@ -215,23 +206,20 @@ class Chassis:
     async def run_filter(self) -> None:
         """Keep the host's own stack apart from what Open vSwitch forwards, whoever reloads the packet filter."""
         await self.settled.wait()
-        own = self._underlay.home if self._underlay is not None else ""
         bridges = (*map(provider_bridge, self._host.uplinks), *map(vlan_bridge, self._host.uplinks))
-        closed = (name for name in bridges if name != own)
+        closed = (name for name in bridges if name not in self.addresses.bridges)
         provider_ports = ProviderPorts(closed, self._host.address)
         with RulesetNews() as news:
             while True:
                 if interface_indexes(self._host.uplinks.values()) != self._uplinks:
-                    await self._assert_links()
+                    await self._raise_links()
                 is_changed = news.heard()
                 await provider_ports.keep(is_filtered=not is_changed)
                 if is_changed and self.datapath is Datapath.NETDEV:
-                    taken = [*self._taken, *(port.name for port in self._attached.values())]
+                    taken = [*self.addresses.ports, *(port.name for port in self._attached.values())]
                     lost = await keep_in_userspace(*filter(has_interface, taken))
                     if lost:
                         _log.warning(FILTER_RESTORED, extra={"interfaces": lost})
-                if self._underlay is not None and has_come_back(self._underlay, self._host.address):
-                    await place(self._underlay, self._remembered)
                 await asyncio.sleep(FILTER_LOOK_S)
 
     def attach(self, port: WantedPort) -> None:
@@ -277,17 +265,7 @@ class Chassis:
             asked, self._asked = self._asked or not self.settled.is_set(), False
             began = time.monotonic()
             view = view_of(replica)
-            mac, home = (self._underlay.mac, self._underlay.home) if self._underlay else ("", "")
-            wanted = wanted_switch(
-                self._cluster,
-                self._host,
-                self.datapath,
-                underlay_bridge=home,
-                underlay_mac=mac,
-                attached=tuple(self._attached.values()),
-                absent=frozenset(self._absent),
-                southbound=self._southbound,
-            )
+            wanted = self.addresses.wanted_switch(view, tuple(self._attached.values()), self._absent, self._southbound)
             steps = plan_switch(keeping_flows(wanted, self._host, has_flows=self._has_flows), view)
             if steps and hands_off.is_on and self._configured.is_set():
                 await hands_off.over()
@@ -299,9 +277,9 @@ class Chassis:
                 _log.info(SWITCH_SET, extra={"steps": [type(step).__name__ for step in steps], "took_ms": took_ms})
                 if not asked:
                     _log.warning(SWITCH_REPAIRED, extra={"what": in_words(steps, view)})
-                if self.settled.is_set() and any(self._moves_address(step) for step in steps):
+                if self.settled.is_set() and any(isinstance(step, AddBridge | SetBridge) for step in steps):
                     await replica.wait_until(is_settled, timeout_s=SETTLE_TIMEOUT_S)
-                    await self._assert_links()
+                    await self._raise_links()
             self._configured.set()
             await self._changed.wait()
             if steps and not self._asked and self.settled.is_set():
@@ -317,36 +295,10 @@ class Chassis:
 
     async def _underlay_bridge(self, replica: Replica) -> str:
         """Return the bridge that has this host's own address: ours, or one to which an administrator has given it."""
-        if self._underlay is not None:
-            return self._underlay.home if self._underlay.home != self._underlay.interface else ""
+        if self.addresses.own:
+            return self.addresses.bridge_for(self.addresses.own)
         carriers = await carriers_of(self._host.address)
         return next((name for name in carriers if name in view_of(replica).bridges), "")
-
-    @property
-    def _is_shared(self) -> bool:
-        """Whether an uplink has this host's own address as well."""
-        return self._underlay is not None and self._underlay.interface in self._host.uplinks.values()
-
-    def _moves_address(self, step: SwitchStep) -> bool:
-        """Whether the host's own address may have to be put into place after a step: a new bridge has none."""
-        is_freed = isinstance(step, RemovePort) and self._underlay is not None and step.name == self._underlay.interface
-        return is_freed or isinstance(step, AddBridge | SetBridge)
-
-    async def _reached(self) -> frozenset[str]:
-        """Return who answers before the host's own address is moved to a provider bridge."""
-        if self._underlay is None or not self._is_shared:
-            return frozenset()
-        if self._underlay.home in await carriers_of(self._host.address):
-            return frozenset()  # it was moved before
-        return await answering(others(self._cluster, self._host, self._underlay))
-
-    async def _confirm_uplink(self, reached: frozenset[str]) -> None:
-        """Give the uplink up if nobody answers any more since it is one: its interface has the host's own address."""
-        await self.settled.wait()
-        if self._underlay is not None and await is_lost(reached):
-            give_up(self._underlay, self._remembered)
-            self._host, self._underlay = without_uplink(self._host, self._underlay, self.datapath)
-            self._ask()
 
     async def _prepare_hold(self) -> None:
         self._expect_flows(are_there=False)
@@ -383,24 +335,21 @@ class Chassis:
     async def _assert_links(self) -> None:
         """Bring links and addresses into place; safe to repeat."""
         began = time.monotonic()
-        # A missing uplink is reported by its measurement. It must not keep the rest of the host out of service.
-        uplinks = interface_indexes(self._host.uplinks.values())
-        up = [*map(provider_bridge, self._host.physnets), *uplinks]
-        if up:
-            await run("ip", "-batch", "-", stdin="".join(f"link set {name} up\n" for name in up))
-        if self.datapath is Datapath.NETDEV:
-            await give_to_userspace(*filter(has_interface, self._taken))
-        if self._underlay is not None:
-            await place(self._underlay, self._remembered)
-        self._uplinks = uplinks
+        await self.addresses.place_own(self._ask)
+        await self._raise_links()
         self.settled.set()
         _log.info(SWITCH_READY, extra={"took_ms": round((time.monotonic() - began) * 1000)})
 
-    @property
-    def _taken(self) -> tuple[str, ...]:
-        """Interfaces of the host that are ports of Open vSwitch, without those of workloads."""
-        underlay = [self._underlay.interface] if self._underlay else []
-        return tuple(dict.fromkeys((*self._host.uplinks.values(), *underlay)))
+    async def _raise_links(self) -> None:
+        # A missing uplink is reported by its measurement. It must not keep the rest of the host out of service.
+        uplinks = interface_indexes(self._host.uplinks.values())
+        up = [*map(provider_bridge, self.addresses.host.physnets), *uplinks]
+        if up:
+            await run("ip", "-batch", "-", stdin="".join(f"link set {name} up\n" for name in up))
+        if self.datapath is Datapath.NETDEV:
+            await give_to_userspace(*filter(has_interface, self.addresses.ports))
+        self._uplinks = uplinks
+        self.addresses.recheck()
 
     async def _await_sb(self) -> None:
         """Return when SB has a leader and ovn-northd has made SB_Global, or after the patience.

@@ -18,6 +18,8 @@ SYSFS = Path("/sys/class/net")
 MOST_INTERFACES = 100
 _SIOCGIFADDR = 0x8915
 _RTMGRP_LINK = 1
+_RTNLGRP_IP_CONFIG = (5, 7, 8, 9, 11, 19, 32)
+"""Addresses, routes and rules of IPv4, the same of IPv6, and nexthop objects."""
 
 
 async def give_to_userspace(*interfaces: str) -> None:
@@ -36,6 +38,20 @@ async def give_to_userspace(*interfaces: str) -> None:
     await run("nft", "-f", "-", stdin="\n".join([f"add table netdev {NFT_TABLE}", *chains]) + "\n")
     for name in interfaces:
         await run("ethtool", "-K", name, "tx", "off")
+
+
+async def fills_checksums(interface: str) -> bool:
+    """Return whether checksum offload is on, which `give_to_userspace` turns off."""
+    return "tx-checksumming: on" in await run("ethtool", "--show-offload", interface)
+
+
+async def is_given_to_userspace(interface: str) -> bool:
+    """Return whether the kernel drops what arrives on an interface."""
+    try:
+        await run("nft", "list", "chain", "netdev", NFT_TABLE, f"on-{interface}")
+    except CommandFailed:
+        return False
+    return True
 
 
 async def keep_in_userspace(*interfaces: str) -> tuple[str, ...]:
@@ -71,8 +87,17 @@ def possible_uplinks(of_workloads: Collection[str]) -> tuple[str, ...] | None:
 
 async def watch_links(changed: asyncio.Event) -> None:
     """Set an event whenever an interface comes, goes or changes (rtnetlink(7)), until cancelled."""
+    await _watch(_RTMGRP_LINK, changed)
+
+
+async def watch_ip_config(changed: asyncio.Event) -> None:
+    """Set an event whenever an address, a route or a rule changes, until cancelled."""
+    await _watch(sum(1 << (group - 1) for group in _RTNLGRP_IP_CONFIG), changed)
+
+
+async def _watch(groups: int, changed: asyncio.Event) -> None:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE) as events:
-        events.bind((0, _RTMGRP_LINK))
+        events.bind((0, groups))
         while True:
             with suppress(OSError):  # ENOBUFS: events were dropped, which is a change too
                 await asyncio.get_running_loop().sock_recv(events, 1)

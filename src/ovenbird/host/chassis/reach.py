@@ -1,50 +1,67 @@
-"""Whether a host still reaches others once its own address lies on a bridge. Asks by ping(8), and changes nothing."""
+"""Whether a host still reaches others through a link once its addresses have moved there. Changes nothing."""
 
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import Collection, Iterable
+import json
+from collections.abc import Iterable, Sequence
 
-from ovenbird.host.chassis.underlay import Underlay
-from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.process.command import run
 
-PATIENCE_S = 60.0
-ASK_EVERY_S = 2.0
-ANSWER_S = 1
+ANSWER_S = 0.5
 MOST = 8
-"""Of the other hosts, so many are asked: one that answers is enough."""
+"""Of each kind of witness, so many are asked: one answer is enough."""
+BY_PING, BY_NEIGHBOUR = "ping", "ARP or neighbour discovery"
+
+Witnesses = dict[str, list[str]]
+"""How they answered, per IP version -> addresses. Of each entry, one must answer the same way after the move."""
 
 
-def others(cluster: Cluster, host: Host, underlay: Underlay) -> tuple[str, ...]:
-    """Return whom to ask: the next hops of this host's routes, and other hosts."""
-    hops = [words[words.index("via") + 1] for route in underlay.routes if "via" in (words := route.split())]
-    return tuple(dict.fromkeys([*hops, *[each.address for each in cluster.hosts if each.name != host.name][:MOST]]))
+async def find_witnesses(link: str, gateways: Sequence[str], hosts: Sequence[str]) -> Witnesses:
+    """Return who answers through a link now: its gateways and the cluster's hosts or, failing that, its neighbours.
+
+    Many gateways of rented servers ignore ping, but every gateway answers ARP.
+    """
+    asked = list(dict.fromkeys([*gateways[:MOST], *hosts[:MOST]]))
+    pinged = await _pinged(link, asked)
+    reachable = await _reachable(link)
+    resolved = [one for one in reachable if one in asked]
+    if not (pinged or resolved):
+        resolved = reachable[:MOST]  # such as the operator's own machine
+    found = {}
+    for version in (4, 6):
+        for how, answered in ((BY_PING, pinged), (BY_NEIGHBOUR, resolved)):
+            if addresses := [one for one in answered if (":" in one) == (version == 6)]:
+                found[f"IPv{version} {how}"] = addresses
+                break
+    return found
 
 
-async def answering(addresses: Iterable[str]) -> frozenset[str]:
-    """Return which of these answer."""
+async def silent(link: str, witnesses: Witnesses) -> Witnesses:
+    """Return the entries of which nobody answers through a link."""
+    pinged = await _pinged(link, (one for addresses in witnesses.values() for one in addresses))
+    resolved = await _reachable(link)
+    return {
+        how: addresses
+        for how, addresses in witnesses.items()
+        if set(addresses).isdisjoint(pinged if how.endswith(BY_PING) else (*pinged, *resolved))
+    }
 
+
+async def _pinged(link: str, addresses: Iterable[str]) -> list[str]:
     async def answers(address: str) -> bool:
-        try:
-            await run("ping", "-q", "-c", "1", "-W", str(ANSWER_S), address, timeout_s=ANSWER_S + 2)
+        try:  # bound to the link: an answer through another one proves nothing
+            await run("ping", "-nq", "-c", "1", "-W", str(ANSWER_S), "-I", link, address, timeout_s=ANSWER_S + 3)
         except OvenbirdError:
             return False
         return True
 
     asked = tuple(addresses)
-    return frozenset(one for one, yes in zip(asked, await asyncio.gather(*map(answers, asked)), strict=True) if yes)
+    return [one for one, yes in zip(asked, await asyncio.gather(*map(answers, asked)), strict=True) if yes]
 
 
-async def is_lost(answered: Collection[str]) -> bool:
-    """Return whether nobody answers any more who did; False as soon as one does."""
-    deadline_s = time.monotonic() + PATIENCE_S
-    while answered:
-        if await answering(answered):
-            return False
-        if time.monotonic() > deadline_s:
-            return True
-        await asyncio.sleep(ASK_EVERY_S)
-    return False
+async def _reachable(link: str) -> list[str]:
+    """Return the neighbours that have answered lately; a packet to a stale one starts `delay`, then a probe."""
+    shown = await run("ip", "-json", "neighbour", "show", "dev", link, "nud", "reachable", "nud", "delay")
+    return [one["dst"] for one in json.loads(shown)]

@@ -37,7 +37,7 @@ class SwitchChecks:
 
     def report(self) -> dict[str, Finding]:
         """Return the results, for the host's facts."""
-        found = {FLOWS: self._flows_finding()}
+        found = {FLOWS: self._flows_finding(), **self._chassis.addresses.report()}
         for physnet, interface in self._uplinks.items():
             link = carrier(interface)
             bridge = self._bridges.check(self._chassis.replica, physnet, interface)

@@ -10,7 +10,7 @@ from ovenbird.model.problems import first_few
 from ovenbird.plan.cluster.certificates import cure_for_other_ca
 from ovenbird.plan.cluster.observation import Reach, Snapshot
 from ovenbird.plan.cluster.verdict import Reason, because, degraded, unknown
-from ovenbird.plan.host.evidence import FLOWS
+from ovenbird.plan.host.evidence import FLOWS, MOVE
 
 
 def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -49,6 +49,9 @@ def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
         if finding.state is State.BAD and what == FLOWS:
             hint = f"On {host}, `systemctl restart ovenbird-ovn-controller` installs the flows again"
             yield degraded("host.no_flows", host, f"{host}: {finding.evidence}", hint)
+        elif finding.state is State.BAD and what.startswith(MOVE):
+            hint = f"On {host}, correct the cause; `rm /var/lib/ovenbird/*-given-up.json` then tries again"
+            yield degraded("host.move_given_up", host, f"{host}: {finding.evidence}", hint)
         elif finding.state is State.BAD:
             message = (
                 f"{host}: {what}: {finding.evidence}; VLAN networks and distributed floating IPs there are cut off"

@@ -13,6 +13,8 @@ from ovenbird.model.facts import NORTHD, Finding, HostFacts, State
 from ovenbird.plan.gateways.fitness import BRIDGE, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
 
 FLOWS = "flows"
+MOVE = "move of "
+"""Begins the name of the finding about an interface whose addresses belong on a bridge."""
 NOT_MEASURED = Finding(State.UNKNOWN, "it has not been measured")
 
 

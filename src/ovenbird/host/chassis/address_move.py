@@ -1,0 +1,295 @@
+"""Moves the IP configuration of one interface to a bridge of Open vSwitch, as a transaction (ADR 0031).
+
+All state is in files, so a restarted agent continues where the last one stopped.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
+
+from ovenbird.host.chassis import link_services
+from ovenbird.host.chassis.link import NFT_TABLE, fills_checksums, give_to_userspace
+from ovenbird.host.chassis.reach import Witnesses, find_witnesses, silent
+from ovenbird.host.chassis.rollback import PATIENCE_S, Rollback, script_of, write_whole
+from ovenbird.model.errors import Down, OvenbirdError
+from ovenbird.model.layout import Layout
+from ovenbird.plan.host import link_config as plan
+from ovenbird.plan.host.link_config import Config, Item, KernelState, config_of
+from ovenbird.plan.host.switch import MARK, UNDERLAY_BRIDGE
+from ovenbird.process.command import run
+from ovenbird.process.given_up import GivenUp
+from ovenbird.process.links import SYSCTL, read_state, read_sysctls
+
+UNDERLAY_MOVED = "underlay.moved"
+MOVE_CONFIRMED = "underlay.confirmed"
+MOVE_RETURNED = "underlay.returned"
+NOT_RESTORED = "underlay.not_restored"
+_ACCEPT_RA = "ipv6/conf/{}/accept_ra"
+
+_log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Moved:
+    """What was moved in this boot, and what undoing it takes."""
+
+    bridge: str
+    mac: str
+    config: Config
+    """As the interface had it."""
+    given_up: str
+    """The file in which a rollback records its reason."""
+    own_address: str = ""
+    """The host's address in the cluster, if it is among them."""
+    former: Sequence[str] = ()
+    """Addresses that the interface lacked when its network manager gave it a new one."""
+    uses_ra: bool = False
+    """IPv6 router advertisements configure it."""
+    fills_checksums: bool = False
+    witnesses: Witnesses = field(default_factory=dict)
+    undo_services: Sequence[Sequence[str]] = ()
+
+
+class AddressMove:
+    """The move of one interface."""
+
+    def __init__(self, interface: str, layout: Layout, *, in_userspace: bool) -> None:
+        self.interface = interface
+        self._layout = layout
+        self._in_userspace = in_userspace
+        self._rollback = Rollback(interface, layout)
+        self._vsctl = ("ovs-vsctl", f"--db={layout.ovs_socket}")
+
+    @property
+    def moved(self) -> Moved | None:
+        """None while the interface has its own configuration."""
+        try:
+            stored = json.loads(self._rollback.moved.read_text(encoding="utf-8"))
+        except FileNotFoundError:
+            return None
+        return Moved(**{**stored, "config": tuple(Item(**item) for item in stored["config"])})
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether the watchdog will roll the move back."""
+        return self._rollback.pending is not None
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether the move is made and stays."""
+        return not self.is_pending and self._rollback.moved.exists()  # a rollback deletes them in the other order
+
+    def save(self, moved: Moved) -> None:
+        """Record what is or will be on the bridge, and how to undo it."""
+        self._rollback.prepare(self._undo(moved), Path(moved.given_up))
+        write_whole(self._rollback.moved, json.dumps(asdict(moved)))
+
+    async def begin(self, moved: Moved, hosts: Sequence[str]) -> None:
+        """Make the move, or roll it back and record why. It stays pending until `confirm` succeeds."""
+        moved = replace(
+            moved,
+            witnesses=await find_witnesses(self.interface, plan.gateways_of(moved.config), hosts),
+            fills_checksums=self._in_userspace and await fills_checksums(self.interface),
+            undo_services=await link_services.before_move(self.interface, moved.bridge, self._layout),
+        )
+        asked = "; ".join(f"{how}: {', '.join(addresses)}" for how, addresses in moved.witnesses.items())
+        reason = f"rolled back, as it was not confirmed within {PATIENCE_S} s (answered before: {asked or 'nobody'})"
+        self._rollback.disarm(Path(moved.given_up))  # of an agent that died before it changed anything
+        self._rollback.prepare(self._undo(moved), Path(moved.given_up))
+        try:
+            await self._rollback.arm(self._failure(moved, reason))
+        except OvenbirdError:
+            self._rollback.disarm(Path(moved.given_up))
+            raise
+        self.save(moved)
+        await self.converge()
+
+    def has_drifted(self, state: KernelState) -> bool:
+        """Whether the interface was configured again, or the bridge has lost an address.
+
+        A route that somebody deleted from the bridge, or a link that was set down, is no reason to act.
+        """
+        if (moved := self.moved) is None or moved.bridge not in state.links:
+            return False
+        lost = plan.missing(lasting(moved), config_of(state, moved.bridge))
+        return bool(plan.addresses_of(lost) or plan.movable(config_of(state, self.interface)))
+
+    async def converge(self) -> None:
+        """Give the bridge what the interface has, and what it has lost. An error rolls a pending move back."""
+        moved = None
+        try:
+            async with self._rollback.locked():
+                if (moved := self.moved) is not None:  # unless the watchdog came first
+                    await self._apply(moved)
+        except (OvenbirdError, OSError) as error:
+            if moved is None or not self.is_pending:
+                raise
+            await self._rollback.run(self._failure(moved, f"rolled back after an error: {error}"))
+
+    async def confirm(self) -> bool:
+        """End the watchdog if those who answered before the move do so again; return whether they do."""
+        if (moved := self.moved) is None or await silent(moved.bridge, moved.witnesses):
+            return False
+        async with self._rollback.locked():
+            if not self.is_pending:
+                return False
+            self._rollback.disarm(Path(moved.given_up))
+        _log.info(MOVE_CONFIRMED, extra={"interface": self.interface, "answered": moved.witnesses})
+        return True
+
+    async def give_back(self) -> None:
+        """Return to the interface what the bridge has now."""
+        async with self._rollback.locked():
+            if (moved := self.moved) is None:
+                return
+            if not self.is_pending:
+                present = plan.movable(config_of(await read_state(), moved.bridge))
+                self.save(replace(moved, config=plan.merged(lasting(moved), present)))
+            self._rollback.disarm(Path(moved.given_up))
+        await self._rollback.run()
+        await link_services.after_return(self.interface, moved.bridge, self._layout)
+        _log.info(MOVE_RETURNED, extra={"interface": self.interface, "from": moved.bridge})
+
+    async def renumber(self, own_address: str) -> None:
+        """Note the host's address in the cluster. The last one goes if the network manager has replaced it."""
+        if (moved := self.moved) is None or moved.own_address == own_address:
+            return
+        gone = [one for one in moved.former if one.partition("/")[0] == moved.own_address]
+        stale = [
+            item for item in moved.config if item.slot in gone or (gone and item.value("src") == moved.own_address)
+        ]
+        config = tuple(item for item in moved.config if item not in stale)
+        self.save(replace(moved, config=config, own_address=own_address))
+        if stale:
+            await _run_all(list(plan.removals(stale, moved.bridge)))
+            await self.converge()  # a primary address takes its secondaries and routes with it
+
+    def _failure(self, moved: Moved, reason: str) -> GivenUp:
+        return GivenUp(file=Path(moved.given_up), interface=self.interface, bridge=moved.bridge, reason=reason)
+
+    async def _apply(self, moved: Moved) -> None:
+        state = await read_state()
+        if moved.bridge not in state.links:
+            raise Down(f"{moved.bridge} does not exist", code="no_underlay_bridge", subject=moved.bridge)
+        fresh, present = config_of(state, self.interface), config_of(state, moved.bridge)
+        before, moved = moved, _with_fresh(moved, fresh)
+        self.save(moved)
+        if self.is_pending:
+            await self._attach(moved)
+        if self._in_userspace and self.interface in state.links:
+            await give_to_userspace(self.interface)
+        is_empty = not plan.addresses_of(present)
+        if is_empty or plan.movable(fresh):
+            _copy_sysctls(self.interface, moved)
+        wanted = plan.on_bridge(moved.config, moved.mac)
+        replaced = [item for item in plan.on_bridge(before.config, moved.mac) if item not in wanted]
+        added = plan.merged(
+            plan.missing(wanted if is_empty else lasting(moved), present), plan.on_bridge(fresh, moved.mac)
+        )
+        said = await _run_all(
+            [
+                *self._links_up(moved, state, is_empty=is_empty),
+                *plan.removals([item for item in replaced if item.kind == plan.ROUTE], moved.bridge),
+                *plan.additions(added, moved.bridge),
+            ]
+        )
+        await self._verify(moved, said)
+        await _run_all(list(plan.removals(fresh, self.interface)))  # last: what the bridge rejects may not come back
+        await link_services.after_move(self.interface, moved.bridge, self._layout)
+        if addresses := plan.addresses_of(added):
+            _log.info(UNDERLAY_MOVED, extra={"interface": self.interface, "to": moved.bridge, "addresses": addresses})
+
+    async def _attach(self, moved: Moved) -> None:
+        """Make the interface a port, which cuts it off from the host's IP stack."""
+        mark = "underlay" if moved.bridge == UNDERLAY_BRIDGE else "uplink"
+        await run(
+            *(*self._vsctl, "--timeout=20", "--", "--may-exist", "add-port", moved.bridge, self.interface),
+            *("--", "set", "Port", self.interface, f"external_ids:{MARK}={mark}"),
+            *("--", "set", "Bridge", moved.bridge, f'other_config:hwaddr="{moved.mac}"'),
+            timeout_s=25,
+        )
+        error = (await run(*self._vsctl, "--timeout=5", "get", "Interface", self.interface, "error")).strip()
+        if error != "[]":
+            raise Down(f"Open vSwitch cannot use {self.interface}: {error}", subject=self.interface)
+
+    def _links_up(self, moved: Moved, state: KernelState, *, is_empty: bool) -> Iterator[plan.Command]:
+        if is_empty and moved.uses_ra:  # it solicits a router advertisement when it comes up
+            yield ("ip", "link", "set", "dev", moved.bridge, "down")
+        mtu = ("mtu", str(state.links[self.interface]["mtu"])) if self.interface in state.links else ()
+        yield ("ip", "link", "set", "dev", self.interface, "up")
+        yield ("ip", "link", "set", "dev", moved.bridge, *mtu, "up")
+
+    async def _verify(self, moved: Moved, said: str) -> None:
+        """Check the result, not the commands: some fail harmlessly, as what they delete went with something else."""
+        lost = plan.missing(lasting(moved), config_of(await read_state(), moved.bridge))
+        what = "; ".join(plan.describe(item, moved.bridge) for item in lost[:3])
+        if plan.addresses_of(lost) or (lost and self.is_pending):
+            raise Down(f"{moved.bridge} did not get {what}: {said}", code="not_moved", subject=self.interface)
+        if lost:  # such as a route with a next hop on a link that is gone
+            _log.warning(NOT_RESTORED, extra={"bridge": moved.bridge, "missing": what, "error": said})
+
+    def _undo(self, moved: Moved) -> Iterator[Sequence[str]]:
+        interface, bridge = self.interface, moved.bridge
+        forget_mac = ("--if-exists", "remove", "Bridge", bridge, "other_config", "hwaddr")
+        yield (*self._vsctl, "--timeout=5", "--", "--if-exists", "del-port", interface, "--", *forget_mac)
+        if self._in_userspace:
+            yield ("nft", "delete", "chain", "netdev", NFT_TABLE, f"on-{interface}")
+        else:  # in case ovs-vswitchd does not run
+            yield ("ovs-dpctl", "del-if", "ovs-system", interface)
+        if moved.fills_checksums:
+            yield ("ethtool", "-K", interface, "tx", "on")
+        yield ("ip", "link", "set", "dev", interface, "up")
+        config = plan.movable(moved.config)
+        accepts_ra = _sysctl(_ACCEPT_RA, interface) not in ("", "0")
+        yield from plan.additions(plan.behind_ra(config) if accepts_ra else config, interface)
+        yield from plan.removals(plan.on_bridge(config, moved.mac), bridge)
+        yield ("ip", "link", "set", "dev", bridge, "down")
+        yield ("ip", "address", "flush", "dev", bridge)
+        yield from moved.undo_services
+
+
+def lasting(moved: Moved) -> Config:
+    """Return what the bridge must have at any time."""
+    config = plan.on_bridge(moved.config, moved.mac)
+    return tuple(item for item in config if not item.lifetime and item.value("proto") != "ra")
+
+
+def _with_fresh(moved: Moved, fresh: Config) -> Moved:
+    """Return the record with what the network manager has put on the interface since."""
+    known, given = plan.addresses_of(moved.config), plan.addresses_of(fresh)
+    former = known if set(given) - set(known) else moved.former
+    return replace(moved, config=plan.merged(moved.config, fresh), former=[one for one in former if one not in given])
+
+
+async def _run_all(commands: Sequence[plan.Command]) -> str:
+    """Run all commands, also if the agent dies meanwhile; return their error messages."""
+    said = (
+        await run("sh", stdin=f"exec 2>&1\n{script_of(commands)}true\n", timeout_s=PATIENCE_S / 2) if commands else ""
+    )
+    return " ".join(dict.fromkeys(said.splitlines()))
+
+
+def _sysctl(path: str, link: str) -> str:
+    try:
+        return (SYSCTL / path.format(link)).read_text(encoding="ascii").strip()
+    except OSError:
+        return ""
+
+
+def _copy_sysctls(interface: str, moved: Moved) -> None:
+    wanted = read_sysctls(interface)
+    if moved.uses_ra and wanted.get(_ACCEPT_RA) == "0":
+        # The network manager processed the advertisements, and no longer receives them: the kernel takes over.
+        leased = [item for item in moved.config if item.kind == plan.ADDRESS and item.family == 6 and item.lifetime]
+        uses_slaac = not leased or any(plan.is_slaac(item, moved.mac) for item in leased)
+        settings = {"accept_ra": 2, "accept_ra_rt_info_max_plen": 128, "autoconf": int(uses_slaac)}
+        wanted |= {f"ipv6/conf/{{}}/{name}": str(value) for name, value in settings.items()}
+    for path, value in wanted.items():
+        if _sysctl(path, moved.bridge) != value:
+            with suppress(OSError):  # this kernel lacks it, or a container may not write it
+                (SYSCTL / path.format(moved.bridge)).write_text(f"{value}\n", encoding="ascii")

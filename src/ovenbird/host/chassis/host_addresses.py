@@ -1,0 +1,305 @@
+"""Keeps the host's addresses on the bridges whose ports their interfaces are.
+
+The host's IP stack receives nothing on a port of Open vSwitch. That concerns every uplink that has addresses and, with
+the userspace datapath, the interface with the host's address in the cluster, which gets the bridge `br-phy` if it is
+no uplink. Such an interface becomes a port only by an `AddressMove`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+from ovenbird.host.chassis import link_services
+from ovenbird.host.chassis.address_move import AddressMove, Moved
+from ovenbird.host.chassis.last_move import LastMove, adopt, forget_move, last_move, remember_move
+from ovenbird.host.chassis.link import watch_ip_config
+from ovenbird.host.chassis.rollback import moves_dir, write_whole
+from ovenbird.host.chassis.underlay import own_interface
+from ovenbird.model.cluster import Cluster, Host
+from ovenbird.model.errors import OvenbirdError
+from ovenbird.model.facts import Finding, State
+from ovenbird.model.layout import Layout
+from ovenbird.plan.host.evidence import MOVE
+from ovenbird.plan.host.link_config import Config, KernelState, addresses_of, config_of, has_address, uses_ra
+from ovenbird.plan.host.switch import (
+    UNDERLAY_BRIDGE,
+    Datapath,
+    SwitchView,
+    WantedBridge,
+    WantedPort,
+    WantedSwitch,
+    provider_bridge,
+    wanted_switch,
+)
+from ovenbird.process.given_up import OWN_UPLINK, GivenUp, read_given_up
+from ovenbird.process.links import find_obstacles, read_state
+from ovenbird.process.task_health import task_health
+
+UPLINK_GIVEN_UP = "uplink.given_up"
+NOT_ASSERTED = "underlay.not_asserted"
+
+COMPLETE_S = 10.0
+"""How long to wait for the network manager to configure all that the interface had at its last move."""
+ANY_ADDRESS_S = 60.0
+"""How long to wait for the first address of an uplink that had one; it has none any more after that."""
+QUIET_S, QUIET_TRIES = 0.5, 4
+"""A network manager fails if the address vanishes before it has added the routes."""
+BUSY_POLL_S, IDLE_POLL_S = 0.25, 2.0
+
+_log = logging.getLogger(__name__)
+
+
+class HostAddresses:
+    """The addresses of one chassis host. `own` is the interface with its address in the cluster, if that must move."""
+
+    def __init__(self, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath, own: str) -> None:
+        self.own = own
+        self._cluster = cluster
+        self._host = host
+        self._layout = layout
+        self._datapath = datapath
+        self._in_userspace = datapath is Datapath.NETDEV
+        self._moves = {name: self._move_of(name) for name in (own, *host.uplinks.values()) if name}
+        self._addressed = {own} if own else set()
+        """The interfaces that have addresses, or are expected to."""
+        self._ports: set[str] = set()
+        """Of all bridges, as last seen."""
+        self._began_s = time.monotonic()
+        self._lock = asyncio.Lock()
+        self._changed = asyncio.Event()
+        self._is_stale = True
+        """Whether a bridge may have lost routes."""
+        self._logged: set[GivenUp] = set()
+
+    @classmethod
+    async def prepare(cls, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath) -> HostAddresses:
+        """Look at the host's interfaces, and change nothing. Raises `Refused` when the underlay is wrong."""
+        own = await own_interface(host, layout.state_dir / "underlay.json", in_userspace=datapath is Datapath.NETDEV)
+        made, state = cls(cluster, host, layout, datapath, own), await read_state()
+        for name, move in made._moves.items():
+            if move.moved is not None and has_address(move.moved.config, host.address):
+                made.own = name
+            if move.moved or last_move(layout, name) or addresses_of(config_of(state, name)):
+                made._addressed.add(name)
+        return made
+
+    def _move_of(self, interface: str) -> AddressMove:
+        return AddressMove(interface, self._layout, in_userspace=self._in_userspace)
+
+    def _candidates(self, interface: str) -> dict[str, Path]:
+        """Return the bridges for an interface, best first, each with the file that says that it was given up."""
+        is_own, folder = interface == self.own, self._layout.state_dir
+        bridges = [provider_bridge(physnet) for physnet, name in self._host.uplinks.items() if name == interface]
+        found = {bridge: folder / (OWN_UPLINK if is_own else f"{bridge}-given-up.json") for bridge in bridges}
+        if is_own and self._in_userspace:
+            found[UNDERLAY_BRIDGE] = folder / f"{UNDERLAY_BRIDGE}-given-up.json"
+        return found
+
+    def _given_up(self, interface: str) -> list[GivenUp]:
+        found = (read_given_up(file, interface, bridge) for bridge, file in self._candidates(interface).items())
+        return [each for each in found if each is not None and each.interface == interface]
+
+    def bridge_for(self, interface: str) -> str:
+        """Return the bridge whose port an interface is to be; "" if all were given up."""
+        failed = {each.file for each in self._given_up(interface)}
+        return next((bridge for bridge, file in self._candidates(interface).items() if file not in failed), "")
+
+    @property
+    def bridges(self) -> set[str]:
+        """The bridges that may get addresses of the host."""
+        return {bridge for name in self._addressed for bridge in self._candidates(name)}
+
+    @property
+    def ports(self) -> list[str]:
+        """The interfaces that are ports for good, so no rollback gives them back to the kernel."""
+        plain = (name for name in self.host.uplinks.values() if name not in self._addressed)
+        return [*plain, *(name for name, move in self._moves.items() if move.is_confirmed)]
+
+    @property
+    def host(self) -> Host:
+        """The host as Open vSwitch is to serve it: without uplinks that were given up."""
+        uplinks = {
+            net: name for net, name in self._host.uplinks.items() if self.bridge_for(name) == provider_bridge(net)
+        }
+        underlay = self.own if self.bridge_for(self.own) == UNDERLAY_BRIDGE else ""
+        return replace(self._host, uplinks=uplinks, underlay_interface=underlay)
+
+    def wanted_switch(
+        self, view: SwitchView, attached: tuple[WantedPort, ...], absent: Collection[str], southbound: str
+    ) -> WantedSwitch:
+        """Return what Open vSwitch must hold. An interface with addresses is added by its move only."""
+        self._ports = {name for bridge in view.bridges.values() for name in bridge.ports}
+        confirmed = {name: moved for name, move in self._moves.items() if move.is_confirmed and (moved := move.moved)}
+        own = confirmed.get(self.own)
+        wanted = wanted_switch(
+            self._cluster,
+            self.host,
+            self._datapath,
+            underlay_bridge=own.bridge if own else "",
+            underlay_mac=own.mac if own else "",
+            attached=attached,
+            absent=frozenset(absent),
+            southbound=southbound,
+        )
+
+        def adjusted(bridge: WantedBridge) -> WantedBridge:
+            present = view.bridges[bridge.name].ports if bridge.name in view.bridges else {}
+            macs = {name: moved.mac for name, moved in confirmed.items() if moved.bridge == bridge.name}
+            withheld = self._addressed.difference(macs, present)
+            ports = tuple(port for port in bridge.ports if port.name not in withheld)
+            return replace(bridge, ports=ports, mac=next(iter(macs.values()), bridge.mac))
+
+        return replace(wanted, bridges=tuple(map(adjusted, wanted.bridges)))
+
+    def report(self) -> dict[str, Finding]:
+        """Return the moves that were given up or are not confirmed yet, for the host's facts."""
+        found = {}
+        for name, move in self._moves.items():
+            if failed := self._given_up(name):
+                found[MOVE + name] = Finding(State.BAD, "; ".join(each.message for each in failed))
+            elif name in self._addressed and not move.is_confirmed:
+                why = f"the move of the addresses of {name} to {self.bridge_for(name)} is not confirmed yet"
+                found[MOVE + name] = Finding(State.UNKNOWN, why)
+        return found
+
+    async def take_over(self) -> None:
+        """Continue from what earlier agents moved in this boot. Call it before ports are removed from bridges."""
+        async with self._lock:
+            await adopt(self._layout, in_userspace=self._in_userspace)
+            for folder in sorted(moves_dir(self._layout).glob("*")):
+                move = self._move_of(folder.name)
+                if move.moved is not None and move.moved.bridge != self.bridge_for(folder.name):
+                    await move.give_back()
+                    forget_move(self._layout, folder.name)
+
+    def recheck(self) -> None:
+        """Have `run` restore what bridges have lost, as when they are created again."""
+        self._is_stale = True
+        self._changed.set()
+
+    async def place_own(self, ask: Callable[[], None]) -> None:
+        """Return when the host's own address is on its bridge, or stays on its interface; safe to repeat.
+
+        `ask` has the switch's settings applied. The other interfaces follow in `run`.
+        """
+        with task_health.step(f"{self.own} to get the address {self._host.address}"):
+            while self.own:
+                try:
+                    async with self._lock:
+                        if await self._advance(self._moves[self.own], await read_state(), is_forced=True):
+                            return
+                except OvenbirdError as error:
+                    if not self._moves[self.own].is_confirmed:
+                        raise
+                    _log.warning(NOT_ASSERTED, extra={"error": str(error)})  # `run` retries, and reports it
+                    return
+                ask()  # for another bridge, if one was given up
+                await asyncio.sleep(BUSY_POLL_S)
+
+    async def run(self, ask: Callable[[], None], *, is_forwarding: Callable[[], bool]) -> None:
+        """Make and confirm the moves, and follow the network manager. `ask` has the switch's settings applied."""
+        self._is_stale = True
+        async with asyncio.TaskGroup() as group:
+            group.create_task(watch_ip_config(self._changed))
+            services: dict[tuple[str, str], asyncio.Task[None]] = {}
+            is_busy, seen = True, None
+            while self._moves:
+                if is_busy or self._changed.is_set():
+                    is_busy = not await self._advance_all(is_forwarding=is_forwarding())
+                moved = {(name, found.bridge) for name, move in self._moves.items() if (found := move.moved)}
+                for each in services.keys() - moved:
+                    services.pop(each).cancel()
+                for each in moved - services.keys():
+                    services[each] = group.create_task(link_services.while_moved(*each, self._layout))
+                if seen != (seen := (self.host, self.ports)):
+                    is_busy = True
+                    ask()
+                await self._await_change(BUSY_POLL_S if is_busy else IDLE_POLL_S)
+
+    async def _await_change(self, timeout_s: float) -> None:
+        """Return after the time, or when the IP configuration has changed and is quiet again."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self._changed.wait()
+        if self._changed.is_set():
+            for _ in range(QUIET_TRIES):
+                self._changed.clear()
+                await asyncio.sleep(QUIET_S)
+                if not self._changed.is_set():
+                    break
+            self._changed.set()
+
+    async def _advance_all(self, *, is_forwarding: bool) -> bool:
+        """Take the next step for every interface; return whether nothing is left to wait for."""
+        self._changed.clear()
+        is_forced, self._is_stale, is_done = self._is_stale, False, True
+        for name, move in self._moves.items():
+            async with self._lock:
+                state = await read_state()
+                if addresses_of(config_of(state, name)):
+                    self._addressed.add(name)
+                if name == self.own or is_forwarding or move.moved:
+                    is_done &= await self._advance(move, state, is_forced=is_forced)
+                elif name in self._addressed:  # a switch that waits for its flows would cut this address off
+                    is_done = False
+            if move.is_pending and not await move.confirm():
+                is_done = False
+        return is_done
+
+    async def _advance(self, move: AddressMove, state: KernelState, *, is_forced: bool) -> bool:
+        """Return whether the interface's configuration is where it belongs afterwards."""
+        moved, name = move.moved, move.interface
+        bridge = self.bridge_for(name)  # after `moved`: a rollback writes its reason first
+        if moved is not None and moved.bridge != bridge:
+            await move.give_back()
+        elif moved is not None and bridge in state.links and (is_forced or move.has_drifted(state)):
+            await move.converge()
+        elif moved is not None:
+            return True
+        elif name in self._addressed and bridge in state.links and self._is_configured(name, config_of(state, name)):
+            await self._begin(move, bridge, state)
+        await move.renumber(self._host.address if name == self.own else "")
+        if (moved := move.moved) is not None:
+            remember_move(self._layout, name, moved, mtu=state.links.get(name, {}).get("mtu", 0))
+        for each in set(self._given_up(name)) - self._logged:
+            _log.error(UPLINK_GIVEN_UP, extra={"interface": name, "error": each.message, "hint": each.hint})
+        self._logged |= set(self._given_up(name))
+        return moved is not None or name not in self._addressed or not self.bridge_for(name)
+
+    def _is_configured(self, interface: str, config: Config) -> bool:
+        """Whether the network manager has finished; once the interface is a port, DHCP gets no answers on it."""
+        waited_s = time.monotonic() - self._began_s
+        if interface == self.own and not has_address(config, self._host.address):
+            return False
+        if not addresses_of(config):
+            if waited_s > ANY_ADDRESS_S:
+                forget_move(self._layout, interface)
+                self._addressed.discard(interface)
+            return False
+        last = last_move(self._layout, interface)
+        return last is None or waited_s > COMPLETE_S or last.is_complete(config)
+
+    async def _begin(self, move: AddressMove, bridge: str, state: KernelState) -> None:
+        name, file = move.interface, self._candidates(move.interface)[bridge]
+        config, last = config_of(state, name), last_move(self._layout, name) or LastMove()
+        # What has worked before is not refused at a boot, when nobody is there to correct it.
+        is_new = last.bridge != bridge and name not in self._ports
+        if is_new and (problems := await find_obstacles(state, name, bridge, in_userspace=self._in_userspace)):
+            reason = "; ".join(f"{each.message.partition(': ')[2]} ({each.hint})" for each in problems)
+            write_whole(file, GivenUp(file=file, interface=name, bridge=bridge, reason=reason).to_json())
+            return
+        moved = Moved(
+            bridge=bridge,
+            mac=state.links[name]["address"],
+            config=config,
+            given_up=str(file),
+            own_address=self._host.address if name == self.own else "",
+            uses_ra=last.uses_ra or uses_ra(config),
+        )
+        await move.begin(moved, [each.address for each in self._cluster.hosts if each.name != self._host.name])

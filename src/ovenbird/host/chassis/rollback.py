@@ -1,0 +1,132 @@
+"""The shell script that gives an interface its IP configuration back, and the watchdog that runs it.
+
+Both need neither the agent nor Python. The watchdog runs the script unless the move is confirmed in time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import shlex
+import time
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from ovenbird.model.layout import Layout
+from ovenbird.process import unit
+from ovenbird.process.command import run
+from ovenbird.process.given_up import GivenUp
+
+PATIENCE_S = 60
+LOCK_S = 10
+"""How long the script waits for an agent that is changing something; one that hangs must not block it."""
+SCRIPT_S = 60.0
+_LOCK_POLL_S = 0.05
+_PATH = "PATH=$PATH:/usr/sbin:/usr/bin:/sbin:/bin"
+_WATCHDOG = """#!/bin/sh
+# Rolls the move back unless the file $1 is deleted within $2 seconds.
+for _ in $(seq "$2"); do
+    [ -e "$1" ] || exit 0
+    sleep 1
+done
+exec sh "${0%/*}/rollback.sh" "$1"
+"""
+
+
+def moves_dir(layout: Layout) -> Path:
+    """Return the folder with one folder per moved interface. It is below /run: no move outlives a boot."""
+    return layout.agent_pidfile.with_name("moved")
+
+
+def write_whole(file: Path, text: str) -> None:
+    """Replace a file in one step."""
+    file.parent.mkdir(parents=True, exist_ok=True)
+    half = file.with_suffix(".new")
+    half.write_text(text, encoding="utf-8")
+    half.rename(file)
+
+
+def _spare(given_up: Path) -> Path:
+    """Return the file that the script renames to record a failure, which works on a full disk too."""
+    return Path(f"{given_up}.spare")
+
+
+def script_of(commands: Iterable[Sequence[str]]) -> str:
+    """Return commands for sh(1), which continues after one that fails."""
+    return "".join(f"{shlex.join(command)}\n" for command in commands)
+
+
+class Rollback:
+    """The script and the watchdog of one interface."""
+
+    def __init__(self, interface: str, layout: Layout) -> None:
+        self.folder = moves_dir(layout) / interface
+        self.moved = self.folder / "moved.json"
+        """Exists from before the first change until the script has undone everything."""
+        self._script = self.folder / "rollback.sh"
+        self._lock = self.folder / "lock"
+
+    def prepare(self, commands: Iterable[Sequence[str]], given_up: Path) -> None:
+        """Write the script. It records the failure first, so that no agent repeats the move."""
+        lock, marker, moved = (shlex.quote(str(path)) for path in (self._lock, given_up, self.moved))
+        lines = (
+            "#!/bin/sh",
+            f"# Gives {self.folder.name} its IP configuration back. $1 is the file of an unconfirmed move, if any.",
+            _PATH,
+            f"exec 9> {lock}",
+            f"flock --wait {LOCK_S} 9",
+            f'if [ -n "$1" ]; then [ -e "$1" ] || exit 0; cp "$1" {marker}.spare; mv {marker}.spare {marker}; fi',
+            f'{script_of(commands)}rm -f {moved} "$1"\n',
+        )
+        write_whole(self._script, "\n".join(lines))
+
+    async def arm(self, failure: GivenUp) -> None:
+        """Start the watchdog, which records that failure."""
+        name = f"{time.monotonic_ns()}"  # the watchdog of an earlier move must not take it for its own
+        pending, watchdog = self.folder / f"{name}.pending", self.folder / "watchdog.sh"
+        write_whole(_spare(failure.file), "")
+        write_whole(pending, failure.to_json())
+        write_whole(watchdog, _WATCHDOG)
+        command = ("/bin/sh", str(watchdog), str(pending), str(PATIENCE_S))
+        if unit.are_wanted():
+            about = f"--description=Rollback of the move from {failure.interface} to {failure.bridge}"
+            options = ("--quiet", "--collect", f"--unit=ovenbird-rollback-{name}", "--property=OOMScoreAdjust=-1000")
+            await run("systemd-run", *options, about, *command, timeout_s=SCRIPT_S)
+        else:
+            await run("sh", "-c", 'setsid --fork "$@" > /dev/null 2>&1', "sh", *command)
+
+    @property
+    def pending(self) -> Path | None:
+        """The file of a move that is not confirmed yet."""
+        return next(self.folder.glob("*.pending"), None)
+
+    def disarm(self, given_up: Path) -> None:
+        """End the watchdog; the caller holds the lock."""
+        if pending := self.pending:
+            pending.unlink(missing_ok=True)
+        _spare(given_up).unlink(missing_ok=True)
+
+    async def run(self, failure: GivenUp | None = None) -> None:
+        """Run the script now: for a pending move that failed, or without a failure for one that is not pending."""
+        arguments = []
+        if failure is not None:
+            async with self.locked():
+                if (pending := self.pending) is None:
+                    return  # the watchdog came first
+                write_whole(pending, failure.to_json())
+            arguments.append(str(pending))
+        await run("sh", str(self._script), *arguments, timeout_s=SCRIPT_S)
+
+    @asynccontextmanager
+    async def locked(self) -> AsyncIterator[None]:
+        """Keep the script from running meanwhile; if it runs, wait for its end."""
+        self.folder.mkdir(parents=True, exist_ok=True)
+        with self._lock.open("w") as lock:
+            while True:
+                try:
+                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    break
+                except BlockingIOError:
+                    await asyncio.sleep(_LOCK_POLL_S)
+            yield

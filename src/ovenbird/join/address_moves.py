@@ -1,0 +1,45 @@
+"""Checks before `init` and `join` that the host's addresses can move to the bridges that get their interfaces."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from pathlib import Path
+
+from ovenbird.model.errors import Down, Problem
+from ovenbird.plan.host.link_config import addresses_of, config_of
+from ovenbird.plan.host.switch import UNDERLAY_BRIDGE, provider_bridge
+from ovenbird.process.command import run
+from ovenbird.process.links import find_obstacles, read_state
+
+_KERNEL_MODULE = Path("/sys/module/openvswitch")
+
+
+def move_problems(own_interface: str, uplinks: Mapping[str, str]) -> list[Problem]:
+    """Return what the agent would refuse; `own_interface` has the host's address in the cluster."""
+    return asyncio.run(_problems(own_interface, uplinks))
+
+
+async def _problems(own_interface: str, uplinks: Mapping[str, str]) -> list[Problem]:
+    state, in_userspace = await read_state(), not await _has_kernel_datapath()
+    bridges = {name: provider_bridge(physnet) for physnet, name in uplinks.items()}
+    own = state.links[own_interface]
+    # As the agent decides: a tap is a bridge of Open vSwitch already.
+    if in_userspace and own["link_type"] == "ether" and own.get("linkinfo", {}).get("info_kind") != "tun":
+        bridges.setdefault(own_interface, UNDERLAY_BRIDGE)
+    return [
+        problem
+        for name, bridge in bridges.items()
+        if addresses_of(config_of(state, name))
+        for problem in await find_obstacles(state, name, bridge, in_userspace=in_userspace)
+    ]
+
+
+async def _has_kernel_datapath() -> bool:
+    if _KERNEL_MODULE.exists():
+        return True
+    try:
+        await run("modprobe", "--dry-run", "openvswitch")
+    except Down:
+        return False
+    return True

@@ -1,0 +1,72 @@
+"""Reads the kernel's links and IP configuration. Changes nothing."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from ovenbird.model.errors import Down, Problem
+from ovenbird.plan.host.link_config import KernelState
+from ovenbird.plan.host.link_obstacles import move_obstacles
+from ovenbird.process.command import CommandFailed, run
+
+SYSCTL = Path("/proc/sys/net")
+_NOT_COPIED = {"addr_gen_mode", "stable_secret", "mc_forwarding", "base_reachable_time", "retrans_time", "unres_qlen"}
+"""Read-only, deprecated names of others, or only for addresses that are copied anyway."""
+_QUESTIONS = ("route show table all", "rule show", "neighbour show nud permanent", "neighbour show proxy")
+_TRIES = 5
+
+
+async def read_links() -> dict[str, dict[str, Any]]:
+    """Return the links by name, with their addresses."""
+    return {link["ifname"]: link for link in json.loads(await run("ip", "-json", "-details", "address", "show"))}
+
+
+async def read_state() -> KernelState:
+    """Return the IP configuration. It is read again if addresses changed meanwhile: the routes would not match them."""
+    links = await read_links()
+    for _ in range(_TRIES):
+        answers = await asyncio.gather(*(_ask(family, question) for question in _QUESTIONS for family in (4, 6)))
+        routes, rules, permanent, proxies = ({4: answers[i], 6: answers[i + 1]} for i in range(0, len(answers), 2))
+        nexthops = {}
+        with suppress(CommandFailed):  # Linux before 5.3
+            if await _ask(0, "nexthop show"):
+                nexthops = {family: await _ask(family, "nexthop show") for family in (4, 6)}
+                nexthops[0] = await _ask(0, "nexthop show groups")
+        before, links = links, await read_links()
+        if _addresses(before) == _addresses(links):
+            break
+    neighbours = {family: permanent[family] + proxies[family] for family in (4, 6)}
+    return KernelState(links=links, routes=routes, rules=rules, neighbours=neighbours, nexthops=nexthops)
+
+
+def _addresses(links: dict[str, dict[str, Any]]) -> set[tuple[str, str]]:
+    return {(name, one["local"]) for name, link in links.items() for one in link.get("addr_info", ())}
+
+
+async def _ask(family: int, question: str) -> str:
+    if family == 6 and not (SYSCTL / "ipv6").exists():
+        return ""
+    return await run("ip", "-oneline", "-details", *([f"-{family}"] if family else []), *question.split())
+
+
+def read_sysctls(link: str) -> dict[str, str]:
+    """Return a link's settings by their paths below `SYSCTL`, which have `{}` for its name."""
+    found = {}
+    for folder in ("ipv4/conf", "ipv4/neigh", "ipv6/conf", "ipv6/neigh"):
+        for file in sorted((SYSCTL / folder / link).glob("*")):
+            with suppress(OSError):
+                if file.name not in _NOT_COPIED:
+                    found[f"{folder}/{{}}/{file.name}"] = file.read_text(encoding="ascii").strip()
+    return found
+
+
+async def find_obstacles(state: KernelState, interface: str, bridge: str, *, in_userspace: bool) -> list[Problem]:
+    """Return what keeps an interface's configuration from moving to a bridge."""
+    ruleset = ""
+    with suppress(Down):  # nft is not installed yet
+        ruleset = await run("nft", "--stateless", "--terse", "list", "ruleset")
+    return list(move_obstacles(state, ruleset, interface, bridge, in_userspace=in_userspace))

@@ -1,0 +1,125 @@
+"""A host in a network namespace that the test's own thread enters: real interfaces, and Open vSwitch in userspace.
+
+eth0, eth1 of the host --- far0, far1 in a second namespace, which has the gateways
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import re
+import subprocess
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from tests.waiting import eventually_sync
+
+from ovenbird.host.chassis.host_addresses import HostAddresses
+from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.layout import Layout
+from ovenbird.plan.host.switch import Datapath
+from ovenbird.process.links import read_sysctls
+
+ADDRESS, MAC = "10.0.0.2", "02:00:00:00:00:02"
+_CLONE_NEWNET = 0x40000000
+_LIBC = ctypes.CDLL(None)
+_DUMP = """
+ip -o address; ip -o -d route show table all; ip -o nexthop
+for family in -4 -6; do ip -d $family rule; ip $family neighbour show nud permanent; ip $family neighbour show proxy; done
+"""
+
+
+def sh(script: str, *, check: bool = True) -> str:
+    """Run commands in the host's namespace."""
+    done = subprocess.run(["sh", "-ec", script], capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 0 or not check, f"{script}: {done.stderr}"
+    return done.stdout
+
+
+def answers(address: str) -> bool:
+    """Whether the host reaches an address."""
+    return "1 received" in sh(f"ping -c 1 -W 0.5 {address}", check=False)
+
+
+def ip_state(renamed: str = "eth0") -> list[str]:
+    """Return all addresses, routes, rules and neighbours, as if that link were eth0; not those that every link has."""
+    lines = (
+        " ".join(re.sub(r"^\d+: (?=\S+ +inet)|\\|\d+(?=sec)", "", line).split()) for line in sh(_DUMP).splitlines()
+    )
+    common = re.compile(r"^\S+ inet6 fe80:|^(unicast fe80::/64|local fe80:|anycast fe80:|multicast )")
+    return sorted(line.replace(renamed, "eth0") for line in lines if not common.search(line))
+
+
+def link_state() -> object:
+    """Return the rest of what a move changes or copies."""
+    shown = sh("ip -o -d link show eth0; ethtool -k eth0; nft list chains | grep 'chain ' || true")
+    return shown, read_sysctls("eth0")
+
+
+class OneNic:
+    """The host. The bridges br-ext and br-phy exist, without ports."""
+
+    def __init__(self, layout: Layout, far_pid: int) -> None:
+        self.layout = layout
+        self._far_pid = far_pid
+
+    def far(self, script: str) -> str:
+        """Run commands on the gateways' side."""
+        return sh(f"nsenter -t {self._far_pid} -n sh -e <<'EOF'\n{script}\nEOF")
+
+    def vsctl(self, words: str) -> str:
+        """Run ovs-vsctl."""
+        return sh(f"ovs-vsctl --timeout=20 --db={self.layout.ovs_socket} {words}").strip()
+
+    def plug(self) -> None:
+        """Make the links."""
+        for number, mac in enumerate((MAC, "02:00:00:00:01:02")):
+            sh(f"ip link add eth{number} address {mac} up type veth peer name far{number} netns {self._far_pid}")
+            self.far(f"ip address add 10.0.{number}.1/24 dev far{number}; ip link set far{number} up")
+        self.far("ip address add fd00::1/64 dev far0 nodad; ip address add fe80::1/64 dev far0 nodad")
+        self.vsctl(
+            " ".join(f"-- add-br {name} -- set Bridge {name} datapath_type=netdev" for name in ("br-ext", "br-phy"))
+        )
+
+    async def agent(self, address: str = ADDRESS, **uplinks: str) -> HostAddresses:
+        """Return the addresses as an agent has them after its start."""
+        host = Host(name="h1", address=address, roles=frozenset({Role.GATEWAY}), uplinks=uplinks)
+        made = await HostAddresses.prepare(Cluster(name="t", hosts=(host,)), host, self.layout, Datapath.NETDEV)
+        await made.take_over()
+        return made
+
+
+@contextmanager
+def _process(*words: str, rundir: Path) -> Iterator[int]:
+    environment = {**os.environ, "OVS_RUNDIR": str(rundir)}
+    with subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *words], env=environment) as process:
+        try:
+            yield process.pid
+        finally:
+            process.kill()
+
+
+@contextmanager
+def one_nic(root: Path) -> Iterator[OneNic]:
+    """Enter a new host, and leave it afterwards."""
+    layout = Layout(root)
+    run = layout.ovs_run
+    run.mkdir(parents=True)
+    with ExitStack() as stack:
+        outside = stack.enter_context(Path("/proc/thread-self/ns/net").open("rb"))
+        assert _LIBC.unshare(_CLONE_NEWNET) == 0
+        stack.callback(_LIBC.setns, outside.fileno(), _CLONE_NEWNET)
+        sh(f"ip link set lo up; ovsdb-tool create {run}/conf.db /usr/share/openvswitch/vswitch.ovsschema")
+        far = stack.enter_context(_process("unshare", "--net", "sleep", "600", rundir=run))
+        server = ("ovsdb-server", "-vconsole:off", f"{run}/conf.db", f"--remote=p{layout.ovs_socket}")
+        stack.enter_context(_process(*server, rundir=run))
+        eventually_sync((run / "db.sock").exists, within_s=20, every_s=0.01)
+        eventually_sync(lambda: Path(f"/proc/{far}/comm").read_text() == "sleep\n", within_s=20, every_s=0.01)
+        host = OneNic(layout, far)
+        host.vsctl("--retry --no-wait init")
+        stack.enter_context(
+            _process("ovs-vswitchd", "-vconsole:off", "--disable-system", layout.ovs_socket, rundir=run)
+        )
+        host.plug()
+        yield host
