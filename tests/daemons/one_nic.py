@@ -26,7 +26,7 @@ _CLONE_NEWNET = 0x40000000
 _LIBC = ctypes.CDLL(None)
 _DUMP = """
 ip -o address; ip -o -d route show table all; ip -o nexthop
-for family in -4 -6; do ip -d $family rule; ip $family neighbour show nud permanent; ip $family neighbour show proxy; done
+for each in -4 -6; do ip -d $each rule; ip $each neighbour show nud permanent; ip $each neighbour show proxy; done
 """
 
 

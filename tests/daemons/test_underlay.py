@@ -16,6 +16,7 @@ from tests.waiting import eventually
 
 from ovenbird.host.chassis import link_services, rollback
 from ovenbird.host.chassis.host_addresses import HostAddresses
+from ovenbird.host.chassis.link import give_to_userspace
 from ovenbird.host.chassis.underlay import find_interface, was_moved
 from ovenbird.join.address_moves import move_problems
 from ovenbird.model.errors import Down
@@ -146,9 +147,8 @@ async def test_a_restarted_agent_does_not_confirm_a_move_that_cut_the_host_off(
 
 
 async def test_what_the_network_manager_adds_later_joins_what_was_moved(host: OneNic) -> None:
-    sh(
-        f"{PLAIN}; ip route add 10.5.0.0/16 via {GATEWAY}; ip address add 10.0.0.3/24 dev eth0 valid_lft 99 preferred_lft 9"
-    )
+    sh(f"{PLAIN}; ip route add 10.5.0.0/16 via {GATEWAY}")
+    sh("ip address add 10.0.0.3/24 dev eth0 valid_lft 99 preferred_lft 90")
     async with running(await host.agent(ext="eth0")) as addresses:
         assert "dynamic" not in sh("ip address show dev br-ext"), "a lease would expire there"
         sh(f"ip address add {ADDRESS}/24 dev eth0; ip route append default via 10.0.0.9 dev eth0")
@@ -198,9 +198,7 @@ async def test_a_boot_waits_for_the_routes_that_the_interface_had(host: OneNic) 
 @pytest.mark.parametrize("bridge_has_it", [True, False])
 async def test_a_move_of_an_earlier_version_is_taken_over(host: OneNic, bridge_has_it: bool) -> None:
     host.vsctl(f"add-port br-ext eth0 -- set Bridge br-ext other_config:hwaddr={MAC}")
-    sh(
-        "nft 'add table netdev ovenbird; add chain netdev ovenbird on-eth0 { type filter hook ingress device eth0 priority 0; policy drop; }'"
-    )
+    await give_to_userspace("eth0")
     if bridge_has_it:
         sh(f"ip link set br-ext up; {PLAIN.replace('eth0', 'br-ext')}")
     stored = {"interface": "eth0", "mac": MAC, "mtu": 1500, "addresses": [f"{ADDRESS}/24"], "home": "br-ext"}
