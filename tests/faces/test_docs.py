@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.documentation import references
+from tests.documentation import BY_FILE, messages, references
 from tests.faces.command import ovenbird
 
 from ovenbird.cli.docs import read, sections
@@ -13,6 +13,11 @@ def test_every_page_and_section_that_is_named_exists():
     assert {"watch", "docs/recover.md#backups"} <= references()
     for reference in references():
         assert read(reference).startswith("#"), reference
+
+
+def test_messages_name_the_command_because_users_have_no_checkout():
+    by_file = [(str(path), text) for path, text in messages() if path.name != "docs.py" and BY_FILE.search(text)]
+    assert not by_file, "write `ovenbird docs PAGE` or `ovenbird docs PAGE#SECTION`"
 
 
 def test_a_section_has_its_subsections_and_comments_in_code_are_no_headings():

@@ -165,6 +165,8 @@ def as_text(seen: Mapping[str, Any]) -> str:
     text = f"{table(['host', *NAMES.values(), 'upgrade'], rows)}\n\nschemas: {schemas}\n"
     if busy:
         return f"{text}now: {busy}: {NEXT[now['stage']]}"
+    if step := _only_ovenbird(seen):
+        return f"{text}{step}"
     if seen["next"]:
         return f"{text}next: `ovenbird upgrade host {seen['next']}`; the databases follow after the last host"
     return f"{text}all hosts run the same versions"
@@ -184,4 +186,12 @@ def as_plan(seen: Mapping[str, Any]) -> Iterator[str]:
     if seen.get("ovn_path"):
         yield f"OVN: {seen['ovn_path']}"
     yield f"way back: {seen['way_back']}"
-    yield f"next: `ovenbird upgrade host {left[0]['host']}`"
+    yield _only_ovenbird(seen) or f"next: `ovenbird upgrade host {left[0]['host']}`"
+
+
+def _only_ovenbird(seen: Mapping[str, Any]) -> str:
+    """Return the next step if the hosts differ in Ovenbird alone, which needs no drain and no reboot."""
+    others = {(one["versions"]["ovn"], one["versions"]["ovs"]) for one in seen["hosts"]}
+    if not seen["next"] or len(others) > 1:
+        return ""
+    return f"next: install the newer Ovenbird on {seen['next']}; see `ovenbird docs upgrade#only-ovenbird`"
