@@ -71,8 +71,8 @@ def new_host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Callable
 @pytest.fixture
 def bridged(new_host: Callable[..., Machine]) -> Machine:
     """A host whose address is on an OVS bridge of its own."""
-    files = {"/etc/network/interfaces": OWN_BRIDGE, "/etc/systemd/network/eth0.network": "[Match]\nName=none\n"}
-    return new_host("bookworm", root_with_ifupdown(), files)
+    masked = {f"/etc/systemd/system/systemd-networkd{unit}.service": "" for unit in ("", "-wait-online")}
+    return new_host("bookworm", root_with_ifupdown(), {"/etc/network/interfaces": OWN_BRIDGE, **masked})
 
 
 def await_reachable(machine: Machine, wires: Wires) -> None:
@@ -109,7 +109,7 @@ def test_a_host_on_its_own_ovs_bridge_has_its_network_and_br_int_after_a_reboot(
     bridged.do("ovenbird", "init", "--uplink", "ext=eth1", timeout_s=120)
     await_reachable(bridged, wires)
     change = "ovenbird get host h1 -o yaml | sed s/eth1/eth0/ | ovenbird apply -f -"
-    assert "/uplinks/ext" in bridged.run("sh", "-c", change).stderr.replace(".", "/")
+    assert "Host/h1: h1 has no interface eth0" in bridged.run("sh", "-c", change).stderr
     bridged.path("/etc/systemd/system/guests.service").write_text(OPERATORS_UNIT)
     bridged.do("systemctl", "enable", "guests")
 
