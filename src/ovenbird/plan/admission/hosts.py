@@ -142,7 +142,7 @@ def _check_uplinks(
             hint = "if the interface does not exist, `ovenbird status` names it once the host reports"
             found.warn(f"{key.name} does not report its interfaces, so {interface} was not checked", place, hint=hint)
         elif interface not in present:
-            message = f"{key.name} has no interface {interface}, or it is a member of a bond or Linux bridge"
+            message = f"{key.name} has no interface {interface}, or it is a member of a bond or bridge"
             hint = f"{did_you_mean(interface, present)} (`--force` accepts an interface that will exist later)"
             found.problem(message, place, hint=hint.strip())
 
