@@ -129,7 +129,9 @@ def needed() -> list[str]:
     setup = (CHECKOUT / "scripts" / "setup").read_text(encoding="utf-8").replace("\\\n", "")
     control = (CHECKOUT / "packaging" / "debian" / "control").read_text(encoding="utf-8")
     found = [re.search(r'^PACKAGES="(.*)"', setup, re.M), re.search(r"^Depends: @PYTHON@, (.*)", control, re.M)]
-    return sorted({name for one in found if one is not None for name in re.split(r"[, ]+", one[1])})
+    # Alternatives are left to apt: the packages of scripts/setup bring one of them.
+    lists = (re.sub(r", [^,]*\|[^,]*", "", one[1]) for one in found if one is not None)
+    return sorted({name for names in lists for name in re.split(r"[, ]+", names)})
 
 
 def _mirror() -> str:

@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
 
 DISGUISE = """
 printf 'ID=rocky\\nVERSION_ID=9.5\\nPRETTY_NAME="Rocky Linux 9.5"\\n' > /usr/lib/os-release
-rm /usr/bin/dpkg* /usr/bin/apt* /usr/bin/deb-systemd-* /usr/sbin/udhcpc
+rm /usr/bin/dpkg* /usr/bin/apt* /usr/bin/deb-systemd-* /usr/bin/busybox
 systemctl disable --now ovn-central ovn-host openvswitch-switch
 cd /lib/systemd/system
 mv openvswitch-switch.service openvswitch.service
@@ -68,7 +68,7 @@ def test_it_says_what_is_missing_then_runs_and_uninstalls(host: Machine) -> None
     done = host.run(*INIT, "--yes", timeout_s=300)
     assert done.ok, done.stderr
     assert "Rocky Linux 9.5 is untested" in done.stderr
-    assert "udhcpc" in done.stderr
+    assert "busybox" in done.stderr
     assert "not found" not in done.stderr
     for is_rebooted in (False, True):
         if is_rebooted:

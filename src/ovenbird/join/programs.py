@@ -37,7 +37,8 @@ HOST = (
     Program("ip", "iproute2"),
     Program("ethtool", "ethtool"),
     Program("ping", "iputils-ping"),
-    Program("udhcpc", "udhcpc", only_for="DHCP in the namespaces of `ovenbird port attach`"),
+    # Not the package udhcpc: ifupdown would prefer it to dhcpcd, and get another address at the next boot.
+    Program("busybox", "busybox", only_for="DHCP on a bridge, and in the namespaces of `ovenbird port attach`"),
     Program("bird", "bird2", only_for="BGP"),
 )
 SYSTEMD = Program("systemctl", "systemd", oldest="252")

@@ -147,7 +147,7 @@ async def _ask_dhcp(name: str, script: Path, instead_of: str) -> None:
     _write_script(script)
     words = ("udhcpc", "-i", INSIDE, "-f", "-n", "-q", "-t", "3", "-T", "1", "-O", "mtu", "-s", str(script))
     try:
-        await run("ip", "netns", "exec", name, *words, timeout_s=15, env={"instead_of": instead_of})
+        await run("ip", "netns", "exec", name, "busybox", *words, timeout_s=15, env={"instead_of": instead_of})
     except CommandFailed as error:
         if error.status != 1:
             raise
