@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -66,13 +67,26 @@ def _dhcpcd_lease(interface: str, mac: str, root: Path) -> Lease | None:
 
 async def lease_problems(interface: str) -> list[Problem]:
     """Return a problem for each leased address that nothing would renew once it is on a bridge."""
-    if read_lease(interface) is not None or Path(f"/run/dhclient.{interface}.pid").exists():
+    if not _is_in_hosts_namespace():
+        return []
+    if read_lease(interface) is not None:
+        can_renew = shutil.which("busybox") or shutil.which("apt-get")  # `init` and `join` install it
+        missing = Problem(message=f"{interface}: renewing its DHCP lease needs busybox", hint="install busybox")
+        return [] if can_renew else [missing]
+    if Path(f"/run/dhclient.{interface}.pid").exists():
         return []
     hint = "configure the address statically, or use systemd-networkd, NetworkManager, or ifupdown with dhclient"
     return [
-        Problem(message=f"{interface} has {address} from a DHCP client whose lease Ovenbird cannot renew", hint=hint)
+        Problem(message=f"{interface}: Ovenbird cannot renew the DHCP lease of {address} on a bridge", hint=hint)
         for address in _expiring(await run("ip", "-4", "-json", "address", "show", "dev", interface))
     ]
+
+
+def _is_in_hosts_namespace() -> bool:
+    """Whether the clients' files describe this network namespace."""
+    with suppress(OSError):
+        return Path("/proc/1/ns/net").samefile("/proc/self/ns/net")
+    return False
 
 
 def _expiring(shown: str) -> Iterator[str]:

@@ -12,6 +12,7 @@ from ovenbird.model.errors import Down, Problem
 from ovenbird.plan.host.link_config import KernelState
 from ovenbird.plan.host.link_obstacles import move_obstacles
 from ovenbird.process.command import CommandFailed, run
+from ovenbird.process.dhcp_lease import lease_problems
 
 SYSCTL = Path("/proc/sys/net")
 _NOT_COPIED = {"addr_gen_mode", "stable_secret", "mc_forwarding", "base_reachable_time", "retrans_time", "unres_qlen"}
@@ -69,4 +70,5 @@ async def find_obstacles(state: KernelState, interface: str, bridge: str, *, in_
     ruleset = ""
     with suppress(Down):  # nft is not installed yet
         ruleset = await run("nft", "--stateless", "--terse", "list", "ruleset")
-    return list(move_obstacles(state, ruleset, interface, bridge, in_userspace=in_userspace))
+    obstacles = move_obstacles(state, ruleset, interface, bridge, in_userspace=in_userspace)
+    return [*obstacles, *await lease_problems(interface)]

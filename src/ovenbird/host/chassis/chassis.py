@@ -11,7 +11,7 @@ import asyncio
 import logging
 import time
 
-from ovenbird.host.chassis import daemons
+from ovenbird.host.chassis import daemons, networkd
 from ovenbird.host.chassis.datapath import choose_datapath, remember_datapath
 from ovenbird.host.chassis.host_addresses import HostAddresses
 from ovenbird.host.chassis.link import give_to_userspace, has_interface, interface_indexes, keep_in_userspace
@@ -104,6 +104,7 @@ class Chassis:
     async def prepare(cls, cluster: Cluster, host: Host, layout: Layout) -> Chassis:
         """Look at the host and return its chassis; nothing is started. Raises `Refused` when the underlay is wrong."""
         datapath = await choose_datapath(cluster.datapath, layout)
+        await networkd.keep_off_bridges(host, layout)
         return cls(cluster, host, layout, datapath, await HostAddresses.prepare(cluster, host, layout, datapath))
 
     @property

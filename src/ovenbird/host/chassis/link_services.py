@@ -11,9 +11,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-import shutil
 import socket
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from shlex import join, quote
@@ -41,6 +40,12 @@ _SOURCES = (
 )
 """One of these is modified when a manager has new DNS settings or a new lease."""
 
+_DHCPCD = "10-dhcpcd.sh"
+_NETWORK_MANAGER = "40-network-manager.sh"
+_ACTIVE = "bridge"
+"""File that a rollback deletes. The scripts stay for the next move: the manager may have no lease by then."""
+
+_applying = asyncio.Lock()
 _log = logging.getLogger(__name__)
 
 
@@ -54,14 +59,16 @@ async def before_move(interface: str, bridge: str, layout: Layout) -> Sequence[S
         mtu = Path("/sys/class/net", interface, "mtu").read_text(encoding="ascii").strip()
         pin = join(("ovs-vsctl", "--timeout=10", "--if-exists", "set", "Interface", interface, f"mtu_request={mtu}"))
         _write(_directory(interface, layout) / "20-mtu.sh", pin)
-    return _undo(interface, bridge, layout)
+    return list(_undo(interface, bridge, layout))
 
 
 async def after_move(interface: str, bridge: str, layout: Layout) -> None:
     """Set up DNS and lease renewal for the bridge. Idempotent."""
     if unit.are_wanted():
-        await _save(interface, layout)
-        await _apply(interface, bridge, layout)
+        async with _applying:
+            _write(_directory(interface, layout) / _ACTIVE, bridge)
+            await _save(interface, layout)
+            await _apply(interface, bridge, layout)
 
 
 async def while_moved(interface: str, bridge: str, layout: Layout) -> None:
@@ -70,7 +77,7 @@ async def while_moved(interface: str, bridge: str, layout: Layout) -> None:
     while unit.are_wanted():
         await asyncio.sleep(POLL_S)
         modified = [source.stat().st_mtime_ns for source in _SOURCES if source.exists()]
-        if modified != applied:
+        if modified != applied and (_directory(interface, layout) / _ACTIVE).exists():
             try:
                 await after_move(interface, bridge, layout)
                 applied = modified
@@ -87,35 +94,35 @@ async def after_return(interface: str, bridge: str, layout: Layout) -> None:
                 await run(*command)
 
 
-def _undo(interface: str, bridge: str, layout: Layout) -> list[tuple[str, ...]]:
+def _undo(interface: str, bridge: str, layout: Layout) -> Iterator[tuple[str, ...]]:
+    """Yield the commands. Copies of DNS settings that the manager has dropped stay."""
     directory = _directory(interface, layout)
-    saved = {script.stem.partition("-")[2] for script in directory.glob("*.sh")}
-    # The lease may be saved only later, so its unit is stopped in any case.
-    commands: list[tuple[str, ...]] = [("systemctl", "stop", _dhcp_unit(interface))]
-    if "dhcpcd" in saved:
-        commands.append(("systemd-run", "--collect", "--property=Type=forking", "dhcpcd", "--background", interface))
+    yield ("rm", "-f", str(directory / _ACTIVE))
+    yield ("systemctl", "stop", _dhcp_unit(interface))
+    if (directory / _DHCPCD).exists():
+        yield ("systemd-run", "--collect", "--property=Type=forking", "dhcpcd", "--background", interface)
     if _RESOLVED.exists():
-        commands.append(("resolvectl", "revert", bridge))
-    if _RESOLVCONF.exists():
-        commands.append(("resolvconf", "-d", f"{interface}.ovenbird"))
-    if shutil.which("nmcli"):
-        commands += [("rm", "-f", _nm_conf(interface)), ("nmcli", "general", "reload", "conf,dns-rc")]
-    return [*commands, ("rm", "-rf", str(directory))]
+        yield ("resolvectl", "revert", bridge)
+    if _resolvconf(interface):
+        yield ("resolvconf", "-d", f"{interface}.ovenbird")
+    if (directory / _NETWORK_MANAGER).exists() and read_lease(interface) is not None:
+        yield ("rm", "-f", _nm_conf(interface))
+        yield ("nmcli", "general", "reload", "conf,dns-rc")
 
 
 async def _save(interface: str, layout: Layout) -> None:
-    scripts = {"40-resolved": await _resolved(interface), "40-resolvconf": _resolvconf(interface)}
+    scripts = {"40-resolved.sh": await _resolved(interface), "40-resolvconf.sh": _resolvconf(interface)}
     if (lease := read_lease(interface)) is not None:
-        scripts["30-lease"] = _renewal(interface, lease)
+        scripts["30-lease.sh"] = _renewal(interface, lease)
         if lease.client is Client.DHCPCD:
             # It answers each removal of its address with a new request, and would do so forever.
-            scripts["10-dhcpcd"] = f"dhcpcd --exit {quote(interface)} || true"
-            scripts["40-resolv.conf"] = _resolv_conf()
-        if lease.client is Client.NETWORK_MANAGER:
-            scripts["40-network-manager"] = await _network_manager(interface)
+            scripts[_DHCPCD] = f"dhcpcd --exit {quote(interface)} || true"
+            scripts["40-resolv.conf.sh"] = _resolv_conf()
+    if (lease and lease.client is Client.NETWORK_MANAGER) or Path(_nm_conf(interface)).exists():
+        scripts[_NETWORK_MANAGER] = await _network_manager(interface)
     for name, script in scripts.items():
         if script:
-            _write(_directory(interface, layout) / f"{name}.sh", script)
+            _write(_directory(interface, layout) / name, script)
 
 
 async def _apply(interface: str, bridge: str, layout: Layout) -> None:
