@@ -9,6 +9,7 @@ from typing import Any
 
 from ovenbird.cli.output import say
 from ovenbird.join import programs
+from ovenbird.join.address_moves import move_problems
 from ovenbird.join.distribution import installs_packages, is_tested, os_release
 from ovenbird.join.enter import check_way, first_cluster
 from ovenbird.join.firewall import check_host, check_witness
@@ -52,7 +53,7 @@ class Preflight:
     ) -> Cluster:
         """Return the new cluster, as `first_cluster` does. Raises UserError with all problems."""
         host = _described(found, roles)
-        with self._new_host(host, Cluster(name=name, hosts=(host,), **backups)):
+        with self._new_host(found, host, Cluster(name=name, hosts=(host,), **backups)):
             cluster = first_cluster(name, found, roles, layout, coming, backups)
             if cluster.has_backups:
                 _check_virtual_ip(cluster)
@@ -69,7 +70,7 @@ class Preflight:
             if any(finding.is_outgoing for finding in findings):  # the likely cause
                 self._judge(findings)
             raise
-        with self._new_host(*_expected(door.token, greeting, found, roles)):
+        with self._new_host(found, *_expected(door.token, greeting, found, roles)):
             check_way(door, found, layout, coming)
 
     def member(self, name: str, cluster: Cluster) -> None:
@@ -83,7 +84,7 @@ class Preflight:
         self._judge(check_witness(addresses, centrals))
 
     @contextmanager
-    def _new_host(self, host: Host, cluster: Cluster) -> Iterator[None]:
+    def _new_host(self, found: ThisHost, host: Host, cluster: Cluster) -> Iterator[None]:
         """Raise the problems that the body finds together with those of the system and its firewall."""
         problems: list[Problem] = []
         try:
@@ -94,6 +95,8 @@ class Preflight:
             problems += error.problems
         if cluster.has_backups and host.is_central and not installs_packages():
             problems += programs.problems_with(programs.PACEMAKER)
+        if host.is_chassis:
+            problems += move_problems(found.interface, found.uplinks, cluster.datapath)
         self._judge(check_host(host, cluster, is_new=True), problems)
 
     def _judge(self, findings: Sequence[Finding], others: Iterable[Problem] = ()) -> None:

@@ -15,13 +15,14 @@ from ovenbird.process.links import find_obstacles, read_state
 _KERNEL_MODULE = Path("/sys/module/openvswitch")
 
 
-def move_problems(own_interface: str, uplinks: Mapping[str, str]) -> list[Problem]:
+def move_problems(own_interface: str, uplinks: Mapping[str, str], datapath: str) -> list[Problem]:
     """Return what the agent would refuse; `own_interface` has the host's address in the cluster."""
-    return asyncio.run(_problems(own_interface, uplinks))
+    return asyncio.run(_problems(own_interface, uplinks, datapath))
 
 
-async def _problems(own_interface: str, uplinks: Mapping[str, str]) -> list[Problem]:
-    state, in_userspace = await read_state(), not await _has_kernel_datapath()
+async def _problems(own_interface: str, uplinks: Mapping[str, str], datapath: str) -> list[Problem]:
+    state = await read_state()
+    in_userspace = datapath == "netdev" or (datapath == "auto" and not await _has_kernel_datapath())
     bridges = {name: provider_bridge(physnet) for physnet, name in uplinks.items()}
     own = state.links[own_interface]
     # As the agent decides: a tap is a bridge of Open vSwitch already.

@@ -84,6 +84,10 @@ class AddressMove:
         """Whether the move is made and stays."""
         return not self.is_pending and self._rollback.moved.exists()  # a rollback deletes them in the other order
 
+    def is_on(self, bridge: str) -> bool:
+        """Whether the configuration was moved to that bridge."""
+        return (moved := self.moved) is not None and moved.bridge == bridge
+
     def save(self, moved: Moved) -> None:
         """Record what is or will be on the bridge, and how to undo it."""
         self._rollback.prepare(self._undo(moved), Path(moved.given_up))

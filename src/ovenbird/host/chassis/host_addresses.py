@@ -123,11 +123,15 @@ class HostAddresses:
 
     @property
     def host(self) -> Host:
-        """The host as Open vSwitch is to serve it: without uplinks that were given up."""
-        uplinks = {
-            net: name for net, name in self._host.uplinks.items() if self.bridge_for(name) == provider_bridge(net)
+        """The host as Open vSwitch is to serve it: without uplinks that were given up.
+
+        A port stays in its bridge for as long as its addresses are there.
+        """
+        now = {
+            name: moved.bridge if (moved := move.moved) else self.bridge_for(name) for name, move in self._moves.items()
         }
-        underlay = self.own if self.bridge_for(self.own) == UNDERLAY_BRIDGE else ""
+        uplinks = {net: name for net, name in self._host.uplinks.items() if now[name] == provider_bridge(net)}
+        underlay = self.own if now.get(self.own) == UNDERLAY_BRIDGE else ""
         return replace(self._host, uplinks=uplinks, underlay_interface=underlay)
 
     def wanted_switch(
@@ -163,7 +167,7 @@ class HostAddresses:
         for name, move in self._moves.items():
             if failed := self._given_up(name):
                 found[MOVE + name] = Finding(State.BAD, "; ".join(each.message for each in failed))
-            elif name in self._addressed and not move.is_confirmed:
+            elif name in self._addressed and not (move.is_confirmed and move.is_on(self.bridge_for(name))):
                 why = f"the move of the addresses of {name} to {self.bridge_for(name)} is not confirmed yet"
                 found[MOVE + name] = Finding(State.UNKNOWN, why)
         return found
@@ -174,7 +178,7 @@ class HostAddresses:
             await adopt(self._layout, in_userspace=self._in_userspace)
             for folder in sorted(moves_dir(self._layout).glob("*")):
                 move = self._move_of(folder.name)
-                if move.moved is not None and move.moved.bridge != self.bridge_for(folder.name):
+                if move.moved is not None and not move.is_on(self.bridge_for(folder.name)):
                     await move.give_back()
                     forget_move(self._layout, folder.name)
 
@@ -217,7 +221,7 @@ class HostAddresses:
                     services.pop(each).cancel()
                 for each in moved - services.keys():
                     services[each] = group.create_task(link_services.while_moved(*each, self._layout))
-                if seen != (seen := (self.host, self.ports)):
+                if seen != (seen := (self.host, self.report())):
                     is_busy = True
                     ask()
                 await self._await_change(BUSY_POLL_S if is_busy else IDLE_POLL_S)
