@@ -8,7 +8,9 @@ from __future__ import annotations
 import ctypes
 import os
 import re
+import struct
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -24,6 +26,14 @@ from ovenbird.process.links import read_sysctls
 ADDRESS, MAC = "10.0.0.2", "02:00:00:00:00:02"
 _CLONE_NEWNET = 0x40000000
 _LIBC = ctypes.CDLL(None)
+_ADVERTISE = """
+import socket, sys
+sender = socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6)
+sender.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, 255)
+sender.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 0)
+sender.bind(("fe80::1", 0, 0, socket.if_nametoindex("far0")))
+sender.sendto(bytes.fromhex(sys.argv[1]), ("ff02::1", 0, 0, socket.if_nametoindex("far0")))
+"""
 _DUMP = """
 ip -o address; ip -o -d route show table all; ip -o nexthop
 for each in -4 -6; do ip -d $each rule; ip $each neighbour show nud permanent; ip $each neighbour show proxy; done
@@ -81,6 +91,12 @@ class OneNic:
         self.vsctl(
             " ".join(f"-- add-br {name} -- set Bridge {name} datapath_type=netdev" for name in ("br-ext", "br-phy"))
         )
+
+    def advertise(self, lifetime_s: int) -> None:
+        """Send a router advertisement with the prefix fd09::/64 (RFC 4861)."""
+        header = struct.pack("!BBHBBHII", 134, 0, 0, 64, 0, lifetime_s, 0, 0)
+        prefix = struct.pack("!BBBBIII16s", 3, 4, 64, 0xC0, lifetime_s, lifetime_s, 0, b"\xfd\x09")
+        self.far(f"{sys.executable} -Sc '{_ADVERTISE}' {(header + prefix).hex()}")
 
     async def agent(self, address: str = ADDRESS, **uplinks: str) -> HostAddresses:
         """Return the addresses as an agent has them after its start."""

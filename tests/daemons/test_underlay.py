@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import shutil
+import socket
 import tempfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
@@ -90,9 +91,7 @@ def on(link: str) -> list[str]:
 
 
 @pytest.mark.parametrize("name", CONFIGURATIONS)
-async def test_everything_moves_and_the_watchdog_restores_it_without_the_agent(
-    host: OneNic, name: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_everything_moves_and_the_watchdog_restores_it_without_the_agent(host: OneNic, name: str) -> None:
     sh(CONFIGURATIONS[name])
     before, link, sysctls = ip_state(), link_state(), read_sysctls("eth0")
     first = sh("ip route show default").partition("\n")[0]
@@ -162,6 +161,52 @@ async def test_what_the_network_manager_adds_later_joins_what_was_moved(host: On
     host.vsctl(f"add-br br-ext -- set Bridge br-ext datapath_type=netdev other_config:hwaddr={MAC}")
     await addresses.place_own(lambda: None)
     assert ip_state() == moved, "a bridge that is created again gets all of it"
+
+
+@pytest.mark.parametrize("processed_by", ["kernel", "network manager"])
+async def test_router_advertisements_renew_address_and_route_on_the_bridge(host: OneNic, processed_by: str) -> None:
+    slaac = "fd09::ff:fe00:2"
+
+    def lifetimes_s(link: str) -> tuple[int, int]:
+        (shown,) = json.loads(sh(f"ip -6 -j address show dev {link}"))
+        routes = json.loads(sh(f"ip -6 -j route show default dev {link}"))
+        address = [one["valid_life_time"] for one in shown["addr_info"] if one["local"] == slaac]
+        return max(address, default=0), max((one["expires"] for one in routes), default=0)
+
+    def is_renewed(link: str, lifetime_s: int) -> bool:
+        host.advertise(lifetime_s)
+        return all(lifetime_s - 50 < left_s <= lifetime_s for left_s in lifetimes_s(link))
+
+    sh(f"sysctl -q net.ipv6.conf.eth0.accept_dad=0; {PLAIN}")
+    if processed_by == "kernel":
+        await eventually(lambda: is_renewed("eth0", 100), within_s=10)
+    else:
+        sh(f"""sysctl -q net.ipv6.conf.eth0.accept_ra=0; ip route add fd09::/64 dev eth0 proto ra expires 100
+            ip address add {slaac}/64 dev eth0 valid_lft 100 preferred_lft 100 noprefixroute
+            ip route add default via fe80::1 dev eth0 proto ra expires 100""")
+    await (await host.agent(ext="eth0")).place_own(lambda: None)
+    assert all(lifetimes_s("br-ext")), "there is no gap until the next advertisement"
+    await eventually(lambda: is_renewed("br-ext", 900), within_s=10)
+    sh(f"sh {rollback.moves_dir(host.layout)}/eth0/rollback.sh")
+    assert all(lifetimes_s("eth0"))
+    if processed_by == "kernel":
+        await eventually(lambda: is_renewed("eth0", 1800), within_s=10)
+
+
+async def test_an_uplink_with_only_a_slaac_address_is_moved_if_a_connection_uses_that(host: OneNic) -> None:
+    sh(f"{PLAIN}; ip address add fd09::2/64 dev eth1 valid_lft 100 preferred_lft 100 nodad")
+    assert (await host.agent(ext="eth1")).ports == ["eth1"]
+    with socket.create_server(("fd09::2", 22), family=socket.AF_INET6), socket.create_connection(("fd09::2", 22)):
+        assert "br-ext" in (await host.agent(ext="eth1")).bridges
+
+
+async def test_a_route_that_the_bridge_rejects_stays_on_the_interface(host: OneNic) -> None:
+    sh(f"""{PLAIN}; ip route add 10.5.0.1 dev eth0; ip route add 10.6.0.0/16 via 10.5.0.1; ip route del 10.5.0.1""")
+    before = ip_state()
+    async with running(await host.agent()):
+        (given_up,) = all_given_up(host.layout)
+    assert "10.6.0.0/16" in given_up.reason
+    assert ip_state() == before
 
 
 async def test_an_uplink_with_other_addresses_keeps_them_and_gets_them_back(host: OneNic) -> None:

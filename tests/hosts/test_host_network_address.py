@@ -65,7 +65,7 @@ def await_routing(machine: Machine, plain: list[str], link: str, *, within_s: fl
 
 def reasons(machine: Machine) -> set[str]:
     status = json.loads(machine.run("ovenbird", "status", "-o", "json").stdout or "{}")
-    return {each["code"] for each in status.get("reasons", ())}
+    return {each["rule"] for each in status.get("reasons", ())}
 
 
 def test_a_rented_server_keeps_its_routes_until_the_package_is_removed(server: Machine) -> None:

@@ -7,10 +7,9 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from ovenbird.model.errors import Down, Problem
-from ovenbird.plan.host.link_config import addresses_of, config_of
 from ovenbird.plan.host.switch import UNDERLAY_BRIDGE, provider_bridge
 from ovenbird.process.command import run
-from ovenbird.process.links import find_obstacles, read_state
+from ovenbird.process.links import find_obstacles, has_addresses, read_state
 
 _KERNEL_MODULE = Path("/sys/module/openvswitch")
 
@@ -31,7 +30,7 @@ async def _problems(own_interface: str, uplinks: Mapping[str, str], datapath: st
     return [
         problem
         for name, bridge in bridges.items()
-        if addresses_of(config_of(state, name))
+        if await has_addresses(state, name)
         for problem in await find_obstacles(state, name, bridge, in_userspace=in_userspace)
     ]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.model.errors import Down, Problem
-from ovenbird.plan.host.link_config import KernelState
+from ovenbird.plan.host.link_config import KernelState, addresses_of, config_of, configured_addresses
 from ovenbird.plan.host.link_obstacles import move_obstacles
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.dhcp_lease import lease_problems
@@ -52,6 +52,15 @@ async def _ask(family: int, question: str) -> str:
     if family == 6 and not (SYSCTL / "ipv6").exists():
         return ""
     return await run("ip", "-oneline", "-details", *([f"-{family}"] if family else []), *question.split())
+
+
+async def has_addresses(state: KernelState, link: str) -> bool:
+    """Return whether the host would miss a link's addresses: they were configured, or a connection uses one."""
+    config = config_of(state, link)
+    if configured_addresses(config):
+        return True
+    sources = [f"src [{one.partition('/')[0]}]" for one in addresses_of(config)]
+    return bool(sources and await run("ss", "--no-header", "--tcp", "--numeric", " or ".join(sources)))
 
 
 def read_sysctls(link: str) -> dict[str, str]:

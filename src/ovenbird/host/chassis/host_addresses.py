@@ -26,7 +26,15 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import Finding, State
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.evidence import MOVE
-from ovenbird.plan.host.link_config import Config, KernelState, addresses_of, config_of, has_address, uses_ra
+from ovenbird.plan.host.link_config import (
+    Config,
+    KernelState,
+    addresses_of,
+    config_of,
+    configured_addresses,
+    has_address,
+    uses_ra,
+)
 from ovenbird.plan.host.switch import (
     UNDERLAY_BRIDGE,
     Datapath,
@@ -38,7 +46,7 @@ from ovenbird.plan.host.switch import (
     wanted_switch,
 )
 from ovenbird.process.given_up import OWN_UPLINK, GivenUp, read_given_up
-from ovenbird.process.links import find_obstacles, read_state
+from ovenbird.process.links import find_obstacles, has_addresses, read_state
 from ovenbird.process.task_health import task_health
 
 UPLINK_GIVEN_UP = "uplink.given_up"
@@ -71,6 +79,8 @@ class HostAddresses:
         self._ports: set[str] = set()
         """Of all bridges, as last seen."""
         self._began_s = time.monotonic()
+        self._addressed_s: dict[str, float] = {}
+        """When each interface was first seen with its address."""
         self._lock = asyncio.Lock()
         self._changed = asyncio.Event()
         self._is_stale = True
@@ -85,7 +95,7 @@ class HostAddresses:
         for name, move in made._moves.items():
             if move.moved is not None and has_address(move.moved.config, host.address):
                 made.own = name
-            if move.moved or last_move(layout, name) or addresses_of(config_of(state, name)):
+            if move.moved or last_move(layout, name) or await has_addresses(state, name):
                 made._addressed.add(name)
         return made
 
@@ -110,6 +120,9 @@ class HostAddresses:
         failed = {each.file for each in self._given_up(interface)}
         return next((bridge for bridge, file in self._candidates(interface).items() if file not in failed), "")
 
+    def _is_done(self, interface: str) -> bool:
+        return self._moves[interface].is_confirmed and self._moves[interface].is_on(self.bridge_for(interface))
+
     @property
     def bridges(self) -> set[str]:
         """The bridges that may get addresses of the host."""
@@ -119,7 +132,7 @@ class HostAddresses:
     def ports(self) -> list[str]:
         """The interfaces that are ports for good, so no rollback gives them back to the kernel."""
         plain = (name for name in self.host.uplinks.values() if name not in self._addressed)
-        return [*plain, *(name for name, move in self._moves.items() if move.is_confirmed)]
+        return [*plain, *(name for name in self._moves if self._is_done(name))]
 
     @property
     def host(self) -> Host:
@@ -164,10 +177,10 @@ class HostAddresses:
     def report(self) -> dict[str, Finding]:
         """Return the moves that were given up or are not confirmed yet, for the host's facts."""
         found = {}
-        for name, move in self._moves.items():
+        for name in self._moves:
             if failed := self._given_up(name):
                 found[MOVE + name] = Finding(State.BAD, "; ".join(each.message for each in failed))
-            elif name in self._addressed and not (move.is_confirmed and move.is_on(self.bridge_for(name))):
+            elif name in self._addressed and not self._is_done(name):
                 why = f"the move of the addresses of {name} to {self.bridge_for(name)} is not confirmed yet"
                 found[MOVE + name] = Finding(State.UNKNOWN, why)
         return found
@@ -210,7 +223,8 @@ class HostAddresses:
         """Make and confirm the moves, and follow the network manager. `ask` has the switch's settings applied."""
         self._is_stale = True
         async with asyncio.TaskGroup() as group:
-            group.create_task(watch_ip_config(self._changed))
+            links = {*self._moves, *(bridge for name in self._moves for bridge in self._candidates(name))}
+            group.create_task(watch_ip_config(self._changed, links))
             services: dict[tuple[str, str], asyncio.Task[None]] = {}
             is_busy, seen = True, None
             while self._moves:
@@ -243,10 +257,10 @@ class HostAddresses:
         """Take the next step for every interface; return whether nothing is left to wait for."""
         self._changed.clear()
         is_forced, self._is_stale, is_done = self._is_stale, False, True
+        state = await read_state()
         for name, move in self._moves.items():
             async with self._lock:
-                state = await read_state()
-                if addresses_of(config_of(state, name)):
+                if configured_addresses(config_of(state, name)):
                     self._addressed.add(name)
                 if name == self.own or is_forwarding or move.moved:
                     is_done &= await self._advance(move, state, is_forced=is_forced)
@@ -278,15 +292,15 @@ class HostAddresses:
 
     def _is_configured(self, interface: str, config: Config) -> bool:
         """Whether the network manager has finished; once the interface is a port, DHCP gets no answers on it."""
-        waited_s = time.monotonic() - self._began_s
         if interface == self.own and not has_address(config, self._host.address):
             return False
         if not addresses_of(config):
-            if waited_s > ANY_ADDRESS_S:
+            if time.monotonic() - self._began_s > ANY_ADDRESS_S:
                 forget_move(self._layout, interface)
                 self._addressed.discard(interface)
             return False
         last = last_move(self._layout, interface)
+        waited_s = time.monotonic() - self._addressed_s.setdefault(interface, time.monotonic())
         return last is None or waited_s > COMPLETE_S or last.is_complete(config)
 
     async def _begin(self, move: AddressMove, bridge: str, state: KernelState) -> None:

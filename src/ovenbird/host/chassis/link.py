@@ -7,7 +7,7 @@ import fcntl
 import json
 import socket
 import struct
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -20,6 +20,10 @@ _SIOCGIFADDR = 0x8915
 _RTMGRP_LINK = 1
 _RTNLGRP_IP_CONFIG = (5, 7, 8, 9, 11, 19, 32)
 """Addresses, routes and rules of IPv4, the same of IPv6, and nexthop objects."""
+_RTM_ADDRESS = (20, 21)
+_RTA_OIF = struct.pack("HH", 8, 4)
+"""Length and type of the attribute with the link of a route that has one next hop."""
+_MESSAGE_BYTES = 1024
 
 
 async def give_to_userspace(*interfaces: str) -> None:
@@ -90,18 +94,27 @@ async def watch_links(changed: asyncio.Event) -> None:
     await _watch(_RTMGRP_LINK, changed)
 
 
-async def watch_ip_config(changed: asyncio.Event) -> None:
-    """Set an event whenever an address, a route or a rule changes, until cancelled."""
-    await _watch(sum(1 << (group - 1) for group in _RTNLGRP_IP_CONFIG), changed)
+async def watch_ip_config(changed: asyncio.Event, links: Collection[str]) -> None:
+    """Set an event whenever an address, route or rule changes that may concern these links, until cancelled."""
+
+    def matters(message: bytes) -> bool:
+        indexes = [struct.pack("I", index) for index in interface_indexes(links).values()]
+        if struct.unpack_from("H", message, 4)[0] in _RTM_ADDRESS:
+            return message[20:24] in indexes
+        return _RTA_OIF not in message or any(_RTA_OIF + index in message for index in indexes)
+
+    await _watch(sum(1 << (group - 1) for group in _RTNLGRP_IP_CONFIG), changed, matters)
 
 
-async def _watch(groups: int, changed: asyncio.Event) -> None:
+async def _watch(groups: int, changed: asyncio.Event, matters: Callable[[bytes], bool] = bool) -> None:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE) as events:
         events.bind((0, groups))
         while True:
-            with suppress(OSError):  # ENOBUFS: events were dropped, which is a change too
-                await asyncio.get_running_loop().sock_recv(events, 1)
-            changed.set()
+            try:
+                if matters(await asyncio.get_running_loop().sock_recv(events, _MESSAGE_BYTES)):
+                    changed.set()
+            except OSError:  # ENOBUFS: events were dropped, which is a change too
+                changed.set()
             await asyncio.sleep(0)
 
 

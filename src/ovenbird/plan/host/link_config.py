@@ -183,6 +183,11 @@ def addresses_of(config: Config) -> tuple[str, ...]:
     return tuple(item.slot for item in config if item.kind == ADDRESS and item.value("scope") != "link")
 
 
+def configured_addresses(config: Config) -> tuple[str, ...]:
+    """Return the same without those from router advertisements, which a link gets by merely being up."""
+    return addresses_of(tuple(one for one in config if not (one.lifetime and one.slot.endswith("/64"))))
+
+
 def has_address(config: Config, address: str) -> bool:
     """Whether that address is among them."""
     return any(one.partition("/")[0] == address for one in addresses_of(config))
