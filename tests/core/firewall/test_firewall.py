@@ -109,6 +109,12 @@ def test_only_a_port_that_is_certainly_blocked_is_named(rules: list[str], is_ope
     assert (findings(ufw(*rules), WITNESS) == []) == is_open
 
 
+def test_a_long_block_list_does_not_hide_a_lockout():
+    banned = [f"-s 198.18.{number // 250}.{number % 250}/32 -j DROP" for number in range(3000)]
+    (finding,) = findings(ufw(*banned, f"-s 203.0.113.7/32 {SSH_ON.format('eth0')}"), moving())
+    assert finding.severity is Severity.LOCKOUT
+
+
 def test_a_default_of_allow_blocks_nothing():
     assert findings(ufw(policy="INPUT ACCEPT"), HOST) == []
 

@@ -7,14 +7,16 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address
+from itertools import islice
 
 from ovenbird.model.cluster import Database
 from ovenbird.plan.firewall.frontends import Firewall
 from ovenbird.plan.firewall.ports import SERVICES, Group, Service, port_ranges
-from ovenbird.plan.firewall.ruleset import INPUT, OUTPUT, Address, Packet, Ruleset, address_of, number
+from ovenbird.plan.firewall.ruleset import INPUT, OUTPUT, Action, Address, Packet, Ruleset, address_of, addresses
 
 ANYWHERE = IPv4Network("0.0.0.0/0")
 _SSH_PORT = 22
+_SAMPLES = 4
 _STRANGERS = (IPv4Address("192.0.2.1"), IPv6Address("2001:db8::1"))
 
 
@@ -95,7 +97,7 @@ def _lost(ruleset: Ruleset, move: Move, listening: Collection[int]) -> set[int]:
     """Return the ports in use that some client reaches through the interface, but not through the bridge."""
     if not any(name != "lo" for name in ruleset.values("interface")):
         return set()
-    clients = {*_STRANGERS, *_edges(ruleset, "saddr")}
+    clients = {*_STRANGERS, *map(address_of, _edges(ruleset, "saddr", range(addresses("::/0").stop)))}
     packets = (
         Packet(chain=INPUT, interface=move.interface, local=local, remote=remote, protocol="tcp", port=port)
         for port in {_SSH_PORT, *listening}
@@ -107,11 +109,20 @@ def _lost(ruleset: Ruleset, move: Move, listening: Collection[int]) -> set[int]:
     return {one.port for one in reached if ruleset.verdict(replace(one, interface=move.bridge)).is_blocked}
 
 
-def _edges(ruleset: Ruleset, address_field: str) -> set[Address]:
-    """Return addresses from every range that the rules tell apart."""
-    ranges = [one for one in ruleset.values(address_field) if isinstance(one, range)]
-    last = number(IPv6Address(2**128 - 1))
-    return {address_of(min(edge, last)) for one in ranges for edge in (one.start, one.stop - 1, one.stop)}
+def _edges(ruleset: Ruleset, address_field: str, within: range) -> set[int]:
+    """Return the first and last addresses of the ranges that rules may let through.
+
+    Of a set, a few members stand for all, and plain drop rules are skipped: block lists have thousands of entries.
+    """
+    edges: set[int] = set()
+    for rule in (rule for rules in ruleset.chains.values() for rule in rules):
+        if rule.action is Action.DROP and not any(match.field == "interface" for match in rule.matches):
+            continue
+        for match in (match for match in rule.matches if match.field == address_field):
+            ranges = (one for one in match.values if isinstance(one, range))
+            overlaps = (range(max(one.start, within.start), min(one.stop, within.stop)) for one in ranges)
+            edges.update(edge for one in islice(filter(None, overlaps), _SAMPLES) for edge in (one[0], one[-1]))
+    return edges
 
 
 def _closed(firewall: Firewall, host: Attachment, interface: str, chain: str, *, is_optional: bool) -> list[Finding]:
@@ -150,11 +161,9 @@ def _blocked(ruleset: Ruleset, host: Attachment, group: Group, packet: Packet) -
 
 def _candidates(ruleset: Ruleset, host: Attachment, subnet: IPv4Network, address_field: str) -> list[IPv4Address]:
     """Return addresses that other hosts could have, one at least from every range; the nearest first."""
-    own = host.address.ip
-    edges = {int(one) for one in (own, *_edges(ruleset, address_field)) if one.version == 4}
-    inside = range(int(subnet.network_address) + 1, int(subnet.broadcast_address))
-    near = {edge + step for edge in edges for step in (-1, 0, 1) if edge + step in inside} - {int(own)}
-    return [IPv4Address(one) for one in sorted(near, key=lambda one: (abs(one - int(own)), -one))]
+    own, inside = int(host.address.ip), addresses(str(subnet))[1:-1]
+    near = {own - 1, own + 1, inside[0], inside[-1], *_edges(ruleset, address_field, inside)} - {own}
+    return [IPv4Address(one) for one in sorted(near, key=lambda one: (abs(one - own), -one)) if one in inside]
 
 
 def _finding(
