@@ -157,3 +157,24 @@ def test_two_hosts_and_their_witness_work_behind_firewalls(boot: Boot) -> None:
     assert "5405" in problems
     assert "Raft" not in problems
     eventually_sync(lambda: first.run("ovenbird", "status").ok, within_s=240, every_s=1)
+
+
+def test_ufw_accepts_the_copies_of_all_kinds_of_rules(boot: Boot) -> None:
+    (host,) = boot("ufw")
+    host.do("sh", "-ec", "ip address add 10.97.0.1/24 dev eth1; ip link set eth1 up")
+    for rule in (
+        "allow in on eth0 from 2001:db8::/32",
+        "deny from 10.98.0.9",
+        "limit in on eth1 to any port 22 proto tcp comment management",
+        "allow in on eth0 log to any app CIFS",
+        "allow out on eth0 to any port 53",
+        "route allow in on eth0 out on eth1",
+        "deny 6081/udp",
+        f"allow from {UNDERLAY}.0/24 to any port 6081 proto udp",
+    ):
+        host.do("ufw", *rule.split())
+    follow_advice(host, "ovenbird", "init", "--uplink", "ext=eth1", "--dry-run")
+    added = host.do("ufw", "show", "added")
+    assert added.count(" on br-phy") == added.count(" on eth0") == 5
+    assert added.count(" on br-ext") == added.count(" on eth1") == 2
+    assert added.index("br-phy from 10.98.0.250") < added.index("deny from") < added.index("limit in on br-ext")

@@ -19,20 +19,32 @@ def move_problems(own_interface: str, uplinks: Mapping[str, str], datapath: str)
     return asyncio.run(_problems(own_interface, uplinks, datapath))
 
 
+def future_bridges(own_interface: str, uplinks: Mapping[str, str], datapath: str) -> dict[str, str]:
+    """Return the interfaces whose addresses the agent will move, each with its bridge."""
+    return asyncio.run(_bridges(own_interface, uplinks, datapath))
+
+
 async def _problems(own_interface: str, uplinks: Mapping[str, str], datapath: str) -> list[Problem]:
-    state = await read_state()
-    in_userspace = datapath == "netdev" or (datapath == "auto" and not await _has_kernel_datapath())
+    state, in_userspace = await read_state(), await _in_userspace(datapath)
+    return [
+        problem
+        for name, bridge in (await _bridges(own_interface, uplinks, datapath)).items()
+        for problem in await find_obstacles(state, name, bridge, in_userspace=in_userspace)
+    ]
+
+
+async def _bridges(own_interface: str, uplinks: Mapping[str, str], datapath: str) -> dict[str, str]:
+    state, in_userspace = await read_state(), await _in_userspace(datapath)
     bridges = {name: provider_bridge(physnet) for physnet, name in uplinks.items()}
     own = state.links[own_interface]
     # As the agent decides: a tap is a bridge of Open vSwitch already.
     if in_userspace and own["link_type"] == "ether" and own.get("linkinfo", {}).get("info_kind") != "tun":
         bridges.setdefault(own_interface, UNDERLAY_BRIDGE)
-    return [
-        problem
-        for name, bridge in bridges.items()
-        if await has_addresses(state, name)
-        for problem in await find_obstacles(state, name, bridge, in_userspace=in_userspace)
-    ]
+    return {name: bridge for name, bridge in bridges.items() if await has_addresses(state, name)}
+
+
+async def _in_userspace(datapath: str) -> bool:
+    return datapath == "netdev" or (datapath == "auto" and not await _has_kernel_datapath())
 
 
 async def _has_kernel_datapath() -> bool:

@@ -8,9 +8,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Interface, ip_address
-from pathlib import Path
 from typing import Any
 
+from ovenbird.join.address_moves import future_bridges
 from ovenbird.join.programs import output_of
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.plan.firewall.findings import Attachment, Finding, Move, Severity, findings
@@ -19,7 +19,6 @@ from ovenbird.plan.firewall.iptables import parse_iptables
 from ovenbird.plan.firewall.nftables import parse_nftables
 from ovenbird.plan.firewall.ports import Group, groups_of
 from ovenbird.plan.firewall.ruleset import Ruleset
-from ovenbird.plan.host.switch import UNDERLAY_BRIDGE, provider_bridge
 
 
 def check_host(host: Host, cluster: Cluster, *, is_new: bool) -> list[Finding]:
@@ -107,21 +106,15 @@ def _bgp_links(host: Host) -> Iterator[Attachment]:
 
 
 def _links() -> list[dict[str, Any]]:
-    return list(json.loads(output_of("ip", "-json", "-details", "address", "show") or "[]"))
+    return list(json.loads(output_of("ip", "-json", "address", "show") or "[]"))
 
 
 def _moves(host: Host, underlay: str, datapath: str) -> Iterator[Move]:
     """Yield the interfaces whose addresses the agent will move to a bridge."""
-    bridges = {interface: provider_bridge(physnet) for physnet, interface in host.uplinks.items()}
-    has_module = Path("/sys/module/openvswitch").exists() or output_of("modprobe", "--show-depends", "openvswitch")
-    is_userspace = datapath == "netdev" or (datapath == "auto" and not has_module)
-    for link in _links() if host.is_chassis else ():
-        name, kind = link["ifname"], link.get("linkinfo", {}).get("info_kind")
-        if name == underlay and is_userspace and link["link_type"] == "ether" and kind != "tun":
-            bridges.setdefault(name, UNDERLAY_BRIDGE)
+    bridges = future_bridges(underlay, host.uplinks, datapath) if host.is_chassis else {}
+    for link in (link for link in _links() if link["ifname"] in bridges):
         addresses = tuple(ip_address(one["local"]) for one in link.get("addr_info", ()) if one["scope"] == "global")
-        if name in bridges and addresses:
-            yield Move(name, bridges[name], addresses)
+        yield Move(link["ifname"], bridges[link["ifname"]], addresses)
 
 
 def _listening() -> Iterator[int]:
