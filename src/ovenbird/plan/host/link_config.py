@@ -80,7 +80,8 @@ def config_of(state: KernelState, link: str) -> Config:
     # The kernel lists the newest IPv6 address first, and prefers it as the source.
     shown = [one for one in shown if one["family"] == "inet"] + [one for one in shown[::-1] if one["family"] != "inet"]
     routed = {ip_network(one) for one in prefixes.values()} if "UP" in state.links[link]["flags"] else None
-    derived = {_network(one) for one in shown if not one.get("noprefixroute")}
+    # NetworkManager adds the route to fe80::/64 itself. It stays, as every link has its own.
+    derived = {_network(one) for one in shown if not one.get("noprefixroute")} | {ip_network("fe80::/64")}
     return (
         *(_address(one, link, has_route=routed is None or _network(one) in routed) for one in shown),
         *nexthops,
