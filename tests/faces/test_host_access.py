@@ -21,6 +21,7 @@ from tests.waiting import eventually_sync
 from ovenbird.api import boundary
 from ovenbird.api.hosts import limits
 from ovenbird.api.rates import Rates
+from ovenbird.controller.declared import joins
 from ovenbird.join import authority
 from ovenbird.join.authority import join_id_of, new_key, request
 from ovenbird.join.key_files import AUTHORITY_KEY, write_host, write_public
@@ -183,6 +184,27 @@ def test_hosts_keep_renewing_after_lost_answers_and_older_versions(site: Site) -
     existing = site.new_host("n1")  # no join of it was recorded
     certify_without_join_id(existing, age=timedelta(days=300))
     assert renewed(existing, cluster)
+
+
+def record_other_join(site: Site, host: str, *, later_s: int) -> None:
+    """Replace the record of a host's join by that of another token."""
+    (result,) = site.transact({"op": "select", "table": "Cluster", "where": [], "columns": ["marks"]})
+    mark = joins.MARK + host
+    begins_s = json.loads(dict(result["rows"][0]["marks"][1])[mark])["begins_s"] + later_s
+    other = json.dumps({"id": "other", "begins_s": begins_s})
+    mutations = [["marks", "delete", ["set", [mark]]], ["marks", "insert", ["map", [[mark, other]]]]]
+    site.transact({"op": "mutate", "table": "Cluster", "where": [], "mutations": mutations})
+
+
+def test_only_a_later_join_supersedes_a_host(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    host = site.new_host()
+    cluster = host.join(site.token(host.name), "compute")
+    record_other_join(site, host.name, later_s=-60)  # as in a database from before the host's join
+    monkeypatch.setattr(authority, "EARLY", authority.EARLY - timedelta(days=1))  # the signer's clock is ahead
+    assert renewed(host, cluster)
+    assert told(cluster, host.name, host.layout.keys) == (False, cluster)
+    record_other_join(site, host.name, later_s=120)
+    assert refusal(renewed, host, cluster) == "host_left"
 
 
 def test_a_host_that_signs_for_itself_keeps_its_join_id(site: Site) -> None:

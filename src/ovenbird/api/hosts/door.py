@@ -112,7 +112,8 @@ class Door:
         authority, key = signing(self._service.cluster), _key_of(signing_request)
         await self._service.store.ready(JOIN_S)
         await self._service.store.write(lambda: self._propose_join(name, secret, key, settings))
-        host, answer = self._issue(authority, signing_request, name, joins.id_of(hidden(secret)))
+        join_id = joins.id_in_certificate(self._service.store.state, name, hidden(secret))
+        host, answer = self._issue(authority, signing_request, name, join_id)
         _log.info(
             HOST_JOINED, extra={"host": name, "address": host.address, "roles": [one.value for one in host.roles]}
         )
@@ -129,7 +130,7 @@ class Door:
         if secret or not shown:
             secret_hash = hidden(secret) if secret else self._awaited(name, request)
             await store.write(lambda: self._propose_return(name, secret_hash, Scope.of(secret), key))
-            join_id = joins.id_of(secret_hash)
+            join_id = joins.id_in_certificate(store.state, name, secret_hash)
         elif shown == name:
             await self.check_certificate(request)
             join_id = join_id_of(getattr(request.state, PEER_CERTIFICATE))

@@ -53,14 +53,23 @@ def forget(txn: Transaction, state: DeclaredState, host: str) -> None:
         txn.mutate("Cluster", "marks", "delete", (MARK + host,), uuid=CLUSTER_UUID)
 
 
+def id_in_certificate(state: DeclaredState, host: str, secret_hash: str) -> str:
+    """Return the join id for the certificate that a token obtains, with the join's time; "" if it is not recorded."""
+    join = latest(state, host)
+    return f"{join.id}-{join.begins_s}" if join is not None and join.id == id_of(secret_hash) else ""
+
+
 def is_superseded(state: DeclaredState, certificate: str) -> bool:
-    """Whether the name in a certificate has joined again since, so that it is now another host's."""
-    found, join_id = read_certificate(certificate), join_id_of(certificate)
+    """Whether the name in a certificate has joined again since, so that it is now another host's.
+
+    A certificate of a later join than the recorded one is not: this copy of the database may be behind, or restored.
+    """
+    found, (join_id, _, joined_s) = read_certificate(certificate), join_id_of(certificate).partition("-")
     join = latest(state, found.host)
-    if join is None:
+    if join is None or join_id == join.id:
         return False
-    # Older versions issue certificates without an id, also during a rolling upgrade.
-    return join_id != join.id if join_id else (found.begins_s or 0) <= join.begins_s
+    # Older versions issue certificates without an id, also during a rolling upgrade: then the time of issue decides.
+    return (int(joined_s) if joined_s.isdecimal() else found.begins_s or 0) <= join.begins_s
 
 
 def is_reported(state: DeclaredState, invitation: InvitationRecord) -> bool:
