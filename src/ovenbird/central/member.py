@@ -153,7 +153,7 @@ class Member:
         is_alone = False
         while self._file.exists() and not is_alone:
             try:
-                await together(self._kept.run, self._watch_let_go, self._watch_removed)
+                await together(self._kept.run, self._watch_let_go, self._check_given_up, self._watch_removed)
             except* _Anew:
                 await self._archive()
             except* _Alone:
@@ -294,6 +294,12 @@ class Member:
                 break
             times = times + 1 if await self._is_outside() and await self._is_removed() else 0
         raise _Anew
+
+    async def _check_given_up(self) -> None:
+        """Raise `_Anew` if the cluster was given up. Asks at once: the others soon block a removed host's address."""
+        await self._kept.up.wait()
+        if await self._is_given_up(is_new=True):
+            raise _Anew
 
     async def _watch_let_go(self) -> None:
         """Raise `_Anew` once the cluster has removed this member; until then, have others lead.
