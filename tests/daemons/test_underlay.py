@@ -72,7 +72,7 @@ def host() -> Iterator[OneNic]:
 async def running(addresses: HostAddresses) -> AsyncIterator[HostAddresses]:
     """Run an agent's part until all moves are confirmed or given up, and for the block."""
     await addresses.place_own(lambda: None)
-    task = asyncio.create_task(addresses.run(lambda: None, is_forwarding=lambda: True))
+    task = asyncio.create_task(addresses.run(lambda: None))
     try:
         await eventually(lambda: task.done() or State.UNKNOWN not in states(addresses), within_s=30)
         yield addresses

@@ -27,7 +27,7 @@ class GivenUp:
     @property
     def message(self) -> str:
         """What happened."""
-        return f"the addresses of {self.interface} were not moved to {self.bridge}: {self.reason}"
+        return f"{self.interface} is no port of {self.bridge}: {self.reason}"
 
     @property
     def hint(self) -> str:

@@ -30,6 +30,7 @@ def count(*, rules: str = "", family: str = "inet", in_userspace: bool = False, 
         ('iifname "eth0" accept comment "SSH"\niifname "br-ext" accept', False),
         ('iifname "eth0" goto filter_IN_public\ngoto filter_IN_public', False),
         ('iifname "eth01" accept', False),
+        ('\t}\n\tchain ufw-user-input {\niifname "eth0" accept', False),
     ],
 )
 def test_firewall_rules_must_apply_to_the_bridge_too(rules: str, is_refused: bool) -> None:

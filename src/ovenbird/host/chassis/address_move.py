@@ -102,7 +102,7 @@ class AddressMove:
             undo_services=await link_services.before_move(self.interface, moved.bridge, self._layout),
         )
         asked = "; ".join(f"{how}: {', '.join(addresses)}" for how, addresses in moved.witnesses.items())
-        reason = f"rolled back, as it was not confirmed within {PATIENCE_S} s (answered before: {asked or 'nobody'})"
+        reason = f"the move was rolled back, unconfirmed after {PATIENCE_S} s (answered before: {asked or 'nobody'})"
         self._rollback.disarm(Path(moved.given_up))  # of an agent that died before it changed anything
         self._rollback.prepare(self._undo(moved), Path(moved.given_up))
         try:
@@ -133,7 +133,7 @@ class AddressMove:
         except (OvenbirdError, OSError) as error:
             if moved is None or not self.is_pending:
                 raise
-            await self._rollback.run(self._failure(moved, f"rolled back after an error: {error}"))
+            await self._rollback.run(self._failure(moved, f"the move was rolled back after an error: {error}"))
 
     async def confirm(self) -> bool:
         """End the watchdog if those who answered before the move do so again; return whether they do."""
@@ -272,9 +272,9 @@ def _with_fresh(moved: Moved, fresh: Config) -> Moved:
 
 async def _run_all(commands: Sequence[plan.Command]) -> str:
     """Run all commands, also if the agent dies meanwhile; return their error messages."""
-    said = (
-        await run("sh", stdin=f"exec 2>&1\n{script_of(commands)}true\n", timeout_s=PATIENCE_S / 2) if commands else ""
-    )
+    if not commands:
+        return ""
+    said = await run("sh", stdin=f"exec 2>&1\n{script_of(commands)}true\n", timeout_s=PATIENCE_S / 2)
     return " ".join(dict.fromkeys(said.splitlines()))
 
 

@@ -179,6 +179,7 @@ class Chassis:
                 self.controller_spec,
                 underlay_bridge=await self._underlay_bridge(replica),
                 gateways=self._other_gateways,
+                has_host_addresses=bool(self.addresses.bridges),
             )
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._keep_settings(client, replica))
@@ -192,7 +193,7 @@ class Chassis:
     async def run_addresses(self) -> None:
         """Keep the host's addresses on the bridges that have their interfaces."""
         await self.settled.wait()
-        await self.addresses.run(self._ask, is_forwarding=lambda: self._let_go is not None)
+        await self.addresses.run(self._ask)
 
     async def run_controller(self) -> None:
         """Keep ovn-controller, started once it has something to work with."""

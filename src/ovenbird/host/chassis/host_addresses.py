@@ -21,10 +21,12 @@ from ovenbird.host.chassis.last_move import LastMove, adopt, forget_move, last_m
 from ovenbird.host.chassis.link import watch_ip_config
 from ovenbird.host.chassis.rollback import moves_dir, write_whole
 from ovenbird.host.chassis.underlay import own_interface
+from ovenbird.join.firewall import check_host
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import Finding, State
 from ovenbird.model.layout import Layout
+from ovenbird.plan.firewall.findings import Severity
 from ovenbird.plan.host.evidence import MOVE
 from ovenbird.plan.host.link_config import (
     Config,
@@ -152,7 +154,7 @@ class HostAddresses:
     ) -> WantedSwitch:
         """Return what Open vSwitch must hold. An interface with addresses is added by its move only."""
         self._ports = {name for bridge in view.bridges.values() for name in bridge.ports}
-        confirmed = {name: moved for name, move in self._moves.items() if move.is_confirmed and (moved := move.moved)}
+        confirmed = {name: moved for name, move in self._moves.items() if self._is_done(name) and (moved := move.moved)}
         own = confirmed.get(self.own)
         wanted = wanted_switch(
             self._cluster,
@@ -219,7 +221,7 @@ class HostAddresses:
                 ask()  # for another bridge, if one was given up
                 await asyncio.sleep(BUSY_POLL_S)
 
-    async def run(self, ask: Callable[[], None], *, is_forwarding: Callable[[], bool]) -> None:
+    async def run(self, ask: Callable[[], None]) -> None:
         """Make and confirm the moves, and follow the network manager. `ask` has the switch's settings applied."""
         self._is_stale = True
         async with asyncio.TaskGroup() as group:
@@ -229,14 +231,14 @@ class HostAddresses:
             is_busy, seen = True, None
             while self._moves:
                 if is_busy or self._changed.is_set():
-                    is_busy = not await self._advance_all(is_forwarding=is_forwarding())
+                    is_busy = not await self._advance_all()
                 moved = {(name, found.bridge) for name, move in self._moves.items() if (found := move.moved)}
                 for each in services.keys() - moved:
                     services.pop(each).cancel()
                 for each in moved - services.keys():
                     services[each] = group.create_task(link_services.while_moved(*each, self._layout))
-                if seen != (seen := (self.host, self.report())):
-                    is_busy = True
+                if (now := (self.host, self.report())) != seen:  # the watchdog and the operator act through files
+                    is_busy, seen = True, now
                     ask()
                 await self._await_change(BUSY_POLL_S if is_busy else IDLE_POLL_S)
 
@@ -253,7 +255,7 @@ class HostAddresses:
                     break
             self._changed.set()
 
-    async def _advance_all(self, *, is_forwarding: bool) -> bool:
+    async def _advance_all(self) -> bool:
         """Take the next step for every interface; return whether nothing is left to wait for."""
         self._changed.clear()
         is_forced, self._is_stale, is_done = self._is_stale, False, True
@@ -262,10 +264,7 @@ class HostAddresses:
             async with self._lock:
                 if configured_addresses(config_of(state, name)):
                     self._addressed.add(name)
-                if name == self.own or is_forwarding or move.moved:
-                    is_done &= await self._advance(move, state, is_forced=is_forced)
-                elif name in self._addressed:  # a switch that waits for its flows would cut this address off
-                    is_done = False
+                is_done &= await self._advance(move, state, is_forced=is_forced)
             if move.is_pending and not await move.confirm():
                 is_done = False
         return is_done
@@ -308,8 +307,7 @@ class HostAddresses:
         config, last = config_of(state, name), last_move(self._layout, name) or LastMove()
         # What has worked before is not refused at a boot, when nobody is there to correct it.
         is_new = last.bridge != bridge and name not in self._ports
-        if is_new and (problems := await find_obstacles(state, name, bridge, in_userspace=self._in_userspace)):
-            reason = "; ".join(f"{each.message.partition(': ')[2]} ({each.hint})" for each in problems)
+        if is_new and (reason := await self._refusal(state, name, bridge)):
             write_whole(file, GivenUp(file=file, interface=name, bridge=bridge, reason=reason).to_json())
             return
         moved = Moved(
@@ -321,3 +319,16 @@ class HostAddresses:
             uses_ra=last.uses_ra or uses_ra(config),
         )
         await move.begin(moved, [each.address for each in self._cluster.hosts if each.name != self._host.name])
+
+    async def _refusal(self, state: KernelState, interface: str, bridge: str) -> str:
+        """Return what the preflight would refuse, which an uplink that is added later has not been through."""
+        cluster = replace(self._cluster, datapath=self._datapath.value)
+        findings = await asyncio.to_thread(check_host, self.host, cluster, is_new=True)
+        lockouts = [each for each in findings if each.severity is Severity.LOCKOUT and bridge in each.message]
+        problems = await find_obstacles(state, interface, bridge, in_userspace=self._in_userspace)
+        return "; ".join(
+            [
+                *(f"{each.message} ({'; '.join(each.commands) or each.hint})" for each in lockouts),
+                *(each.render() for each in problems),
+            ]
+        )

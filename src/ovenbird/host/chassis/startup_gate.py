@@ -62,6 +62,7 @@ class StartupGate:
     """Holds one host's ovs-vswitchd; `underlay_bridge` carries the host's own address, "" if none does.
 
     `gateways`: the other gateways, by name, with their addresses; none if this host is no gateway.
+    `has_host_addresses`: any address of the host is on a bridge, perhaps the one that SSH uses.
     """
 
     def __init__(
@@ -73,7 +74,9 @@ class StartupGate:
         *,
         underlay_bridge: str,
         gateways: Mapping[str, str],
+        has_host_addresses: bool = False,
     ) -> None:
+        self._has_host_addresses = has_host_addresses
         self._gateways = dict(gateways)
         self._renewed_s = 0.0
         self._narrowed = False
@@ -111,7 +114,9 @@ class StartupGate:
     async def narrow(self) -> None:
         """Block only the tunnels: after a boot, and where a waiting switch would stop the host's own traffic."""
         self._narrowed = False
-        is_in_the_way = self._is_waiting and (self._underlay_bridge or self._has_other_bridges)
+        is_in_the_way = self._is_waiting and (
+            self._underlay_bridge or self._has_host_addresses or self._has_other_bridges
+        )
         if not (is_in_the_way or self._layout.hold_tunnels.exists()):
             return
         began = time.monotonic()

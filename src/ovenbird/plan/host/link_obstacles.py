@@ -10,6 +10,8 @@ from ovenbird.model.errors import Problem
 from ovenbird.plan.host.link_config import KernelState, config_of, describe
 
 _SEE = "see `ovenbird docs host-network`"
+_SKIPPED = re.compile(r"netdev |inet firewalld |ufw6?-|\w+_ZONES ")
+"""Tables that see packets before Open vSwitch does, and the tables and chains that `plan.firewall` evaluates."""
 
 
 def move_obstacles(
@@ -46,8 +48,9 @@ def _depends_on(link: Mapping[str, Any], interface: str) -> bool:
 def _rules_for_only(ruleset: str, interface: str, bridge: str) -> Iterator[str]:
     """Yield the rules that match the interface, unless their chain does the same for the bridge or for every link."""
     name = rf'"{re.escape(interface)}"'
-    tables = (table for table in re.split(r"^table ", ruleset, flags=re.MULTILINE) if not table.startswith("netdev"))
-    for chain in (chain for table in tables for chain in table.split("\tchain ")):
+    tables = re.split(r"^table ", ruleset, flags=re.MULTILINE)
+    chains = (chain for table in tables if not _SKIPPED.match(table) for chain in table.split("\tchain "))
+    for chain in (chain for chain in chains if not _SKIPPED.match(chain)):
         rules = [re.sub(r' comment ".*"$', "", line.strip()) for line in chain.splitlines()]
         for rule in rules:
             if re.search(rf"\b[io]if(name)? (!= )?({{[^}}]*)?{name}", rule) and f'"{bridge}"' not in rule:
