@@ -173,7 +173,7 @@ def test_ufw_accepts_the_copies_of_all_kinds_of_rules(boot: Boot) -> None:
         f"allow from {UNDERLAY}.0/24 to any port 6081 proto udp",
     ):
         host.do("ufw", *rule.split())
-    follow_advice(host, "ovenbird", "init", "--uplink", "ext=eth1", "--dry-run")
+    follow_advice(host, "ovenbird", "init", "--address", host.address, "--uplink", "ext=eth1", "--dry-run")
     added = host.do("ufw", "show", "added")
     assert added.count(" on br-phy") == added.count(" on eth0") == 5
     assert added.count(" on br-ext") == added.count(" on eth1") == 2

@@ -222,6 +222,14 @@ def test_firewalld_ports_are_opened_in_the_zone_of_the_peer():
     assert overriding in commands(FIREWALLD, knowing(HOST, "10.98.0.3"))
 
 
+@pytest.mark.parametrize(("chain", "can_open"), [("INPUT_POLICIES", True), ("IN_policy_strict", False)])
+def test_firewalld_2_rejects_after_the_zone_and_only_a_policy_has_no_command(chain: str, can_open: bool):
+    rules = ["INPUT -j INPUT_POLICIES", "INPUT_POLICIES -j IN_public", "IN_public -j IN_policy_strict"]
+    text = "\n".join(f"-A {rule}" for rule in (*rules, f"{chain} -j REJECT"))
+    (finding,) = findings(Firewalld(parse_iptables(text), {}), WITNESS)
+    assert bool(finding.commands) == can_open != bool(finding.hint)
+
+
 def test_the_bridge_joins_the_zone_of_the_interface():
     (finding,) = findings(FIREWALLD, moving("ens3"))
     assert finding.commands[-1] == "firewall-cmd --permanent --zone=dmz --change-interface=br-ext"

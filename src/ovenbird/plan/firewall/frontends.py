@@ -71,7 +71,7 @@ class Firewalld:
     def open_commands(self, packet: Packet, ports: Collection[int], peers: IPv4Network) -> Iterator[str]:
         """Yield the commands that allow packets like this blocked one, to these ports."""
         zone, dropped_in = self._zone(packet), self.ruleset.verdict(packet).dropped_in
-        if not zone or dropped_in not in (INPUT, *(f"IN_{zone}{part}" for part in ("", "_pre", "_deny", "_post"))):
+        if not zone or dropped_in.startswith("IN_policy_"):
             return  # a policy blocks it
         priority = " priority=-32768" if dropped_in.endswith(("_pre", "_deny")) else ""
         source = f" source address={peers}" if peers.prefixlen else ""
