@@ -10,6 +10,7 @@ import pytest
 from tests.hosts.debs import Packages
 from tests.hosts.images import root_with_all
 from tests.hosts.machine import Machine, reboot
+from tests.hosts.test_host_network_firewall import Boot, boot, connects, follow_advice  # noqa: F401
 from tests.hosts.trio import PACKAGE
 from tests.hosts.wires import OUTSIDE, UNDERLAY, Wires
 from tests.waiting import eventually_sync
@@ -112,3 +113,16 @@ def test_the_watchdog_rolls_back_a_move_that_cut_the_host_off_although_the_agent
     server.do("nft", "delete table inet deaf")
     server.do(*INIT, timeout_s=120)
     await_routing(server, plain, "br-ext")
+
+
+def test_an_uplink_that_is_added_later_is_given_up_if_the_firewall_would_lock_the_host_out(
+    boot: Boot,  # noqa: F811
+    wires: Wires,
+) -> None:
+    (host,) = boot("ufw")
+    follow_advice(host, "ovenbird", "init", "--uplink", "ext=eth1")
+    host.do("sh", "-c", "ovenbird get host h1 -o yaml | sed s/eth1/eth0/ | ovenbird apply -f -")
+    eventually_sync(lambda: "host.move_given_up" in reasons(host), within_s=60, every_s=1)
+    assert "ufw" in json.loads(host.read("/var/lib/ovenbird/uplink-given-up.json"))["reason"]
+    eventually_sync(lambda: host.address in host.do("ip", "address", "show", "br-phy"), within_s=30)
+    eventually_sync(lambda: connects(wires, host), within_s=10)
