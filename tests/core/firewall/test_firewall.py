@@ -115,6 +115,11 @@ def test_a_long_block_list_does_not_hide_a_lockout():
     assert finding.severity is Severity.LOCKOUT
 
 
+def test_bgp_neighbors_need_bgp_and_bfd():
+    link = knowing(replace(HOST, groups=frozenset({Group.BGP})), "10.98.0.254")
+    assert [command.split(" port ")[1] for command in commands(ufw(), link)] == ["179 proto tcp", "3784 proto udp"]
+
+
 def test_a_default_of_allow_blocks_nothing():
     assert findings(ufw(policy="INPUT ACCEPT"), HOST) == []
 
