@@ -76,14 +76,14 @@ async def while_moved(interface: str, bridge: str, layout: Layout) -> None:
     applied: list[int] = []
     while unit.are_wanted():
         await asyncio.sleep(POLL_S)
-        modified = [source.stat().st_mtime_ns for source in _SOURCES if source.exists()]
-        if modified != applied and (_directory(interface, layout) / _ACTIVE).exists():
-            try:
+        try:
+            modified = [source.stat().st_mtime_ns for source in _SOURCES if source.exists()]
+            if modified != applied and (_directory(interface, layout) / _ACTIVE).exists():
                 await after_move(interface, bridge, layout)
                 applied = modified
-            except OvenbirdError as error:
-                _log.warning(LINK_SERVICES_FAILED, extra={"interface": interface, "error": str(error)})
-                await asyncio.sleep(RETRY_S)
+        except (OvenbirdError, OSError) as error:
+            _log.warning(LINK_SERVICES_FAILED, extra={"interface": interface, "error": str(error)})
+            await asyncio.sleep(RETRY_S)
 
 
 async def after_return(interface: str, bridge: str, layout: Layout) -> None:
