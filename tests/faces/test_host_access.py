@@ -180,6 +180,7 @@ def test_hosts_keep_renewing_after_lost_answers_and_older_versions(site: Site) -
     assert renewed(host, cluster)
     certify_without_join_id(host, age=-timedelta(minutes=1))  # by a central host that is not upgraded yet
     assert renewed(host, cluster)
+    assert join_id_of((host.layout.keys / "host.pem").read_text())
     assert renewed(host, cluster)
     existing = site.new_host("n1")  # no join of it was recorded
     certify_without_join_id(existing, age=timedelta(days=300))

@@ -29,7 +29,7 @@ from ovenbird.controller.declared import invitations, joins, proposals
 from ovenbird.controller.declared.journal import Asker, asker
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.authority import Authority, join_id_of, public_half
+from ovenbird.join.authority import Authority, public_half
 from ovenbird.join.key_files import AUTHORITY_KEY, read_authority
 from ovenbird.join.renewal import FORGET
 from ovenbird.join.token import Purpose, Scope, hidden
@@ -133,7 +133,7 @@ class Door:
             join_id = joins.id_in_certificate(store.state, name, secret_hash)
         elif shown == name:
             await self.check_certificate(request)
-            join_id = join_id_of(getattr(request.state, PEER_CERTIFICATE))
+            join_id = joins.id_in_renewal(store.state, getattr(request.state, PEER_CERTIFICATE))
         else:
             raise _unproven(name, shown)
         host, answer = self._issue(authority, signing_request, name, join_id)

@@ -28,6 +28,11 @@ class Join:
     begins_s: int
     """Unix seconds from which a certificate issued at that moment is valid."""
 
+    @property
+    def in_certificate(self) -> str:
+        """How a certificate names this join."""
+        return f"{self.id}-{self.begins_s}"
+
 
 def id_of(secret_hash: str) -> str:
     """Return the id of the join that uses a token."""
@@ -56,7 +61,13 @@ def forget(txn: Transaction, state: DeclaredState, host: str) -> None:
 def id_in_certificate(state: DeclaredState, host: str, secret_hash: str) -> str:
     """Return the join id for the certificate that a token obtains, with the join's time; "" if it is not recorded."""
     join = latest(state, host)
-    return f"{join.id}-{join.begins_s}" if join is not None and join.id == id_of(secret_hash) else ""
+    return join.in_certificate if join is not None and join.id == id_of(secret_hash) else ""
+
+
+def id_in_renewal(state: DeclaredState, certificate: str) -> str:
+    """Return the join id for the successor of a certificate. One without an id gets that of the recorded join."""
+    join = latest(state, read_certificate(certificate).host)
+    return join_id_of(certificate) or (join.in_certificate if join is not None else "")
 
 
 def is_superseded(state: DeclaredState, certificate: str) -> bool:
