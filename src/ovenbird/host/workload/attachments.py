@@ -14,7 +14,6 @@ import re
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 from ovenbird.host.chassis.chassis import Chassis
@@ -68,7 +67,7 @@ class Attachments:
         self._client = client
         self._path = layout.state_dir / "attachments.json"
         self._record = Record(self._path)
-        self._script = Path(layout.root, "run/ovenbird/udhcpc.sh")
+        self._script = layout.state_dir / "udhcpc.sh"  # Debian mounts /run with noexec
         self._rows: dict[str, Row] = {}
         """port -> its row as the database has it: what was written counts once it is seen there"""
         self._tasks: dict[str, tuple[str, asyncio.Task[None]]] = {}
