@@ -116,5 +116,5 @@ def test_a_host_of_a_wheel_joins_and_leaves(hosts: list[Machine]) -> None:
     left = second.run(OVENBIRD, "uninstall", "--purge", timeout_s=300)
     assert left.ok
     assert "the cluster has let h2 go" in left.stderr
+    eventually_sync(lambda: is_healthy(first), within_s=120, every_s=1)  # h2 may have been a database's leader
     assert '"h2"' not in first.do(OVENBIRD, "get", "hosts", "-o", "json")
-    eventually_sync(lambda: is_healthy(first), within_s=120, every_s=1)
