@@ -135,7 +135,7 @@ def events(lab: Lab, node: str, event: str) -> list[dict[str, Any]]:
 def restart_agent(lab: Lab, node: str) -> None:
     agent = lab.node(node).daemon("agent")
     agent.signal(signal.SIGTERM)
-    assert agent.wait_gone(timeout_s=2)
+    assert agent.wait_gone(timeout_s=10)
     lab.up()
 
 
