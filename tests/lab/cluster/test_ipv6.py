@@ -407,7 +407,7 @@ def test_a_gateway_that_does_not_reach_the_ipv6_next_hop_loses_its_routers(dual:
     good |= {f"{name} by IPv6" for name in good}
     for gateway in GATEWAYS:
         eventually_sync(lambda gateway=gateway: found_by(site, gateway) == dict.fromkeys(good, "ok"), within_s=10)
-    active, standby = site.active("r1"), site.standby("r1")
+    active, standby = eventually_sync(lambda: site.active("r1"), within_s=10), site.standby("r1")
     shown = site.lab.node(active).run(["cat", "/sys/class/net/br-ext/address"], timeout_s=10).checked().stdout
     # Its IPv4 goes on.
     with site.unheard(f"ether saddr {shown.strip()} icmpv6 type nd-neighbor-solicit"):
