@@ -141,6 +141,31 @@ def test_a_central_host_without_a_chassis_keeps_its_own_ovs_bridge(bridged: Mach
     await_reachable(bridged, wires)
 
 
+def test_a_veth_pair_to_the_own_ovs_bridge_is_an_uplink_across_a_reboot(bridged: Machine) -> None:
+    manual = (CHECKOUT / "docs" / "install.md").read_text()
+    (stanza,), (for_ovs,) = re.findall(r"auto ovn0[^`]*", manual), re.findall(r"`(up ovs-vsctl[^`]*)`", manual)
+    with bridged.path("/etc/network/interfaces").open("a") as interfaces:
+        interfaces.write(re.sub(r"up .* master .*", for_ovs, stanza))
+    bridged.do("ifup", "ovn0")
+    bridged.do("ovenbird", "init", "--uplink", "ext=ovn0", timeout_s=120)
+    reboot([bridged])
+    await_healthy(bridged)
+    assert [bridged.do("ovs-vsctl", "port-to-br", end).strip() for end in ("ovn0", "ovn1")] == ["br-ext", "vmbr0"]
+
+
+def test_bird_runs_in_its_unit_and_is_restarted(bridged: Machine) -> None:
+    bridged.do("ovenbird", "init", "--uplink", "ext=eth1", timeout_s=120)
+    bgp = {"asn": 64601, "physnets": ["routed"], "neighbors": [{"address": f"{UNDERLAY}.254", "asn": 64600}]}
+    spec = {"address": bridged.address, "roles": ["central", "gateway", "compute"], "bgp": bgp}
+    host = json.dumps({"kind": "Host", "name": "h1", "spec": spec})
+    bridged.do("sh", "-c", 'echo "$1" | ovenbird apply -f -', "sh", host)
+    eventually_sync(lambda: main_pid(bridged, "bird") != "0", within_s=30)
+    before = main_pid(bridged, "bird")
+    bridged.do("systemctl", "stop", "ovenbird-bird")
+    eventually_sync(lambda: main_pid(bridged, "bird") not in {before, "0"}, within_s=30)
+    assert "SIGKILL" not in bridged.do("journalctl", "--unit=ovenbird-bird")
+
+
 @pytest.mark.parametrize("release", ["bookworm", "trixie"])
 def test_a_host_with_one_interface_is_reachable_if_the_agent_does_not_start(
     new_host: Callable[..., Machine], wires: Wires, release: str
