@@ -76,6 +76,8 @@ class Wires:
     def give_desk(self, address: str) -> None:
         """Give the host outside an address on the underlay, too: people ask the cluster from there."""
         ip("-n", self._name, "address", "replace", f"{address}/24", "dev", "under")
+        # Earlier tests have left addresses there, and the first one would stay the source.
+        ip("-n", self._name, "route", "replace", f"{address.rpartition('.')[0]}.0/24", "dev", "under", "src", address)
 
     def outside(self, *words: str, given: str = "", timeout_s: float = 60) -> subprocess.CompletedProcess[str]:
         """Run a command on the host outside."""
