@@ -35,6 +35,7 @@ def trio(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires:
         for machine in made.all:
             machine.await_up()
         made.each(made.install)
+        made.each(lambda machine: machine.do("mount", "-o", "remount,bind,noexec", "/run"))  # as on real hosts
         made.unite()
         made.declare()
         made.await_healthy("the last command")

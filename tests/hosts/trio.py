@@ -84,7 +84,6 @@ class Trio:
         """Declare the network of the first example, and plug a workload in on each host."""
         self.all[0].do("ovenbird", "apply", "-f", EXAMPLE, "--wait", timeout_s=120)
         for workload, host in WORKLOADS.items():
-            self.machines[host].do("mount", "-o", "remount,bind,noexec", "/run")  # as Debian's initramfs mounts it
             self.all[0].do("ovenbird", "port", "attach", workload, "--node", host, "--wait", timeout_s=120)
 
     def declared(self) -> tuple[str, dict[str, str]]:
