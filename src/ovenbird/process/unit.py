@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ovenbird.model.errors import OvenbirdError
+from ovenbird.process.atomic_file import write_whole
 from ovenbird.process.command import CommandFailed, run
 
 ASKED_BY = "OVENBIRD_DAEMON_UNITS"
@@ -87,9 +88,9 @@ async def start(
                 await run("systemctl", "stop", unit, timeout_s=STOP_S)
             await asyncio.sleep(POLL_S)
     if daemon not in STARTED_AT_BOOT:
-        _write(SCRIPTS / daemon, script(command, env, stop))
+        write_whole(SCRIPTS / daemon, script(command, env, stop))
         if state.is_transient:
-            _write(RUNTIME_UNITS / f"{unit}.d" / "ovenbird.conf", _commands_of(daemon))
+            write_whole(RUNTIME_UNITS / f"{unit}.d" / "ovenbird.conf", _commands_of(daemon))
     if state.is_transient or not state.is_loaded:  # systemd remembers the file of a transient unit that is gone
         await run("systemctl", "daemon-reload", timeout_s=timeout_s)
         if not (await _state(unit)).is_loaded:
@@ -108,13 +109,6 @@ def _commands_of(daemon: str) -> str:
     """Return a drop-in that replaces the old command line of a transient unit."""
     sh = f"/bin/sh {SCRIPTS / daemon}"
     return f"[Service]\nExecStart=\nExecStart={sh} start\nExecStop=\nExecStop=-{sh} stop\nKillSignal=SIGCONT\n"
-
-
-def _write(file: Path, text: str) -> None:
-    file.parent.mkdir(parents=True, exist_ok=True)
-    new = file.with_suffix(".new")
-    new.write_text(text, encoding="utf-8")
-    new.rename(file)
 
 
 async def _state(unit: str) -> State:

@@ -15,12 +15,13 @@ from pathlib import Path
 from ovenbird.host.chassis import link_services
 from ovenbird.host.chassis.link import NFT_TABLE, fills_checksums, give_to_userspace
 from ovenbird.host.chassis.reach import Witnesses, find_witnesses, silent
-from ovenbird.host.chassis.rollback import PATIENCE_S, Rollback, script_of, write_whole
+from ovenbird.host.chassis.rollback import PATIENCE_S, Rollback, script_of
 from ovenbird.model.errors import Down, OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host import link_config as plan
 from ovenbird.plan.host.link_config import Config, Item, KernelState, config_of
 from ovenbird.plan.host.switch import MARK, UNDERLAY_BRIDGE
+from ovenbird.process.atomic_file import write_whole
 from ovenbird.process.command import run
 from ovenbird.process.given_up import GivenUp
 from ovenbird.process.links import SYSCTL, read_state, read_sysctls

@@ -19,7 +19,7 @@ from ovenbird.host.chassis import link_services
 from ovenbird.host.chassis.address_move import AddressMove, Moved
 from ovenbird.host.chassis.last_move import LastMove, adopt, forget_move, last_move, remember_move
 from ovenbird.host.chassis.link import watch_ip_config
-from ovenbird.host.chassis.rollback import moves_dir, write_whole
+from ovenbird.host.chassis.rollback import moves_dir
 from ovenbird.host.chassis.underlay import own_interface
 from ovenbird.join.firewall import check_host
 from ovenbird.model.cluster import Cluster, Host
@@ -47,6 +47,7 @@ from ovenbird.plan.host.switch import (
     provider_bridge,
     wanted_switch,
 )
+from ovenbird.process.atomic_file import write_whole
 from ovenbird.process.given_up import OWN_UPLINK, GivenUp, read_given_up
 from ovenbird.process.links import find_obstacles, has_addresses, read_state
 from ovenbird.process.task_health import task_health

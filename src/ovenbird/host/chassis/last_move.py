@@ -9,11 +9,11 @@ from pathlib import Path
 
 from ovenbird.host.chassis.address_move import AddressMove, Moved, lasting
 from ovenbird.host.chassis.link import is_given_to_userspace
-from ovenbird.host.chassis.rollback import write_whole
 from ovenbird.host.chassis.underlay import Underlay, read_underlay, write_underlay
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host import link_config as plan
 from ovenbird.plan.host.link_config import Config, Item, config_of
+from ovenbird.process.atomic_file import write_whole
 from ovenbird.process.given_up import OWN_UPLINK
 from ovenbird.process.links import read_state
 

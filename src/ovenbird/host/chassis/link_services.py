@@ -20,6 +20,7 @@ from shlex import join, quote
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.process import unit
+from ovenbird.process.atomic_file import write_whole
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.dhcp_lease import Client, Lease, read_lease
 
@@ -216,7 +217,4 @@ def _directory(interface: str, layout: Layout) -> Path:
 
 
 def _write(file: Path, script: str) -> None:
-    file.parent.mkdir(parents=True, exist_ok=True)
-    half = file.with_suffix(".new")
-    half.write_text(f"{script}\n", encoding="utf-8")
-    half.rename(file)
+    write_whole(file, f"{script}\n")

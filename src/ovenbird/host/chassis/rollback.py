@@ -15,6 +15,7 @@ from pathlib import Path
 
 from ovenbird.model.layout import Layout
 from ovenbird.process import unit
+from ovenbird.process.atomic_file import write_whole
 from ovenbird.process.command import run
 from ovenbird.process.given_up import GivenUp
 
@@ -37,14 +38,6 @@ exec sh "${0%/*}/rollback.sh" "$1"
 def moves_dir(layout: Layout) -> Path:
     """Return the folder with one folder per moved interface. It is below /run: no move outlives a boot."""
     return layout.agent_pidfile.with_name("moved")
-
-
-def write_whole(file: Path, text: str) -> None:
-    """Replace a file in one step."""
-    file.parent.mkdir(parents=True, exist_ok=True)
-    half = file.with_suffix(".new")
-    half.write_text(text, encoding="utf-8")
-    half.rename(file)
 
 
 def _spare(given_up: Path) -> Path:

@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.host.chassis.link import first_address
-from ovenbird.host.chassis.rollback import write_whole
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Refused
 from ovenbird.plan.host.switch import UNDERLAY_BRIDGE
+from ovenbird.process.atomic_file import write_whole
 from ovenbird.process.links import read_links
 
 NO_UNDERLAY = "underlay.none"
