@@ -40,7 +40,7 @@ from bench.other_clients import BareClient, StockClient
 from tests.daemons.site import Site, cluster_of
 from tests.waiting import eventually, eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.drill.load.writer import CIDR, NETWORK, document, object_name

@@ -29,8 +29,8 @@ from tests.faces.central import Central, describe
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
-from ovenbird.api.client import Client
 from ovenbird.api.status import GLANCE_S
+from ovenbird.client.client import Client
 from ovenbird.controller.memory import expect_many_objects
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 

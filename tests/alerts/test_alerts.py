@@ -23,7 +23,7 @@ import pytest
 from tests.lab.prometheus import asked, configure, prometheus
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.join.authority import Authority, new_key, request
 from ovenbird.join.key_files import write_host
 from ovenbird.model.cluster import Database

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from ovenbird.api.elsewhere import Elsewhere
 from ovenbird.cli import contexts
 from ovenbird.cli.contexts import Context, ContextClient
+from ovenbird.client.elsewhere import Elsewhere
 from ovenbird.model.errors import UserError
 
 

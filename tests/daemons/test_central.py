@@ -12,7 +12,7 @@ import pytest
 from tests.daemons.site import DAEMONS, Site, cluster_of
 from tests.waiting import eventually
 
-from ovenbird.api.client import Client as Api
+from ovenbird.client.client import Client as Api
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.cluster_file import render_cluster
 from ovenbird.model.errors import OvenbirdError

@@ -11,7 +11,7 @@ import pytest
 from tests.daemons.site import Site, cluster_of
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 
 pytestmark = pytest.mark.daemons
 NORTHD = "run/ovn/ovn-northd.pid"

@@ -10,7 +10,7 @@ import pytest
 from tests.daemons.site import Site, cluster_of
 from tests.waiting import eventually
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.process.schemas import packaged_version

@@ -18,8 +18,8 @@ import pytest
 from tests.faces.central import Central, describe
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
 from ovenbird.api.hosts import limits
+from ovenbird.client.client import Client
 from ovenbird.join.authority import Authority
 from ovenbird.join.enter import enter
 from ovenbird.join.knock import Door, ask

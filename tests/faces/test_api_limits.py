@@ -10,7 +10,7 @@ from tests.faces.test_api import ask
 from tests.waiting import eventually_sync
 
 from ovenbird.api import boundary, connections
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.model.errors import Unavailable, UserError
 
 

@@ -11,8 +11,8 @@ from tests.faces.central import Central, describe
 from tests.faces.command import ovenbird
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
 from ovenbird.central.backups import Backups
+from ovenbird.client.client import Client
 from ovenbird.model.errors import Refused
 
 NETWORKS = """

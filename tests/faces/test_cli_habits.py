@@ -12,8 +12,8 @@ from tests.faces.central import Central
 from tests.faces.command import PROGRAM, ovenbird
 
 from ovenbird.api.boundary import MAX_BODY_BYTES
-from ovenbird.api.client import MOST_BYTES, Client
 from ovenbird.cli.example import examples
+from ovenbird.client.client import MOST_BYTES, Client
 from ovenbird.model.errors import UserError
 
 NETWORK = "kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"

@@ -13,8 +13,8 @@ from tests.faces.central import Central
 from tests.faces.command import PROGRAM, ovenbird
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
-from ovenbird.api.following import follow
+from ovenbird.client.client import Client
+from ovenbird.client.following import follow
 
 NETWORK = "kind: Network\nname: {}\nspec: {{cidr: 192.168.{}.0/24}}\n"
 

@@ -18,7 +18,7 @@ from requests import Request
 from schemathesis import GenerationMode
 from tests.faces.central import Central
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.model.schema import json_schema
 
 EXAMPLES = int(os.environ.get("OVENBIRD_FUZZ", "8"))

@@ -14,7 +14,7 @@ from tests.faces.central import Central, describe
 from tests.faces.command import Done, ovenbird
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import Events
 from ovenbird.model.cluster import Cluster, Database

@@ -12,7 +12,7 @@ from tests.faces.central import Central, describe
 from tests.faces.command import ovenbird
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 
 

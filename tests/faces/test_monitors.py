@@ -17,10 +17,10 @@ from tests.faces.command import ovenbird
 from tests.faces.test_leaving import write_keys
 from tests.waiting import eventually, eventually_sync
 
-from ovenbird.api.client import Client
 from ovenbird.api.monitors import Monitors, monitor_routes
 from ovenbird.api.outside import outside_app
 from ovenbird.api.server import load_monitors, serve_tls
+from ovenbird.client.client import Client
 from ovenbird.controller.service import ControllerService
 from ovenbird.join.authority import Authority
 from ovenbird.model.cluster import DOOR_PORT, KEY_FILES, Database

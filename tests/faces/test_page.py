@@ -18,7 +18,7 @@ from tests.faces.command import PROGRAM
 from tests.faces.test_cli_drill_report import write
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 
 HOSTILE = "</script><script>window.hostile=1</script><img src=x onerror=window.hostile=2>{{data}}"

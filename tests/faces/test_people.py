@@ -29,11 +29,11 @@ from tests.waiting import eventually_sync
 from ovenbird.api import connections, gate
 from ovenbird.api.app import calls_of
 from ovenbird.api.calls import Call, Right
-from ovenbird.api.client import Client
 from ovenbird.api.hosts.door import make_door
 from ovenbird.api.monitors import Monitors
 from ovenbird.api.outside import outside_app
 from ovenbird.api.status import StatusReporter
+from ovenbird.client.client import Client
 from ovenbird.controller.service import ControllerService
 from ovenbird.join.authority import Authority
 from ovenbird.join.key_files import write_host

@@ -17,8 +17,8 @@ from tests.faces.central import Central, describe
 from tests.faces.command import PROGRAM, Done, ovenbird
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
 from ovenbird.central.backups import Backups
+from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 from ovenbird.model.cluster_file import render_cluster
 

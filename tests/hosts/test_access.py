@@ -20,7 +20,7 @@ from tests.hosts.trio import UPLINKS, Trio
 from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.join.authority import new_key, request
 from ovenbird.join.key_files import read_authority, write_host
 from ovenbird.model.errors import Timeout, Unavailable

@@ -15,7 +15,7 @@ from pathlib import Path
 import click
 from tests.faces.command import ovenbird
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.faults.cpu_load import LONGEST_S, CpuLoad
 from ovenbird_lab.lab.lab import Lab, remove

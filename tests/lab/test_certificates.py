@@ -30,7 +30,7 @@ from tests.lab.test_joining import (
 )
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.join.authority import Authority, new_key, read_certificate, request
 from ovenbird.join.key_files import read_authority, write_host
 from ovenbird.join.token import read_token

@@ -15,7 +15,7 @@ from tests.faces.command import PROGRAM
 from tests.lab.conftest import unique_name
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.process import by_inner_pid

@@ -14,7 +14,7 @@ import pytest
 from tests.lab.conftest import unique_name
 from tests.waiting import eventually, eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird_lab.drill.catalogue.terms import PEER_LOST
 from ovenbird_lab.drill.judge.invariants import ALWAYS, check, unproven
 from ovenbird_lab.drill.load import testbed as testbeds

@@ -18,7 +18,7 @@ from tests.lab.test_certificates import pinging
 from tests.lab.test_joining import OVENBIRD, asked, ovenbird
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.model.errors import Timeout, Unavailable
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready

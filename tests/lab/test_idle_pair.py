@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird_lab.lab.faults import PowerOff
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready

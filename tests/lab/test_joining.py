@@ -15,7 +15,7 @@ import pytest
 from tests.core.join.test_own_authority import RSA_KEY, pem, site
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.join.authority import Authority, new_key, request
 from ovenbird.join.key_files import write_host
 from ovenbird_lab.lab.command import Completed

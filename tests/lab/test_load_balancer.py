@@ -16,7 +16,7 @@ from tests.faces.command import Done, ovenbird
 from tests.lab.conftest import unique_name
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird_lab.lab.faults import Kill
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node, Workload

@@ -16,8 +16,8 @@ from starlette.types import Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from ovenbird.api.boundary import let_come, refusal
-from ovenbird.api.following import PATH as STREAM
 from ovenbird.api.users import user_of
+from ovenbird.client.following import PATH as STREAM
 from ovenbird.model.errors import Unavailable
 
 MOST = 250

@@ -21,7 +21,7 @@ from starlette.responses import Response, StreamingResponse
 from ovenbird.api.access import check_able
 from ovenbird.api.boundary import BAD_REQUEST, DRY_RUN, REFUSED, Endpoint
 from ovenbird.api.calls import Call, Right
-from ovenbird.api.following import LATE_MS
+from ovenbird.client.following import LATE_MS
 from ovenbird.controller.declared import journal
 from ovenbird.controller.declared.records import EventRecord
 from ovenbird.controller.declared.state import StateChange

@@ -21,7 +21,6 @@ from starlette.routing import Route
 from ovenbird.api.boundary import let_come, refusal
 from ovenbird.api.calls import Call, Right
 from ovenbird.api.connections import PEER
-from ovenbird.api.elsewhere import MARK
 from ovenbird.api.monitor_token import (
     ADDRESS_BURST,
     ADDRESS_RATE,
@@ -32,6 +31,7 @@ from ovenbird.api.monitor_token import (
     token_hint,
 )
 from ovenbird.api.rates import Rates
+from ovenbird.client.elsewhere import MARK
 from ovenbird.controller.declared.journal import Asker, asker
 from ovenbird.controller.declared.records import AccessRecord
 from ovenbird.controller.declared.store import Store

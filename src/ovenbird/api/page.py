@@ -20,12 +20,12 @@ from starlette.responses import Response
 
 from ovenbird.api.boundary import answer
 from ovenbird.api.calls import Call, Right
-from ovenbird.api.elsewhere import CUT_OFF
 from ovenbird.api.events import EventCalls, event_json
 from ovenbird.api.monitors import Monitors
 from ovenbird.api.page_tables import tables
 from ovenbird.api.pausing import pause_json, pause_of
 from ovenbird.api.render import matters
+from ovenbird.client.elsewhere import CUT_OFF
 from ovenbird.controller.gateways.latest import latest_changes, since
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Host, Role

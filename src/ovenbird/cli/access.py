@@ -6,10 +6,10 @@ import time
 
 import click
 
-from ovenbird.api.client import path_to
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
+from ovenbird.client.client import path_to
 
 DAY_S = 24 * 3600
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from ovenbird.api.client import Client, Server
 from ovenbird.cli.output import for_people
+from ovenbird.client.client import Client, Server
 
 
 class ShownClient(Client):

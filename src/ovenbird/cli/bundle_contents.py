@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from ovenbird.agent.description import read_description
-from ovenbird.api.client import Client, path_to
 from ovenbird.cli import check, status
+from ovenbird.client.client import Client, path_to
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout

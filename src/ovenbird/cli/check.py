@@ -7,13 +7,13 @@ from typing import Any
 
 import click
 
-from ovenbird.api.client import path_to
 from ovenbird.cli.completion import complete_hosts
 from ovenbird.cli.connectivity import connectivity
 from ovenbird.cli.fitting import fitted
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
+from ovenbird.client.client import path_to
 from ovenbird.model.errors import Degraded, Unavailable
 
 CHECK_TIMEOUT_S = 12.0

@@ -7,7 +7,6 @@ from typing import IO, Any
 
 import click
 
-from ovenbird.api.client import path_to
 from ovenbird.cli.completion import complete_attached
 from ovenbird.cli.fitting import fitted
 from ovenbird.cli.kinds import port_name
@@ -15,6 +14,7 @@ from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.trace import L4_PORT, end_name
 from ovenbird.cli.words import WORD
+from ovenbird.client.client import path_to
 from ovenbird.model.errors import Degraded, Unavailable
 
 ASK_TIMEOUT_S = 300.0

@@ -15,10 +15,10 @@ from http.client import HTTPConnection, HTTPException, HTTPResponse
 from pathlib import Path
 from typing import Any
 
-from ovenbird.api.client import Server
-from ovenbird.api.elsewhere import MARK, Elsewhere
 from ovenbird.cli.answers import ShownClient
 from ovenbird.cli.output import say
+from ovenbird.client.client import Server
+from ovenbird.client.elsewhere import MARK, Elsewhere
 from ovenbird.model.errors import OvenbirdError, UserError
 
 SOON_S = 7 * 24 * 3600
@@ -38,7 +38,7 @@ class Context:
     trusted: str = field(repr=False)
     secret: str = field(repr=False)
     mark: str = ""
-    """Of this state of the cluster; see `api.elsewhere.MARK`."""
+    """Of this state of the cluster; see `client.elsewhere.MARK`."""
 
     def servers(self) -> tuple[Elsewhere, ...]:
         """Return whom to ask."""

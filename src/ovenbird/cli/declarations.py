@@ -9,9 +9,9 @@ from typing import Any, BinaryIO, TypeVar
 
 import click
 
-from ovenbird.api.client import MOST_BYTES
 from ovenbird.cli.output import say
 from ovenbird.cli.words import UNSET
+from ovenbird.client.client import MOST_BYTES
 from ovenbird.model.decoding import decoded
 from ovenbird.model.errors import Problem, UserError
 

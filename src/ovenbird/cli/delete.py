@@ -7,7 +7,6 @@ from typing import Any
 
 import click
 
-from ovenbird.api.client import Client, path_to
 from ovenbird.cli.apply import APPLY_TIMEOUT_S
 from ovenbird.cli.changes import as_lines, summary
 from ovenbird.cli.declarations import FilesCommand, documents, files_option
@@ -15,6 +14,7 @@ from ovenbird.cli.force import force_option
 from ovenbird.cli.kinds import named, objects_argument
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
+from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Refused
 
 Wanted = Sequence[tuple[str, str]]

@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from ovenbird.api.client import Client, path_to
 from ovenbird.cli.kinds import named, objects_argument
 from ovenbird.cli.output import emit, outline, output_option, scalar
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.workloads import described_port
+from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import OvenbirdError
 
 COUNTERS_S = 40.0

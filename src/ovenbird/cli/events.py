@@ -63,7 +63,7 @@ def events(servers: Servers, since_s: int | None, last: int, follow: bool, outpu
 
 def _followed(servers: Servers, since_ms: int, last: int) -> Iterator[dict[str, Any]]:
     """Yield the latest events, oldest first, and then each that comes."""
-    from ovenbird.api.following import LATE_MS, follow
+    from ovenbird.client.following import LATE_MS, follow
 
     client = servers.client()
     there = client.get("/v1/events", query={"since_ms": str(since_ms)})["events"]

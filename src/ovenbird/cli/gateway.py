@@ -11,12 +11,12 @@ from typing import Any, TypeVar
 
 import click
 
-from ovenbird.api.client import Client, path_to
 from ovenbird.cli.completion import complete_gateways, complete_kind
 from ovenbird.cli.fitting import WIDE, fitted, wide_output_option
 from ovenbird.cli.output import ago, emit, output_option, say, table
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
+from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Timeout
 from ovenbird.model.problems import first_few
 

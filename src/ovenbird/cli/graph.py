@@ -10,10 +10,10 @@ from typing import Any
 
 import click
 
-from ovenbird.api.client import path_to
 from ovenbird.cli.graph_svg import svg
 from ovenbird.cli.output import output_option
 from ovenbird.cli.servers import Servers
+from ovenbird.client.client import path_to
 
 FORMS = ("mermaid", "svg", "dot", "json")
 MOST_PORTS = 8

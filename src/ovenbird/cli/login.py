@@ -61,8 +61,8 @@ def _entered(told: Login) -> contexts.Context:
     import hashlib
     import ssl
 
-    from ovenbird.api.client import Client
-    from ovenbird.api.elsewhere import Elsewhere
+    from ovenbird.client.client import Client
+    from ovenbird.client.elsewhere import Elsewhere
 
     def known(trusted: str) -> str:
         """Return those of an authority's certificates that the token names."""

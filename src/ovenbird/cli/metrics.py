@@ -7,9 +7,9 @@ from pathlib import Path
 
 import click
 
-from ovenbird.api.client import Client
 from ovenbird.cli.output import emit
 from ovenbird.cli.servers import Servers
+from ovenbird.client.client import Client
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
 

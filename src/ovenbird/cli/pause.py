@@ -8,10 +8,10 @@ from typing import Any
 
 import click
 
-from ovenbird.api.client import path_to
 from ovenbird.cli.events import Span
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
+from ovenbird.client.client import path_to
 
 
 @click.command(epilog='Example: ovenbird pause --for 30m --reason "new switch in rack 2"')

@@ -7,7 +7,6 @@ from typing import Any
 
 import click
 
-from ovenbird.api.client import Client, path_to
 from ovenbird.cli.completion import complete_attached, complete_hosts, complete_kind
 from ovenbird.cli.fitting import WIDE, fitted, wide_output_option
 from ovenbird.cli.force import force_option
@@ -18,6 +17,7 @@ from ovenbird.cli.port_flows import wait_flows
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
 from ovenbird.cli.workloads import guests, rows_of, workload_of, workloads
+from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Timeout, UserError
 
 POLL_S = 0.2

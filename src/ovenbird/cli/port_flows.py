@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from ovenbird.api.client import Client, path_to
 from ovenbird.cli.output import say
 from ovenbird.cli.wait import wait_for
+from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Timeout
 
 POLL_S = 0.1

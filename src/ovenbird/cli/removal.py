@@ -11,7 +11,7 @@ from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.model.problems import first_few
 
 if TYPE_CHECKING:
-    from ovenbird.api.client import Client
+    from ovenbird.client.client import Client
 
 REMOVE_TIMEOUT_S = 70.0
 GONE_TIMEOUT_S = 90.0

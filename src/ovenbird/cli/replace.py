@@ -24,7 +24,7 @@ from ovenbird.model.errors import OvenbirdError, Refused, Timeout, Unavailable, 
 from ovenbird.model.explain import did_you_mean
 
 if TYPE_CHECKING:
-    from ovenbird.api.client import Client
+    from ovenbird.client.client import Client
 
 VALID_S = 24 * 3600
 DATABASES = 3

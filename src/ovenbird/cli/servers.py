@@ -16,7 +16,7 @@ from ovenbird.cli.output import say
 from ovenbird.model.errors import Unavailable, UserError
 
 if TYPE_CHECKING:
-    from ovenbird.api.client import Client, Server
+    from ovenbird.client.client import Client, Server
 
 LOCAL_SOCKET = Path("/run/ovenbird/api.sock")
 

@@ -6,8 +6,8 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from ovenbird.api.client import Client
 from ovenbird.cli.output import say
+from ovenbird.client.client import Client
 from ovenbird.model.errors import Timeout, Unavailable
 
 STEP_TIMEOUT_S = 200.0

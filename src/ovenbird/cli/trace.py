@@ -7,13 +7,13 @@ from typing import Any
 
 import click
 
-from ovenbird.api.client import path_to
 from ovenbird.cli.completion import complete_kind
 from ovenbird.cli.fitting import fitted
 from ovenbird.cli.kinds import kind_of
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
+from ovenbird.client.client import path_to
 from ovenbird.model.errors import Degraded, Down, UserError
 
 ASK_TIMEOUT_S = 60.0

@@ -9,12 +9,12 @@ from typing import Any
 
 import click
 
-from ovenbird.api.client import path_to
 from ovenbird.cli.completion import complete_kind
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.wait import finish, wait_until
 from ovenbird.cli.words import WORD
+from ovenbird.client.client import path_to
 from ovenbird.model.errors import OvenbirdError, Timeout, Unavailable, UserError
 
 READY_TIMEOUT_S = 600.0

@@ -8,10 +8,10 @@ from typing import Any
 
 import click
 
-from ovenbird.api.client import Client
 from ovenbird.cli.output import emit, output_option, table
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.status import ask
+from ovenbird.client.client import Client
 from ovenbird.model.errors import Degraded, OvenbirdError, Problem, Timeout, Unavailable, UserError
 
 ANSWER_MARGIN_S = 10.0

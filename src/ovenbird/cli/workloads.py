@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from ovenbird.api.client import Client, path_to
 from ovenbird.cli.output import say
+from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import OvenbirdError
 
 

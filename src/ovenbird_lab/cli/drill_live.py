@@ -51,7 +51,7 @@ def run_live(
 
 
 def _once(host: LiveHost, drill: Drill, flows: Sequence[Stream], gateway: str, seed: int, reports: Path) -> Finished:
-    from ovenbird.api.client import Client
+    from ovenbird.client.client import Client
     from ovenbird_lab.drill.judge.judge import judge
     from ovenbird_lab.drill.live.run import run
     from ovenbird_lab.drill.report.report import folder_name, write_report

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.cluster_file import render_cluster
 from ovenbird.model.errors import Timeout, Unavailable

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from tests.core.drill.test_invariants import event, holds, run, write
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import Bug, OvenbirdError, Refused, Timeout, Unavailable, UserError
 from ovenbird_lab.drill.judge.invariants import check

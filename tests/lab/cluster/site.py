@@ -26,7 +26,7 @@ from typing import Any
 from tests.faces.command import Done, ovenbird
 from tests.waiting import eventually_sync
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird_lab.drill.run.setup import change_controller
 from ovenbird_lab.lab.lab import Lab

@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout, Unavailable, UserError
 from ovenbird_lab.drill.record.outage import Record

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird_lab.lab.lab import Lab
 
 
 class LabApi:
-    """Asks the central nodes that are on, as `ovenbird.api.client.Client` does."""
+    """Asks the central nodes that are on, as `ovenbird.client.client.Client` does."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab

@@ -9,7 +9,7 @@ import time
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
-from ovenbird.api.client import Client
+from ovenbird.client.client import Client
 from ovenbird.model.cluster import Cluster, Database, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.faults.fault import Fault

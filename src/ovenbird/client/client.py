@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from ovenbird.api.elsewhere import Elsewhere
+from ovenbird.client.elsewhere import Elsewhere
 from ovenbird.model.errors import Bug, OvenbirdError, Timeout, Unavailable, UserError, from_json
 
 CONNECT_TIMEOUT_S = 2.0

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from ovenbird.api.client import Client, Server, connection_to, decoded
+from ovenbird.client.client import Client, Server, connection_to, decoded
 from ovenbird.model.errors import OvenbirdError, Unavailable
 
 PATH = "/v1/events/stream"

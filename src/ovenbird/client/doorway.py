@@ -16,8 +16,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Protocol
 from urllib.parse import parse_qs, urlsplit
 
-from ovenbird.api.client import Server, connection_to
-from ovenbird.api.elsewhere import CUT_OFF
+from ovenbird.client.client import Server, connection_to
+from ovenbird.client.elsewhere import CUT_OFF
 from ovenbird.model.errors import OvenbirdError, Unavailable
 
 ADDRESS = "127.0.0.1"

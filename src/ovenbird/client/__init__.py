@@ -1,0 +1,1 @@
+"""Clients of the HTTP API, for the CLI and the drills."""
