@@ -296,11 +296,12 @@ def _own_address(databases: str, address: str, host_address: str) -> tuple[str, 
 
 
 def _found(name: str, address: str, option: str, uplinks: dict[str, str]) -> ThisHost:
-    from ovenbird.join.this_host import bad_host, look
+    from ovenbird.join.this_host import look
+    from ovenbird.model.preflight import preflight_error
 
     host, problems = look(name, address, uplinks, option)
     if host is None:
-        raise bad_host(problems)
+        raise preflight_error(problems)
     return host
 
 

@@ -14,11 +14,12 @@ from ovenbird.join.distribution import installs_packages, is_tested, os_release
 from ovenbird.join.enter import check_way, first_cluster
 from ovenbird.join.firewall import check_host, check_witness
 from ovenbird.join.knock import Door
-from ovenbird.join.this_host import ThisHost, bad_host
+from ovenbird.join.this_host import ThisHost
 from ovenbird.join.token import Token
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, Unavailable, UserError
 from ovenbird.model.layout import Layout
+from ovenbird.model.preflight import preflight_error
 from ovenbird.pacemaker.look import own_addresses
 from ovenbird.plan.firewall.findings import Finding, Severity
 from ovenbird.plan.pacemaker.site import site_on
@@ -105,7 +106,7 @@ class Preflight:
             if finding not in refused:
                 self._warn_of(finding)
         if problems := [*others, *(Problem(message=finding.message, hint=finding.hint) for finding in refused)]:
-            error = bad_host(problems)
+            error = preflight_error(problems)
             if commands := [command for finding in refused for command in finding.commands]:
                 can_ignore = all(finding.severity is Severity.BLOCKER for finding in refused)
                 otherwise = " (or add --ignore-firewall)" if can_ignore else ""
@@ -142,4 +143,4 @@ def _check_virtual_ip(cluster: Cluster) -> None:
     try:
         site_on(cluster, asyncio.run(own_addresses()))
     except UserError as error:
-        raise bad_host([Problem(message=error.message, hint=error.hint)]) from None
+        raise preflight_error([Problem(message=error.message, hint=error.hint)]) from None

@@ -11,12 +11,12 @@ from ovenbird.join.authority import new_key, request
 from ovenbird.join.key_files import write_public, write_secret
 from ovenbird.join.knock import Door, clock_problem
 from ovenbird.join.renewal import first_keys, take
-from ovenbird.join.this_host import bad_host
 from ovenbird.join.token import Token
 from ovenbird.model.cluster import KEY_FILES, Cluster, Host
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
+from ovenbird.model.preflight import preflight_error
 from ovenbird.plan.cluster.encryption import Offer, is_same
 from ovenbird.process.own_secrets import restrict_old_files
 
@@ -44,7 +44,7 @@ def follow(cluster: Cluster, host: Host, layout: Layout, offer: Offer) -> None:
         Token(cluster=cluster.name, host=host.name, doors=(offer.address,), authority=offer.authority, secret="")
     )
     if problem := clock_problem(float(door.greet()["time_s"])):
-        raise bad_host([problem])
+        raise preflight_error([problem])
     key_file = layout.keys / KEY_FILES[2]
     if not key_file.exists():  # who has asked once must show the same key again
         write_secret(key_file, new_key())

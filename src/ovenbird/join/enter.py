@@ -22,11 +22,12 @@ from ovenbird.join.key_files import (
 )
 from ovenbird.join.knock import Door, clock_problem
 from ovenbird.join.renewal import first_keys
-from ovenbird.join.this_host import ThisHost, bad_host, obstacles
+from ovenbird.join.this_host import ThisHost, obstacles
 from ovenbird.model.cluster import KEY_FILES, Access, Cluster, Host, Role
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.layout import Layout
+from ovenbird.model.preflight import preflight_error
 
 _HEADERS_BYTES = 28
 """Of an IPv4 packet that ping(8) sends."""
@@ -63,13 +64,13 @@ def first_cluster(
     `backups`: settings of active-backup databases.
     """
     if problems := list(obstacles(host, layout, coming)):
-        raise bad_host(problems)
+        raise preflight_error(problems)
     own = Host(name=host.name, address=host.address, roles=frozenset(roles), uplinks=host.uplinks)
     cluster = Cluster(name=name, hosts=(own,), underlay_mtu=min(host.mtu, 9216), tls=str(layout.keys), **backups or {})
     try:
         return parse_cluster(render_cluster(cluster)).cluster  # by the rules of every description
     except UserError as error:
-        raise bad_host([replace(problem, file="", line=0) for problem in error.problems]) from None
+        raise preflight_error([replace(problem, file="", line=0) for problem in error.problems]) from None
 
 
 def begin(cluster: Cluster, layout: Layout, authority: Authority | None = None) -> None:
@@ -88,7 +89,7 @@ def check_way(door: Door, host: ThisHost, layout: Layout, coming: Collection[str
     told = door.greet()
     problems = [*obstacles(host, layout, coming), *_far(door, host, float(told["time_s"]), int(told["underlay_mtu"]))]
     if problems:
-        raise bad_host(problems)
+        raise preflight_error(problems)
 
 
 def enter(

@@ -33,12 +33,12 @@ from ovenbird.join.key_files import (
     write_secret,
 )
 from ovenbird.join.knock import Door, ask, clock_problem
-from ovenbird.join.this_host import bad_host
 from ovenbird.model.cluster import KEY_FILES, Cluster, Host
 from ovenbird.model.cluster_file import parse_cluster
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.facts import CertificateReport
 from ovenbird.model.layout import Layout
+from ovenbird.model.preflight import preflight_error
 from ovenbird.ovsdb.remotes import load_pair
 from ovenbird.plan.cluster.certificates import counts, ends
 
@@ -182,7 +182,7 @@ def come_back(door: Door, layout: Layout) -> Cluster:
     """
     told, keys = door.greet(), layout.keys
     if problem := clock_problem(float(told["time_s"])):
-        raise bad_host([problem])
+        raise preflight_error([problem])
     try:
         key = (keys / KEY_FILES[2]).read_text("ascii")
         request(key, door.token.host)

@@ -20,8 +20,8 @@ from pathlib import Path
 from ovenbird.join import programs
 from ovenbird.join.distribution import installs_packages
 from ovenbird.join.key_files import write_program, write_public
-from ovenbird.join.this_host import bad_host
 from ovenbird.model.errors import Problem, Refused, Unavailable
+from ovenbird.model.preflight import preflight_error
 from ovenbird.model.problems import first_few
 from ovenbird.process.unit import unit_of
 
@@ -85,7 +85,7 @@ def lacking() -> Lack:
         units=tuple(unit for unit in started_at_boot(wanted) if not any(UNITS.glob(f"*.wants/{unit}"))),
     )
     if lack and (problems := [*programs.problems_with([programs.SYSTEMD]), *misfits(Path(sys.prefix))]):
-        raise bad_host(problems)
+        raise preflight_error(problems)
     return lack
 
 
@@ -190,7 +190,7 @@ def misfits(installation: Path) -> Iterator[Problem]:
 
 def _must_be_root() -> None:
     if os.geteuid() != 0:
-        raise bad_host([Problem(message="only root may do this", hint="sudo")])
+        raise preflight_error([Problem(message="only root may do this", hint="sudo")])
 
 
 def _user(uid: int) -> str:
@@ -244,7 +244,7 @@ def _write(texts: Mapping[Path, str]) -> None:
 def install(packages: tuple[str, ...]) -> None:
     """Install packages of the distribution. Configuration that lies there already stays."""
     if not programs.is_installed("apt-get"):
-        raise bad_host([programs.not_installed(programs.absent(packages))])
+        raise preflight_error([programs.not_installed(programs.absent(packages))])
     options = ("--option", "DPkg::Lock::Timeout=300", "--option", "DPkg::Options::=--force-confold")
     words = ("apt-get", "install", "--yes", "--no-install-recommends", *options, *packages)
     if _apt(*words).returncode == 0:

@@ -158,9 +158,3 @@ def _asked(*words: str) -> Any:
         return json.loads(done.stdout or "[]")
     except (OSError, subprocess.SubprocessError, ValueError) as error:
         raise UserError(f"`{' '.join(words)[:80]}` failed: {error}", subject=words[0]) from error
-
-
-def bad_host(problems: list[Problem]) -> UserError:
-    """Return the error that names everything that is wrong with a host."""
-    count = f"{len(problems)} things are" if len(problems) > 1 else "one thing is"
-    return UserError(f"{count} in the way; nothing was changed", code="unfit_host", problems=problems)

@@ -10,8 +10,8 @@ import shutil
 from collections.abc import Iterator
 
 from ovenbird.join.system_part import install
-from ovenbird.join.this_host import bad_host
 from ovenbird.model.errors import Down, Problem, Refused
+from ovenbird.model.preflight import preflight_error
 from ovenbird.pacemaker.cib import put_fence, take_fence
 from ovenbird.pacemaker.host import is_others
 from ovenbird.plan.pacemaker.fences import IPMI, Fence, packages_of
@@ -46,7 +46,7 @@ async def unfence(site: Site, own: str, host: str) -> bool:
 def _check(site: Site, own: str, host: str, *, agent: str) -> None:
     """Raise what is in the way; `agent`: "" when a fence is to be taken away."""
     if problems := list(_obstacles(site, own, host, agent=agent)):
-        raise bad_host(problems)
+        raise preflight_error(problems)
     if is_others():
         raise Refused(
             "this host's Pacemaker was set up by others, and so are its fences",
@@ -78,7 +78,7 @@ async def _ask(wanted: Fence) -> None:
     program = _path_of(wanted.agent)
     if program is None:
         hint = f"`ls /usr/sbin/fence_*` has all; {IPMI} is the usual one"
-        raise bad_host([Problem(message=f"there is no fence agent {wanted.agent}", hint=hint)])
+        raise preflight_error([Problem(message=f"there is no fence agent {wanted.agent}", hint=hint)])
     told = "".join(f"{key}={value}\n" for key, value in {**wanted.options, "action": "status"}.items())
     try:
         await run(program, stdin=told, timeout_s=ASK_S, env={"PYTHONWARNINGS": "ignore"})
