@@ -24,10 +24,10 @@ from tests.lab.prometheus import asked, configure, prometheus
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.join.authority import Authority, new_key, request
-from ovenbird.join.key_files import write_host
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Unavailable
+from ovenbird.pki.authority import Authority, new_key, request
+from ovenbird.pki.key_files import write_host
 from ovenbird.process.keys import tls_options
 from ovenbird_lab.lab.faults import KINDS, heal
 from ovenbird_lab.lab.lab import Lab, remove

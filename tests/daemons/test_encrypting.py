@@ -19,10 +19,10 @@ pytestmark = pytest.mark.daemons
 FOLLOW = """
 import sys
 from pathlib import Path
-from ovenbird.join.authority import new_key, request
-from ovenbird.join.knock import Door
-from ovenbird.join.token import Token
-from ovenbird.join.authority import fingerprint
+from ovenbird.pki.authority import new_key, request
+from ovenbird.pki.knock import Door
+from ovenbird.pki.token import Token
+from ovenbird.pki.authority import fingerprint
 name, authority = sys.argv[1], Path(sys.argv[2]).read_text()
 door = Door(Token(cluster="site", host=name, doors=("127.8.0.1",), authority=fingerprint(authority), secret=""))
 door.greet()

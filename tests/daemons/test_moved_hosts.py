@@ -13,19 +13,19 @@ from tests.daemons.site import Site
 from tests.faces.command import PROGRAM, Done, ovenbird
 from tests.waiting import eventually, eventually_sync
 
-from ovenbird.join.authority import Authority, new_key, request
-from ovenbird.join.key_files import write_authority, write_host
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.ovsdb import Client, Transaction, unixctl
+from ovenbird.pki.authority import Authority, new_key, request
+from ovenbird.pki.key_files import write_authority, write_host
 
 pytestmark = pytest.mark.daemons
 JOIN = """
 import sys
 from pathlib import Path
 from ovenbird.join.enter import enter
-from ovenbird.join.knock import Door
+from ovenbird.pki.knock import Door
 from ovenbird.join.this_host import ThisHost
-from ovenbird.join.token import read_token
+from ovenbird.pki.token import read_token
 from ovenbird.model.cluster import Role
 from ovenbird.model.layout import Layout
 word, name, address, root = sys.argv[1:]

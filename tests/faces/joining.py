@@ -20,16 +20,16 @@ from tests.waiting import eventually_sync
 
 from ovenbird.api.hosts import limits
 from ovenbird.client.client import Client
-from ovenbird.join.authority import Authority
 from ovenbird.join.enter import enter
-from ovenbird.join.knock import Door, ask
-from ovenbird.join.renewal import first_keys, look
 from ovenbird.join.this_host import ThisHost
-from ovenbird.join.token import Token, read_token
 from ovenbird.model.cluster import DOOR_PORT, KEY_FILES, Cluster, Database, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.layout import Layout
+from ovenbird.pki.authority import Authority
+from ovenbird.pki.knock import Door, ask
+from ovenbird.pki.renewal import first_keys, look
+from ovenbird.pki.token import Token, read_token
 from ovenbird.plan.declared.rows import row_uuid
 
 

@@ -17,11 +17,11 @@ from tests.faces.command import ovenbird
 
 from ovenbird.agent.log_sending import MOST_PACKED, packed_logs
 from ovenbird.cli.bundle_contents import LOG_BYTES
-from ovenbird.join.login import Login
-from ovenbird.join.token import Token
 from ovenbird.model.cluster_file import render_cluster
 from ovenbird.model.layout import Layout
 from ovenbird.model.log_requests import MOST_TEXT, unpack
+from ovenbird.pki.login import Login
+from ovenbird.pki.token import Token
 
 PASSWORD = 'it\'s "so" sécret'
 MONITOR = "5f0c1e77b2ab4a3d"

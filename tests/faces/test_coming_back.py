@@ -14,14 +14,14 @@ from tests.waiting import eventually
 
 from ovenbird.api.hosts.door import make_door
 from ovenbird.api.server import serve_tls
-from ovenbird.join.authority import Authority, fingerprint
-from ovenbird.join.key_files import write_authority
-from ovenbird.join.knock import Door
-from ovenbird.join.renewal import is_certified
-from ovenbird.join.token import Token
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.layout import Layout
+from ovenbird.pki.authority import Authority, fingerprint
+from ovenbird.pki.key_files import write_authority
+from ovenbird.pki.knock import Door
+from ovenbird.pki.renewal import is_certified
+from ovenbird.pki.token import Token
 
 
 def host(root: Path, name: str, authority: Authority) -> Layout:

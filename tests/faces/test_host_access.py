@@ -22,15 +22,15 @@ from ovenbird.api import boundary
 from ovenbird.api.hosts import limits
 from ovenbird.api.rates import Rates
 from ovenbird.controller.declared import joins
-from ovenbird.join import authority
-from ovenbird.join.authority import join_id_of, new_key, request
-from ovenbird.join.key_files import AUTHORITY_KEY, write_host, write_public
-from ovenbird.join.knock import Door
-from ovenbird.join.login import read_login
-from ovenbird.join.renewal import come_back, look, renew, told
-from ovenbird.join.token import Token, hidden, new_secret, read_token
 from ovenbird.model.cluster import DOOR_PORT, Cluster
 from ovenbird.model.layout import Layout
+from ovenbird.pki import authority
+from ovenbird.pki.authority import join_id_of, new_key, request
+from ovenbird.pki.key_files import AUTHORITY_KEY, write_host, write_public
+from ovenbird.pki.knock import Door
+from ovenbird.pki.login import read_login
+from ovenbird.pki.renewal import come_back, look, renew, told
+from ovenbird.pki.token import Token, hidden, new_secret, read_token
 
 
 @pytest.fixture(scope="module")

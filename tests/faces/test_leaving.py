@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 from tests.faces.joining import joinable
 
-from ovenbird.join.authority import Authority, new_key, request
-from ovenbird.join.key_files import write_host
 from ovenbird.model.cluster import DOOR_PORT, KEY_FILES
+from ovenbird.pki.authority import Authority, new_key, request
+from ovenbird.pki.key_files import write_host
 
 
 def write_keys(directory: Path, authority: Authority, host: str, address: str) -> Path:

@@ -22,8 +22,8 @@ from ovenbird.api.outside import outside_app
 from ovenbird.api.server import load_monitors, serve_tls
 from ovenbird.client.client import Client
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.authority import Authority
 from ovenbird.model.cluster import DOOR_PORT, KEY_FILES, Database
+from ovenbird.pki.authority import Authority
 
 ROUTER = """\
 kind: ExternalNetwork

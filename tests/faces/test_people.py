@@ -35,10 +35,10 @@ from ovenbird.api.outside import outside_app
 from ovenbird.api.status import StatusReporter
 from ovenbird.client.client import Client
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.authority import Authority
-from ovenbird.join.key_files import write_host
-from ovenbird.join.login import read_login
 from ovenbird.model.cluster import DOOR_PORT, KEY_FILES
+from ovenbird.pki.authority import Authority
+from ovenbird.pki.key_files import write_host
+from ovenbird.pki.login import read_login
 
 NETWORK = "kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"
 NOBODY = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.9"

@@ -21,9 +21,9 @@ from tests.hosts.wires import UNDERLAY, Wires
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.join.authority import new_key, request
-from ovenbird.join.key_files import read_authority, write_host
 from ovenbird.model.errors import Timeout, Unavailable
+from ovenbird.pki.authority import new_key, request
+from ovenbird.pki.key_files import read_authority, write_host
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
 

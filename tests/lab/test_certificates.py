@@ -31,10 +31,10 @@ from tests.lab.test_joining import (
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.join.authority import Authority, new_key, read_certificate, request
-from ovenbird.join.key_files import read_authority, write_host
-from ovenbird.join.token import read_token
 from ovenbird.model.cluster import Database
+from ovenbird.pki.authority import Authority, new_key, read_certificate, request
+from ovenbird.pki.key_files import read_authority, write_host
+from ovenbird.pki.token import read_token
 from ovenbird.plan.cluster.certificates import DAY_S
 from ovenbird.process.schemas import SCHEMAS
 from ovenbird_lab.lab.lab import Lab, remove

@@ -12,12 +12,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.core.join.test_own_authority import RSA_KEY, pem, site
+from tests.core.pki.test_own_authority import RSA_KEY, pem, site
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.join.authority import Authority, new_key, request
-from ovenbird.join.key_files import write_host
+from ovenbird.pki.authority import Authority, new_key, request
+from ovenbird.pki.key_files import write_host
 from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node, restart_agent, start_agent

@@ -10,11 +10,11 @@ import logging
 from collections.abc import Iterator, Mapping
 
 from ovenbird.agent.identity import source_to
-from ovenbird.join.key_files import write_public
 from ovenbird.model.cluster import Access, Cluster, Database, Host
 from ovenbird.model.facts import AccessReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError, probe_server
+from ovenbird.pki.key_files import write_public
 from ovenbird.plan.cluster.access import access_of, later
 from ovenbird.process.keys import tls_of
 

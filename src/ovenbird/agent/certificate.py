@@ -14,13 +14,13 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from ovenbird.join.key_files import AUTHORITY_KEY
-from ovenbird.join.renewal import holds_key, look, renew
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import CertificateReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError, unixctl
+from ovenbird.pki.key_files import AUTHORITY_KEY
+from ovenbird.pki.renewal import holds_key, look, renew
 from ovenbird.plan.cluster.certificates import course_of, cure, ends, is_late, left_s, ordered, source_of, why_renew
 
 CERTIFICATE_RENEWED = "certificate.renewed"

@@ -17,8 +17,6 @@ from ovenbird.central.port_filter import open_ports
 from ovenbird.central.retiring import retiring
 from ovenbird.host.chassis.daemons import ovn_controller
 from ovenbird.join.encrypted import goes_by_file
-from ovenbird.join.key_files import delete_authority_key, write_secret
-from ovenbird.join.renewal import told
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.cluster_file import ClusterFile, parse_cluster, render_cluster
 from ovenbird.model.declared_cluster import cluster_of
@@ -27,6 +25,8 @@ from ovenbird.model.errors import OvenbirdError, Timeout, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import KINDS, Key, Spec
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
+from ovenbird.pki.key_files import delete_authority_key, write_secret
+from ovenbird.pki.renewal import told
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.process import daemon
 from ovenbird.process.keys import tls_of

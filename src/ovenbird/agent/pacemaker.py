@@ -6,13 +6,13 @@ import asyncio
 import time
 from pathlib import Path
 
-from ovenbird.join.renewal import of_corosync
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import Refused, Unavailable
 from ovenbird.pacemaker.cib import settle
 from ovenbird.pacemaker.host import CONF, bring, forget, is_others
 from ovenbird.pacemaker.look import look, own_addresses
 from ovenbird.pacemaker.shared import Shared, read_shared
+from ovenbird.pki.renewal import of_corosync
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.pacemaker.site import site_on
 from ovenbird.plan.pacemaker.theirs import check_theirs

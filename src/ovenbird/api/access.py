@@ -18,14 +18,14 @@ from ovenbird.controller.declared import access
 from ovenbird.controller.declared.journal import asker
 from ovenbird.controller.declared.records import AccessRecord
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.authority import fingerprint, parts
-from ovenbird.join.login import Login
-from ovenbird.join.token import hidden, new_secret
 from ovenbird.model.access import Role
 from ovenbird.model.cluster import KEY_FILES, Cluster
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.explain import did_you_mean, name_hint
 from ovenbird.model.names import NAME_PATTERN
+from ovenbird.pki.authority import fingerprint, parts
+from ovenbird.pki.login import Login
+from ovenbird.pki.token import hidden, new_secret
 
 READ_S = 10.0
 READY_S = 4.0

@@ -35,9 +35,9 @@ from ovenbird.client.elsewhere import MARK
 from ovenbird.controller.declared.journal import Asker, asker
 from ovenbird.controller.declared.records import AccessRecord
 from ovenbird.controller.declared.store import Store
-from ovenbird.join.token import hidden
 from ovenbird.model.access import Role
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
+from ovenbird.pki.token import hidden
 
 ACCESS_REFUSED = "access.refused"
 PERSONS_RATE, PERSONS_BURST = 20.0, 100

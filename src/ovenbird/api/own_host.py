@@ -9,9 +9,9 @@ from pathlib import Path
 
 from ovenbird.central.backups import Backups
 from ovenbird.central.room import free_bytes
-from ovenbird.join.authority import read_certificate
 from ovenbird.model.cluster import KEY_FILES, Cluster, Database
 from ovenbird.model.layout import Layout
+from ovenbird.pki.authority import read_certificate
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

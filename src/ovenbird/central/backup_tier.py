@@ -22,7 +22,6 @@ from ovenbird.central.port_filter import PortFilter
 from ovenbird.central.server import make_file, server_spec
 from ovenbird.central.succession import Peers, Succession
 from ovenbird.central.tier import OVNS, PERMISSION_USED
-from ovenbird.join.key_files import write_public
 from ovenbird.join.system_part import OCF_AGENT
 from ovenbird.model.cluster import Cluster, Database, Host, bracketed
 from ovenbird.model.errors import OvenbirdError, Refused
@@ -30,6 +29,7 @@ from ovenbird.model.facts import MEMBER, MemberReport
 from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.pki.key_files import write_public
 from ovenbird.plan.cluster.succession import Term, read_term
 from ovenbird.process import daemon, precedence
 from ovenbird.process.command import run

@@ -17,13 +17,13 @@ from pathlib import Path
 from ovenbird.central.backup_tier import guard_spec
 from ovenbird.central.member import Member
 from ovenbird.central.server import COPY_S, server_spec, standalone_copy
-from ovenbird.join.key_files import write_public
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError, probe_server
 from ovenbird.pacemaker import host as pacemaker
 from ovenbird.pacemaker.cib import clear
+from ovenbird.pki.key_files import write_public
 from ovenbird.plan.cluster.database_model import RAFT, with_model
 from ovenbird.plan.cluster.succession import Term
 from ovenbird.process import daemon

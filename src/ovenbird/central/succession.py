@@ -18,11 +18,11 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Protocol
 
-from ovenbird.join.key_files import write_public
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
+from ovenbird.pki.key_files import write_public
 from ovenbird.plan.cluster.succession import (
     Seen,
     Standing,

@@ -29,7 +29,7 @@ def given_authority(ca_cert: Path | None, ca_key: Path | None) -> dict[str, str]
         return {}
     if ca_cert is None or ca_key is None:
         raise UserError("an own authority is a certificate and its key", hint="give both --ca-cert and --ca-key")
-    from ovenbird.join.own_authority import read_own
+    from ovenbird.pki.own_authority import read_own
 
     certificate, key = read_own(ca_cert, ca_key)
     return {"certificate": certificate, "key": key}

@@ -17,11 +17,11 @@ from ovenbird.model.errors import Problem, UserError
 
 if TYPE_CHECKING:
     from ovenbird.cli.preflight import Preflight
-    from ovenbird.join.authority import Authority
     from ovenbird.join.system_part import Lack
     from ovenbird.join.this_host import ThisHost
-    from ovenbird.join.token import Token
     from ovenbird.model.cluster import Cluster, Role
+    from ovenbird.pki.authority import Authority
+    from ovenbird.pki.token import Token
 
 UP_S = 90.0
 """Databases, controller and switch of a slow host are up by then."""
@@ -198,12 +198,12 @@ def join(
     may be repeated. A host of the cluster whose certificate has expired gets a new one, and keeps all that it has.
     """
     from ovenbird.join.enter import enter, known
-    from ovenbird.join.knock import Door
-    from ovenbird.join.renewal import come_back, is_certified
     from ovenbird.join.system_part import lacking
     from ovenbird.model.cluster import Role
     from ovenbird.model.errors import Refused
     from ovenbird.model.layout import Layout
+    from ovenbird.pki.knock import Door
+    from ovenbird.pki.renewal import come_back, is_certified
 
     layout, invited = Layout(), _host_token(token, roles)
     preflight = _preflight(ignore_firewall=ignore_firewall)
@@ -245,7 +245,7 @@ def join(
 
 def _host_token(text: str, roles: Sequence[str]) -> Token:
     """Read a token, and refuse what the cluster would refuse only after packages have been installed."""
-    from ovenbird.join.token import Purpose, read_token
+    from ovenbird.pki.token import Purpose, read_token
 
     token = read_token(text)
     token.scope.check(token.host, Purpose.HOST, roles)
@@ -280,7 +280,7 @@ def _keep_shared(told: Mapping[str, str]) -> None:
 
 
 def _own_authority(ca_cert: Path | None, ca_key: Path | None) -> Authority | None:
-    from ovenbird.join.own_authority import own_authority
+    from ovenbird.pki.own_authority import own_authority
 
     given = given_authority(ca_cert, ca_key)
     return own_authority(**given) if given else None

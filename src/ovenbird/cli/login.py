@@ -18,7 +18,7 @@ from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.names import NAME_PATTERN
 
 if TYPE_CHECKING:
-    from ovenbird.join.login import Login
+    from ovenbird.pki.login import Login
 
 STDIN = "-"
 ASK_TIMEOUT_S = 10.0
@@ -40,7 +40,7 @@ def login(servers: Servers, token: str, name: str, output: str) -> None:
     From then on all commands ask that cluster, unless --server, --lab or --context say otherwise, or this is a central
     host.
     """
-    from ovenbird.join.login import read_login
+    from ovenbird.pki.login import read_login
 
     if not token and sys.stdin.isatty():
         token = click.prompt("Token", hide_input=True, err=True)

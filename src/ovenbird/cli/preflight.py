@@ -13,14 +13,14 @@ from ovenbird.join.address_moves import move_problems
 from ovenbird.join.distribution import installs_packages, is_tested, os_release
 from ovenbird.join.enter import check_way, first_cluster
 from ovenbird.join.firewall import check_host, check_witness
-from ovenbird.join.knock import Door
 from ovenbird.join.this_host import ThisHost
-from ovenbird.join.token import Token
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, Unavailable, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.preflight import preflight_error
 from ovenbird.pacemaker.look import own_addresses
+from ovenbird.pki.knock import Door
+from ovenbird.pki.token import Token
 from ovenbird.plan.firewall.findings import Finding, Severity
 from ovenbird.plan.pacemaker.site import site_on
 

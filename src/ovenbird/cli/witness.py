@@ -12,7 +12,7 @@ from ovenbird.cli.output import emit, output_option
 from ovenbird.cli.words import WORD
 
 if TYPE_CHECKING:
-    from ovenbird.join.knock import Door
+    from ovenbird.pki.knock import Door
 
 
 @click.command(epilog="Example: ovenbird witness TOKEN")
@@ -34,8 +34,8 @@ def witness(token: str, address: str, ignore_firewall: bool, output: str) -> Non
     """
     from ovenbird.agent.identity import source_to
     from ovenbird.cli.preflight import Preflight
-    from ovenbird.join.knock import Door
-    from ovenbird.join.token import Purpose, read_token
+    from ovenbird.pki.knock import Door
+    from ovenbird.pki.token import Purpose, read_token
 
     door = Door(read_token(token))
     door.token.scope.check(door.token.host, Purpose.WITNESS)

@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ovenbird.join.authority import new_key, request
-from ovenbird.join.key_files import write_public, write_secret
-from ovenbird.join.knock import Door, clock_problem
-from ovenbird.join.renewal import first_keys, take
-from ovenbird.join.token import Token
 from ovenbird.model.cluster import KEY_FILES, Cluster, Host
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
 from ovenbird.model.preflight import preflight_error
+from ovenbird.pki.authority import new_key, request
+from ovenbird.pki.key_files import write_public, write_secret
+from ovenbird.pki.knock import Door, clock_problem
+from ovenbird.pki.renewal import first_keys, take
+from ovenbird.pki.token import Token
 from ovenbird.plan.cluster.encryption import Offer, is_same
 from ovenbird.process.own_secrets import restrict_old_files
 

@@ -11,23 +11,23 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.join.authority import Authority, new_key, request
 from ovenbird.join.encrypted import goes_by_file
-from ovenbird.join.key_files import (
-    AUTHORITY_KEY,
-    delete_authority_key,
-    write_host,
-    write_public,
-    write_secret,
-)
-from ovenbird.join.knock import Door, clock_problem
-from ovenbird.join.renewal import first_keys
 from ovenbird.join.this_host import ThisHost, obstacles
 from ovenbird.model.cluster import KEY_FILES, Access, Cluster, Host, Role
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.preflight import preflight_error
+from ovenbird.pki.authority import Authority, new_key, request
+from ovenbird.pki.key_files import (
+    AUTHORITY_KEY,
+    delete_authority_key,
+    write_host,
+    write_public,
+    write_secret,
+)
+from ovenbird.pki.knock import Door, clock_problem
+from ovenbird.pki.renewal import first_keys
 
 _HEADERS_BYTES = 28
 """Of an IPv4 packet that ping(8) sends."""

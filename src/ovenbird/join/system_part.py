@@ -19,10 +19,10 @@ from pathlib import Path
 
 from ovenbird.join import programs
 from ovenbird.join.distribution import installs_packages
-from ovenbird.join.key_files import write_program, write_public
 from ovenbird.model.errors import Problem, Refused, Unavailable
 from ovenbird.model.preflight import preflight_error
 from ovenbird.model.problems import first_few
+from ovenbird.pki.key_files import write_program, write_public
 from ovenbird.process.unit import unit_of
 
 PACKAGED = Path(__file__).parents[1] / "packaging"

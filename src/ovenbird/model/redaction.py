@@ -18,7 +18,7 @@ _KEY = re.compile(r"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?(?:-----END \1-----|\
 _END_OF_KEY = re.compile(r"\A.*?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)
 """Where a text begins within a key."""
 _TOKEN = re.compile(r"\bov[a-z]1-[\w-]+")
-"""Of hosts and of people, as `ovenbird.join.token` marks them."""
+"""Of hosts and of people, as `ovenbird.pki.token` marks them."""
 _BEARER = re.compile(r"(?i)\bbearer\s+(?P<value>[^\s\"',]+)")
 _WORDS = "|".join(sorted(SECRET_FIELDS))
 _LINE = re.compile(rf"(?im)^([ \t]*)(- )?[\w-]{{0,40}}(?:{_WORDS})[ \t]*:[ \t]+(?P<value>\S.*(?:\n+\1(?(2)  ) +\S.*)*)")

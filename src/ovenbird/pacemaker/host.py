@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from ovenbird.join.key_files import write_public
 from ovenbird.join.system_part import install, missing
 from ovenbird.model.errors import Refused
 from ovenbird.pacemaker import witness
 from ovenbird.pacemaker.shared import AUTHORITY, KEY, PROOF, WITNESS, Shared, write_shared
 from ovenbird.pacemaker.witness import DEVICE
+from ovenbird.pki.key_files import write_public
 from ovenbird.plan.pacemaker.ring import corosync_conf, is_nobodys, is_ours
 from ovenbird.plan.pacemaker.site import Site, check
 from ovenbird.process.command import CommandFailed, run

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
 
-from ovenbird.join.key_files import write_public, write_secret
+from ovenbird.pki.key_files import write_public, write_secret
 
 KEY = Path("/etc/corosync/authkey")
 WITNESS = Path("/etc/corosync/witness")

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from ovenbird.join.authority import AUTHORITY_LIFE, Authority, new_key, request
-from ovenbird.join.key_files import write_host
 from ovenbird.model.cluster import KEY_FILES
 from ovenbird.model.cluster_file import render_cluster
+from ovenbird.pki.authority import AUTHORITY_LIFE, Authority, new_key, request
+from ovenbird.pki.key_files import write_host
 from ovenbird_lab.lab.shape import OUTSIDE, LabSpec
 
 

@@ -7,10 +7,10 @@ import json
 import pytest
 
 from ovenbird.join.service import lacking
-from ovenbird.join.token import Token, new_secret, read_token
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.errors import UserError
 from ovenbird.model.facts import read_facts
+from ovenbird.pki.token import Token, new_secret, read_token
 
 MEMBERS = {name: {"status": "cluster member"} for name in ("nb", "sb", "ovenbird")}
 TOKEN = Token(cluster="blue", host="h2", doors=("10.0.0.1",), authority="ab" * 32, secret=new_secret())

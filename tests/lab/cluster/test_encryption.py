@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from tests.lab.cluster.site import Site
 
-from ovenbird.join.authority import Authority, new_key, request
-from ovenbird.join.key_files import write_host
 from ovenbird.model.cluster import Cluster, Database
+from ovenbird.pki.authority import Authority, new_key, request
+from ovenbird.pki.key_files import write_host
 
 pytestmark = pytest.mark.lab
 

@@ -29,10 +29,6 @@ from ovenbird.controller.declared import invitations, joins, proposals
 from ovenbird.controller.declared.journal import Asker, asker
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.authority import Authority, public_half
-from ovenbird.join.key_files import AUTHORITY_KEY, read_authority
-from ovenbird.join.renewal import FORGET
-from ovenbird.join.token import Purpose, Scope, hidden
 from ovenbird.model.cluster import KEY_FILES, Cluster, Role
 from ovenbird.model.cluster import Host as Declared
 from ovenbird.model.cluster_file import render_cluster
@@ -43,6 +39,10 @@ from ovenbird.model.explain import explain
 from ovenbird.model.objects import Cluster as Settings
 from ovenbird.model.objects import Host, Key
 from ovenbird.pacemaker.shared import read_shared
+from ovenbird.pki.authority import Authority, public_half
+from ovenbird.pki.key_files import AUTHORITY_KEY, read_authority
+from ovenbird.pki.renewal import FORGET
+from ovenbird.pki.token import Purpose, Scope, hidden
 
 HOST_JOINED = "host.joined"
 HOST_CERTIFIED = "host.certified"

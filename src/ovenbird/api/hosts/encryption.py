@@ -27,15 +27,15 @@ from ovenbird.controller.declared.invitations import invite
 from ovenbird.controller.declared.orders import put_mark
 from ovenbird.controller.declared.records import InvitationRecord
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.authority import fingerprint
 from ovenbird.join.encrypted import begin, goes_by_file
-from ovenbird.join.token import hidden, new_secret
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.declared_cluster import objects_of
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import Key
+from ovenbird.pki.authority import fingerprint
+from ovenbird.pki.token import hidden, new_secret
 from ovenbird.plan.cluster.encryption import (
     MARK,
     Certify,

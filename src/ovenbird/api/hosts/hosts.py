@@ -28,8 +28,6 @@ from ovenbird.controller.declared.invitations import invite
 from ovenbird.controller.declared.records import InvitationRecord
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.authority import fingerprint
-from ovenbird.join.token import Purpose, Scope, Token, hidden
 from ovenbird.model.cluster import Database, Host, Role
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import OvenbirdError, Problem, Refused, Timeout, Unavailable, UserError
@@ -38,6 +36,8 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.objects import Host as DeclaredHost
 from ovenbird.ovsdb import OvsdbError, Transaction, unixctl
+from ovenbird.pki.authority import fingerprint
+from ovenbird.pki.token import Purpose, Scope, Token, hidden
 from ovenbird.plan.cluster.hearsay import FRESH_S
 from ovenbird.plan.cluster.observation import MemberState
 from ovenbird.plan.cluster.quorum import Life, Seat, Step, has_quorum, living, majority, remedy

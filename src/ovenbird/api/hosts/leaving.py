@@ -26,11 +26,11 @@ from ovenbird.controller.declared.unpacking import unpack_first
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.key_files import read_authority
 from ovenbird.model.errors import Refused, Timeout
 from ovenbird.model.objects import Host, Key
 from ovenbird.model.removed_hosts import MARK, with_removed
 from ovenbird.ovsdb import Transaction
+from ovenbird.pki.key_files import read_authority
 from ovenbird.plan.cluster.cutting_off import removal_refusal
 from ovenbird.plan.declared.rows import row_uuid
 

@@ -34,11 +34,11 @@ from ovenbird.api.hosts.door import signing
 from ovenbird.controller.declared import invitations
 from ovenbird.controller.declared.orders import put_mark
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.authority import Authority, are_pair, read_certificate
-from ovenbird.join.key_files import read_authorities, write_authority
-from ovenbird.join.own_authority import own_authority
-from ovenbird.join.renewal import short
 from ovenbird.model.errors import Refused
+from ovenbird.pki.authority import Authority, are_pair, read_certificate
+from ovenbird.pki.key_files import read_authorities, write_authority
+from ovenbird.pki.own_authority import own_authority
+from ovenbird.pki.renewal import short
 from ovenbird.plan.cluster.certificates import COURSE_MARK, Course, course_of, follows
 
 AUTHORITY_STEP = "authority.step"

@@ -17,13 +17,13 @@ from ovenbird.api.hosts.limits import claimed_host, small_body
 from ovenbird.controller.declared import invitations
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.token import Purpose, Scope, hidden
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.explain import explain
 from ovenbird.model.objects import Cluster as Settings
 from ovenbird.pacemaker.shared import read_shared, write_shared
 from ovenbird.pacemaker.witness import accept, ask
+from ovenbird.pki.token import Purpose, Scope, hidden
 
 WITNESS_TAKEN_IN = "witness.taken_in"
 TAKE_S = 300.0

@@ -11,10 +11,10 @@ from dataclasses import asdict, dataclass
 
 from ovenbird.controller.declared.records import CLUSTER_UUID, InvitationRecord
 from ovenbird.controller.declared.state import DeclaredState
-from ovenbird.join.authority import EARLY, join_id_of, read_certificate
 from ovenbird.model.foreign_json import read_object
 from ovenbird.model.lenient_json import from_json
 from ovenbird.ovsdb import Transaction
+from ovenbird.pki.authority import EARLY, join_id_of, read_certificate
 
 MARK = ":join:"
 """Followed by the host's name; the value is a `Join` as JSON."""

@@ -137,7 +137,7 @@ class InvitationRecord:
 
     host: str
     secret: str
-    """As `join.token.hidden` gives it."""
+    """As `pki.token.hidden` gives it."""
     expires_s: int
     """Unix seconds, by this cluster's clocks."""
     key: str = ""
@@ -152,7 +152,7 @@ class AccessRecord:
     role: str
     """`model.access.Role`; another one, of a newer version, opens nothing."""
     secret: str
-    """As `join.token.hidden` gives it."""
+    """As `pki.token.hidden` gives it."""
     created_s: int
     expires_s: int
     """Unix seconds, by this cluster's clocks."""

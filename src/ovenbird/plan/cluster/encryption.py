@@ -27,7 +27,7 @@ class Offer:
     """Central host that signs."""
     address: str
     authority: str
-    """`join.authority.fingerprint` of the certificate that it shows."""
+    """`pki.authority.fingerprint` of the certificate that it shows."""
     restarted: tuple[str, ...] = ()
     """Central hosts whose database servers have keys."""
 

@@ -15,7 +15,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from ovenbird.join.authority import (
+from ovenbird.model.cluster import KEY_FILES, Cluster, Host
+from ovenbird.model.cluster_file import parse_cluster
+from ovenbird.model.errors import OvenbirdError, Refused, UserError
+from ovenbird.model.facts import CertificateReport
+from ovenbird.model.layout import Layout
+from ovenbird.model.preflight import preflight_error
+from ovenbird.ovsdb.remotes import load_pair
+from ovenbird.pki.authority import (
     Authority,
     are_pair,
     fingerprint,
@@ -25,21 +32,14 @@ from ovenbird.join.authority import (
     read_certificate,
     request,
 )
-from ovenbird.join.key_files import (
+from ovenbird.pki.key_files import (
     AUTHORITY_KEY,
     read_authority,
     write_authority,
     write_host,
     write_secret,
 )
-from ovenbird.join.knock import Door, ask, clock_problem
-from ovenbird.model.cluster import KEY_FILES, Cluster, Host
-from ovenbird.model.cluster_file import parse_cluster
-from ovenbird.model.errors import OvenbirdError, Refused, UserError
-from ovenbird.model.facts import CertificateReport
-from ovenbird.model.layout import Layout
-from ovenbird.model.preflight import preflight_error
-from ovenbird.ovsdb.remotes import load_pair
+from ovenbird.pki.knock import Door, ask, clock_problem
 from ovenbird.plan.cluster.certificates import counts, ends
 
 FORGET = (

@@ -12,8 +12,8 @@ import secrets
 import shutil
 from pathlib import Path
 
-from ovenbird.join.authority import Authority, are_pair, parts
 from ovenbird.model.cluster import KEY_FILES
+from ovenbird.pki.authority import Authority, are_pair, parts
 
 AUTHORITY_KEY = "ca-key.pem"
 """Private key of the authority; only on central hosts."""

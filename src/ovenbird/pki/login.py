@@ -1,13 +1,13 @@
 """What a person needs to work with a cluster from their own machine: whom to ask, whom to trust, and a secret.
 
-One word, as tokens of hosts are (`ovenbird.join.token`), of another form: neither can be taken for the other.
+One word, as tokens of hosts are (`ovenbird.pki.token`), of another form: neither can be taken for the other.
 """
 
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass, field
 
-from ovenbird.join.token import PERSONS_MARK, packed, unpacked
+from ovenbird.pki.token import PERSONS_MARK, packed, unpacked
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

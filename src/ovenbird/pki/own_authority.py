@@ -17,8 +17,8 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import dsa, ec, rsa
 
-from ovenbird.join.authority import Authority, SigningKey
 from ovenbird.model.errors import Problem, UserError
+from ovenbird.pki.authority import Authority, SigningKey
 
 LEAST_LEFT = timedelta(days=90)
 LEAST_RSA_BITS = 2048

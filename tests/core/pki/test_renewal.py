@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from ovenbird.join.authority import Authority, new_key, request
-from ovenbird.join.key_files import write_authority, write_host
-from ovenbird.join.renewal import look, renew
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Refused
+from ovenbird.pki.authority import Authority, new_key, request
+from ovenbird.pki.key_files import write_authority, write_host
+from ovenbird.pki.renewal import look, renew
 
 FAKETIME = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"
 ROOT = Path(__file__).parents[3]
@@ -44,7 +44,7 @@ def test_a_clock_that_is_years_off_replaces_nothing(tmp_path):
     central(tmp_path)
     before = look(tmp_path)
     script = (
-        "import sys; from pathlib import Path; from tests.core.join.test_renewal import *\n"
+        "import sys; from pathlib import Path; from tests.core.pki.test_renewal import *\n"
         "try: renew(CLUSTER, HOST, Path(sys.argv[1]))\n"
         "except Refused as error: print(error.code, error.message, error.evidence, error.hint)"
     )

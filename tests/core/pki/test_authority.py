@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ovenbird.join.authority import (
+from ovenbird.pki.authority import (
     Authority,
     are_pair,
     fingerprint,
@@ -18,8 +18,8 @@ from ovenbird.join.authority import (
     read_certificate,
     request,
 )
-from ovenbird.join.key_files import read_authorities, read_authority, write_authority, write_host, write_public
-from ovenbird.join.renewal import look, short
+from ovenbird.pki.key_files import read_authorities, read_authority, write_authority, write_host, write_public
+from ovenbird.pki.renewal import look, short
 
 
 def test_a_certificate_names_its_host_and_is_of_one_authority_alone(tmp_path):

@@ -7,9 +7,9 @@ import json
 
 import pytest
 
-from ovenbird.join.login import Login, read_login
-from ovenbird.join.token import Token, read_token
 from ovenbird.model.errors import UserError
+from ovenbird.pki.login import Login, read_login
+from ovenbird.pki.token import Token, read_token
 
 HOSTS = Token(cluster="blue", host="h2", doors=("10.0.0.1",), authority="ab", secret="s3cret")
 PERSONS = Login(cluster="blue", name="anna", doors=("10.0.0.1", "10.0.0.2"), authorities=("ab",), secret="s3cret")

@@ -13,10 +13,10 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ovenbird.join.authority import fingerprint
-from ovenbird.join.token import Token
 from ovenbird.model.cluster import DOOR_PORT
 from ovenbird.model.errors import Problem, Unavailable, UserError, from_json
+from ovenbird.pki.authority import fingerprint
+from ovenbird.pki.token import Token
 
 MOST_APART_S = 60.0
 """Clocks of two hosts; what a cluster tells of times is of no use otherwise."""

@@ -13,9 +13,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.x509.oid import NameOID
 
-from ovenbird.join.authority import new_key, request
-from ovenbird.join.own_authority import own_authority
 from ovenbird.model.errors import UserError
+from ovenbird.pki.authority import new_key, request
+from ovenbird.pki.own_authority import own_authority
 
 PEM = serialization.Encoding.PEM
 RSA_KEY = rsa.generate_private_key(65537, 2048)
