@@ -21,7 +21,7 @@ import click
 from hatchling.builders.wheel import WheelBuilder
 
 from ovenbird.cli.completion_script import script
-from ovenbird.join.system_part import OF_PACKAGE, files, is_program
+from ovenbird.install.system_part import OF_PACKAGE, files, is_program
 from tools import libraries
 from tools.man_page import man_page
 from tools.version import CHECKOUT, TIME_FORMAT

@@ -22,9 +22,9 @@ pytestmark = pytest.mark.daemons
 JOIN = """
 import sys
 from pathlib import Path
-from ovenbird.join.enter import enter
+from ovenbird.install.enter import enter
 from ovenbird.pki.knock import Door
-from ovenbird.join.this_host import ThisHost
+from ovenbird.install.this_host import ThisHost
 from ovenbird.pki.token import read_token
 from ovenbird.model.cluster import Role
 from ovenbird.model.layout import Layout

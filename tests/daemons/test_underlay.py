@@ -19,7 +19,7 @@ from ovenbird.host.chassis import link_services, rollback
 from ovenbird.host.chassis.host_addresses import HostAddresses
 from ovenbird.host.chassis.link import give_to_userspace
 from ovenbird.host.chassis.underlay import find_interface, was_moved
-from ovenbird.join.address_moves import move_problems
+from ovenbird.install.address_moves import move_problems
 from ovenbird.model.errors import Down
 from ovenbird.model.facts import State
 from ovenbird.process.given_up import all_given_up

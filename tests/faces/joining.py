@@ -20,8 +20,8 @@ from tests.waiting import eventually_sync
 
 from ovenbird.api.hosts import limits
 from ovenbird.client.client import Client
-from ovenbird.join.enter import enter
-from ovenbird.join.this_host import ThisHost
+from ovenbird.install.enter import enter
+from ovenbird.install.this_host import ThisHost
 from ovenbird.model.cluster import DOOR_PORT, KEY_FILES, Cluster, Database, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts

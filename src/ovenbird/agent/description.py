@@ -16,7 +16,7 @@ from ovenbird.agent.access import read_access
 from ovenbird.central.port_filter import open_ports
 from ovenbird.central.retiring import retiring
 from ovenbird.host.chassis.daemons import ovn_controller
-from ovenbird.join.encrypted import goes_by_file
+from ovenbird.install.encrypted import goes_by_file
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.cluster_file import ClusterFile, parse_cluster, render_cluster
 from ovenbird.model.declared_cluster import cluster_of

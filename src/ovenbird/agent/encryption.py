@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import Mapping
 
-from ovenbird.join.encrypted import follow, goes_by_file
+from ovenbird.install.encrypted import follow, goes_by_file
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import CertificateReport

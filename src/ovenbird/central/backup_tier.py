@@ -22,7 +22,7 @@ from ovenbird.central.port_filter import PortFilter
 from ovenbird.central.server import make_file, server_spec
 from ovenbird.central.succession import Peers, Succession
 from ovenbird.central.tier import OVNS, PERMISSION_USED
-from ovenbird.join.system_part import OCF_AGENT
+from ovenbird.install.system_part import OCF_AGENT
 from ovenbird.model.cluster import Cluster, Database, Host, bracketed
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.facts import MEMBER, MemberReport

@@ -54,7 +54,7 @@ def fence(
     The card is asked at once, and nothing changes if it does not answer. Once every central host has a fence, none
     takes over from another one that may still run.
     """
-    from ovenbird.join.enter import known
+    from ovenbird.install.enter import known
     from ovenbird.model.layout import Layout
     from ovenbird.pacemaker.fences import fence as put
     from ovenbird.pacemaker.fences import unfence

@@ -17,8 +17,8 @@ from ovenbird.model.errors import Problem, UserError
 
 if TYPE_CHECKING:
     from ovenbird.cli.preflight import Preflight
-    from ovenbird.join.system_part import Lack
-    from ovenbird.join.this_host import ThisHost
+    from ovenbird.install.system_part import Lack
+    from ovenbird.install.this_host import ThisHost
     from ovenbird.model.cluster import Cluster, Role
     from ovenbird.pki.authority import Authority
     from ovenbird.pki.token import Token
@@ -129,8 +129,8 @@ def init(
     Databases, gateway and workloads may all be on it; `ovenbird host add` invites more hosts. Everything that is in
     the way is told before anything is changed, and the command may be repeated.
     """
-    from ovenbird.join.enter import begin, known
-    from ovenbird.join.system_part import lacking
+    from ovenbird.install.enter import begin, known
+    from ovenbird.install.system_part import lacking
     from ovenbird.model.cluster import Role
     from ovenbird.model.layout import Layout
     from ovenbird.pacemaker.shared import new_shared, read_shared, write_shared
@@ -197,8 +197,8 @@ def join(
     unless the token or --roles says otherwise. All problems are reported before anything is changed, and the command
     may be repeated. A host of the cluster whose certificate has expired gets a new one, and keeps all that it has.
     """
-    from ovenbird.join.enter import enter, known
-    from ovenbird.join.system_part import lacking
+    from ovenbird.install.enter import enter, known
+    from ovenbird.install.system_part import lacking
     from ovenbird.model.cluster import Role
     from ovenbird.model.errors import Refused
     from ovenbird.model.layout import Layout
@@ -296,7 +296,7 @@ def _own_address(databases: str, address: str, host_address: str) -> tuple[str, 
 
 
 def _found(name: str, address: str, option: str, uplinks: dict[str, str]) -> ThisHost:
-    from ovenbird.join.this_host import look
+    from ovenbird.install.this_host import look
     from ovenbird.model.preflight import preflight_error
 
     host, problems = look(name, address, uplinks, option)
@@ -328,7 +328,7 @@ def _checked(cluster_name: str) -> str:
 
 def _bring(lack: Lack, *, yes: bool, dry_run: bool) -> None:
     """Do the system's part where the Debian package has not done it, once somebody agrees."""
-    from ovenbird.join.system_part import bring
+    from ovenbird.install.system_part import bring
 
     if not lack:
         return
@@ -350,7 +350,7 @@ def _bring(lack: Lack, *, yes: bool, dry_run: bool) -> None:
 
 def _finish(cluster: Cluster, own: str, *, changed: bool, dry_run: bool, output: str) -> None:
     """Start the agent, wait for it, and tell what this host is now."""
-    from ovenbird.join.service import await_up, start
+    from ovenbird.install.service import await_up, start
 
     host = cluster.host(own)
     roles: Sequence[Role] = sorted(host.roles, key=lambda role: role.value) if host is not None else ()

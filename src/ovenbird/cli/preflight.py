@@ -8,12 +8,12 @@ from contextlib import contextmanager
 from typing import Any
 
 from ovenbird.cli.output import say
-from ovenbird.join import programs
-from ovenbird.join.address_moves import move_problems
-from ovenbird.join.distribution import installs_packages, is_tested, os_release
-from ovenbird.join.enter import check_way, first_cluster
-from ovenbird.join.firewall import check_host, check_witness
-from ovenbird.join.this_host import ThisHost
+from ovenbird.install import programs
+from ovenbird.install.address_moves import move_problems
+from ovenbird.install.distribution import installs_packages, is_tested, os_release
+from ovenbird.install.enter import check_way, first_cluster
+from ovenbird.install.firewall import check_host, check_witness
+from ovenbird.install.this_host import ThisHost
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, Unavailable, UserError
 from ovenbird.model.layout import Layout

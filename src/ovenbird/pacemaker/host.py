@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from ovenbird.join.system_part import install, missing
+from ovenbird.install.system_part import install, missing
 from ovenbird.model.errors import Refused
 from ovenbird.pacemaker import witness
 from ovenbird.pacemaker.shared import AUTHORITY, KEY, PROOF, WITNESS, Shared, write_shared

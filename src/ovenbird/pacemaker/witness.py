@@ -17,7 +17,7 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
-from ovenbird.join.system_part import install, missing
+from ovenbird.install.system_part import install, missing
 from ovenbird.model.errors import Down
 from ovenbird.pacemaker.shared import Shared
 from ovenbird.pki.key_files import write_public

@@ -10,7 +10,7 @@ import shutil
 import sys
 from pathlib import Path
 
-from ovenbird.join.system_part import OCF_AGENT, files
+from ovenbird.install.system_part import OCF_AGENT, files
 from ovenbird.model.errors import Refused
 from ovenbird.plan.pacemaker.ring import MARK, corosync_conf
 from ovenbird.plan.pacemaker.site import site_of

@@ -25,7 +25,7 @@ from ovenbird.api.hosts.members import ask_members, unsettled
 from ovenbird.central.backups import Backups
 from ovenbird.controller.declared.orders import drop_mark, put_mark
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.system_part import install, missing
+from ovenbird.install.system_part import install, missing
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.declared_cluster import objects_of

@@ -27,7 +27,7 @@ from ovenbird.controller.declared.invitations import invite
 from ovenbird.controller.declared.orders import put_mark
 from ovenbird.controller.declared.records import InvitationRecord
 from ovenbird.controller.service import ControllerService
-from ovenbird.join.encrypted import begin, goes_by_file
+from ovenbird.install.encrypted import begin, goes_by_file
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.declared_cluster import objects_of
 from ovenbird.model.documents import Document

@@ -21,7 +21,7 @@ from ovenbird.host.chassis.last_move import LastMove, adopt, forget_move, last_m
 from ovenbird.host.chassis.link import watch_ip_config
 from ovenbird.host.chassis.rollback import moves_dir
 from ovenbird.host.chassis.underlay import own_interface
-from ovenbird.join.firewall import check_host
+from ovenbird.install.firewall import check_host
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import Finding, State

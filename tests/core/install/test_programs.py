@@ -10,8 +10,8 @@ from click.testing import CliRunner
 
 from ovenbird.cli.agent import agent
 from ovenbird.cli.init import init
-from ovenbird.join import programs, system_part
-from ovenbird.join.distribution import is_tested
+from ovenbird.install import programs, system_part
+from ovenbird.install.distribution import is_tested
 from ovenbird.model.errors import UserError
 from ovenbird_lab.cli.lab import lab
 

@@ -17,7 +17,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from ovenbird.join import programs
+from ovenbird.install import programs
 from ovenbird.model.cluster import DOOR_PORT, Database
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.explain import did_you_mean, name_hint

@@ -5,7 +5,7 @@ from __future__ import annotations
 import platform
 from collections.abc import Mapping
 
-from ovenbird.join.programs import is_installed
+from ovenbird.install.programs import is_installed
 
 DEBIAN_RELEASES = ("12", "13")
 

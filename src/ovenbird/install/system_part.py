@@ -17,8 +17,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from ovenbird.join import programs
-from ovenbird.join.distribution import installs_packages
+from ovenbird.install import programs
+from ovenbird.install.distribution import installs_packages
 from ovenbird.model.errors import Problem, Refused, Unavailable
 from ovenbird.model.preflight import preflight_error
 from ovenbird.model.problems import first_few

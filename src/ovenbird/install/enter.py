@@ -11,8 +11,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.join.encrypted import goes_by_file
-from ovenbird.join.this_host import ThisHost, obstacles
+from ovenbird.install.encrypted import goes_by_file
+from ovenbird.install.this_host import ThisHost, obstacles
 from ovenbird.model.cluster import KEY_FILES, Access, Cluster, Host, Role
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.errors import Problem, Refused, UserError

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from ovenbird.join.service import lacking
+from ovenbird.install.service import lacking
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.errors import UserError
 from ovenbird.model.facts import read_facts

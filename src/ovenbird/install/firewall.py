@@ -10,8 +10,8 @@ from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Interface, ip_address
 from typing import Any
 
-from ovenbird.join.address_moves import future_bridges
-from ovenbird.join.programs import output_of
+from ovenbird.install.address_moves import future_bridges
+from ovenbird.install.programs import output_of
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.plan.firewall.findings import Attachment, Finding, Move, Severity, findings
 from ovenbird.plan.firewall.frontends import Firewall, Firewalld, Ufw

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from ovenbird.join.programs import HOST
-from ovenbird.join.system_part import OF_PACKAGE, OWN, UNITS, Lack, dependencies, files, misfits, started_at_boot
+from ovenbird.install.programs import HOST
+from ovenbird.install.system_part import OF_PACKAGE, OWN, UNITS, Lack, dependencies, files, misfits, started_at_boot
 
 PYTHON = "/opt/ovenbird/bin/python3"
 
