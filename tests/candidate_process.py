@@ -22,7 +22,7 @@ from ovenbird.controller.events import LEADERSHIP_LOST
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import OvsdbError, Transaction
-from ovenbird.plan.cluster.election import Decision, Idle, Resign, Sight, Timers, decide
+from ovenbird.plan.election.election import Decision, Idle, Resign, Sight, Timers, decide
 
 
 def never_resign(sight: Sight, timers: Timers) -> Decision:

@@ -19,7 +19,7 @@ from ovenbird.central.succession import FORMER_KEPT, Succession
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.plan.cluster.succession import Standing
+from ovenbird.plan.pacemaker.succession import Standing
 from ovenbird.process import daemon
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.schemas import SCHEMAS, packaged

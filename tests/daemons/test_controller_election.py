@@ -20,8 +20,8 @@ from ovenbird.controller.events import LEADERSHIP_LOST, LEADERSHIP_TAKEN, LEADER
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Replica, Transaction, WaitFailed
-from ovenbird.plan.cluster.election import CONTROL_UUID, Claim, Control, Timers, Why
-from ovenbird.plan.cluster.heartbeat import PulseTimers
+from ovenbird.plan.election.election import CONTROL_UUID, Claim, Control, Timers, Why
+from ovenbird.plan.election.heartbeat import PulseTimers
 
 pytestmark = pytest.mark.daemons
 

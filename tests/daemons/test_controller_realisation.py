@@ -18,8 +18,8 @@ from tests.waiting import eventually
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Unavailable
 from ovenbird.ovsdb import Client, Transaction
-from ovenbird.plan.cluster.realised import Realised
 from ovenbird.plan.declared.rows import row_uuid
+from ovenbird.plan.health.realised import Realised
 
 pytestmark = pytest.mark.daemons
 

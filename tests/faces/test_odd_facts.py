@@ -15,8 +15,8 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.raft_status import parse_raft_status
 from ovenbird.ovsdb import Client, Transaction
-from ovenbird.plan.cluster import hearsay
 from ovenbird.plan.declared.rows import row_uuid
+from ovenbird.plan.raft import hearsay
 
 NETWORK = "kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"
 FLAP = {"peer": "g1", "at_s": "x", "waited_ms": 150}

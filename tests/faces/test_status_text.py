@@ -6,14 +6,14 @@ import time
 from dataclasses import replace
 
 import click
-from tests.core.cluster.test_health import DEAD_G1, healthy, router, told
+from tests.core.health.test_health import DEAD_G1, healthy, router, told
 
 from ovenbird.api.render import matters, rendered
 from ovenbird.cli.status import as_text
 from ovenbird.model.facts import NO_FACTS, NorthdState
-from ovenbird.plan.cluster.health import judge
-from ovenbird.plan.cluster.heartbeat import Pulse, evidence
-from ovenbird.plan.cluster.observation import Member, MemberState, Report
+from ovenbird.plan.election.heartbeat import Pulse, evidence
+from ovenbird.plan.health.health import judge
+from ovenbird.plan.health.observation import Member, MemberState, Report
 
 REPORTS = {name: Report(facts=NO_FACTS, host_now_s=0.0) for name in ("g1", "g2")}
 

@@ -19,7 +19,7 @@ from tests.hosts.trio import Trio
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
 
-from ovenbird.plan.cluster.election import Why
+from ovenbird.plan.election.election import Why
 
 pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 

@@ -35,7 +35,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.pki.authority import Authority, new_key, read_certificate, request
 from ovenbird.pki.key_files import read_authority, write_host
 from ovenbird.pki.token import read_token
-from ovenbird.plan.cluster.certificates import DAY_S
+from ovenbird.plan.health.certificates import DAY_S
 from ovenbird.process.schemas import SCHEMAS
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node, start_agent

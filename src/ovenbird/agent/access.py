@@ -1,4 +1,4 @@
-"""Takes the steps by which each host comes to write only what is its own (`ovenbird.plan.cluster.access`).
+"""Takes the steps by which each host comes to write only what is its own (`ovenbird.plan.operations.access`).
 
 A host remembers the last one: it must know at which ports its databases listen before it can ask any.
 """
@@ -15,7 +15,7 @@ from ovenbird.model.facts import AccessReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError, probe_server
 from ovenbird.pki.key_files import write_public
-from ovenbird.plan.cluster.access import access_of, later
+from ovenbird.plan.operations.access import access_of, later
 from ovenbird.process.keys import tls_of
 
 ACCESS_FOLLOWED = "access.followed"

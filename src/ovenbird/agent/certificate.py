@@ -21,7 +21,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError, unixctl
 from ovenbird.pki.key_files import AUTHORITY_KEY
 from ovenbird.pki.renewal import holds_key, look, renew
-from ovenbird.plan.cluster.certificates import course_of, cure, ends, is_late, left_s, ordered, source_of, why_renew
+from ovenbird.plan.health.certificates import course_of, cure, ends, is_late, left_s, ordered, source_of, why_renew
 
 CERTIFICATE_RENEWED = "certificate.renewed"
 CERTIFICATE_NOT_RENEWED = "certificate.not_renewed"

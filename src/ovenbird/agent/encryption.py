@@ -1,4 +1,4 @@
-"""Has this host follow when its cluster, which a file describes, is given keys (`ovenbird.plan.cluster.encryption`)."""
+"""Has this host follow when its cluster, which a file describes, is given keys (`plan.operations.encryption`)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import CertificateReport
 from ovenbird.model.layout import Layout
-from ovenbird.plan.cluster.encryption import offer_of
+from ovenbird.plan.operations.encryption import offer_of
 
 KEYS_TAKEN = "keys.taken"
 KEYS_NOT_TAKEN = "keys.not_taken"

@@ -17,7 +17,7 @@ from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
-from ovenbird.plan.cluster.verdict import UNKNOWN_GRACE_S
+from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S
 from ovenbird.plan.host.evidence import Grace, missing_evidence
 from ovenbird.process.task_health import task_health
 

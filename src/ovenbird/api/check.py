@@ -1,4 +1,4 @@
-"""Looks at how the cluster is built, for `plan.cluster.topology` to judge: the description, NB, SB, and agents' facts.
+"""Looks at how the cluster is built, for `plan.health.topology` to judge: the description, NB, SB, and agents' facts.
 
 Foreign rows are read like ours: what others have made in NB can be as unsafe. This module must never judge, and never
 take what could not be asked for absent.
@@ -16,8 +16,8 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.facts import AccessReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S
-from ovenbird.plan.cluster.topology import ChassisSight, GatewayPort, SwitchSight, Topology, findings
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S
+from ovenbird.plan.health.topology import ChassisSight, GatewayPort, SwitchSight, Topology, findings
 
 READ_TIMEOUT_S = 3.0
 MAPPINGS = "ovn-bridge-mappings"

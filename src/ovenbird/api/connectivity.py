@@ -23,8 +23,8 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.echoes import CLOSED, MARK, OPEN, Echo, EchoOrder, EchoReport
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.objects import Key
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S
 from ovenbird.plan.declared.packet_sizes import CompileContext
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S
 from ovenbird.plan.packet.connectivity import SMALL, Ping, chosen, ping_to, pings_of
 from ovenbird.plan.packet.ends import End, target_of
 from ovenbird.plan.packet.flow import Protocol, Stop

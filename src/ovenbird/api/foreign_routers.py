@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ovenbird.plan.cluster.running import Running
+from ovenbird.plan.workloads.running import Running
 
 
 def foreign_routers(running: Running, host: str | None = None) -> dict[str, Any]:

@@ -29,8 +29,8 @@ from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts, State
 from ovenbird.plan.admission.probed import Candidates, Probed, Unprobed
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S
 from ovenbird.plan.gateways.fitness import BRIDGE, OVS_VSWITCHD, UPLINK
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S
 
 LONGEST_S = 10.0
 """No survey begins later than this after an apply's first."""

@@ -7,7 +7,7 @@ from typing import Any
 from ovenbird.api.hosts.unknown import unknown_host
 from ovenbird.api.status import StatusReporter
 from ovenbird.controller.service import ControllerService
-from ovenbird.plan.cluster.loss import consequences
+from ovenbird.plan.health.loss import consequences
 
 
 async def lost(service: ControllerService, reporter: StatusReporter, host: str) -> dict[str, Any]:

@@ -18,11 +18,11 @@ from prometheus_client.registry import Collector
 from ovenbird import __version__
 from ovenbird.api.own_host import OwnHost
 from ovenbird.model.facts import HostFacts, NorthdState
-from ovenbird.plan.cluster.conditions import Conditions
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S, SEVERITY, Health, acting
-from ovenbird.plan.cluster.health_load_balancers import TargetState, load_balancer_health
-from ovenbird.plan.cluster.observation import DatabaseView, MemberState, Snapshot
-from ovenbird.plan.cluster.running import State
+from ovenbird.plan.health.conditions import Conditions
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S, SEVERITY, Health, acting
+from ovenbird.plan.health.observation import DatabaseView, MemberState, Snapshot
+from ovenbird.plan.health.rules.load_balancers import TargetState, load_balancer_health
+from ovenbird.plan.workloads.running import State
 
 Samples = Iterable[tuple[tuple[str, ...], float]]
 """Values of the labels, and the number."""

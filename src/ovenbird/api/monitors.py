@@ -23,7 +23,7 @@ from ovenbird.api.pausing import pause_of
 from ovenbird.api.status import StatusReporter
 from ovenbird.controller.declared.records import GatewayChangeRecord
 from ovenbird.controller.service import ControllerService
-from ovenbird.plan.cluster.unrest import TROUBLE
+from ovenbird.plan.health.unrest import TROUBLE
 
 READ_S = 9.0
 """Prometheus gives up after 10 s."""

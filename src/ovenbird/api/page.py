@@ -31,10 +31,10 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import NorthdState
 from ovenbird.model.problems import first_few
-from ovenbird.plan.cluster.conditions import WORST_FIRST, Conditions
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S, Health, acting, lives, unfit
-from ovenbird.plan.cluster.observation import RouterView, Snapshot
-from ovenbird.plan.cluster.picture import draw
+from ovenbird.plan.health.conditions import WORST_FIRST, Conditions
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S, Health, acting, lives, unfit
+from ovenbird.plan.health.observation import RouterView, Snapshot
+from ovenbird.plan.health.picture import draw
 
 READ_S = 10.0
 SHARED_S = 1.0

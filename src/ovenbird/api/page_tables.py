@@ -8,10 +8,10 @@ from typing import Any, NamedTuple
 
 from ovenbird.model.objects import FloatingIP
 from ovenbird.model.problems import first_few
-from ovenbird.plan.cluster.conditions import WORST_FIRST, Condition, Conditions
-from ovenbird.plan.cluster.health_load_balancers import load_balancer_health
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.reach import router_between
+from ovenbird.plan.health.conditions import WORST_FIRST, Condition, Conditions
+from ovenbird.plan.health.rules.load_balancers import load_balancer_health
 
 MOST_ROWS = 50
 

@@ -10,10 +10,10 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.objects import FloatingIP, Key, Network, Port
 from ovenbird.ovsdb import OvsdbError, Transaction
-from ovenbird.plan.cluster.running import Fault, Kind, Running, State, Workload
 from ovenbird.plan.declared.addressing6 import addresses6_of
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.reach import groups_of
+from ovenbird.plan.workloads.running import Fault, Kind, Running, State, Workload
 
 READ_S = 2.0
 

@@ -10,10 +10,10 @@ from dataclasses import asdict
 from typing import Any
 
 from ovenbird.model.facts import NorthdState
-from ovenbird.plan.cluster.advice import advise
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S, Health, lives, unfit
-from ovenbird.plan.cluster.health_gateways import gateway_is_fit
-from ovenbird.plan.cluster.observation import DatabaseView, Member, MemberState, RouterView, Snapshot
+from ovenbird.plan.health.advice import advise
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S, Health, lives, unfit
+from ovenbird.plan.health.observation import DatabaseView, Member, MemberState, RouterView, Snapshot
+from ovenbird.plan.health.rules.gateways import gateway_is_fit
 
 
 def rendered(snapshot: Snapshot, health: Health) -> dict[str, Any]:

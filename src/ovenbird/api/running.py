@@ -12,11 +12,11 @@ from ovenbird.controller.declared.proposals import Guard
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Refused
 from ovenbird.model.objects import Port
-from ovenbird.plan.cluster.cutting_off import Threats, attach_refusal, change_refusal
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S
-from ovenbird.plan.cluster.running import Running
-from ovenbird.plan.cluster.threats import threats_of
 from ovenbird.plan.declared.change import Admission
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S
+from ovenbird.plan.workloads.cutting_off import Threats, attach_refusal, change_refusal
+from ovenbird.plan.workloads.running import Running
+from ovenbird.plan.workloads.threats import threats_of
 
 T = TypeVar("T")
 SETTLE_S = 3.0

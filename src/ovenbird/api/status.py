@@ -1,4 +1,4 @@
-"""Looks at the cluster from one central host, has `ovenbird.plan.cluster.health` judge it, and renders the answer.
+"""Looks at the cluster from one central host, has `ovenbird.plan.health.health` judge it, and renders the answer.
 
 Everything is asked at the same time, each question with its own deadline; whatever does not answer is unknown, with the
 reason. This module must never judge, and never let one part that cannot be asked spoil the others.
@@ -45,14 +45,14 @@ from ovenbird.model.objects import ExternalNetwork, Router
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, unixctl
 from ovenbird.pacemaker.look import Glances
 from ovenbird.plan.capabilities import who_does
-from ovenbird.plan.cluster.clocks import clock_warnings
-from ovenbird.plan.cluster.database_model import reminders
-from ovenbird.plan.cluster.distributed import cut_off_floating_ips
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S, Health, judge
-from ovenbird.plan.cluster.health_load_balancers import target_warnings
-from ovenbird.plan.cluster.health_workloads import workload_warnings
-from ovenbird.plan.cluster.long_logs import log_warnings
-from ovenbird.plan.cluster.observation import (
+from ovenbird.plan.declared.address_owners import address_owners
+from ovenbird.plan.declared.legs import Leg, legs_of
+from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
+from ovenbird.plan.gateways.fitness import FRESH_S
+from ovenbird.plan.health.clocks import clock_warnings
+from ovenbird.plan.health.distributed import cut_off_floating_ips
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S, Health, judge
+from ovenbird.plan.health.observation import (
     Autonomy,
     BadDisk,
     Bfd,
@@ -70,12 +70,12 @@ from ovenbird.plan.cluster.observation import (
     RouterView,
     Snapshot,
 )
-from ovenbird.plan.cluster.state_changes import LEADER_CHANGED
-from ovenbird.plan.cluster.unrest import TROUBLE, unrest
-from ovenbird.plan.declared.address_owners import address_owners
-from ovenbird.plan.declared.legs import Leg, legs_of
-from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
-from ovenbird.plan.gateways.fitness import FRESH_S
+from ovenbird.plan.health.rules.load_balancers import target_warnings
+from ovenbird.plan.health.rules.workloads import workload_warnings
+from ovenbird.plan.health.state_changes import LEADER_CHANGED
+from ovenbird.plan.health.unrest import TROUBLE, unrest
+from ovenbird.plan.operations.database_model import reminders
+from ovenbird.plan.raft.long_logs import log_warnings
 
 DRIFT_SHOWN = 5
 GLANCE_S = 1.0

@@ -30,7 +30,7 @@ from ovenbird.model.cluster import Database, Host
 from ovenbird.model.errors import OvenbirdError, Problem, Refused
 from ovenbird.model.layout import Layout
 from ovenbird.model.upgrading import MARK, Upgrading, upgrading_in
-from ovenbird.plan.cluster.upgrade_steps import (
+from ovenbird.plan.operations.upgrade_steps import (
     HostNow,
     Stage,
     costs,

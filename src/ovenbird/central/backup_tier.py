@@ -30,7 +30,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.pki.key_files import write_public
-from ovenbird.plan.cluster.succession import Term, read_term
+from ovenbird.plan.pacemaker.succession import Term, read_term
 from ovenbird.process import daemon, precedence
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec

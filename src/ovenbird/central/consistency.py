@@ -1,4 +1,4 @@
-"""Finds out that this host's member lacks a change (`plan.cluster.consistency`), and has others lead and replace it.
+"""Finds out that this host's member lacks a change (`plan.raft.consistency`), and has others lead and replace it.
 
 The finding is kept in a file: a server that compacts its log and starts again says "ok", and still lacks the change.
 """
@@ -16,8 +16,8 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.cluster.consistency import INCONSISTENT, may_join_anew
-from ovenbird.plan.cluster.hearsay import FRESH_S, Reports
+from ovenbird.plan.raft.consistency import INCONSISTENT, may_join_anew
+from ovenbird.plan.raft.hearsay import FRESH_S, Reports
 from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.hands_off import hands_off

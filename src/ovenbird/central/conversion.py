@@ -1,6 +1,6 @@
 """Makes this host's databases those of the declared model, where they are of the other one: RAFT, or active-backup.
 
-`ovenbird databases` leaves them to one host alone before it declares the other model (`plan.cluster.database_model`).
+`ovenbird databases` leaves them to one host alone before it declares the other model (`operations.database_model`).
 That host converts its files; one that gets databases again puts aside what it may still have. All of it may be
 interrupted anywhere: a file is replaced when the new one is whole, and the old one is kept beside it.
 """
@@ -24,8 +24,8 @@ from ovenbird.ovsdb import OvsdbError, probe_server
 from ovenbird.pacemaker import host as pacemaker
 from ovenbird.pacemaker.cib import clear
 from ovenbird.pki.key_files import write_public
-from ovenbird.plan.cluster.database_model import RAFT, with_model
-from ovenbird.plan.cluster.succession import Term
+from ovenbird.plan.operations.database_model import RAFT, with_model
+from ovenbird.plan.pacemaker.succession import Term
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 from ovenbird.process.keys import tls_of

@@ -6,7 +6,7 @@ import time
 
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Row, Transaction
-from ovenbird.plan.cluster.hearsay import Reports, heard, may_be_listed, replaced_by
+from ovenbird.plan.raft.hearsay import Reports, heard, may_be_listed, replaced_by
 from ovenbird.process.keys import tls_of
 
 CONNECT_TIMEOUT_S = 2.0

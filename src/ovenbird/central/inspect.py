@@ -8,7 +8,7 @@ from pathlib import Path
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import OvsdbError, probe_server
-from ovenbird.plan.cluster.bootstrap import DatabaseFile, Peer, PeerAnswer
+from ovenbird.plan.raft.bootstrap import DatabaseFile, Peer, PeerAnswer
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.keys import tls_of
 

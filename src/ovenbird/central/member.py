@@ -1,4 +1,4 @@
-"""One host's member of one RAFT database: gets the file (see `plan.cluster.bootstrap`), then keeps the server.
+"""One host's member of one RAFT database: gets the file (see `plan.raft.bootstrap`), then keeps the server.
 
 A database file is never deleted here and never overwritten: it is made under another name and then renamed.
 """
@@ -28,7 +28,7 @@ from ovenbird.model.facts import MemberReport
 from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus, parse_raft_status
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.cluster.bootstrap import (
+from ovenbird.plan.raft.bootstrap import (
     Archive,
     Create,
     Join,
@@ -41,7 +41,7 @@ from ovenbird.plan.cluster.bootstrap import (
     Wait,
     decide,
 )
-from ovenbird.plan.cluster.hearsay import NO_FILE, Reports, is_listed, report
+from ovenbird.plan.raft.hearsay import NO_FILE, Reports, is_listed, report
 from ovenbird.process import daemon
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.hands_off import hands_off

@@ -1,6 +1,6 @@
 """What is done to one host's databases on purpose: others lead them, and their servers start anew, one after the other.
 
-Whether it may be done is decided before, by `ovenbird.plan.cluster.quorum`. The agent's own loops start a server again
+Whether it may be done is decided before, by `ovenbird.plan.raft.quorum`. The agent's own loops start a server again
 that has ended; this module must never start one itself.
 """
 

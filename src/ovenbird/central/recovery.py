@@ -1,7 +1,7 @@
 """A database whose majority is gone for good: one host makes a new cluster of its copy, others give their old one up.
 
 The order is a file, so that it outlives the agent; who replaced which cluster is told to the others with this host's
-facts. What may be recovered is decided in `plan.cluster.recovery`. This module must never delete a database file.
+facts. What may be recovered is decided in `plan.raft.recovery`. This module must never delete a database file.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.facts import MemberReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, DeadlineExceeded, OvsdbError, Transaction, TransactionError, probe_server
-from ovenbird.plan.cluster.bootstrap import PeerAnswer
-from ovenbird.plan.cluster.consistency import INCONSISTENT
-from ovenbird.plan.cluster.recovery import Copies, Copy
+from ovenbird.plan.raft.bootstrap import PeerAnswer
+from ovenbird.plan.raft.consistency import INCONSISTENT
+from ovenbird.plan.raft.recovery import Copies, Copy
 from ovenbird.process.keys import tls_of
 
 PROBE_S = 2.0

@@ -1,7 +1,7 @@
 """Has members removed that are gone for good or are to leave, one at a time, by the leader's host alone.
 
 Two removals at once can wedge a cluster of OVS 3.1.0 for ever: the next waits until the last one is committed. What the
-leader does not hear is not gone; that takes evidence, seen several times in a row (`ovenbird.plan.cluster.quorum`).
+leader does not hear is not gone; that takes evidence, seen several times in a row (`ovenbird.plan.raft.quorum`).
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from contextlib import suppress
 from ovenbird.model.cluster import Database
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.cluster.hearsay import Reports, gone, unwanted
-from ovenbird.plan.cluster.quorum import Step, is_heard, next_removal, seats_seen_by_leader
+from ovenbird.plan.raft.hearsay import Reports, gone, unwanted
+from ovenbird.plan.raft.quorum import Step, is_heard, next_removal, seats_seen_by_leader
 from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.hands_off import hands_off

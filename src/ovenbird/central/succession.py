@@ -1,7 +1,7 @@
 """Keeps this host's copy of active-backup databases following the active one, and tells Pacemaker whether it may lead.
 
 Hosts tell each other how they stand by attributes of Pacemaker's nodes, which a host loses when it leaves. What is to
-be done is decided in `plan.cluster.succession`. This module must never make a host active: the OCF agent does, when
+be done is decided in `plan.pacemaker.succession`. This module must never make a host active: the OCF agent does, when
 Pacemaker says so.
 """
 
@@ -23,7 +23,7 @@ from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.pki.key_files import write_public
-from ovenbird.plan.cluster.succession import (
+from ovenbird.plan.pacemaker.succession import (
     Seen,
     Standing,
     Step,

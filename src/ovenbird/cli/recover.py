@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout
-    from ovenbird.plan.cluster.recovery import Copies
+    from ovenbird.plan.raft.recovery import Copies
 
 SETTLED_S = 10.0
 DONE_S = 60.0
@@ -44,7 +44,7 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
     from ovenbird.central.succession import go_on
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout
-    from ovenbird.plan.cluster.recovery import to_recover
+    from ovenbird.plan.raft.recovery import to_recover
 
     layout = Layout(root)
     cluster = read_description(layout).cluster

@@ -21,9 +21,9 @@ from ovenbird.controller.declared.store import Store
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.facts import NO_FACTS, HostFacts
 from ovenbird.ovsdb import Row
-from ovenbird.plan.cluster.running import GatewayPort, Running, Workload
-from ovenbird.plan.cluster.running_on_host import Binding, Evidence, workloads_on
 from ovenbird.plan.declared.reach import uplinks_needed
+from ovenbird.plan.workloads.running import GatewayPort, Running, Workload
+from ovenbird.plan.workloads.running_on_host import Binding, Evidence, workloads_on
 
 Needs = Mapping[str, frozenset[str]]
 LOOK_S = 1.0

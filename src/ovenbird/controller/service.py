@@ -40,7 +40,7 @@ from ovenbird.controller.supervisor import keep_running
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.facts import ActingReport
 from ovenbird.model.objects import Key
-from ovenbird.plan.cluster.election import Timers
+from ovenbird.plan.election.election import Timers
 
 
 class ControllerService:

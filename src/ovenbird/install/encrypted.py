@@ -17,7 +17,7 @@ from ovenbird.pki.key_files import write_public, write_secret
 from ovenbird.pki.knock import Door, clock_problem
 from ovenbird.pki.renewal import first_keys, take
 from ovenbird.pki.token import Token
-from ovenbird.plan.cluster.encryption import Offer, is_same
+from ovenbird.plan.operations.encryption import Offer, is_same
 from ovenbird.process.own_secrets import restrict_old_files
 
 

@@ -199,7 +199,7 @@ class Cluster:
     "": they speak plain TCP."""
     unencrypted: tuple[str, ...] = ()
     """Central hosts whose databases still speak plain TCP although there are keys: the cluster is being encrypted
-    (`ovenbird.plan.cluster.encryption`)."""
+    (`ovenbird.plan.operations.encryption`)."""
     access: Access = field(default=Access.SHARED, compare=False)
     """As this host knows it. Nobody declares it."""
     databases: str = "raft"

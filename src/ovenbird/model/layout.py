@@ -186,7 +186,7 @@ class Layout:
 
     @property
     def term_file(self) -> Path:
-        """Which host had the active databases last, and whose copies were complete (`plan.cluster.succession`)."""
+        """Which host had the active databases last, and whose copies were complete (`plan.pacemaker.succession`)."""
         return self.state_dir / "term"
 
     @property

@@ -23,7 +23,7 @@ from ovenbird.model.facts import CertificateReport
 
 AUTHORITY_LIFE = timedelta(days=365 * 30)
 HOST_LIFE = timedelta(days=365)
-"""Of a host's certificate, which its agent renews (`ovenbird.plan.cluster.certificates`)."""
+"""Of a host's certificate, which its agent renews (`ovenbird.plan.health.certificates`)."""
 EARLY = timedelta(days=7)
 """A certificate counts from before it was made: clocks of hosts differ."""
 SigningKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey

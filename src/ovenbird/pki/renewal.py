@@ -40,7 +40,7 @@ from ovenbird.pki.key_files import (
     write_secret,
 )
 from ovenbird.pki.knock import Door, ask, clock_problem
-from ovenbird.plan.cluster.certificates import counts, ends
+from ovenbird.plan.health.certificates import counts, ends
 
 FORGET = (
     "to have it join as a new host: `systemctl stop ovenbird; rm -r /etc/ovenbird/tls /var/lib/ovenbird/cluster.yaml`, "

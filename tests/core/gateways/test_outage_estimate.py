@@ -11,7 +11,7 @@ from ovenbird.controller.declared.records import NodeRecord
 from ovenbird.controller.gateways.estimates import LostSwitches
 from ovenbird.model.facts import ClaimReport, DaemonReport, HostFacts
 from ovenbird.model.lenient_json import from_json
-from ovenbird.plan.cluster.outage_estimate import NO_ESTIMATE, Estimate, Seen, completed, estimate, read
+from ovenbird.plan.health.outage_estimate import NO_ESTIMATE, Estimate, Seen, completed, estimate, read
 
 AT_MS = 1_700_000_000_000
 ANSWERED: dict[str, Any] = {"taken_ms": AT_MS - 20, "state": "answered", "answered_ms": 8}

@@ -23,8 +23,8 @@ from ovenbird.model import foreign_json
 from ovenbird.model.cluster import Database
 from ovenbird.model.facts import NO_FACTS, ClaimReport, Finding, HostFacts, State, read_facts
 from ovenbird.model.strain_facts import Flap
-from ovenbird.plan.cluster.outage_estimate import Seen, estimate
 from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
+from ovenbird.plan.health.outage_estimate import Seen, estimate
 
 ROW: Mapping[str, Any] = {
     "address": "192.0.2.11",

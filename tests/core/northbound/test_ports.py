@@ -12,10 +12,10 @@ from ovenbird.model.cluster import Host, Role
 from ovenbird.model.documents import Document
 from ovenbird.model.objects import Declared, Network, Port, Route, Router
 from ovenbird.plan.admission.replugging import Plugged, left_to_machines, misplaced
-from ovenbird.plan.cluster.realised import ChassisFacts, Realised, SouthboundFacts, judge_realised
 from ovenbird.plan.declared.change import change_of
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.port_settings import PortSettings, declared_settings
+from ovenbird.plan.health.realised import ChassisFacts, Realised, SouthboundFacts, judge_realised
 from ovenbird.plan.host.attaching import why_not_interface
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.dirty import dirty

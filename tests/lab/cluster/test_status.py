@@ -11,7 +11,7 @@ from tests.lab.cluster.site import ADDRESS, CENTRALS, CHASSIS, DECLARED, DISTRIB
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import UserError
-from ovenbird.plan.cluster.realised import DEAD_AFTER_S
+from ovenbird.plan.health.realised import DEAD_AFTER_S
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.record.outage import largest
 from ovenbird_lab.lab.command import Completed

@@ -14,8 +14,8 @@ from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Problem, Refused, Timeout
 from ovenbird.model.facts import CertificateReport
-from ovenbird.plan.cluster.certificates import DAY_S, MARK, cure, left_s, ordered
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S
+from ovenbird.plan.health.certificates import DAY_S, MARK, cure, left_s, ordered
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S
 
 READY_S = 4.0
 RENEWED_S = 30.0

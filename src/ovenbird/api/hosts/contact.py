@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from ovenbird.model.cluster import DOOR_PORT, Cluster, Database, Host
 from ovenbird.ovsdb.remotes import describe
-from ovenbird.plan.cluster.observation import Contact, Reach
+from ovenbird.plan.health.observation import Contact, Reach
 from ovenbird.process.keys import tls_of
 
 CONNECT_S = 1.0

@@ -17,9 +17,9 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, Timeout
 from ovenbird.model.facts import MEMBER, MemberReport
 from ovenbird.model.layout import Layout
-from ovenbird.plan.cluster.hearsay import FRESH_S
-from ovenbird.plan.cluster.observation import DatabaseView, Member, MemberState
+from ovenbird.plan.health.observation import DatabaseView, Member, MemberState
 from ovenbird.plan.pacemaker.resources import CLONE, kept_from_acting
+from ovenbird.plan.raft.hearsay import FRESH_S
 from ovenbird.process.command import run
 
 MOVED_S = 30.0

@@ -1,4 +1,4 @@
-"""`ovenbird databases`: changes the model of the databases, one step for each request (`plan.cluster.database_model`).
+"""`ovenbird databases`: changes the model of the databases, one step for each request (`operations.database_model`).
 
 Each step follows from what is seen now. APIs begin anew on the way: who asks must ask again. Nothing is changed before
 all that could be in the way was looked at, and a backup was made and opened.
@@ -35,7 +35,9 @@ from ovenbird.model.layout import Layout
 from ovenbird.pacemaker.host import PACKAGES, is_others
 from ovenbird.pacemaker.look import look, own_addresses
 from ovenbird.pacemaker.shared import new_shared, read_shared, write_shared
-from ovenbird.plan.cluster.database_model import (
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S
+from ovenbird.plan.health.observation import MemberState
+from ovenbird.plan.operations.database_model import (
     MARK,
     RAFT,
     Change,
@@ -49,8 +51,6 @@ from ovenbird.plan.cluster.database_model import (
     next_step,
     with_model,
 )
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S
-from ovenbird.plan.cluster.observation import MemberState
 from ovenbird.plan.pacemaker.site import RISK, obstacles, prefix_length, site_of
 
 READY_S = 10.0

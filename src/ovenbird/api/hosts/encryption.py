@@ -36,7 +36,8 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.objects import Key
 from ovenbird.pki.authority import fingerprint
 from ovenbird.pki.token import hidden, new_secret
-from ovenbird.plan.cluster.encryption import (
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S
+from ovenbird.plan.operations.encryption import (
     MARK,
     Certify,
     Done,
@@ -48,7 +49,6 @@ from ovenbird.plan.cluster.encryption import (
     next_step,
     offer_of,
 )
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S
 
 READY_S = 10.0
 INVITED_S = 24 * 3600

@@ -38,9 +38,9 @@ from ovenbird.model.objects import Host as DeclaredHost
 from ovenbird.ovsdb import OvsdbError, Transaction, unixctl
 from ovenbird.pki.authority import fingerprint
 from ovenbird.pki.token import Purpose, Scope, Token, hidden
-from ovenbird.plan.cluster.hearsay import FRESH_S
-from ovenbird.plan.cluster.observation import MemberState
-from ovenbird.plan.cluster.quorum import Life, Seat, Step, has_quorum, living, majority, remedy
+from ovenbird.plan.health.observation import MemberState
+from ovenbird.plan.raft.hearsay import FRESH_S
+from ovenbird.plan.raft.quorum import Life, Seat, Step, has_quorum, living, majority, remedy
 
 HOST_REMOVED = "host.removed"
 READ_S = 10.0

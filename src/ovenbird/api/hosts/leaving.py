@@ -31,8 +31,8 @@ from ovenbird.model.objects import Host, Key
 from ovenbird.model.removed_hosts import MARK, with_removed
 from ovenbird.ovsdb import Transaction
 from ovenbird.pki.key_files import read_authority
-from ovenbird.plan.cluster.cutting_off import removal_refusal
 from ovenbird.plan.declared.rows import row_uuid
+from ovenbird.plan.workloads.cutting_off import removal_refusal
 
 HOST_LEFT = "host.left"
 DRAINED_S = 30.0

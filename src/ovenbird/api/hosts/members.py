@@ -15,7 +15,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import Member as ListedMember
 from ovenbird.model.raft_status import RaftStatus, parse_raft_status
 from ovenbird.ovsdb import OvsdbError, ServerDatabase, probe_server, unixctl
-from ovenbird.plan.cluster.observation import DatabaseView, Member, MemberState
+from ovenbird.plan.health.observation import DatabaseView, Member, MemberState
 from ovenbird.process.keys import tls_of
 
 PROBE_TIMEOUT_S = 1.0

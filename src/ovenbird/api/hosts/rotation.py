@@ -39,7 +39,7 @@ from ovenbird.pki.authority import Authority, are_pair, read_certificate
 from ovenbird.pki.key_files import read_authorities, write_authority
 from ovenbird.pki.own_authority import own_authority
 from ovenbird.pki.renewal import short
-from ovenbird.plan.cluster.certificates import COURSE_MARK, Course, course_of, follows
+from ovenbird.plan.health.certificates import COURSE_MARK, Course, course_of, follows
 
 AUTHORITY_STEP = "authority.step"
 STEPS = {2: "both count", 1: "the old one counts no more"}

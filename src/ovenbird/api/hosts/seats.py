@@ -8,8 +8,8 @@ from ovenbird.api.hosts.members import PROBE_TIMEOUT_S, ask_members, ask_own, wi
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
-from ovenbird.plan.cluster.observation import DatabaseView, Member, MemberState
-from ovenbird.plan.cluster.quorum import Life, Seat
+from ovenbird.plan.health.observation import DatabaseView, Member, MemberState
+from ovenbird.plan.raft.quorum import Life, Seat
 
 Seats = Mapping[Database, tuple[Seat, ...]]
 """Databases whose list is not known here are absent."""

@@ -20,7 +20,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.cluster.quorum import Life, Pause, has_quorum, remedy, unanswered
+from ovenbird.plan.raft.quorum import Life, Pause, has_quorum, remedy, unanswered
 
 STEP_DONE = "database.planned_work"
 STEP_S = 180.0

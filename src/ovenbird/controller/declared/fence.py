@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from ovenbird.controller.declared.records import CLUSTER_UUID
 from ovenbird.ovsdb import Canceled, OvsdbError, Transaction, TransactionError
-from ovenbird.plan.cluster.election import CONTROL_NAME, CONTROL_TABLE, CONTROL_UUID, EPOCH, Claim, Control
-from ovenbird.plan.cluster.heartbeat import Pulse
+from ovenbird.plan.election.election import CONTROL_NAME, CONTROL_TABLE, CONTROL_UUID, EPOCH, Claim, Control
+from ovenbird.plan.election.heartbeat import Pulse
 
 FENCE_INDEX = 0
 """Index of the fence among a leader's operations."""

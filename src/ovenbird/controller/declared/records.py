@@ -17,9 +17,9 @@ from pydantic import TypeAdapter, ValidationError
 from ovenbird.model import foreign_json
 from ovenbird.model.facts import NO_FACTS, HostFacts, read_facts
 from ovenbird.model.objects import KINDS, Assigned, Declared, Key
-from ovenbird.plan.cluster.outage_estimate import NO_ESTIMATE, Estimate, read
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.plan.gateways.failback import Cause
+from ovenbird.plan.health.outage_estimate import NO_ESTIMATE, Estimate, read
 
 _ASSIGNED = TypeAdapter(Assigned)
 CLUSTER_UUID = row_uuid("Cluster", "")

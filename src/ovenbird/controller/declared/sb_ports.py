@@ -7,9 +7,9 @@ from collections.abc import Iterator, Mapping
 
 from ovenbird.controller.declared.sb_watch import CARRIERS
 from ovenbird.ovsdb import Client, Replica, Row
-from ovenbird.plan.cluster.running import GatewayPort
-from ovenbird.plan.cluster.running_on_host import NO_PHYSNETS, Binding
 from ovenbird.plan.declared.rows import OWNER
+from ovenbird.plan.workloads.running import GatewayPort
+from ovenbird.plan.workloads.running_on_host import NO_PHYSNETS, Binding
 
 BINDINGS = "Port_Binding"
 DATAPATHS = "Datapath_Binding"

@@ -36,9 +36,9 @@ from ovenbird.model.pause import pause_in
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction
 from ovenbird.plan.admission.probed import Probed
 from ovenbird.plan.capabilities import Capabilities
-from ovenbird.plan.cluster.access import ACCESS_MARK
 from ovenbird.plan.declared.host_rights import RIGHTS_TABLES, impostors, right_rows
 from ovenbird.plan.declared.inventory import Inventory
+from ovenbird.plan.operations.access import ACCESS_MARK
 from ovenbird.process.keys import tls_of
 
 TABLES: Mapping[str, None] = dict.fromkeys(

@@ -1,6 +1,6 @@
 """One candidate's part in the election, and the only way in which this process writes to NB.
 
-It acts out what `plan.cluster.election` decides. Whoever wants to write to NB goes through `commit`, so that no
+It acts out what `plan.election.election` decides. Whoever wants to write to NB goes through `commit`, so that no
 transaction can leave without the fence, and every one that comes back proves that this leader lives.
 """
 
@@ -26,8 +26,7 @@ from ovenbird.controller.events import (
     Events,
 )
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, Transaction, TransactionError, WaitFailed
-from ovenbird.plan.cluster.consistency import INCONSISTENT
-from ovenbird.plan.cluster.election import (
+from ovenbird.plan.election.election import (
     CONTROL_TABLE,
     CONTROL_UUID,
     Beat,
@@ -44,7 +43,8 @@ from ovenbird.plan.cluster.election import (
     decide,
     stand_again_s,
 )
-from ovenbird.plan.cluster.heartbeat import Ask, Doubt, Pulse, evidence
+from ovenbird.plan.election.heartbeat import Ask, Doubt, Pulse, evidence
+from ovenbird.plan.raft.consistency import INCONSISTENT
 
 LOCK = "ovenbird_controller"
 RELEASE_TIMEOUT_S = 2.0

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Protocol
 
 from ovenbird.ovsdb import Client
-from ovenbird.plan.cluster.election import Control
-from ovenbird.plan.cluster.heartbeat import Pulse
+from ovenbird.plan.election.election import Control
+from ovenbird.plan.election.heartbeat import Pulse
 
 
 class StoreSight(Protocol):

@@ -21,7 +21,7 @@ from ovenbird.controller.gateways.fitness import GatewayFitness
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.model.facts import DaemonReport
 from ovenbird.ovsdb import OvsdbError, WaitFailed
-from ovenbird.plan.cluster.outage_estimate import Seen, completed, estimate
+from ovenbird.plan.health.outage_estimate import Seen, completed, estimate
 from ovenbird.plan.host.switch import Datapath
 
 LOOK_S = 1.0

@@ -16,7 +16,6 @@ from ovenbird.controller.gateways.placing import carried_routers
 from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.facts import NO_FACTS, DaemonReport
 from ovenbird.model.strain_facts import StrainReport
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S
 from ovenbird.plan.declared.legs import legs_of
 from ovenbird.plan.declared.rows import Placement
 from ovenbird.plan.gateways import partition
@@ -25,6 +24,7 @@ from ovenbird.plan.gateways.death import Watcher, dead_peers
 from ovenbird.plan.gateways.failback import Carried, Gateways
 from ovenbird.plan.gateways.partition import seen_by
 from ovenbird.plan.gateways.readiness import HEARD_S, GatewayFacts, Readiness, ReadinessWatch
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S
 
 NEEDED = ("ovs-vswitchd", "ovn-controller")
 """Daemons without which a host carries nothing."""

@@ -2,7 +2,7 @@
 
 NB must hold the declared revision; then `NB_Global.nb_cfg` is raised and followed through SB to each chassis. Callers
 who wait at the same time share one raise, because each makes northd compute everything once. It must never wait
-without end, and never call a chassis dead without evidence (`ovenbird.plan.cluster.realised`).
+without end, and never call a chassis dead without evidence (`ovenbird.plan.health.realised`).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from ovenbird.controller.declared.store import Store
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import Unavailable
 from ovenbird.ovsdb import OvsdbError, Transaction
-from ovenbird.plan.cluster.realised import (
+from ovenbird.plan.health.realised import (
     ChassisFacts,
     ChassisVerdict,
     Realised,

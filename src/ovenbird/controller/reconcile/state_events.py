@@ -1,7 +1,7 @@
 """Tells in the journal what has changed by itself: who leads and acts, which hosts are lost, what was put right.
 
 The acting controller sees all of that in copies that it has anyway. It looks from time to time, and writes when
-something differs from what was told (`plan.cluster.state_changes`), which is stored in the same transaction. Routers'
+something differs from what was told (`plan.health.state_changes`), which is stored in the same transaction. Routers'
 changes of gateways are told by `controller.gateways.history`. It must never hold up anything.
 """
 
@@ -36,8 +36,8 @@ from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.reconcile import Reconciler
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.problems import first_few
-from ovenbird.plan.cluster.health import HEARTBEAT_STALE_S
-from ovenbird.plan.cluster.state_changes import (
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S
+from ovenbird.plan.health.state_changes import (
     CONTROLLER,
     Holder,
     HostSight,

@@ -1,7 +1,7 @@
 """Brings a cluster up to date that an older version has made, once all hosts that this concerns can follow.
 
 The acting controller converts the databases, says in Ovenbird's own what hosts may write, and tells them the next step
-by which each of them writes only what is its own (`plan.cluster.access`). A host that was made ready for newer packages
+by which each of them writes only what is its own (`operations.access`). A host that was made ready for newer packages
 (`ovenbird upgrade host`) is put back in service after its reboot, whoever began and whether he still looks.
 """
 
@@ -22,9 +22,9 @@ from ovenbird.model.facts import HostFacts
 from ovenbird.model.upgrading import MARK, upgrading_in
 from ovenbird.model.versions import is_older
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.plan.cluster.access import ACCESS_MARK, access_of, later, may_convert, next_access
-from ovenbird.plan.cluster.newer_ovn import waiting_for
-from ovenbird.plan.cluster.upgrade_steps import is_at_work
+from ovenbird.plan.operations.access import ACCESS_MARK, access_of, later, may_convert, next_access
+from ovenbird.plan.operations.newer_ovn import waiting_for
+from ovenbird.plan.operations.upgrade_steps import is_at_work
 from ovenbird.process.schemas import packaged, packaged_version
 
 LOOK_S = 2.0

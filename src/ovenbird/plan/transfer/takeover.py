@@ -16,7 +16,7 @@ from typing import Any
 from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.objects import Key
 from ovenbird.plan.capabilities import Capabilities
-from ovenbird.plan.cluster.election import CONTROL_UUID
+from ovenbird.plan.election.election import CONTROL_UUID
 from ovenbird.plan.northbound.view import ActualRow
 from ovenbird.plan.transfer.foreign_names import Claim, claims
 

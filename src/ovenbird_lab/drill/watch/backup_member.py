@@ -8,7 +8,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus, parse_raft_status
 from ovenbird.ovsdb import UnixctlError, unixctl
-from ovenbird.plan.cluster.succession import read_term
+from ovenbird.plan.pacemaker.succession import read_term
 
 
 async def member_status(control: str, database: Database, *, timeout_s: float) -> RaftStatus:

@@ -1,1 +1,0 @@
-"""The health and the membership of the whole cluster."""

@@ -1,0 +1,32 @@
+"""Which chassis must see each other by BFD, and which are not seen by their peers. Pure."""
+
+from __future__ import annotations
+
+from itertools import combinations, product
+
+from ovenbird.plan.gateways.death import Watcher, dead_peers
+from ovenbird.plan.health.observation import HEARTBEAT_STALE_S, RouterView, Snapshot
+
+
+def sessions_needed(routers: tuple[RouterView, ...]) -> list[tuple[str, str]]:
+    """Return the pairs of chassis between which gateway groups need BFD, each once, sorted.
+
+    Gateway to gateway, and gateway to the chassis with workloads behind the router; groups of one need none
+    (ovn-controller's bfd.c; ovn-sb(5), HA_Chassis_Group, ref_chassis).
+    """
+    pairs: set[tuple[str, str]] = set()
+    for gateways, peers in {(router.gateways, router.peers) for router in routers}:
+        names = [name for name, _ in gateways]
+        if len(names) < 2:
+            continue
+        pairs |= {(min(pair), max(pair)) for pair in combinations(names, 2)}
+        pairs |= {(min(pair), max(pair)) for pair in product(names, peers - set(names))}
+    return sorted(pairs)
+
+
+def unheard(snapshot: Snapshot) -> frozenset[str]:
+    """Return the chassis that most of those that watch them by BFD see down."""
+    return dead_peers(
+        Watcher(host=one.host, peer=one.peer, up=one.up, is_heard=one.age_s <= HEARTBEAT_STALE_S)
+        for one in snapshot.bfd
+    )

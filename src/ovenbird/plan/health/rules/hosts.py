@@ -1,0 +1,60 @@
+"""Health rules for what a host's own agent reports about itself, and for hosts whose agents do not report. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import groupby
+
+from ovenbird.model.facts import HostFacts, State
+from ovenbird.model.problems import first_few
+from ovenbird.plan.health.certificates import cure_for_other_ca
+from ovenbird.plan.health.observation import Reach, Snapshot
+from ovenbird.plan.health.verdict import Reason, because, degraded, unknown
+from ovenbird.plan.host.evidence import FLOWS, MOVE
+
+
+def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Judge each host's agent, its measurements and its switch."""
+    for name, contact in sorted(snapshot.contacts.items()):
+        if contact.reach is Reach.REJECTED:
+            message = f"{name} is reachable, but its certificate is rejected{because(contact.why)}"
+            yield degraded("host.certificate_rejected", name, message, cure_for_other_ca(name))
+    for name, group in groupby(snapshot.cut_off, key=lambda each: each.host):
+        cut_off = list(group)
+        names = first_few([f"FloatingIP/{each.floating_ip}" for each in cut_off])
+        message = f"{name} does not reach the upstream router, which cuts off {names}: {cut_off[0].evidence}"
+        hint = f"Check the cabling and the VLANs of the uplink of {name}, or set `distributed: false`"
+        yield degraded("host.no_upstream", name, message, hint)
+    for host in snapshot.hosts:
+        if (report := snapshot.reports.get(host.name)) is not None:
+            yield from _tasks(host.name, report.facts)
+            yield from _switch(host.name, report.facts)
+            for what, why in report.facts.unknown.items():
+                yield unknown("host.unknown", host.name, f"{host.name}: {what} is unknown: {why}")
+
+
+def _tasks(host: str, facts: HostFacts) -> Iterator[Reason]:
+    hint = f"On {host}, `journalctl -u ovenbird` has the details"
+    for name, task in facts.tasks.items():
+        if task.error:
+            message = f"task {name} of the agent on {host} keeps failing: {task.error}"
+            yield degraded("agent.task_failed", host, message, hint)
+        else:
+            message = f"task {name} of the agent on {host} is stuck: it waits for {task.waits_for}"
+            yield degraded("agent.task_stuck", host, message, hint)
+
+
+def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
+    for what, finding in facts.switch.items():
+        if finding.state is State.BAD and what == FLOWS:
+            hint = f"On {host}, `systemctl restart ovenbird-ovn-controller` installs the flows again"
+            yield degraded("host.no_flows", host, f"{host}: {finding.evidence}", hint)
+        elif finding.state is State.BAD and what.startswith(MOVE):
+            hint = f"On {host}, correct the cause; `rm /var/lib/ovenbird/*-given-up.json` then tries again"
+            yield degraded("host.move_given_up", host, f"{host}: {finding.evidence}", hint)
+        elif finding.state is State.BAD:
+            message = (
+                f"{host}: {what}: {finding.evidence}; VLAN networks and distributed floating IPs there are cut off"
+            )
+            hint = f"On {host}, `ip link` shows the interfaces: repair the link, or correct the host's uplinks"
+            yield degraded("host.uplink", host, message, hint)

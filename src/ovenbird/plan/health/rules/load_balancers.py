@@ -1,0 +1,183 @@
+"""Health rules for load balancers. Pure.
+
+| rule | triggers when |
+|---|---|
+| load_balancer.no_target | a listener has no live target, and one of its targets is lost |
+| load_balancer.target_lost | a target is lost, and others are left |
+| load_balancer.unknown | a running target has had no health check result for longer than the check needs |
+
+A target is lost when its host is dead or the cluster cannot give it its port. A guest that is stopped, or whose
+service fails the check, is a warning and leaves the verdict alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from enum import Enum
+
+from ovenbird.model.problems import first_few
+from ovenbird.model.targets import Listener, TargetView
+from ovenbird.plan.health.bfd_sessions import unheard
+from ovenbird.plan.health.load_balancers import LoadBalancerView
+from ovenbird.plan.health.observation import Snapshot
+from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S, Reason, degraded, unknown
+
+MOST_WARNINGS = 20
+
+
+class TargetState(Enum):
+    """Whether a target serves connections, and if not, why."""
+
+    UP = "up"
+    FAILING = "failing"
+    """Its guest runs and fails the health check."""
+    STOPPED = "stopped"
+    """Its port is bound on no host."""
+    LOST = "lost"
+    UNKNOWN = "unknown"
+    UNCHECKED = "unchecked"
+    """Its guest runs, and there is no health check."""
+
+
+_DEAD = frozenset((TargetState.FAILING, TargetState.STOPPED, TargetState.LOST))
+
+
+@dataclass(frozen=True, slots=True)
+class TargetHealth:
+    """The state of a target, and the evidence."""
+
+    state: TargetState
+    why: str = ""
+    is_overdue: bool = False
+    """Whether its host should have had a health check result long ago."""
+
+
+@dataclass(frozen=True, slots=True)
+class LoadBalancerHealth:
+    """A load balancer with the health of each target."""
+
+    view: LoadBalancerView
+    targets: Mapping[TargetView, TargetHealth]
+
+    @property
+    def subject(self) -> str:
+        """The subject of its reasons."""
+        return f"LoadBalancer/{self.view.name}"
+
+    def dead_listeners(self, *, by_cluster: bool) -> list[Listener]:
+        """Return the listeners without a live target: those that have lost one, or those that have not."""
+        found = ((each, self._states(each)) for each in self.view.listeners)
+        return [each for each, states in found if states <= _DEAD and (TargetState.LOST in states) == by_cluster]
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether every listener has a target that passes the health check."""
+        return bool(self.view.listeners) and all(TargetState.UP in self._states(each) for each in self.view.listeners)
+
+    def _states(self, listener: Listener) -> set[TargetState]:
+        return {self.targets[one].state for one in listener.targets}
+
+
+def load_balancer_health(snapshot: Snapshot) -> tuple[LoadBalancerHealth, ...]:
+    """Return the state of every target; the verdict, the warnings, the metrics and the web UI all use it."""
+    if not snapshot.load_balancers:
+        return ()
+    lost, stale = _lost_ports(snapshot), _stale_hosts(snapshot)
+
+    def judged(view: LoadBalancerView, target: TargetView) -> TargetHealth:
+        host = snapshot.running.bound.get(target.port)
+        if snapshot.running.unreadable:
+            return TargetHealth(TargetState.UNKNOWN, "SB cannot be read")
+        if target.port in lost:
+            return TargetHealth(TargetState.LOST, lost[target.port])
+        if host is None:
+            return TargetHealth(TargetState.STOPPED, "its guest is not running")
+        if host in stale:
+            return TargetHealth(TargetState.UNKNOWN, f"{host} reports no results")
+        return _by_check(view, target, host)
+
+    return tuple(
+        LoadBalancerHealth(view, {target: judged(view, target) for target in view.targets})
+        for view in snapshot.load_balancers
+    )
+
+
+def _by_check(view: LoadBalancerView, target: TargetView, host: str) -> TargetHealth:
+    monitor = target.monitor
+    if view.first_result_s is None:
+        return TargetHealth(TargetState.UNCHECKED)
+    if monitor is None or monitor.is_online is None:
+        is_overdue = monitor is not None and monitor.pending_s > view.first_result_s + UNKNOWN_GRACE_S
+        return TargetHealth(TargetState.UNKNOWN, f"no health check result from {host} yet", is_overdue)
+    if monitor.is_online:
+        return TargetHealth(TargetState.UP)
+    return TargetHealth(TargetState.FAILING, f"{target.socket} does not answer")
+
+
+def _lost_ports(snapshot: Snapshot) -> dict[str, str]:
+    """Return the ports that the cluster has failed, each with the cause."""
+    running = snapshot.running
+    # A silent agent is not a dead host while BFD to that host is up.
+    heard = {one.peer for one in snapshot.bfd if one.up and one.host in snapshot.reports} - unheard(snapshot)
+    dead = {host: f"{host} is down" for host in running.down if host not in heard}
+    found = {port: dead[host] for port, host in running.bound.items() if host in dead}
+    for each in running.workloads():
+        if running.bound.get(each.port, each.host) != each.host:
+            continue
+        if each.host in dead:
+            found[each.port] = dead[each.host]
+        elif each.fault is not None and not each.fault.is_guests_own:
+            found[each.port] = f"on {each.host}, {each.detail}"
+    return found
+
+
+def _stale_hosts(snapshot: Snapshot) -> set[str]:
+    """Return the hosts whose last results may be old, because only a working ovn-controller renews them."""
+    return {
+        *snapshot.running.down,
+        *(one.name for one in snapshot.chassis if one.dead_daemons or one.connected is False),
+    }
+
+
+def load_balancer_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Judge the load balancers."""
+    for each in load_balancer_health(snapshot):
+        subject, hint = each.subject, f"`ovenbird describe lb {each.view.name}` lists its targets"
+        lost = _named({one: health for one, health in each.targets.items() if health.state is TargetState.LOST})
+        if dead := each.dead_listeners(by_cluster=True):
+            message = f"{subject} has no live target for {first_few([one.socket for one in dead])}: it lost {lost}"
+            yield degraded("load_balancer.no_target", subject, message, hint)
+        elif lost:
+            effect = "" if each.view.is_checked else "; without a health check, connections still go there"
+            yield degraded("load_balancer.target_lost", subject, f"{subject} lost {lost}{effect}", hint)
+        if overdue := _named({one: health for one, health in each.targets.items() if health.is_overdue}):
+            message = f"{subject} sends connections to {overdue}"
+            yield unknown("load_balancer.unknown", subject, message, f"see ovn-controller.log on that host; {hint}")
+
+
+def _named(targets: Mapping[TargetView, TargetHealth]) -> str:
+    return first_few(list(dict.fromkeys(f"Port/{one.port} ({health.why})" for one, health in targets.items())))
+
+
+def target_warnings(snapshot: Snapshot) -> list[str]:
+    """Return what the guests' own failures mean for load balancers; of many, those without a live target first."""
+    balancers = load_balancer_health(snapshot)
+    found = [
+        f"{each.subject} has no live target for {first_few([one.socket for one in dead])}"
+        for each in balancers
+        if (dead := each.dead_listeners(by_cluster=False))
+    ]
+    found += dict.fromkeys(line for each in balancers for line in _left_out(each))
+    more = len(found) - MOST_WARNINGS
+    return found if more <= 1 else [*found[:MOST_WARNINGS], f"and {more} more warnings about load balancers"]
+
+
+def _left_out(each: LoadBalancerHealth) -> Iterator[str]:
+    for target, health in each.targets.items():
+        if health.state not in _DEAD:
+            continue
+        if target.monitor is not None and target.monitor.is_online is False:
+            yield f"{each.subject} leads nobody to Port/{target.port}: {health.why}"
+        elif health.state is TargetState.STOPPED and not each.view.is_checked:
+            yield f"{each.subject} has no health check and still sends connections to Port/{target.port}: {health.why}"

@@ -1,0 +1,126 @@
+"""Health rules for tunnels, from the agents' probes (`plan.host.tunnel_probes`). Pure.
+
+| rule | triggers when | verdict |
+|---|---|---|
+| tunnel.down | a tunnel in use returns no probe, and the peer is up and would return them | degraded |
+| tunnel.mtu | it returns small probes, and none of the underlay's MTU | degraded |
+| tunnel.nic_mtu | a host's underlay interface has an MTU below the cluster's | degraded |
+| tunnel.unknown | a host has not been able to probe for `UNKNOWN_GRACE_S` | unknown |
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from ovenbird.model.tunnel_facts import TunnelsReport
+from ovenbird.plan.health.bfd_sessions import sessions_needed, unheard
+from ovenbird.plan.health.observation import Snapshot
+from ovenbird.plan.health.verdict import Reason, degraded, unknown
+from ovenbird.plan.host.tunnel_probes import FAILED_LOSSES, ROUND_S
+
+MOST_NAMED = 5
+
+Pair = tuple[str, str]
+"""Two hosts, sorted."""
+
+
+def tunnel_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Judge the tunnels, and leave out what other rules say about a host or a BFD session."""
+    dead = unheard(snapshot)
+    reports = {
+        host: report.facts.tunnels
+        for host, report in sorted(snapshot.reports.items())
+        if report.facts.tunnels is not None and host not in dead
+    }
+    mtu = snapshot.underlay_mtu
+    narrow = {host: report for host, report in reports.items() if 0 < report.interface_mtu < mtu}
+    yield from (_narrow_interface(host, report, mtu) for host, report in narrow.items())
+    yield from _unmeasured(snapshot, reports)
+    faults = [(host, fault) for host, report in reports.items() for fault in report.faults if fault.peer not in dead]
+    # A small probe that comes back proves the peer alive, even if the same fault keeps its reports from arriving.
+    path_mtus = {_pair(host, fault.peer): fault.path_mtu for host, fault in faults if fault.path_mtu}
+    answering = _answering(snapshot, reports)
+    silent = {_pair(host, fault.peer) for host, fault in faults if not fault.path_mtu and fault.peer in answering}
+    for host, peers in _by_host(silent - path_mtus.keys() - _bfd_down(snapshot)):
+        yield tunnel_down(host, peers)
+    for host, peers in _by_host({pair for pair in path_mtus if narrow.keys().isdisjoint(pair)}):
+        yield tunnel_too_small(host, peers, min(path_mtus[_pair(host, peer)] for peer in peers), mtu)
+
+
+def tunnel_down(host: str, peers: Sequence[str]) -> Reason:
+    """Return the reason for tunnels of one host that pass nothing."""
+    message = f"{_tunnels(host, peers)} {'is' if len(peers) == 1 else 'are'} down: no probe comes back"
+    place = f"{host}, on {peers[0]} and between them" if len(peers) == 1 else f"{host} and in front of it"
+    hint = f"allow UDP port 6081 in both directions: check the firewalls on {place} (`nft list ruleset`)"
+    return degraded("tunnel.down", _subject(host, peers), message, hint)
+
+
+def tunnel_too_small(host: str, peers: Sequence[str], path_mtu: int, underlay_mtu: int) -> Reason:
+    """Return the reason for tunnels of one host that pass only small packets."""
+    message = (
+        f"{_tunnels(host, peers)} {'drops' if len(peers) == 1 else 'drop'} full-size packets: "
+        f"the path MTU is about {path_mtu}, underlay_mtu is {underlay_mtu}"
+    )
+    hint = (
+        f"set MTU {underlay_mtu} on every interface and switch port on the path; "
+        f"test it on {host} with `ping -M do -s {underlay_mtu - 28}` to {peers[0]}"
+    )
+    return degraded("tunnel.mtu", _subject(host, peers), message, hint)
+
+
+def _narrow_interface(host: str, report: TunnelsReport, mtu: int) -> Reason:
+    message = (
+        f"the underlay interface {report.interface} of {host} has MTU {report.interface_mtu}, "
+        f"below the cluster's underlay_mtu of {mtu}: full-size packets are lost"
+    )
+    hint = f"on {host}: `ip link set {report.interface} mtu {mtu}`, and the same in its network configuration"
+    return degraded("tunnel.nic_mtu", host, message, hint)
+
+
+def _unmeasured(snapshot: Snapshot, reports: Mapping[str, TunnelsReport]) -> Iterator[Reason]:
+    registered = [one for one in snapshot.chassis if one.registered is not False]
+    for one in registered if len(registered) > 1 else ():
+        if one.name in reports and (why := reports[one.name].unmeasured) and not one.dead_daemons:
+            hint = f"on {one.name}: `ovs-vsctl show`, and see ovs-vswitchd.log"
+            yield unknown("tunnel.unknown", one.name, f"the tunnels of {one.name} are not being probed: {why}", hint)
+
+
+def _answering(snapshot: Snapshot, reports: Mapping[str, TunnelsReport]) -> set[str]:
+    """Return the hosts that should return probes. One that lost power has an older heartbeat than any such fault."""
+    return {
+        one.name
+        for one in snapshot.chassis
+        if one.name in reports and reports[one.name].answers
+        if one.heartbeat_age_s is not None and one.heartbeat_age_s < FAILED_LOSSES * ROUND_S
+    }
+
+
+def _bfd_down(snapshot: Snapshot) -> set[Pair]:
+    down = {_pair(one.host, one.peer) for one in snapshot.bfd if one.up is False and one.host in snapshot.reports}
+    return down.intersection(sessions_needed(snapshot.routers or ())) if down else down
+
+
+def _by_host(pairs: Collection[Pair]) -> Iterator[tuple[str, list[str]]]:
+    """Yield each pair once, under the host that is in most of them."""
+    left = sorted(pairs)
+    while left:
+        counts = Counter(host for pair in left for host in pair)
+        host = max(sorted(counts), key=counts.__getitem__)
+        yield host, [first if second == host else second for first, second in left if host in (first, second)]
+        left = [pair for pair in left if host not in pair]
+
+
+def _pair(one: str, other: str) -> Pair:
+    return min(one, other), max(one, other)
+
+
+def _subject(host: str, peers: Sequence[str]) -> str:
+    return "-".join(_pair(host, peers[0])) if len(peers) == 1 else host
+
+
+def _tunnels(host: str, peers: Sequence[str]) -> str:
+    if len(peers) == 1:
+        return f"the Geneve tunnel between {host} and {peers[0]}"
+    more = f" and {len(peers) - MOST_NAMED} more" if len(peers) > MOST_NAMED else ""
+    return f"the Geneve tunnels of {host} to {', '.join(peers[:MOST_NAMED])}{more}"

@@ -1,0 +1,106 @@
+"""Health rules for workloads, and for routers that others created. Pure.
+
+| rule | triggers when |
+|---|---|
+| workload.FAULT | a running workload has no network for a reason inside the cluster; see `running.Fault` |
+| workload.host_down | a host with workloads or others' gateway ports is dead, cut off or silent |
+| workload.unknown | SB has not been readable for `UNKNOWN_GRACE_S` |
+| foreign_router.no_gateway | no chassis has claimed its gateway port for `UNKNOWN_GRACE_S` |
+| foreign_router.bad_gateway | the gateway that has claimed it has a bad uplink, or none, to its physical network |
+
+All degrade. A fault in a guest's own configuration is a warning, and a stopped guest is no workload.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+
+from ovenbird.model.problems import first_few
+from ovenbird.plan.health.observation import Snapshot
+from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S, Reason, degraded, unknown
+from ovenbird.plan.workloads.running import Fault, GatewayPort, Running, Workload
+
+LIST_THEM = "`ovenbird port list` shows the state of each workload"
+MOVE_THEM = "Ovenbird does not move others' routers: repair the gateway, or move them in the system that created them"
+
+
+def workload_rules(snapshot: Snapshot) -> Iterator[Reason]:
+    """Judge the workloads."""
+    running = snapshot.running
+    yield from _down_hosts(running)
+    if running.unreadable:
+        if running.unreadable_s > UNKNOWN_GRACE_S:
+            message = f"whether workloads are bound is unknown: SB cannot be read ({running.unreadable})"
+            yield unknown("workload.unknown", "workloads", message)
+        return
+    yield from _faults(running)
+    yield from _unclaimed(running)
+    yield from _on_bad_gateways(snapshot)
+
+
+def workload_warnings(running: Running) -> Iterator[str]:
+    """Yield the faults that lie in a guest's own configuration."""
+    for each in running.workloads():
+        if each.fault is Fault.NO_PORT:
+            yield f"a guest on {each.host} is plugged in as {each.port}, and no Port is called so: it has no network"
+        elif each.fault is Fault.WRONG_MAC:
+            yield f"the guest of Port/{each.port} on {each.host} {each.detail.removeprefix('the guest ')} ({each.cure})"
+
+
+def _down_hosts(running: Running) -> Iterator[Reason]:
+    for host, why in sorted(running.down.items()):
+        workloads, routers = [each.port for each in running.on(host)], _routers(running.gateway_ports_on(host))
+        there = [f"workloads {first_few(workloads)}"] if workloads else []
+        there += [f"others' routers {routers}"] if routers else []
+        if there:
+            message = f"{' and '.join(there)} on {host} may have no network: {why}"
+            yield degraded("workload.host_down", host, message, f"bring {host} back, or start them on another host")
+
+
+def _faults(running: Running) -> Iterator[Reason]:
+    alike = defaultdict[tuple[Fault, str], list[Workload]](list)
+    for each in running.workloads():
+        if each.fault is not None and not each.fault.is_guests_own:
+            alike[each.fault, "" if each.fault is Fault.CONTESTED else each.host].append(each)
+    yield from _contested(running, alike.pop((Fault.CONTESTED, ""), ()))
+    for (fault, host), (first, *others) in alike.items():
+        message = f"the workload of port {first.port} on {host} has no network: {first.detail}"
+        message += f" (likewise {first_few([each.port for each in others])})" if others else ""
+        hint = first.cure if "`" in first.cure else f"{first.cure}; {LIST_THEM}"
+        yield degraded(f"workload.{fault.value}", first.port, message, hint)
+
+
+def _contested(running: Running, contested: Sequence[Workload]) -> Iterator[Reason]:
+    hosts: dict[str, list[str]] = {each.port: [] for each in contested}
+    for each in running.workloads() if hosts else ():
+        if each.port in hosts:
+            hosts[each.port].append(each.host)
+    for port, there in sorted(hosts.items()):
+        places = " and ".join(sorted(there) if len(there) > 1 else [*there, "another host"])
+        message = f"guests on {places} claim Port/{port}, and take it from each other"
+        yield degraded("workload.contested", port, message, f"stop all but one; {LIST_THEM}")
+
+
+def _unclaimed(running: Running) -> Iterator[Reason]:
+    ports = [each for each in running.gateway_ports if not each.host and each.unclaimed_s > UNKNOWN_GRACE_S]
+    if ports:
+        message = f"no chassis has claimed the gateway port of others' routers: {_routers(ports)}"
+        hint = "give them a gateway that is up, in the system that created them"
+        yield degraded("foreign_router.no_gateway", ports[0].router, message, hint)
+
+
+def _on_bad_gateways(snapshot: Snapshot) -> Iterator[Reason]:
+    bad = {(one.name, one.physnet): "; ".join(one.bad) for one in snapshot.fitness if one.bad}
+    alike = defaultdict[tuple[str, str], list[GatewayPort]](list)
+    for each in snapshot.running.gateway_ports:
+        if each.host and each.physnet and each.host not in snapshot.running.down:
+            alike[each.host, each.physnet].append(each)
+    for (host, physnet), ports in sorted(alike.items()):
+        if why := bad.get((host, physnet)) or ("" if ports[0].is_mapped else "it has no uplink there"):
+            message = f"others' routers {_routers(ports)} stay on {host}, which cannot reach {physnet}: {why}"
+            yield degraded("foreign_router.bad_gateway", host, message, MOVE_THEM)
+
+
+def _routers(ports: Sequence[GatewayPort]) -> str:
+    return first_few(sorted({each.router for each in ports}))

@@ -1,0 +1,1 @@
+"""Multi-step operations: upgrades, database conversion, enabling TLS and RBAC, and backup retention."""

@@ -1,0 +1,1 @@
+"""Raft membership: bootstrap, quorum, election timers, consistency and recovery."""

@@ -1,0 +1,1 @@
+"""The inventory of running workloads, and which of them a change would disconnect."""

@@ -1,0 +1,109 @@
+"""When certificates are renewed, and when people hear of it."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from ovenbird.model.cluster import Host, Role
+from ovenbird.model.facts import CertificateReport
+from ovenbird.plan.health.certificates import (
+    COURSE_MARK,
+    DAY_S,
+    MARK,
+    course_of,
+    ends,
+    follows,
+    is_late,
+    ordered,
+    source_of,
+    troubles,
+    why_renew,
+)
+
+NOW_S = 20_000 * DAY_S
+COMPUTE = Host(name="h2", address="10.0.0.2", roles=frozenset({Role.COMPUTE}))
+CENTRAL = Host(name="h2", address="10.0.0.2", roles=frozenset({Role.CENTRAL}))
+
+
+def of_days(left: int, *, life: int = 372, signs: bool = False) -> CertificateReport:
+    begins_s = NOW_S + (left - life) * DAY_S
+    return CertificateReport(
+        host="h2", addresses=("10.0.0.2",), serial="ab", begins_s=begins_s, ends_s=begins_s + life * DAY_S, signs=signs
+    )
+
+
+@pytest.mark.parametrize(
+    ("certificate", "host", "order", "why"),
+    [
+        (of_days(365), COMPUTE, "", ""),
+        (of_days(125), COMPUTE, "", ""),
+        (of_days(123), COMPUTE, "", "ends in 123 days"),
+        (of_days(-3), COMPUTE, "", "ended 3 days ago"),
+        (of_days(29 * 365, life=30 * 365), COMPUTE, "", ""),
+        (of_days(380), COMPUTE, "", "does not count yet"),
+        (of_days(365), COMPUTE, "ab", "cert renew"),
+        (of_days(365), COMPUTE, "cd", ""),
+        (of_days(365), Host(name="h2", address="10.0.0.9", roles=frozenset()), "", "does not name 10.0.0.9"),
+        (of_days(365), CENTRAL, "", "no key of the cluster's authority"),
+        (of_days(365, signs=True), CENTRAL, "", ""),
+        (CertificateReport(trouble="cannot be read"), COMPUTE, "", "ended"),
+    ],
+)
+def test_a_certificate_is_renewed_in_time_and_whenever_it_does_not_fit(
+    certificate: CertificateReport, host: Host, order: str, why: str
+) -> None:
+    found = why_renew(certificate, host, NOW_S, ordered=order)
+    assert why in found
+    assert bool(why) == bool(found)
+
+
+def test_people_hear_of_it_only_when_renewing_has_failed_for_long() -> None:
+    assert [left for left in (365, 123, 61, 59, -1) if is_late(of_days(left), NOW_S)] == [59, -1]
+    assert ends(of_days(1), NOW_S) == "ends in 1 day"
+
+
+@pytest.mark.parametrize("mark", ["", "[]", "{", '{"h1": "ab"}'])
+def test_an_order_is_for_one_host_and_one_certificate(mark: str) -> None:
+    assert ordered({MARK: mark}, "h2") == ""
+    assert ordered({MARK: json.dumps({"h2": "ab"})}, "h2") == "ab"
+
+
+def trusting(*authorities: str, signed_by: str = "") -> CertificateReport:
+    return replace(of_days(365), trusted=authorities, signed_by=signed_by or authorities[0])
+
+
+@pytest.mark.parametrize(
+    ("certificate", "why"),
+    [
+        (trusting("new", "old"), ""),
+        (trusting("new", "old", signed_by="old"), "another authority signs"),
+        (trusting("old", "new"), "being replaced"),
+        (trusting("old"), "being replaced"),
+    ],
+)
+def test_hosts_follow_the_course_to_another_authority(certificate: CertificateReport, why: str) -> None:
+    course = course_of({COURSE_MARK: '{"at": "c1", "trusted": ["new", "old"]}'})
+    found = why_renew(certificate, COMPUTE, NOW_S, course=course)
+    assert why in found
+    assert bool(found) == bool(why) == (not follows(certificate, ("new", "old")))
+    assert source_of(certificate, COMPUTE, course) == ("c1" if "replaced" in why else "")
+    assert source_of(certificate, replace(COMPUTE, name="c1"), course) == "", "the others have it from there"
+
+
+@pytest.mark.parametrize("mark", ["", "[]", '{"at": "c1"}', '{"trusted": ["new"]}'])
+def test_what_is_no_course_changes_nothing(mark: str) -> None:
+    assert course_of({COURSE_MARK: mark}) is None
+    assert why_renew(trusting("old"), COMPUTE, NOW_S, course=None) == ""
+
+
+def test_a_host_that_waits_for_its_first_certificate_is_not_told_to_join_again():
+    told = {
+        "h1": CertificateReport(trouble="cannot be read"),
+        "h2": CertificateReport(host="h2", trouble="files differ"),
+    }
+    hints = {host: hint for _, host, _, hint in troubles(told, NOW_S)}
+    assert "`ovenbird join TOKEN` on h1" in hints["h1"]
+    assert hints["h2"] == ""

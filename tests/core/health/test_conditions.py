@@ -1,0 +1,142 @@
+"""The state of each thing follows from the verdict's reasons, and is well only on evidence."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from tests.core.health.test_health import BAD_GATEWAY, HELD_GATEWAY, F, L, U, bfd, chassis, healthy, nb, router
+from tests.core.samples import SAMPLE
+
+from ovenbird.api.page_tables import MOST_ROWS, tables
+from ovenbird.model.facts import HostFacts, TaskReport
+from ovenbird.model.objects import FloatingIP
+from ovenbird.model.targets import Listener, ServiceMonitor, TargetView
+from ovenbird.plan.declared.inventory import Inventory
+from ovenbird.plan.health.conditions import BAD, CARE, UNKNOWN, WELL, Conditions
+from ovenbird.plan.health.health import Health, judge
+from ovenbird.plan.health.load_balancers import LoadBalancerView
+from ovenbird.plan.health.observation import Contact, Controller, Reach, Report, Snapshot
+from ovenbird.plan.health.rules.load_balancers import load_balancer_health
+from ovenbird.plan.health.verdict import Verdict, degraded
+from ovenbird.plan.workloads.running import Fault, Kind, Running, State, Workload
+
+REPORTS = {name: Report(facts=HostFacts(), host_now_s=100.0) for name in ("g1", "g2", "n1", "n2")}
+VM1 = Workload(port="vm1", host="n1", kind=Kind.GUEST, state=State.ATTACHED)
+FLOATING = FloatingIP(network="public", port="vm1")
+
+
+def running(**changes) -> Running:
+    """vm1 and vm2 run on n1; the changes are vm1's."""
+    there = (replace(VM1, **changes), replace(VM1, port="vm2"))
+    return Running(by_host={"n1": there}, bound={each.port: "n1" for each in there})
+
+
+def measured(**changes) -> Snapshot:
+    """A healthy cluster whose hosts all report, with two workloads."""
+    return replace(healthy(reports=REPORTS, running=running()), **changes)
+
+
+def n1_down(snapshot: Snapshot) -> Snapshot:
+    ends = (bfd("g1", "n1", up=False), bfd("g2", "n1", up=False), bfd("g1", "g2"), bfd("g2", "g1"))
+    return replace(snapshot, bfd=ends, running=replace(snapshot.running, down={"n1": "BFD is down"}))
+
+
+def balanced(*, checked: bool = True, pending_s: float = 0.0, **online: bool | None) -> Snapshot:
+    """A cluster with the load balancer `web`; each port is given with the result of its health check."""
+
+    def target(port: str) -> TargetView:
+        where = {"port": port, "address": "192.168.1.11", "number": 80}
+        monitor = ServiceMonitor(**where, protocol="tcp", is_online=online[port], pending_s=pending_s)
+        return TargetView(**where, monitor=monitor if checked else None)
+
+    listeners = (Listener(socket="172.16.0.150:80", targets=tuple(map(target, online))),)
+    view = LoadBalancerView(name="web", router="r1", listeners=listeners, first_result_s=16 if checked else None)
+    return measured(load_balancers=(view,))
+
+
+def of(snapshot: Snapshot) -> Conditions:
+    return Conditions(snapshot, judge(snapshot))
+
+
+@pytest.mark.parametrize(
+    ("snapshot", "state"),
+    [
+        (measured(), WELL),
+        (measured(reports={}), UNKNOWN),
+        (measured(reports={"g2": Report(facts=HostFacts(tasks={"a": TaskReport(error="x")}), host_now_s=1)}), UNKNOWN),
+        (measured(contacts={"g2": Contact(reach=Reach.REJECTED)}), CARE),
+        (measured(chassis=chassis("g2", connected=False).chassis), CARE),
+        (measured(routers=(router(lacking={"g2": "uplink"}),)), CARE),
+    ],
+)
+def test_a_standby_is_well_only_when_it_is_known_to_be_fit(snapshot, state):
+    leg = snapshot.routers[0]
+    assert of(snapshot).gateway("g2", leg).state == state
+    assert of(snapshot).standbys(leg) == (["g2"] if state == WELL else [])
+
+
+@pytest.mark.parametrize(
+    ("snapshot", "state"),
+    [
+        (measured(), WELL),
+        (n1_down(measured()), UNKNOWN),
+        (measured(running=replace(running(), down={"n1": "silent"})), UNKNOWN),
+        (measured(running=replace(running(), unreadable="no quorum")), UNKNOWN),
+        (measured(chassis=chassis("n1", dead_daemons=("ovs-vswitchd",)).chassis), CARE),
+        (measured(running=running(fault=Fault.WRONG_MAC)), CARE),
+        (measured(running=running(fault=Fault.CONTESTED)), BAD),
+    ],
+)
+def test_a_workload_and_its_floating_ip_are_no_better_than_their_host(snapshot, state):
+    assert of(snapshot).workload(snapshot.running.on("n1")[0]).state == state
+    assert of(snapshot).floating_ip("web", FLOATING, "r1").state == state
+
+
+def test_addresses_are_no_better_than_their_router():
+    snapshot = replace(balanced(vm1=True), routers=(router(active=""),))
+    assert of(snapshot).floating_ip("web", FLOATING, "r1").state == BAD
+    assert of(snapshot).floating_ip("web", FLOATING.model_copy(update={"distributed": True}), "r1").state == WELL
+    assert of(snapshot).load_balancer(*load_balancer_health(snapshot)).state == BAD
+
+
+@pytest.mark.parametrize(
+    ("snapshot", "state"),
+    [
+        (balanced(vm1=True, vm2=True), WELL),
+        (balanced(vm1=True, vm2=None), UNKNOWN),
+        (balanced(checked=False, vm1=None), UNKNOWN),
+        (balanced(vm1=True, idle=False), CARE),
+        (n1_down(balanced(vm1=True)), BAD),
+    ],
+)
+def test_a_load_balancer_is_well_only_when_all_targets_pass_a_check(snapshot, state):
+    assert of(snapshot).load_balancer(*load_balancer_health(snapshot)).state == state
+
+
+def test_a_reason_marks_the_hosts_that_it_is_about_and_no_others():
+    def marked(conditions: Conditions) -> dict[str, str]:
+        found = {name: conditions.host(name).state for name in ("c1", "c2", "c3", "g1", "g2", "n1", "n2")}
+        return {name: state for name, state in found.items() if state != WELL}
+
+    assert marked(of(measured())) == {}
+    assert marked(of(n1_down(measured()))) == {"n1": BAD}
+    assert marked(of(nb(L, F, U))) == {"c3": UNKNOWN}
+    tunnel = Health(Verdict.DEGRADED, (degraded("tunnel.down", "n1-n2", "down"),))
+    assert marked(Conditions(measured(), tunnel)) == {"n1": CARE, "n2": CARE}
+    assert len(marked(of(measured(controller=Controller())))) == 7
+
+
+def test_a_router_is_cut_off_by_a_failing_gateway_and_not_by_its_hold_down():
+    leg = router(physnet="ext")
+    assert of(measured(routers=(leg,), fitness=(BAD_GATEWAY,))).cut_off(leg)
+    assert not of(measured(routers=(leg,), fitness=(HELD_GATEWAY,))).cut_off(leg)
+
+
+def test_a_long_table_is_cut_and_has_the_worst_first():
+    many = (*(replace(VM1, port=f"a{n}") for n in range(1000)), replace(VM1, port="z", fault=Fault.UNBOUND))
+    inventory = Inventory()
+    for each in SAMPLE:
+        inventory.put(each)
+    table = tables(of(measured(running=Running(by_host={"n1": many}))), inventory)[0]
+    assert (table["count"], len(table["shown"]), table["shown"][0]["name"]) == (1001, MOST_ROWS, "z")

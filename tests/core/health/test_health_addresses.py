@@ -1,0 +1,52 @@
+"""What the status makes of gateways' reports about external addresses."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from ovenbird.model.address_facts import AddressConflict, AddressesReport, Unchecked
+from ovenbird.model.cluster import Host, Role
+from ovenbird.model.facts import Finding, FitnessReport, HostFacts, State, read_facts
+from ovenbird.plan.health.observation import Report, Snapshot
+from ovenbird.plan.health.rules.addresses import address_rules
+from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S, Reason
+
+NOW_S, MAC = 1000.0, "0a:00:00:00:00:01"
+TWICE = AddressConflict(address="172.16.0.1", localnet="l", physnet="ext", port="r1_public", mac=MAC, other_mac=MAC)
+HOSTS = tuple(
+    Host(name=name, address="", roles=frozenset((Role.GATEWAY,)), uplinks={"ext": "eth1"}) for name in ("g1", "g2")
+)
+
+
+def judged(**facts: HostFacts) -> list[Reason]:
+    reports = {name: Report(facts=read_facts(each.to_text()), host_now_s=NOW_S) for name, each in facts.items()}
+    return list(address_rules(Snapshot(cluster="c", observer="c1", at_s=NOW_S, hosts=HOSTS, reports=reports)))
+
+
+def seeing(*conflicts: AddressConflict) -> HostFacts:
+    return HostFacts(addresses=AddressesReport(conflicts=conflicts))
+
+
+def test_an_older_agent_and_one_without_conflicts_are_healthy() -> None:
+    assert judged(g1=HostFacts(), g2=seeing()) == []
+    assert read_facts(seeing().to_text()).addresses is not None
+
+
+def test_two_gateways_for_one_router_are_one_reason_that_names_both() -> None:
+    facts = seeing(TWICE, replace(TWICE, address="172.16.0.102"))
+    (both,) = judged(g1=facts, g2=facts)
+    assert (both.rule, both.subject) == ("address.duplicate_gateway", "r1_public")
+    assert ("g1" in both.message, "g2" in both.message) == (True, True)
+    (silent,) = judged(g1=facts)
+    assert "g2" in silent.hint
+
+
+def test_a_gateway_that_does_not_probe_is_unknown_unless_its_fault_is_known() -> None:
+    def unchecked(for_s: float) -> HostFacts:
+        return HostFacts(addresses=AddressesReport(unchecked={"ext": Unchecked(why="no", since_s=NOW_S - for_s)}))
+
+    assert judged(g1=unchecked(UNKNOWN_GRACE_S - 1)) == []
+    (reason,) = judged(g1=unchecked(UNKNOWN_GRACE_S + 1))
+    assert (reason.rule, reason.subject, reason.is_unknown) == ("address.unchecked", "g1", True)
+    broken = FitnessReport(physnets={"ext": {"uplink": Finding(State.BAD)}})
+    assert judged(g1=replace(unchecked(60), fitness=broken)) == []

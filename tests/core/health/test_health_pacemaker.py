@@ -1,0 +1,51 @@
+"""Status says what would keep another host from taking over, before one dies."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from ovenbird.plan.health.observation import DatabaseView, Member, MemberState, Snapshot
+from ovenbird.plan.health.rules.pacemaker import pacemaker_rules
+from ovenbird.plan.pacemaker.report import PacemakerReport
+
+FINE = PacemakerReport(
+    has_quorum=True, online=("h1", "h2"), offline=(), unclean=(), standby=(), promoted=("h1",), address_at="h1",
+    is_fencing=False, failed_fencing="", in_maintenance=False, failures=(),
+)  # fmt: skip
+
+
+def rules(report: PacemakerReport | None, *, answers: bool) -> list[str]:
+    seen = Snapshot(cluster="pair", observer="h1", at_s=0, pacemaker=report, pacemaker_answers=answers)
+    return [reason.rule for reason in pacemaker_rules(seen)]
+
+
+@pytest.mark.parametrize(
+    ("report", "expected"),
+    [
+        (FINE, []),
+        (None, ["pacemaker.silent"]),
+        (replace(FINE, missing_votes=1), ["pacemaker.no_witness"]),
+        (replace(FINE, missing_votes=1, online=("h1",), offline=("h2",)), []),
+        (replace(FINE, in_maintenance=True, standby=("h2",)), ["pacemaker.maintenance", "pacemaker.standby"]),
+        (replace(FINE, failed_fencing="h2 at noon: no route", offline=("h2",)), ["pacemaker.fence_failed"]),
+        (replace(FINE, failed_fencing="h2 at noon: no route"), []),  # it has come back by itself
+        (replace(FINE, is_fencing=True, idle_fences=("fence-h2",)), ["pacemaker.no_fence"]),
+        (replace(FINE, is_fencing=True, idle_fences=("fence-h1",), offline=("h2",)), []),  # that one would use it
+    ],
+)
+def test_each_obstacle_is_named(report: PacemakerReport | None, expected: list[str]) -> None:
+    assert rules(report, answers=report is not None) == expected
+
+
+def test_a_raft_cluster_has_no_pacemaker() -> None:
+    assert rules(None, answers=True) == []
+
+
+@pytest.mark.parametrize(("state", "is_named"), [(MemberState.FOLLOWER, True), (MemberState.UNKNOWN, False)])
+def test_a_host_without_pacemaker_is_named_unless_it_is_off_as_a_whole(state: MemberState, is_named: bool) -> None:
+    nb = DatabaseView(name="nb", members=(Member(host="h2", remote="tcp:192.0.2.2:6641", state=state),))
+    report = replace(FINE, online=("h1",), offline=("h2",))
+    seen = Snapshot(cluster="pair", observer="h1", at_s=0, pacemaker=report, databases=(nb,))
+    assert [reason.rule for reason in pacemaker_rules(seen)] == ["pacemaker.offline"] * is_named

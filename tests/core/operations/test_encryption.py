@@ -1,0 +1,60 @@
+"""In which order a cluster on plain TCP is encrypted."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from ovenbird.model.cluster import Cluster, Database, Host, Role
+from ovenbird.plan.operations.encryption import Certify, Done, Encrypt, Restart, Settle, Step, is_same, next_step
+
+CENTRALS = ("c1", "c2", "c3")
+HOSTS = tuple(
+    Host(name=name, address=f"10.0.0.{number}", roles=frozenset({Role.CENTRAL if name[0] == "c" else Role.COMPUTE}))
+    for number, name in enumerate((*CENTRALS, "n1"), 1)
+)
+PLAIN = Cluster(name="blue", hosts=HOSTS)
+BEGUN = replace(PLAIN, tls="/etc/ovenbird/tls", unencrypted=CENTRALS, declared=True)
+ALL = frozenset(host.name for host in HOSTS)
+
+
+def test_one_thing_is_done_at_a_time_until_nothing_speaks_tcp() -> None:
+    cluster, restarted, taken = BEGUN, frozenset[str](), list[Step]()
+    while not taken or not isinstance(taken[-1], Done):
+        taken.append(next_step(cluster, ALL, restarted, ""))
+        match taken[-1]:
+            case Restart(host):
+                restarted |= {host}
+            case Encrypt(host):
+                cluster = replace(cluster, unencrypted=tuple(name for name in cluster.unencrypted if name != host))
+    assert taken == [*map(Restart, CENTRALS), *map(Encrypt, CENTRALS), Done()]
+
+
+def test_nothing_is_begun_before_all_have_keys_and_all_members_serve() -> None:
+    assert next_step(BEGUN, ALL - {"n1"}, frozenset(), "nb of c2") == Certify(("n1",))
+    assert next_step(BEGUN, ALL, frozenset(), "nb of c2") == Settle("nb of c2")
+    last = replace(BEGUN, unencrypted=())
+    assert next_step(last, ALL, frozenset(), "sb of c3") == Settle("sb of c3")
+
+
+def test_a_single_member_has_nobody_to_reach() -> None:
+    alone = replace(BEGUN, hosts=HOSTS[:1], unencrypted=("c1",))
+    assert next_step(alone, ALL, frozenset(), "") == Encrypt("c1")
+
+
+def test_clients_know_both_ways_to_a_member_that_is_about_to_be_encrypted() -> None:
+    half = replace(BEGUN, unencrypted=("c2", "c3"))
+    assert half.remotes(Database.SB) == (
+        "ssl:10.0.0.1:6642",
+        "tcp:10.0.0.2:6642",
+        "tcp:10.0.0.3:6642",
+        "ssl:10.0.0.2:6642",
+        "ssl:10.0.0.3:6642",
+    )
+    assert half.raft_remote(HOSTS[1], Database.NB) == "tcp:10.0.0.2:6643"
+    assert all(one.startswith("tcp:") for one in PLAIN.remotes(Database.SB))
+    assert all(one.startswith("ssl:") for one in replace(BEGUN, unencrypted=()).remotes(Database.SB))
+
+
+def test_a_file_with_other_hosts_is_another_one() -> None:
+    assert is_same(replace(BEGUN, hosts=HOSTS[::-1]), PLAIN)
+    assert not is_same(replace(BEGUN, hosts=HOSTS[:3]), PLAIN)

@@ -1,0 +1,148 @@
+"""The order of hosts in an upgrade, with its reasons, what is in the way, and when a host is done."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from ovenbird.model.cluster import Host, Role
+from ovenbird.model.facts import MEMBER, DaemonReport, HostFacts, MemberReport, PackagesReport
+from ovenbird.model.upgrading import MARK, Upgrading, upgrading_in
+from ovenbird.plan.operations.upgrade_steps import (
+    HostNow,
+    Stage,
+    costs,
+    in_order,
+    in_the_way,
+    is_at_work,
+    is_behind,
+    newest,
+    ovn_path,
+    stage_of,
+    untried_jump,
+    why_here,
+)
+
+OLD = {"ovenbird": "0.1.0", "ovn": "23.03.1", "ovs": "3.1.0"}
+NEW = {"ovenbird": "0.1.0", "ovn": "25.03.0", "ovs": "3.5.0"}
+LEADS = {"nb": MemberReport(status=MEMBER, role="leader")}
+ALL = frozenset(Role)
+
+
+def host(name: str, roles: frozenset[Role] = ALL, **now: object) -> HostNow:
+    facts = {"versions": OLD} | {key: now.pop(key) for key in ("versions", "databases") if key in now}
+    return HostNow(host=Host(name=name, address="192.0.2.1", roles=roles), facts=HostFacts(**facts), **now)
+
+
+COMPUTE = frozenset({Role.COMPUTE})
+
+
+def test_hosts_without_databases_come_first_and_who_leads_or_forwards_comes_late() -> None:
+    hosts = [
+        host("h1", databases=LEADS),
+        host("h2", acts=True),
+        host("h3", carries=("r1",)),
+        host("h4"),
+        host("n1", COMPUTE, workloads=("vm1",)),
+    ]
+    ordered = in_order(hosts)
+    assert [one.host.name for one in ordered] == ["n1", "h4", "h3", "h1", "h2"]
+    assert [why_here(one) for one in ordered] == [
+        "it has no databases",
+        "it has databases, and leads and carries nothing",
+        "it has databases, and carries r1",
+        "it has databases, and leads nb",
+        "it has databases, and has the acting controller",
+    ]
+    assert [len(list(costs(one))) for one in ordered] == [1, 0, 1, 1, 1]
+
+
+def test_only_one_host_at_a_time_may_be_away() -> None:
+    hosts = [host("h1"), host("h2", is_heard=False), host("h3")]
+    under_way = Upgrading(host="h2", boot_id="a", since_s=1)
+    assert list(in_the_way(hosts[0], hosts, under_way)) == ["h2 is being upgraded", "the agent of h2 is silent"]
+    ended = replace(under_way, ended_s=2)
+    assert list(in_the_way(hosts[0], hosts, ended)) == ["the agent of h2 is silent"]
+
+
+def test_a_host_with_databases_waits_for_those_without() -> None:
+    hosts = [host("h1"), host("n1", COMPUTE), host("n2", COMPUTE, versions=NEW)]
+    assert [is_behind(one, newest(hosts)) for one in hosts] == [True, True, False]
+    (why,) = in_the_way(hosts[0], hosts, None)
+    assert why.startswith("n1 must have the newer packages first")
+    assert not list(in_the_way(hosts[1], hosts, None))
+
+
+@pytest.mark.parametrize(
+    ("now", "stage"),
+    [
+        ({}, Stage.READY),
+        ({"facts": HostFacts(packages=PackagesReport(outdated=True))}, Stage.REBOOT),
+        ({"facts": HostFacts(packages=PackagesReport(outdated=True, half_upgraded=True))}, Stage.HALF),
+        ({"facts": HostFacts(packages=PackagesReport(half_upgraded=True)), "boot_id": "b"}, Stage.HALF),
+        ({"facts": HostFacts(packages=PackagesReport(outdated=True)), "boot_id": "b"}, Stage.REBOOT),
+        ({"is_heard": False}, Stage.AWAY),
+        ({"facts": HostFacts(leaving=True)}, Stage.AWAY),
+        ({"boot_id": "b"}, Stage.RETURNING),
+    ],
+)
+def test_how_far_it_is_follows_from_what_the_host_tells(now: dict[str, object], stage: Stage) -> None:
+    under_way = Upgrading(host="h1", boot_id="a", since_s=1)
+    one = replace(host("h1"), **{"boot_id": "a", **now})
+    assert stage_of(under_way, one) is stage
+    assert stage_of(replace(under_way, ended_s=2), one) is Stage.DONE
+
+
+def test_a_host_is_back_when_all_that_it_runs_works() -> None:
+    works = HostFacts(
+        daemons={"ovs-vswitchd": DaemonReport(pid=1, alive=True)}, databases=LEADS, controller="connected"
+    )
+    assert is_at_work(works)
+    assert not is_at_work(HostFacts())
+    for change in (
+        {"daemons": {"ovs-vswitchd": DaemonReport(pid=0, alive=False)}},
+        {"databases": {"nb": MemberReport(status="joining cluster")}},
+        {"controller": "not connected"},
+        {"held": True},
+        {"leaving": True},
+        {"packages": PackagesReport(outdated=True)},
+        {"packages": PackagesReport(half_upgraded=True)},
+    ):
+        assert not is_at_work(replace(works, **change)), change
+
+
+def test_the_mark_is_read_as_it_was_written() -> None:
+    there = Upgrading(host="h1", boot_id="a", since_s=1, was_drained=True)
+    assert upgrading_in({MARK: there.to_text()}) == there
+    assert upgrading_in({MARK: "odd"}) is None
+    assert upgrading_in(None) is None
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_refused"),
+    [
+        ("23.03.1", "23.03.3", False),
+        ("23.03.1", "24.03.2", False),
+        ("23.03.1", "25.03.0", False),
+        ("24.03.2", "24.09.0", False),
+        ("24.03.2", "26.03.2", False),
+        ("25.03.0", "26.03.2", False),
+        ("", "26.03.2", False),
+        ("23.03.1", "", False),
+        ("23.03.1", "23.09.0", True),
+        ("23.03.1", "26.03.2", True),
+        ("24.03.2", "26.09.0", True),
+        ("24.09.0", "25.03.0", True),
+        ("25.03.0", "27.03.0", True),
+    ],
+)
+def test_only_supported_or_tried_jumps_of_ovn_are_followed(old: str, new: str, is_refused: bool) -> None:
+    hosts = [host("h1", versions={"ovn": old}), host("n1", COMPUTE, versions={"ovn": new})]
+    assert [bool(list(untried_jump(one, hosts))) for one in hosts] == [is_refused, False]
+
+
+def test_a_host_that_missed_upgrades_may_catch_up() -> None:
+    hosts = [host("h1", versions={"ovn": "26.03.2"}), host("n1", COMPUTE)]
+    assert not list(untried_jump(hosts[1], hosts))
+    assert ovn_path(hosts) == "from 26.03 to any release up to 28.03 (supported by OVN)"

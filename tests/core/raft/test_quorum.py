@@ -1,0 +1,226 @@
+"""The arithmetic of members: who is gone for good, and that no permitted step ever loses the quorum."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+
+from ovenbird.model.raft_status import Member, RaftStatus
+from ovenbird.plan.raft.quorum import (
+    Life,
+    Pause,
+    Seat,
+    Step,
+    has_quorum,
+    living,
+    majority,
+    next_removal,
+    remedy,
+    seats_seen_by_leader,
+)
+
+HOSTS = {f"tcp:10.0.0.{n}:6643": f"c{n}" for n in range(1, 6)}
+LIVES, AWAY, UNKNOWN, GONE, LEAVING = Life.LIVES, Life.AWAY, Life.UNKNOWN, Life.GONE, Life.LEAVING
+
+
+def heard(sid: str, host: int, ms: int | None = 100, *, is_self: bool = False) -> Member:
+    return Member(nickname=sid, sid=sid, address=f"tcp:10.0.0.{host}:6643", last_message_ms=ms, is_self=is_self)
+
+
+def seen(*members: Member, timer_ms: int = 1000, lost: dict[str, str] | None = None) -> dict[str, Life]:
+    status = RaftStatus(role="leader", election_timer_ms=timer_ms, members=members)
+    return {seat.sid: seat.life for seat in seats_seen_by_leader(status, HOSTS, lost)}
+
+
+def seats(*lives: Life) -> tuple[Seat, ...]:
+    return tuple(Seat(sid=f"{n:04x}", address=f"a{n}", host=f"c{n}", life=life) for n, life in enumerate(lives, 1))
+
+
+def test_a_member_whose_address_another_one_serves_is_gone_and_one_that_is_merely_silent_is_not() -> None:
+    leader = heard("aaaa", 1, None, is_self=True)
+    assert seen(leader, heard("bbbb", 2, 9000), heard("cccc", 3), heard("dddd", 2)) == {
+        "aaaa": LIVES,
+        "bbbb": GONE,
+        "cccc": LIVES,
+        "dddd": LIVES,
+    }
+    assert seen(leader, heard("bbbb", 2, 9_000_000), heard("cccc", 3))["bbbb"] is AWAY
+    both_silent = seen(leader, heard("bbbb", 2, None), heard("cccc", 3), heard("dddd", 2, 5000))
+    assert (both_silent["bbbb"], both_silent["dddd"]) == (AWAY, AWAY), "which of them is gone is not known"
+
+
+def test_a_long_election_timer_makes_no_member_silent() -> None:
+    assert seen(heard("aaaa", 1, None, is_self=True), heard("bbbb", 2, 3300), timer_ms=10_000)["bbbb"] is LIVES
+
+
+def test_a_member_whose_server_has_ended_is_away_at_once() -> None:
+    ended = replace(heard("bbbb", 2, 3300), is_connected=False)
+    leader, lost = heard("aaaa", 1, None, is_self=True), {"bbbb": "c2 has no file"}
+    assert seen(leader, ended, heard("cccc", 3), timer_ms=64_000)["bbbb"] is AWAY
+    assert seen(leader, ended, heard("cccc", 3), timer_ms=64_000, lost=lost)["bbbb"] is GONE
+
+
+def test_a_long_election_timer_does_not_make_a_former_member_live_beside_its_successor() -> None:
+    leader = heard("aaaa", 1, None, is_self=True)
+    found = seen(leader, heard("bbbb", 2, 3300), heard("cccc", 2, 100), heard("dddd", 1, 5000), timer_ms=64_000)
+    assert found == {"aaaa": LIVES, "bbbb": GONE, "cccc": LIVES, "dddd": GONE}
+
+
+def test_what_hosts_tell_of_lost_files_counts_only_for_members_that_are_silent() -> None:
+    lost = {"bbbb": "c2 has no file", "cccc": "c3 has no file"}
+    found = seen(heard("aaaa", 1, None, is_self=True), heard("bbbb", 2, 9000), heard("cccc", 3), lost=lost)
+    assert (found["bbbb"], found["cccc"]) == (GONE, LIVES)
+
+
+def test_a_dead_member_is_removed_only_while_a_majority_lives() -> None:
+    step = next_removal(seats(LIVES, GONE, LIVES, LIVES))
+    assert step is not None
+    assert step.leaving.sid == "0002"
+    assert step.arithmetic == "3 of 4 members live, a majority is 3; after this step 3 of 3, a majority is 2"
+    assert next_removal(seats(LIVES, GONE, LIVES, AWAY)) is None
+    assert next_removal(seats(LIVES, AWAY, LIVES, LIVES)) is None
+
+
+def test_a_living_member_is_to_leave_where_nobody_wants_it_and_does_when_no_other_is_missing() -> None:
+    status = RaftStatus(role="leader", members=(heard("aaaa", 1, None, is_self=True), heard("bbbb", 2)))
+    seen_leaving = seats_seen_by_leader(status, HOSTS, unwanted={"bbbb": "no central host"})
+    assert [seat.life for seat in seen_leaving] == [LIVES, LEAVING]
+    step = next_removal(seen_leaving)
+    assert step is not None
+    assert step.arithmetic == "2 of 2 members live, a majority is 2; after this step 1 of 1, a majority is 1"
+    assert next_removal(seats(LIVES, LIVES, LIVES, LEAVING, AWAY)) is None
+    first_the_dead = next_removal(seats(LIVES, LIVES, LEAVING, GONE))
+    assert first_the_dead is not None
+    assert first_the_dead.leaving.life is GONE
+
+
+def test_two_dead_members_go_one_after_the_other() -> None:
+    before = seats(LIVES, GONE, GONE, LIVES, LIVES)
+    first = next_removal(before)
+    assert first is not None
+    second = next_removal(first.rest)
+    assert second is not None
+    assert {first.leaving.sid, second.leaving.sid} == {"0002", "0003"}
+    assert next_removal(second.rest) is None
+
+
+def test_a_living_member_stays_where_the_others_would_be_too_few_and_the_hosts_to_bring_back_are_named() -> None:
+    three = seats(LIVES, LIVES, AWAY)
+    step = Step(three, three[1])
+    assert not step.is_safe
+    assert step.bring_back == ("c3",)
+    whole = seats(LIVES, LIVES, LIVES)
+    assert Step(whole, whole[0]).is_safe
+    assert not Step(whole[:1], whole[0]).is_safe, "the last member never goes"
+
+
+def test_a_member_pauses_only_beside_a_majority_and_the_hosts_to_bring_back_are_named() -> None:
+    whole = seats(LIVES, LIVES, LIVES)
+    assert Pause(whole, whole[0]).is_safe
+    assert Pause(whole, whole[0]).arithmetic == "3 of 3 members live, a majority is 2; without c1 2 of 3"
+    missing = seats(LIVES, LIVES, AWAY)
+    two_left = Pause(missing, missing[0])
+    assert not two_left.is_safe
+    assert remedy(two_left.rest) == "bring back first: c3"
+    assert not Pause(whole[:1], whole[0]).is_safe
+
+
+@given(st.lists(st.sampled_from(Life), min_size=1, max_size=7))
+def test_a_permitted_pause_never_costs_the_quorum(lives: list[Life]) -> None:
+    these = seats(*lives)
+    for seat in these:
+        meanwhile = tuple(replace(one, life=AWAY) if one is seat else one for one in these)
+        if Pause(these, seat).is_safe:
+            assert has_quorum(meanwhile)
+
+
+@given(st.lists(st.sampled_from(Life), min_size=1, max_size=7))
+def test_removing_the_dead_never_needs_more_living_members_than_before(lives: list[Life]) -> None:
+    these = seats(*lives)
+    for seat in these:
+        step = Step(these, seat)
+        if seat.life not in (LIVES, LEAVING) and has_quorum(these) and step.rest:
+            assert step.is_safe
+            assert living(step.rest) - majority(len(step.rest)) >= living(these) - majority(len(these))
+
+
+class Membership(RuleBasedStateMachine):
+    """Hosts go off, come back, lose their disks and join anew; the leader and operators take permitted steps."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.seats: tuple[Seat, ...] = ()
+        self.made = 0
+        self.lost_by_a_step = False
+
+    def _new(self, host: str) -> Seat:
+        self.made += 1
+        return Seat(sid=f"{self.made:04x}", address=host, host=host, life=LIVES)
+
+    def _step(self, after: tuple[Seat, ...]) -> None:
+        self.lost_by_a_step |= has_quorum(self.seats) and not has_quorum(after)
+        self.seats = after
+
+    def _turn(self, host: str, was: Life, life: Life) -> None:
+        self.seats = tuple(
+            replace(seat, life=life) if seat.host == host and seat.life is was else seat for seat in self.seats
+        )
+
+    @initialize(size=st.sampled_from([1, 3, 5]))
+    def begin(self, size: int) -> None:
+        self.seats = tuple(self._new(f"c{n}") for n in range(1, size + 1))
+
+    @rule(n=st.integers(1, 5))
+    def goes_off(self, n: int) -> None:
+        self._turn(f"c{n}", LIVES, AWAY)
+
+    @rule(n=st.integers(1, 5))
+    def comes_back(self, n: int) -> None:
+        self._turn(f"c{n}", AWAY, LIVES)
+
+    @rule(n=st.integers(1, 5))
+    def loses_its_disk(self, n: int) -> None:
+        for life in (LIVES, AWAY):
+            self._turn(f"c{n}", life, GONE)
+
+    @rule(n=st.integers(1, 5))
+    @precondition(lambda self: has_quorum(self.seats))
+    def joins(self, n: int) -> None:
+        if all(seat.host != f"c{n}" or seat.life is GONE for seat in self.seats):
+            self._step((*self.seats, self._new(f"c{n}")))
+
+    @rule(n=st.integers(1, 5))
+    def is_no_central_host_any_more(self, n: int) -> None:
+        self._turn(f"c{n}", LIVES, LEAVING)
+
+    @rule()
+    def the_leader_removes_who_is_to_go(self) -> None:
+        if step := next_removal(self.seats):
+            self._step(step.rest)
+
+    @rule(at=st.integers(0, 9))
+    def an_operator_removes(self, at: int) -> None:
+        if at < len(self.seats) and (step := Step(self.seats, self.seats[at])).is_safe:
+            self._step(step.rest)
+
+    @invariant()
+    def no_permitted_step_lost_the_quorum(self) -> None:
+        assert not self.lost_by_a_step
+
+    @invariant()
+    def no_step_that_is_permitted_now_would_lose_it(self) -> None:
+        steps = [Step(self.seats, seat) for seat in self.seats]
+        after = [step.rest for step in (*steps, next_removal(self.seats)) if step is not None and step.is_safe]
+        assert all(2 * sum(seat.life in (LIVES, LEAVING) for seat in rest) > len(rest) for rest in after)
+
+    @invariant()
+    def the_dead_can_be_removed_while_a_majority_lives(self) -> None:
+        if has_quorum(self.seats) and any(seat.life is GONE for seat in self.seats):
+            assert next_removal(self.seats) is not None
+
+
+TestMembership = Membership.TestCase
+TestMembership.settings = settings(max_examples=60, stateful_step_count=25, deadline=None)

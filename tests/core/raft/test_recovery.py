@@ -1,0 +1,52 @@
+"""When a copy may become the cluster: never beside a majority, an older copy, or a host that may come back."""
+
+from __future__ import annotations
+
+import pytest
+
+from ovenbird.model.cluster import Database
+from ovenbird.model.errors import Refused, UserError
+from ovenbird.plan.raft.recovery import Copies, Copy, to_recover
+
+
+def alone(host: str, index: int = 5) -> Copy:
+    return Copy(host=host, answers=True, index=index)
+
+
+def together(host: str) -> Copy:
+    return Copy(host=host, answers=True, has_majority=True, index=5)
+
+
+def silent(host: str) -> Copy:
+    return Copy(host=host)
+
+
+def seen(*members: Copy) -> list[Copies]:
+    return [Copies(Database.NB, members), Copies(Database.SB, (together("c1"), together("c2"), silent("c3")))]
+
+
+def test_only_databases_without_a_majority_are_recovered():
+    assert to_recover("c1", ["c2", "c3"], seen(alone("c1"), silent("c2"), silent("c3"))) == (Database.NB,)
+
+
+@pytest.mark.parametrize(
+    ("members", "gone", "code", "hint"),
+    [
+        ((together("c1"), together("c2"), silent("c3")), ["c3"], "quorum_lives", "ovenbird host remove"),
+        ((together("c1"), silent("c2"), silent("c3")), ["c2", "c3"], "unsettled", "again"),
+        ((alone("c1"), silent("c2"), silent("c3")), ["c2"], "may_come_back", "--without c2 --without c3"),
+        ((alone("c1"), alone("c2", 9), silent("c3")), ["c3"], "not_the_newest", "on c2"),
+        ((silent("c1"), alone("c2"), silent("c3")), ["c3"], "not_the_newest", "on c2"),
+        ((silent("c1"), silent("c2"), silent("c3")), ["c2", "c3"], "not_the_newest", "start the agent"),
+    ],
+)
+def test_refusals_say_what_to_do(members, gone, code, hint):
+    with pytest.raises(Refused) as refused:
+        to_recover("c1", gone, seen(*members))
+    assert refused.value.code == code
+    assert hint in refused.value.hint
+
+
+def test_a_host_that_answers_is_not_gone():
+    with pytest.raises(UserError, match="c2 is not gone"):
+        to_recover("c1", ["c2", "c3"], seen(alone("c1"), alone("c2"), silent("c3")))
