@@ -46,7 +46,7 @@ ELECTION_TIMER_MS = 10_000
 """So great that a busy machine brings no election about in the middle of a measurement."""
 
 
-def declaration(networks: int, ports: int) -> str:
+def manifest(networks: int, ports: int) -> str:
     """Return the text that declares them all."""
     texts = []
     for number in range(networks):
@@ -79,10 +79,10 @@ async def measure_ours(text: str, directory: Path) -> tuple[dict[str, float], by
                 "ours_cpu_s": done_cpu_s - cpu_s,
                 "ours_unpacked_s": time.perf_counter() - done_s,
             }
-        return times, await same_rows(dbs[Database.NB].remotes)
+        return times, await encode_nb_rows(dbs[Database.NB].remotes)
 
 
-async def same_rows(remotes: Sequence[str]) -> bytes:
+async def encode_nb_rows(remotes: Sequence[str]) -> bytes:
     """Return the request that makes all rows of a NB again, in one transaction. Any of its members will do."""
     async with Client(NB, remotes, leader_only=False) as client, Replica(client, WATCHED_COLUMNS) as replica:
         await replica.ready(timeout_s=TIMEOUT_S)
@@ -195,7 +195,7 @@ def main() -> None:
     asked = parser.parse_args()
     objects = asked.networks * (asked.ports + 1)
     sample, nbctl_sample = min(asked.sample, objects), min(max(1, asked.sample // 10), objects)
-    text, rounds = declaration(asked.networks, asked.ports), list[dict[str, float]]()
+    text, rounds = manifest(asked.networks, asked.ports), list[dict[str, float]]()
     for _ in range(asked.rounds):  # all contenders in turn, so that a busy moment of the machine slows each
         with tempfile.TemporaryDirectory(prefix="apply-many-") as name:
             directory = Path(name)

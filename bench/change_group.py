@@ -38,7 +38,7 @@ from ovenbird_lab.lab.spec import sized
 GROUPS, SIZES = 200, (1000, 2500, 5000, 10_000)
 CENTRAL = ("c1", "c2", "c3")
 HOST, GUEST = "n1", "g0-p0"
-PLUGGED_IN = 5
+ATTACHED = 5
 """Ports of each of the first groups, and of how many groups, that the host has guests for."""
 TURNS, WARM_UP = 2, 1
 WAIT_S, REALISED_S = 60.0, 300.0
@@ -63,7 +63,7 @@ PORT = "\n{{kind: Port, name: g{group}-p{number}, spec: {{network: n{group}, add
 
 
 @dataclass(frozen=True)
-class Turn:
+class UniqueChange:
     """One change, so that no other is like it."""
 
     number: int
@@ -77,7 +77,7 @@ class Turn:
         return f"10.0.{10 + self.number // 200}.{1 + self.number % 200}"
 
 
-class Arrivals:
+class FlowWatcher:
     """Tells when the host's switch has a flow."""
 
     def __init__(self, bridge: Connection) -> None:
@@ -86,7 +86,7 @@ class Arrivals:
         self._there = asyncio.Event()
 
     async def follow(self) -> None:
-        self._bridge.follow(ALL_TABLES)
+        self._bridge.monitor_table(ALL_TABLES)
         while True:
             changes, _ = await self._bridge.next_changes()
             if self._wanted and any(self._wanted in one.identity for one in changes if one.change is Change.PRESENT):
@@ -105,16 +105,16 @@ class Arrivals:
         return took_ms
 
 
-class Ours:
+class OvenbirdChanges:
     """Changes by what people declare."""
 
     def __init__(self, lab: Lab) -> None:
         self.api = LabApi(lab)
 
-    async def rule(self, turn: Turn) -> None:
+    async def rule(self, turn: UniqueChange) -> None:
         await asyncio.to_thread(self.apply, GROUP.format(group=0, port=turn.port))
 
-    async def guest(self, turn: Turn) -> None:
+    async def guest(self, turn: UniqueChange) -> None:
         await asyncio.to_thread(self.apply, PORT.format(group=0, number=0, address=turn.address))
 
     def apply(self, text: str) -> int:
@@ -129,14 +129,14 @@ class Ours:
             raise RuntimeError(f"not realised within {REALISED_S:.0f} s: {report['detail']}")
 
 
-class ByHand:
+class ManualChanges:
     """The same changes of the same rows."""
 
-    def __init__(self, nb: Client, last: Turn) -> None:
+    def __init__(self, nb: Client, last: UniqueChange) -> None:
         self._nb = nb
         self._port = last.port
 
-    async def rule(self, turn: Turn) -> None:
+    async def rule(self, turn: UniqueChange) -> None:
         txn, group = Transaction(), port_group("g0")
         txn.select("ACL", where=[("match", "==", RULE.format(port=self._port))], columns=["external_ids"])
         (old,) = (await self._nb.transact(txn)).rows(0)
@@ -147,7 +147,7 @@ class ByHand:
         txn.mutate("Port_Group", "acls", "insert", {new}, uuid=group)
         await self._nb.transact(txn)
 
-    async def guest(self, turn: Turn) -> None:
+    async def guest(self, turn: UniqueChange) -> None:
         txn, where = Transaction(), [("name", "==", GUEST)]
         txn.select("Logical_Switch_Port", where=where, columns=["addresses"])
         (there,) = (await self._nb.transact(txn)).rows(0)
@@ -157,7 +157,7 @@ class ByHand:
         await self._nb.transact(txn)
 
 
-def declaration(before: int, ports: int) -> str:
+def manifest(before: int, ports: int) -> str:
     """Return what is declared beside so many ports, to make them more."""
     texts = [] if before else [GROUP.format(group=group, port=22) for group in range(GROUPS)]
     texts += [] if before else [NETWORK.format(group=group) for group in range(GROUPS)]
@@ -167,11 +167,11 @@ def declaration(before: int, ports: int) -> str:
     return "---".join(texts)
 
 
-def plug_in(lab: Lab) -> None:
+def attach_guests(lab: Lab) -> None:
     """Have the host know guests."""
     words = ["ovs-vsctl"]
-    for group in range(PLUGGED_IN):
-        for number in range(PLUGGED_IN):
+    for group in range(ATTACHED):
+        for number in range(ATTACHED):
             name = f"g{group}-p{number}"
             words += ["--", "add-port", "br-int", name, "--", "set", "Interface", name, "type=internal"]
             words.append(f"external_ids:iface-id={name}")
@@ -193,31 +193,33 @@ def lab() -> Iterator[Lab]:
 class Bench:
     """One lab that grows."""
 
-    def __init__(self, made: Lab, nb: Client, arrivals: Arrivals, rounds: int) -> None:
-        self._ours = Ours(made)
+    def __init__(self, made: Lab, nb: Client, arrivals: FlowWatcher, rounds: int) -> None:
+        self._ours = OvenbirdChanges(made)
         self._nb = nb
         self._arrivals = arrivals
         self._rounds = rounds
-        self._turn = Turn(0)
+        self._turn = UniqueChange(0)
 
     async def measure(self, before: int, ports: int) -> dict[str, float]:
         """Make the network as great as that; return the medians of each side, whose turns alternate."""
-        await asyncio.to_thread(self._ours.realise, declaration(before, ports))
+        await asyncio.to_thread(self._ours.realise, manifest(before, ports))
         times = defaultdict[str, list[float]](list)
         for _ in range(TURNS):
             await self._take_turn(self._ours, "", times)
             await asyncio.to_thread(self._ours.realise, GROUP.format(group=0, port=self._turn.port))
             await asyncio.to_thread(self._ours.api.post, "/v1/pause", {"reason": "measuring", "for_s": 600})
-            await self._take_turn(ByHand(self._nb, self._turn), "_by_hand", times)
+            await self._take_turn(ManualChanges(self._nb, self._turn), "_by_hand", times)
             await asyncio.to_thread(self._ours.api.delete, "/v1/pause")
             # What was done by hand is put right now.
             await asyncio.to_thread(self._ours.realise, GROUP.format(group=0, port=22))
         return {name: statistics.median(some) for name, some in times.items()}
 
-    async def _take_turn(self, side: Ours | ByHand, which: str, times: dict[str, list[float]]) -> None:
+    async def _take_turn(
+        self, side: OvenbirdChanges | ManualChanges, which: str, times: dict[str, list[float]]
+    ) -> None:
         for number in range(WARM_UP + self._rounds):
             for what, change in (("rule", side.rule), ("guest", side.guest)):
-                self._turn = turn = Turn(self._turn.number + 1)
+                self._turn = turn = UniqueChange(self._turn.number + 1)
                 seen = TCP_PORT.pack(NXM_TCP_PORT, turn.port) if what == "rule" else socket.inet_aton(turn.address)
                 took_ms = await self._arrivals.timed(seen, change(turn))
                 if number >= WARM_UP:
@@ -230,7 +232,7 @@ async def run(made: Lab, sizes: list[int], rounds: int, plot: Path | None) -> No
     members = [f"unix:{made.node(name).path('/run/ovn/ovnnb_db.sock')}" for name in CENTRAL]
     bridge = Connection(made.node(HOST).path("/run/openvswitch/br-int.mgmt"))
     async with Client(Database.NB.value, members) as nb, bridge, asyncio.TaskGroup() as group:
-        arrivals = Arrivals(bridge)
+        arrivals = FlowWatcher(bridge)
         following = group.create_task(arrivals.follow())
         bench, before = Bench(made, nb, arrivals, rounds), 0
         for ports in sizes:
@@ -257,7 +259,7 @@ def main() -> None:
     parser.add_argument("--plot", type=Path, help="an SVG file to write")
     asked = parser.parse_args()
     with lab() as made:
-        plug_in(made)
+        attach_guests(made)
         asyncio.run(run(made, [int(size) for size in asked.sizes.split(",")], asked.rounds, asked.plot))
 
 

@@ -42,7 +42,7 @@ GOAL_GROWTH = 1.5
 WARM_UP = 3
 
 
-def name_of(port: int) -> str:
+def port_name(port: int) -> str:
     return f"p{port}"
 
 
@@ -50,7 +50,7 @@ def document(port: int, address: int) -> str:
     number = port // PORTS_PER_NETWORK
     return f"""
 kind: Port
-name: {name_of(port)}
+name: {port_name(port)}
 spec: {{network: n{number}, address: {prefix(number)}.{address}}}
 """
 
@@ -59,7 +59,7 @@ def prefix(number: int) -> str:
     return f"10.{number // 250}.{number % 250}"
 
 
-def declaration(ports: int) -> str:
+def manifest(ports: int) -> str:
     networks = (ports + PORTS_PER_NETWORK - 1) // PORTS_PER_NETWORK
     texts = [network(f"n{number}", f"{prefix(number)}.0/24") for number in range(networks)]
     texts += [document(port, 2 + port % PORTS_PER_NETWORK) for port in range(ports)]
@@ -76,14 +76,14 @@ async def timed(rounds: int, change: Callable[[int], Awaitable[Any]]) -> list[fl
     return found[WARM_UP:]
 
 
-async def committed(service: ControllerService, revision: int) -> None:
+async def wait_committed(service: ControllerService, revision: int) -> None:
     await eventually(lambda: service.leadership.committed_revision >= revision, within_s=TIMEOUT_S, every_s=0.0005)
 
 
 async def measure_ours(service: ControllerService, rounds: int) -> list[float]:
     async def change(number: int) -> None:
         outcome = await service.store.apply(parse_documents(document(number % FEW, 150 + number % 100)))
-        await committed(service, outcome.revision)
+        await wait_committed(service, outcome.revision)
 
     return await timed(rounds, change)
 
@@ -91,10 +91,10 @@ async def measure_ours(service: ControllerService, rounds: int) -> list[float]:
 async def measure_nbctl(service: ControllerService, dbs: Databases, rounds: int) -> list[float]:
     """The same change by hand. The controller is stopped by then: it would repair it."""
     ports = service.store.inventory.of_kind("Port")
-    macs = [ports[name_of(number)].assigned.mac for number in range(FEW)]
+    macs = [ports[port_name(number)].assigned.mac for number in range(FEW)]
 
     async def change(number: int) -> None:
-        name, address = name_of(number % FEW), f"{macs[number % FEW]} {prefix(0)}.{204 + number % 50}"
+        name, address = port_name(number % FEW), f"{macs[number % FEW]} {prefix(0)}.{204 + number % 50}"
         await dbs.nbctl("lsp-set-addresses", name, address, "--", "lsp-set-port-security", name, address)
 
     return await timed(rounds, change)
@@ -123,8 +123,8 @@ async def measure(ports: int, rounds: int, directory: Path) -> dict[str, float]:
         async with dbs.candidate("c1") as service:
             await service.store.ready(TIMEOUT_S)
             await eventually(lambda: service.leadership.is_leader, within_s=30)
-            outcome = await service.store.apply(parse_documents(declaration(ports)), timeout_s=TIMEOUT_S)
-            await committed(service, outcome.revision)
+            outcome = await service.store.apply(parse_documents(manifest(ports)), timeout_s=TIMEOUT_S)
+            await wait_committed(service, outcome.revision)
             ours = await measure_ours(service, rounds)
         nbctl = await measure_nbctl(service, dbs, rounds)
         limit = await measure_limit(dbs, rounds)

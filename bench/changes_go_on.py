@@ -48,7 +48,7 @@ from ovenbird_lab.drill.load.writer import CIDR, NETWORK, document, object_name
 HOSTS = ("c1", "c2", "c3")
 PACE_S = 0.01
 RUNNING = "ours_running"
-CALM_S = 0.5
+QUIET_S = 0.5
 """Changes before an event, and after it."""
 ELECTION_S = 3.0
 READY_S = 60.0
@@ -62,7 +62,7 @@ GOALS: dict[str, tuple[Goal, ...]] = {
 }
 
 
-class Changes:
+class ApiWriter:
     """Declares one port after the other at one host's API, and notes when each was acknowledged."""
 
     numbers = count(1)
@@ -124,7 +124,7 @@ def writing(*writers: Writer) -> Iterator[None]:
             lambda: all(len(writer.acknowledged_s) > count for writer, count in zip(writers, before, strict=True)),
             within_s=READY_S,
         )
-        time.sleep(CALM_S)
+        time.sleep(QUIET_S)
 
     threads = [threading.Thread(target=repeat, args=(writer,)) for writer in writers]
     for thread in threads:
@@ -144,7 +144,7 @@ def waited_s(pid: int) -> float:
     return int(Path(f"/proc/{pid}/schedstat").read_text(encoding="ascii").split()[1]) / 1e9
 
 
-def longest_ms(at_s: list[float]) -> float:
+def longest_gap_ms(at_s: list[float]) -> float:
     return 1000 * max(after - before for before, after in pairwise(at_s))
 
 
@@ -159,7 +159,7 @@ def leader(site: Site) -> str:
     return eventually_sync(lambda: asyncio.run(found()), within_s=READY_S)
 
 
-def happen(event: str, site: Site, host: str) -> None:
+def trigger_event(event: str, site: Site, host: str) -> None:
     """Break the leader's server, or do planned work on its host; return when that is over."""
     if event in ("nothing", "kill"):
         if event == "kill":
@@ -167,7 +167,7 @@ def happen(event: str, site: Site, host: str) -> None:
         time.sleep(ELECTION_S)
     elif event == "rolling":
         for each in HOSTS:
-            happen("restart", site, each)
+            trigger_event("restart", site, each)
     else:
         order = {"move": "move-leader", "restart": "restart"}[event]
         client(site, *HOSTS).post(f"/v1/hosts/{order}", {"host": host, "dry_run": False}, timeout_s=200)
@@ -180,7 +180,7 @@ def client(site: Site, *hosts: str) -> Client:
 def measure(site: Site, event: str) -> tuple[dict[str, float], int]:
     """Return the longest gap in milliseconds of each client that is measured, and how many of our changes are lost."""
     sockets = [Path(f"{site.layout(each).database_run(Database.OVENBIRD)}.sock") for each in HOSTS]
-    ours = Changes(site, random.choice(HOSTS))
+    ours = ApiWriter(site, random.choice(HOSTS))
     if event == "nothing":
         turns: list[dict[str, Writer]] = [{"ours": ours}]
     elif event == "kill":
@@ -190,12 +190,12 @@ def measure(site: Site, event: str) -> tuple[dict[str, float], int]:
     for together in turns:
         host = leader(site)
         with writing(*together.values()):
-            happen(event, site, host)
-    gaps_ms = {name: longest_ms(each.acknowledged_s) for together in turns for name, each in together.items()}
+            trigger_event(event, site, host)
+    gaps_ms = {name: longest_gap_ms(each.acknowledged_s) for together in turns for name, each in together.items()}
     return gaps_ms | {RUNNING: ours.longest_running_ms()}, ours.lost()
 
 
-def line_of(event: str, rounds: Sequence[tuple[dict[str, float], int]]) -> dict[str, Any]:
+def event_results(event: str, rounds: Sequence[tuple[dict[str, float], int]]) -> dict[str, Any]:
     """Return the figures of an event."""
     gaps_ms = {name: [gaps[name] for gaps, _ in rounds] for name in rounds[0][0]}
     median = {name: statistics.median(each) for name, each in gaps_ms.items()}
@@ -213,7 +213,7 @@ def line_of(event: str, rounds: Sequence[tuple[dict[str, float], int]]) -> dict[
     }
 
 
-def answers(api: Client) -> bool:
+def api_responds(api: Client) -> bool:
     with suppress(OvenbirdError):
         return bool(api.get("/v1/objects"))
     return False
@@ -224,7 +224,7 @@ def start(site: Site) -> None:
     site.start()
     leader(site)
     for host in HOSTS:
-        eventually_sync(lambda: answers(client(site, host)), within_s=READY_S)  # noqa: B023
+        eventually_sync(lambda: api_responds(client(site, host)), within_s=READY_S)  # noqa: B023
     text = f"{{kind: Network, name: {NETWORK}, spec: {{cidr: {CIDR}}}}}"
     body = {"documents": [{"file": "bench", "text": text}], "dry_run": False}
 
@@ -236,14 +236,14 @@ def start(site: Site) -> None:
     eventually_sync(is_declared, within_s=READY_S)
 
 
-def end_in_order() -> None:
+def exit_on_sigterm() -> None:
     """Have SIGTERM end this process as an error does: what it has started ends, too."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended"))
 
 
 def main() -> None:
     """Measure each event as often as asked."""
-    end_in_order()
+    exit_on_sigterm()
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--events", nargs="+", choices=tuple(GOALS), default=tuple(GOALS))
     parser.add_argument("--rounds", type=int, default=10)
@@ -253,7 +253,7 @@ def main() -> None:
         try:
             start(site)
             for event in asked.events:
-                print_line(line_of(event, [measure(site, event) for _ in range(asked.rounds)]), *GOALS[event])
+                print_line(event_results(event, [measure(site, event) for _ in range(asked.rounds)]), *GOALS[event])
         finally:
             site.power_cut()
 

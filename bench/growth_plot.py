@@ -15,7 +15,7 @@ LINES = {
 }
 """Figure -> its name, colour and dashes."""
 STEPS = 4
-APART = 15
+LABEL_SPACING = 15
 """Least distance of two names."""
 
 
@@ -41,13 +41,13 @@ def growth_plot(found: Mapping[int, Mapping[str, float]]) -> str:
     parts += [words(f"{ports:,}", x(ports), HEIGHT - BOTTOM + 18, "middle") for ports in found]
     parts.append(words("ms until the host has the new flow", 8, 14))
     parts.append(words("ports in 200 security groups", (LEFT + WIDTH - RIGHT) / 2, HEIGHT - 10, "middle"))
-    named_y = -APART * 1.0
+    named_y = -LABEL_SPACING * 1.0
     for name, (label, colour, dashes) in sorted(LINES.items(), key=lambda one: -found[most][one[0]]):
         places = [(x(ports), y(figures[name])) for ports, figures in found.items()]
         path = "M" + " L".join(f"{at_x:.1f} {at_y:.1f}" for at_x, at_y in places)
         parts.append(tag("path", d=path, fill="none", stroke=colour, stroke_width=2, stroke_dasharray=dashes))
         parts += [tag("circle", cx=at_x, cy=at_y, r=3, fill=colour) for at_x, at_y in places]
-        named_y = max(named_y + APART, places[-1][1] + 4)
+        named_y = max(named_y + LABEL_SPACING, places[-1][1] + 4)
         parts.append(words(label, WIDTH - RIGHT + 10, named_y, fill=colour))
     shape = {"viewBox": f"0 0 {WIDTH} {HEIGHT}", "font_family": "sans-serif", "font_size": 12}
     return str(tag("svg", join(parts, "\n"), xmlns="http://www.w3.org/2000/svg", **shape)) + "\n"

@@ -27,7 +27,7 @@ from contextlib import ExitStack
 from datetime import UTC, datetime
 from pathlib import Path
 
-from bench.changes_go_on import HOSTS, READY_S, Changes, end_in_order, longest_ms, start, writing
+from bench.changes_go_on import HOSTS, READY_S, ApiWriter, exit_on_sigterm, longest_gap_ms, start, writing
 from bench.line import Goal, print_line
 from tests.daemons.site import Site, cluster_of
 from tests.waiting import eventually, eventually_sync
@@ -56,21 +56,21 @@ async def fill(site: Site, ports: int) -> None:
             await nb.transact(txn, timeout_s=READY_S)
 
 
-def inside(site: Site, *words: str) -> float:
+def run_on_site(site: Site, *words: str) -> float:
     """Run a command on the site; return how many seconds it took."""
     began_s = time.monotonic()
     subprocess.run(site.enter(*words), check=True, timeout=SETTLED_S, stdout=subprocess.DEVNULL)
     return time.monotonic() - began_s
 
 
-def by_hand(site: Site, directory: Path) -> float:
+def join_manually(site: Site, directory: Path) -> float:
     """Add members as an administrator would, take them away again, and return how many seconds they took to join."""
     there, here = site.cluster.hosts[0], Host(name="by-hand", address="127.8.0.9", roles=frozenset({Role.CENTRAL}))
     controls = {database: str(directory / f"by-hand-{database.short}.ctl") for database in Database}
     began_s = time.monotonic()
     for database, control in controls.items():
         remotes = (site.cluster.raft_remote(host, database) for host in (here, there))
-        inside(site, "ovsdb-tool", "join-cluster", f"{control}.db", database.value, *remotes)
+        run_on_site(site, "ovsdb-tool", "join-cluster", f"{control}.db", database.value, *remotes)
     with ExitStack() as servers:
         for control in controls.values():
             remote = f"--remote=punix:{control}.sock"
@@ -80,7 +80,7 @@ def by_hand(site: Site, directory: Path) -> float:
             servers.callback(server.wait, READY_S)
             servers.callback(subprocess.run, site.enter("ovs-appctl", "-t", control, "exit"), check=False)
         for database, control in controls.items():
-            eventually_sync(lambda: takes_part(site, control, database), within_s=SETTLED_S)  # noqa: B023
+            eventually_sync(lambda: is_serving(site, control, database), within_s=SETTLED_S)  # noqa: B023
         took_s = time.monotonic() - began_s
         for database, control in controls.items():
             leave = site.enter("ovs-appctl", "-t", control, "cluster/leave", database.value)
@@ -90,13 +90,13 @@ def by_hand(site: Site, directory: Path) -> float:
     return took_s
 
 
-def takes_part(site: Site, control: str, database: Database) -> bool:
+def is_serving(site: Site, control: str, database: Database) -> bool:
     """Whether a server's member takes part, by its own word: as is asked of the members of hosts."""
     asked = site.enter("ovs-appctl", "-T", "2", "-t", control, "cluster/status", database.value)
     return parse_raft_status(subprocess.run(asked, capture_output=True, text=True, check=False).stdout).is_serving
 
 
-def lose(site: Site, host: str) -> None:
+def destroy_host_disk(site: Site, host: str) -> None:
     """End a host at once, and take its databases away."""
     os.kill(site.agent_pid(host), signal.SIGKILL)
     site.agents.pop(host).wait(READY_S)
@@ -106,9 +106,9 @@ def lose(site: Site, host: str) -> None:
         site.layout(host).database_file(database).unlink()
 
 
-def replaced(site: Site) -> tuple[float, float]:
+def measure_replacement(site: Site) -> tuple[float, float]:
     """Have a host lose its disk and come back; return how long it took, and how long until its death was certain."""
-    lose(site, LOST)
+    destroy_host_disk(site, LOST)
     began_s, began_at = time.monotonic(), datetime.now(UTC)
     site.start(LOST)
     asyncio.run(eventually(site.is_whole, within_s=SETTLED_S))
@@ -119,7 +119,7 @@ def replaced(site: Site) -> tuple[float, float]:
 
 def main() -> None:
     """Measure both once."""
-    end_in_order()
+    exit_on_sigterm()
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--ports", type=int, default=60_000)
     ports = parser.parse_args().ports
@@ -129,14 +129,14 @@ def main() -> None:
         try:
             start(site)
             asyncio.run(fill(site, ports))
-            inside(
+            run_on_site(
                 site, "ovn-nbctl", f"--db={nb}", "--no-leader-only", f"--timeout={SETTLED_S:.0f}", "--wait=sb", "sync"
             )
-            changes, meanwhile = Changes(site, HOSTS[0]), Changes(site, HOSTS[0])
+            changes, meanwhile = ApiWriter(site, HOSTS[0]), ApiWriter(site, HOSTS[0])
             with writing(meanwhile):
-                by_hand_s = by_hand(site, Path(root))
+                by_hand_s = join_manually(site, Path(root))
             with writing(changes):
-                ours_s, certain_s = replaced(site)
+                ours_s, certain_s = measure_replacement(site)
             lost = eventually_sync(lambda: changes.lost() + 1, within_s=READY_S) - 1
         finally:
             site.power_cut()
@@ -148,8 +148,8 @@ def main() -> None:
         "peer": round(by_hand_s, 1),
         "ours_to_peer": round(ours_s / by_hand_s, 2),
         "rest_to_peer": round((ours_s - certain_s) / by_hand_s, 2),
-        "pause": round(longest_ms(changes.acknowledged_s) / 1000, 1),
-        "pause_peer": round(longest_ms(meanwhile.acknowledged_s) / 1000, 1),
+        "pause": round(longest_gap_ms(changes.acknowledged_s) / 1000, 1),
+        "pause_peer": round(longest_gap_ms(meanwhile.acknowledged_s) / 1000, 1),
         "lost": lost,
     }
     print_line(figures, Goal("ours_to_peer", "<=", GOAL_TIMES), Goal("lost", "<=", 0))

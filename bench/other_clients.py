@@ -19,7 +19,7 @@ from tests.raft_cluster import OVENBIRD_SCHEMA
 
 DATABASE = "Ovenbird"
 MARK = "bench"
-ANSWER_S = 5.0
+RESPONSE_TIMEOUT_S = 5.0
 
 
 class StockClient:
@@ -70,23 +70,23 @@ class BareClient:
         forget = {"op": "mutate", "table": "Cluster", "where": [], "mutations": [["marks", "delete", ["set", [MARK]]]]}
         mark = ["map", [[MARK, str(next(self._numbers))]]]
         note = {"op": "mutate", "table": "Cluster", "where": [], "mutations": [["marks", "insert", mark]]}
-        answer = ask(connection, [DATABASE, forget, note])
+        answer = transact(connection, [DATABASE, forget, note])
         return answer["error"] is None and not any("error" in (each or {}) for each in answer["result"])
 
     def _leader(self) -> socket.socket | None:
         leads = {"op": "select", "table": "Database", "where": [["name", "==", DATABASE]], "columns": ["leader"]}
         for path in self._sockets:
             connection = socket.socket(socket.AF_UNIX)
-            connection.settimeout(ANSWER_S)
+            connection.settimeout(RESPONSE_TIMEOUT_S)
             with suppress(OSError, ValueError, LookupError):
                 connection.connect(str(path))
-                if ask(connection, ["_Server", leads])["result"][0]["rows"][0]["leader"]:
+                if transact(connection, ["_Server", leads])["result"][0]["rows"][0]["leader"]:
                     return connection
             connection.close()
         return None
 
 
-def ask(connection: socket.socket, params: list[Any]) -> dict[str, Any]:
+def transact(connection: socket.socket, params: list[Any]) -> dict[str, Any]:
     """Run a transaction. Raises OSError when the server has gone, ValueError when it says something else."""
     connection.sendall(json.dumps({"method": "transact", "params": params, "id": 0}).encode())
     text = b""

@@ -25,7 +25,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from bench.apply_many import declaration, read_reply, same_rows
+from bench.apply_many import encode_nb_rows, manifest, read_reply
 from bench.line import Goal, print_line
 
 from ovenbird.model.errors import OvenbirdError
@@ -34,8 +34,8 @@ from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready
 from ovenbird_lab.lab.spec import sized
 
-PORTS_OF_A_NETWORK = 10
-AT_ONCE = 10_000
+PORTS_PER_NETWORK = 10
+BATCH_PORTS = 10_000
 """Ports of one apply."""
 REALISED_S = 1200.0
 HEALTHY_S = 120.0
@@ -57,9 +57,9 @@ def lab() -> Iterator[Lab]:
 
 def realise(api: LabApi, ports: int) -> float:
     """Declare so many ports, and wait for every chassis; the seconds that took."""
-    text = declaration(ports // PORTS_OF_A_NETWORK, PORTS_OF_A_NETWORK).split("---")
+    text = manifest(ports // PORTS_PER_NETWORK, PORTS_PER_NETWORK).split("---")
     began = time.perf_counter()
-    size = AT_ONCE // PORTS_OF_A_NETWORK * (PORTS_OF_A_NETWORK + 1)
+    size = BATCH_PORTS // PORTS_PER_NETWORK * (PORTS_PER_NETWORK + 1)
     for start in range(0, len(text), size):
         part = {"file": "many.yaml", "text": "---".join(text[start : start + size])}
         revision = api.post("/v1/apply", {"documents": [part]}, timeout_s=REALISED_S)["revision"]
@@ -69,7 +69,7 @@ def realise(api: LabApi, ports: int) -> float:
     return time.perf_counter() - began
 
 
-def terms(api: LabApi) -> int:
+def sum_of_terms(api: LabApi) -> int:
     """Return the sum of the databases' RAFT terms: each election adds one."""
     databases = api.get("/v1/status")["databases"].values()
     return sum(database["term"] or 0 for database in databases)
@@ -123,24 +123,24 @@ def measure(ports: int) -> None:
     """Print the line of ours beside the peer's."""
     with lab() as made:
         api = LabApi(made)
-        before = terms(api)
-        ours, elections = realise(api, ports), terms(api) - before
-        request = asyncio.run(same_rows([f"unix:{made.node('c1').path('/run/ovn/ovnnb_db.sock')}"]))
+        before = sum_of_terms(api)
+        ours, elections = realise(api, ports), sum_of_terms(api) - before
+        request = asyncio.run(encode_nb_rows([f"unix:{made.node('c1').path('/run/ovn/ovnnb_db.sock')}"]))
     peer = measure_peer(request)
     line: dict[str, Any] = {"name": f"{ports} ports declared until realised on every chassis", "unit": "s"}
     line |= {"ours": round(ours, 1), "peer": round(peer, 1), "limit": None, "ratio": round(ours / peer, 2)}
     print_line(line | {"elections": elections}, Goal("ratio", "<=", 1.5))
 
 
-def measure_great(ports: int) -> None:
+def measure_large(ports: int) -> None:
     """Print the line of as many ports as a large cluster has."""
     with lab() as made:
         api = LabApi(made)
-        before = terms(api)
+        before = sum_of_terms(api)
         ours, healthy = realise(api, ports), int(is_healthy(made))
         line: dict[str, Any] = {"name": f"{ports} ports realised, and the cluster healthy", "unit": "s"}
         line |= {"ours": round(ours, 1), "peer": None, "limit": None, "ratio": None}
-        print_line(line | {"elections": terms(api) - before, "healthy": healthy}, Goal("healthy", ">=", 1))
+        print_line(line | {"elections": sum_of_terms(api) - before, "healthy": healthy}, Goal("healthy", ">=", 1))
 
 
 def main() -> None:
@@ -154,7 +154,7 @@ def main() -> None:
     if asked.ports:
         measure(asked.ports)
     if asked.great:
-        measure_great(asked.great)
+        measure_large(asked.great)
 
 
 if __name__ == "__main__":

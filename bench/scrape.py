@@ -29,7 +29,7 @@ from tests.faces.central import Central, describe
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
-from ovenbird.api.status import GLANCE_S
+from ovenbird.api.status import CACHE_S
 from ovenbird.client.client import Client
 from ovenbird.controller.memory import expect_many_objects
 from ovenbird.model.cluster import Cluster, Database, Host, Role
@@ -92,7 +92,7 @@ async def measure(tier: Central, count: int, rounds: int) -> dict[str, Any]:
         await eventually(lambda: "\novenbird_nb_behind_revisions 0" in scrape(), within_s=TIMEOUT_S, every_s=1)
         for _ in range(rounds):
             await report(chassis, names)
-            await asyncio.sleep(GLANCE_S)
+            await asyncio.sleep(CACHE_S)
             began_s = time.perf_counter()
             text = scrape()
             between_s = time.perf_counter()

@@ -15,7 +15,7 @@ import os
 import statistics
 import time
 
-from bench.apply_many import declaration
+from bench.apply_many import manifest
 from bench.line import Goal, print_line
 
 from ovenbird_lab.drill.run.lab_api import LabApi
@@ -23,12 +23,12 @@ from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready
 from ovenbird_lab.lab.spec import parse
 
-PORTS_OF_A_NETWORK = 10
+PORTS_PER_NETWORK = 10
 TIMEOUT_S = 300.0
 GOAL = 1.3
 
 
-def applied(api: LabApi, text: str) -> float:
+def time_apply(api: LabApi, text: str) -> float:
     """Apply a text; return the seconds until NB holds it."""
     began = time.perf_counter()
     answer = api.post("/v1/apply", {"documents": [{"file": "", "text": text}]}, timeout_s=TIMEOUT_S)
@@ -47,9 +47,9 @@ def measure(ports: int, changes: int, *, encrypted: bool) -> tuple[float, float]
         made = Lab.create(parse({"name": name, "nodes": nodes, "encrypted": encrypted}))
         wait_ready(made, timeout_s=TIMEOUT_S, progress=lambda _line: None)
         api = LabApi(made)
-        many = applied(api, declaration(ports // PORTS_OF_A_NETWORK, PORTS_OF_A_NETWORK))
+        many = time_apply(api, manifest(ports // PORTS_PER_NETWORK, PORTS_PER_NETWORK))
         one = "{{kind: Port, name: n0-p0, spec: {{network: n0, address: 10.0.0.{}}}}}"
-        times = [applied(api, one.format(100 + number)) for number in range(changes)]
+        times = [time_apply(api, one.format(100 + number)) for number in range(changes)]
         return many, statistics.median(times)
     finally:
         remove(name)
@@ -65,7 +65,7 @@ def main() -> None:
         (measure(asked.ports, asked.changes, encrypted=True), measure(asked.ports, asked.changes, encrypted=False))
         for _ in range(asked.rounds)
     ]
-    objects = asked.ports + asked.ports // PORTS_OF_A_NETWORK
+    objects = asked.ports + asked.ports // PORTS_PER_NETWORK
     for at, what in enumerate((f"apply {objects} objects", "change one port")):
         ours, peer = (statistics.median(each[side][at] for each in rounds) for side in (0, 1))
         line = {"name": f"{what}, databases with TLS beside plain TCP", "unit": "s", "limit": None}

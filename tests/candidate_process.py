@@ -22,10 +22,10 @@ from ovenbird.controller.events import LEADERSHIP_LOST
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import OvsdbError, Transaction
-from ovenbird.plan.election.election import Decision, Idle, Resign, Sight, Timers, decide
+from ovenbird.plan.election.election import CandidateState, Decision, Idle, Resign, Timers, decide
 
 
-def never_resign(sight: Sight, timers: Timers) -> Decision:
+def never_resign(sight: CandidateState, timers: Timers) -> Decision:
     decision = decide(sight, timers)
     return Idle(sight.now_s + 0.1) if isinstance(decision, Resign) else decision
 

@@ -125,7 +125,7 @@ async def scribbler(dbs: Databases, *traits: str) -> AsyncIterator[asyncio.subpr
         await process.communicate()
 
 
-async def said(process: asyncio.subprocess.Process, word: str) -> str:
+async def wait_for_line(process: asyncio.subprocess.Process, word: str) -> str:
     """Wait until that candidate says a line that begins with this word; return it."""
     assert process.stdout is not None
     async with asyncio.timeout(20):

@@ -14,7 +14,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Transaction
 from ovenbird.plan.declared.rows import row_uuid
 
-GOOD: dict[str, Any] = {
+HEALTHY: dict[str, Any] = {
     "controller": "connected",
     "bfd": [{"chassis": "h1", "state": "up"}],
     "daemons": {"ovs-vswitchd": {"pid": 1, "alive": True}, "ovn-controller": {"pid": 2, "alive": True}},
@@ -95,7 +95,7 @@ class Chassis:
         """Let agents say that all is well but for `facts`."""
         txn = Transaction("as an agent")
         for name in names:
-            row = {"name": name, "heartbeat_s": int(time.time()), "facts": json.dumps({**GOOD, **facts})}
+            row = {"name": name, "heartbeat_s": int(time.time()), "facts": json.dumps({**HEALTHY, **facts})}
             if name in self._seen:
                 txn.update("Node", row, uuid=row_uuid("Node", name))
             else:

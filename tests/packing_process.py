@@ -14,12 +14,12 @@ import sys
 from tests.controller_bench import CLUSTER, documents, network, port
 from tests.waiting import eventually
 
-from ovenbird.controller.declared.batches import LEAST_OBJECTS, PART_OBJECTS
+from ovenbird.controller.declared.batches import MIN_OBJECTS, PART_OBJECTS
 from ovenbird.controller.declared.unpacking import Unpacking
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 
-PORTS = PART_OBJECTS + LEAST_OBJECTS
+PORTS = PART_OBJECTS + MIN_OBJECTS
 """Two parts."""
 
 

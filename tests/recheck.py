@@ -13,8 +13,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-MOST = 3
-EXCUSED = ("tests/lab/", "tests/daemons/", "tests/hosts/")
+MAX_FAILURES = 3
+RETRIED_FOLDERS = ("tests/lab/", "tests/daemons/", "tests/hosts/")
 FAILED = Path(".pytest_cache/v/cache/lastfailed")
 
 
@@ -26,7 +26,7 @@ def say(line: str) -> None:
 def main() -> int:
     """Return 0 when all that failed in the last run passes now."""
     failed = sorted(json.loads(FAILED.read_text())) if FAILED.exists() else []
-    if not failed or len(failed) > MOST or not all(name.startswith(EXCUSED) for name in failed):
+    if not failed or len(failed) > MAX_FAILURES or not all(name.startswith(RETRIED_FOLDERS) for name in failed):
         return 1
     say(f"{len(failed)} failed; once more, on fresh labs: {', '.join(failed)}")
     again = subprocess.run([sys.executable, "-m", "pytest", *failed], check=False, timeout=1800)

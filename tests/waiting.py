@@ -10,13 +10,13 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 
-PATIENCE = 3.0
+DEADLINE_FACTOR = 3.0
 """What a busy machine may take, in parts of a deadline: only what fails waits longer for it."""
 
 
 async def eventually(check: Callable[[], T | Awaitable[T]], *, within_s: float, every_s: float = 0.05) -> T:
     """Return the first truthy result of `check`; a result that stays falsy, or an AssertionError that stays, fails."""
-    deadline_s = time.monotonic() + PATIENCE * within_s
+    deadline_s = time.monotonic() + DEADLINE_FACTOR * within_s
     while True:
         last: Any = None
         try:
@@ -27,13 +27,13 @@ async def eventually(check: Callable[[], T | Awaitable[T]], *, within_s: float, 
         except AssertionError as error:
             last = error
         if time.monotonic() > deadline_s:
-            raise AssertionError(f"not so within {PATIENCE * within_s} s; last: {last!r}")
+            raise AssertionError(f"not so within {DEADLINE_FACTOR * within_s} s; last: {last!r}")
         await asyncio.sleep(every_s)
 
 
 def eventually_sync(check: Callable[[], T], *, within_s: float, every_s: float = 0.05) -> T:
     """As `eventually`, for code without an event loop."""
-    deadline_s = time.monotonic() + PATIENCE * within_s
+    deadline_s = time.monotonic() + DEADLINE_FACTOR * within_s
     while True:
         last: Any = None
         try:
@@ -43,5 +43,5 @@ def eventually_sync(check: Callable[[], T], *, within_s: float, every_s: float =
         except AssertionError as error:
             last = error
         if time.monotonic() > deadline_s:
-            raise AssertionError(f"not so within {PATIENCE * within_s} s; last: {last!r}")
+            raise AssertionError(f"not so within {DEADLINE_FACTOR * within_s} s; last: {last!r}")
         time.sleep(every_s)

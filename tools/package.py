@@ -21,7 +21,7 @@ import click
 from hatchling.builders.wheel import WheelBuilder
 
 from ovenbird.cli.completion_script import script
-from ovenbird.install.system_part import OF_PACKAGE, files, is_program
+from ovenbird.install.system_part import PACKAGE_HOME, files, is_program
 from tools import libraries
 from tools.man_page import man_page
 from tools.version import CHECKOUT, TIME_FORMAT
@@ -92,7 +92,7 @@ def main(targets: tuple[str, ...], directory: Path) -> None:
 
 def _package(build: Build) -> Path:
     _install_python(build)
-    for path, text in files(f"{OF_PACKAGE}/bin/python3", OF_PACKAGE, _UNITS).items():
+    for path, text in files(f"{PACKAGE_HOME}/bin/python3", PACKAGE_HOME, _UNITS).items():
         build.write(path, text, executable=is_program(path))
     build.place("/usr/bin/ovenbird").symlink_to("../lib/ovenbird/bin/ovenbird")
     build.place("/etc/ovenbird").mkdir()
@@ -109,14 +109,14 @@ def _package(build: Build) -> Path:
 
 def _install_python(build: Build) -> None:
     python = PYTHON[build.release]
-    site = build.place(OF_PACKAGE / f"lib/python{python}/site-packages")
+    site = build.place(PACKAGE_HOME / f"lib/python{python}/site-packages")
     shutil.copytree(build.libraries, site)
     shutil.rmtree(site / "bin", ignore_errors=True)
     with zipfile.ZipFile(build.wheel) as archive:
         archive.extractall(site)
     settings = f"home = /usr/bin\ninclude-system-site-packages = false\nversion = {python}\n"
-    build.write(OF_PACKAGE / "pyvenv.cfg", settings)
-    build.place(OF_PACKAGE / "bin/python3").symlink_to(f"../../../bin/python{python}")
+    build.write(PACKAGE_HOME / "pyvenv.cfg", settings)
+    build.place(PACKAGE_HOME / "bin/python3").symlink_to(f"../../../bin/python{python}")
 
 
 def _install_documentation(build: Build) -> None:

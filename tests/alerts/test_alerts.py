@@ -20,13 +20,13 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from tests.lab.prometheus import asked, configure, prometheus
+from tests.lab.prometheus import configure, prometheus, query_labels
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Unavailable
-from ovenbird.pki.authority import Authority, new_key, request
+from ovenbird.pki.authority import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 from ovenbird.process.keys import tls_options
 from ovenbird_lab.lab.faults import KINDS, heal
@@ -101,7 +101,7 @@ class Watched:
     def __init__(self, lab: Lab, watcher: str) -> None:
         self.lab = lab
         self.watcher = lab.node(watcher)
-        self._authority = Authority.new(lab.name)
+        self._authority = CertificateAuthority.new(lab.name)
         self.over = threading.Event()
         """Set when a fault that goes on is to end."""
         self._going_on: list[threading.Thread] = []
@@ -176,7 +176,7 @@ class Watched:
 
     def is_seen_well(self) -> bool:
         """Whether every central host says that all is well, and no alert waits."""
-        seen, found = asked(self.watcher, "ovenbird_verdict == 0"), self.alerts()
+        seen, found = query_labels(self.watcher, "ovenbird_verdict == 0"), self.alerts()
         assert (len(seen), found) == (len(self.lab.spec.cluster().centrals), {}), (seen, self.told())
         return True
 
@@ -188,7 +188,7 @@ class Watched:
 
     def alerts(self) -> dict[str, str]:
         """Alert and host -> pending or firing."""
-        found = asked(self.watcher, "ALERTS")
+        found = query_labels(self.watcher, "ALERTS")
         return {" ".join(filter(None, (one["alertname"], one.get("host", "")))): one["alertstate"] for one in found}
 
 
@@ -217,7 +217,7 @@ def target_host_off(site: Watched) -> set[str]:
     site.go_on(serve)
     site.declare(BALANCER.replace("TARGET", "vm1"))
     up = 'ovenbird_load_balancer_targets{state="up"} == 1'
-    eventually_sync(lambda: asked(site.watcher, up), within_s=30, every_s=1)
+    eventually_sync(lambda: query_labels(site.watcher, up), within_s=30, every_s=1)
     site.lab.power_off("n1")
     return {"LoadBalancerDown", "HostGone n1"}
 
@@ -363,9 +363,9 @@ def leaders_die(site: Watched) -> set[str]:
     steady = 'min by (host) (min_over_time(ovenbird_database_member_leader{database="nb"}[6s])) == 1'
 
     def seen_leading() -> str:
-        return next((one["host"] for one in asked(site.watcher, steady) if one["host"] == site.leader("nb")), "")
+        return next((one["host"] for one in query_labels(site.watcher, steady) if one["host"] == site.leader("nb")), "")
 
-    eventually_sync(lambda: asked(site.watcher, "count_over_time(ovenbird_database_term[1m]) > 2"), within_s=20)
+    eventually_sync(lambda: query_labels(site.watcher, "count_over_time(ovenbird_database_term[1m]) > 2"), within_s=20)
     for _ in range(5):
         leader = eventually_sync(seen_leading, within_s=20, every_s=0.5)
         site.fault("kill", node=leader, daemon="nb")

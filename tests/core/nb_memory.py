@@ -16,7 +16,7 @@ from ovenbird.plan.northbound.view import (
     LISTS,
     MEMBER_SETS,
     REFERENCES,
-    STANDING,
+    ROOT_CHILD_TABLES,
     STRONG,
     TABLES,
     WATCHED_COLUMNS,
@@ -100,7 +100,7 @@ class NbMemory:
     def _collect(self, rows: dict[str, dict[str, dict[str, Any]]]) -> None:
         for parent, sets in CHILD_SETS.items():
             for column, child in sets.items():
-                if child in STANDING:
+                if child in ROOT_CHILD_TABLES:
                     self._drop_weak(rows, parent, column, child)
                     continue
                 held = {uuid for row in rows[parent].values() for uuid in row[column]}

@@ -76,12 +76,12 @@ ODD = st.recursive(
 TOO_DEEP = "[" * 100_000
 
 
-def places(inside: Any = FACTS, path: tuple[str | int, ...] = ()) -> Iterator[tuple[str | int, ...]]:
+def json_paths(inside: Any = FACTS, path: tuple[str | int, ...] = ()) -> Iterator[tuple[str | int, ...]]:
     """Every place in the facts: of objects, lists, and what they hold."""
     pairs: Any = inside.items() if isinstance(inside, dict) else enumerate(inside) if isinstance(inside, list) else ()
     for key, value in pairs:
         yield (*path, key)
-        yield from places(value, (*path, key))
+        yield from json_paths(value, (*path, key))
 
 
 def with_odd(path: Sequence[str | int], odd: Any) -> str:
@@ -94,6 +94,6 @@ def with_odd(path: Sequence[str | int], odd: Any) -> str:
     return json.dumps(facts)
 
 
-ODD_TEXTS = st.builds(with_odd, st.sampled_from(list(places())), ODD) | ODD.map(json.dumps) | st.text()
+ODD_TEXTS = st.builds(with_odd, st.sampled_from(list(json_paths())), ODD) | ODD.map(json.dumps) | st.text()
 """What the column `facts` may hold."""
 USUAL_ODDITIES = ("x", None, -1, 2**70, {"x": "x"})

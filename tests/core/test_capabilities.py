@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.plan.capabilities import TASKS, Capabilities, Doer, dscp_of_listeners, who_does
+from ovenbird.plan.capabilities import FEATURES, Capabilities, Provider, feature_support, listener_dscp
 
 DEBIAN12, DEBIAN13 = Capabilities("7.0.0"), Capabilities("7.11.0")
 
@@ -14,21 +14,21 @@ DEBIAN12, DEBIAN13 = Capabilities("7.0.0"), Capabilities("7.11.0")
     [(Capabilities(), False), (DEBIAN12, False), (Capabilities("7.9.1"), False), (DEBIAN13, True)],
 )
 def test_a_newer_schema_is_a_newer_ovn(here: Capabilities, can: bool) -> None:
-    assert here.chooses_by_ipv6 is can
+    assert here.supports_ipv6_affinity is can
 
 
 def test_every_task_has_somebody_and_only_what_ovn_does_has_no_reason() -> None:
     for here in (DEBIAN12, DEBIAN13):
-        done = list(who_does(here))
-        assert [each.what for each in done] == [task.what for task in TASKS]
-        assert all(bool(each.why) == (each.by is not Doer.OVN) for each in done)
-    assert {each.by for each in who_does(DEBIAN12)} == {Doer.OVENBIRD, Doer.NOBODY}
-    assert Doer.NOBODY not in {each.by for each in who_does(DEBIAN13)}
+        done = list(feature_support(here))
+        assert [each.what for each in done] == [task.what for task in FEATURES]
+        assert all(bool(each.why) == (each.by is not Provider.OVN) for each in done)
+    assert {each.by for each in feature_support(DEBIAN12)} == {Provider.OVENBIRD, Provider.NOBODY}
+    assert Provider.NOBODY not in {each.by for each in feature_support(DEBIAN13)}
 
 
 def test_nothing_is_told_before_nb_was_heard() -> None:
-    assert not list(who_does(Capabilities()))
+    assert not list(feature_support(Capabilities()))
 
 
 def test_listeners_differ_between_the_versions_of_open_vswitch() -> None:
-    assert [dscp_of_listeners(version) for version in ("3.1.0", "3.3.0", "3.5.0", "")] == [0, 48, 48, 48]
+    assert [listener_dscp(version) for version in ("3.1.0", "3.3.0", "3.5.0", "")] == [0, 48, 48, 48]

@@ -10,7 +10,7 @@ import pytest
 
 from ovenbird.cli import contexts
 from ovenbird.cli.contexts import Context, ContextClient
-from ovenbird.client.elsewhere import Elsewhere
+from ovenbird.client.elsewhere import RemoteServer
 from ovenbird.model.errors import UserError
 
 
@@ -47,10 +47,10 @@ def test_who_answered_is_asked_first_next_time(blue: Context, capsys: pytest.Cap
     client = ContextClient("prod")
     assert "your access to cluster blue ends at" in capsys.readouterr().err
     client.servers = client.servers[::-1]
-    client.turned()
+    client.on_server_changed()
     assert contexts.read("prod").doors == ("10.0.0.2", "10.0.0.1")
 
 
 def test_nobody_unproven_is_told_the_token(blue: Context) -> None:
     assert blue.servers()[0].headers == {"Authorization": "Bearer anna:s3cret"}
-    assert Elsewhere("10.0.0.1", token="anna:s3cret").headers == {}
+    assert RemoteServer("10.0.0.1", token="anna:s3cret").headers == {}

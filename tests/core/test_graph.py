@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 from xml.etree import ElementTree
 
-from ovenbird.cli.graph import MOST_PORTS, Edge, dot, drawn, mermaid
+from ovenbird.cli.graph import MAX_PORTS, Edge, build_graph, dot, mermaid
 from ovenbird.cli.graph_svg import svg
 
 
@@ -22,7 +22,7 @@ OBJECTS = [
     declared("Network", "blue", cidr="192.168.1.0/24", router="r1"),
     declared("Network", "many", cidr="192.168.2.0/24"),
     declared("Port", "vm1", "192.168.1.11", network="blue"),
-    *(declared("Port", f"p{number}", network="many") for number in range(MOST_PORTS + 1)),
+    *(declared("Port", f"p{number}", network="many") for number in range(MAX_PORTS + 1)),
     declared("FloatingIP", "web", "172.16.0.101", network="public", port="vm1"),
     declared("LoadBalancer", "lb", "172.16.0.9", network="public", ports=[{"port": 80, "targets": [{"port": "p3"}]}]),
 ]
@@ -30,7 +30,7 @@ CARRIERS = {"r1": "g1", "r1_dmz": "g2", "spread_1": "g1", "spread_2": "g2"}
 
 
 def test_the_drawing_has_active_gateways_and_what_leads_inward() -> None:
-    nodes, edges = drawn(OBJECTS, CARRIERS, {"vm1": "n1"})
+    nodes, edges = build_graph(OBJECTS, CARRIERS, {"vm1": "n1"})
     assert edges == [
         Edge("ExternalNetwork/public", "Router/r1", "g1"),
         Edge("ExternalNetwork/dmz", "Router/r1", "g2"),
@@ -47,11 +47,11 @@ def test_the_drawing_has_active_gateways_and_what_leads_inward() -> None:
 
 
 def test_nothing_declared_is_an_empty_drawing() -> None:
-    assert mermaid(*drawn([], {}, {})) == "flowchart TD"
+    assert mermaid(*build_graph([], {}, {})) == "flowchart TD"
 
 
 def test_the_picture_has_every_box_and_label() -> None:
-    drawing = ElementTree.fromstring(svg(*drawn(OBJECTS, CARRIERS, {"vm1": "n1"})))
+    drawing = ElementTree.fromstring(svg(*build_graph(OBJECTS, CARRIERS, {"vm1": "n1"})))
     texts = {each.text for each in drawing.iter("{http://www.w3.org/2000/svg}text")}
     assert texts >= {"public", "dmz", "r1", "spread", "inside", "blue", "on n1", "9 ports", "g1, g2", "172.16.0.9:80"}
     assert ElementTree.fromstring(svg([], [])) is not None

@@ -7,15 +7,15 @@ import pwd
 import socket
 from pathlib import Path
 
-from ovenbird.api.users import User, user_of
+from ovenbird.api.users import User, peer_user
 
 
 def test_who_asks_and_who_has_logged_in(tmp_path: Path) -> None:
     here, there = socket.socketpair()
     with here, there:
-        assert user_of(there) == User(os.getpid(), os.getuid())
+        assert peer_user(there) == User(os.getpid(), os.getuid())
     with socket.socket() as elsewhere:
-        assert user_of(elsewhere) is None
+        assert peer_user(elsewhere) is None
     root, other = User(7, 0), next(each for each in pwd.getpwall() if each.pw_uid)
     assert root.name(tmp_path) == "root", "the kernel notes no logins"
     for login, expected in ((2**32 - 1, "root"), (0, "root"), (other.pw_uid, f"{other.pw_name} as root")):

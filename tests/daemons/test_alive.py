@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from ovenbird.agent.alive import watched
+from ovenbird.agent.alive import run_with_watchdog
 
 
 async def test_systemd_hears_of_a_loop_that_runs_and_not_of_one_that_stands_still(tmp_path) -> None:
@@ -26,8 +26,8 @@ async def test_systemd_hears_of_a_loop_that_runs_and_not_of_one_that_stands_stil
                 systemd.recv(100)
             return "done"
 
-        assert await watched(work(), environ) == "done"
+        assert await run_with_watchdog(work(), environ) == "done"
 
 
 async def test_without_systemd_the_work_is_done_all_the_same() -> None:
-    assert await watched(asyncio.sleep(0, "done"), {}) == "done"
+    assert await run_with_watchdog(asyncio.sleep(0, "done"), {}) == "done"

@@ -10,7 +10,7 @@ import pytest
 from tests.controller_bench import Databases, databases, documents, network, port
 from tests.waiting import eventually
 
-from ovenbird.api.audit import audited
+from ovenbird.api.audit import audit_json
 from ovenbird.model.errors import Unavailable
 
 pytestmark = pytest.mark.daemons
@@ -27,7 +27,7 @@ async def test_an_audit_tells_and_does_nothing(dbs: Databases) -> None:
         await service.store.ready(10)
         await service.store.apply(documents(network("blue", "10.0.0.0/24"), port("vm1", "blue"), port("vm2", "blue")))
         await eventually(lambda: service.nb.last_control.revision == 1, within_s=10)
-        clean = await audited(service)
+        clean = await audit_json(service)
         assert (clean["steps"], clean["conflicts"], clean["revision"], clean["holder"]) == (0, 0, 1, "c1")
         # Without its loop nobody repairs what is done to NB now.
         loop = next(task for task in service._tasks if task.get_name() == "reconcile")
@@ -40,7 +40,7 @@ async def test_an_audit_tells_and_does_nothing(dbs: Databases) -> None:
 
 
 async def audit_with_steps(service) -> dict | None:
-    answer = await audited(service)
+    answer = await audit_json(service)
     return answer if answer["steps"] else None
 
 
@@ -49,5 +49,5 @@ async def test_only_the_acting_controller_can_tell(dbs: Databases) -> None:
         await eventually(lambda: one.reconciler._epoch or two.reconciler._epoch, within_s=15)
         standby = two if one.leadership.is_leader else one
         with pytest.raises(Unavailable) as caught:
-            await audited(standby)
+            await audit_json(standby)
         assert caught.value.code == "not_acting"

@@ -13,16 +13,16 @@ import pytest
 from tests.daemons.test_newer_ovn import older
 from tests.waiting import eventually
 
-from ovenbird.agent.repairs import Repairs
-from ovenbird.central.backup_tier import BackupTier
-from ovenbird.central.succession import FORMER_KEPT, Succession
+from ovenbird.agent.repairs import RepairCollector
+from ovenbird.central.backup_tier import ActiveBackupTier
+from ovenbird.central.succession import FORMER_KEPT, Promotion
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.plan.pacemaker.succession import Standing
+from ovenbird.plan.pacemaker.succession import ReplicaStatus
 from ovenbird.process import daemon
 from ovenbird.process.command import CommandFailed, run
-from ovenbird.process.schemas import SCHEMAS, packaged
+from ovenbird.process.schemas import SCHEMAS, packaged_schema
 
 pytestmark = pytest.mark.daemons
 
@@ -30,11 +30,11 @@ AGENT = Path(__file__).parents[2] / "packaging/ocf-databases"
 STARTED, NOT_RUNNING, PROMOTED = 0, 7, 8
 
 
-class Room:
+class Attributes:
     """What Pacemaker's attributes are to the hosts: each hears how those stand that are there."""
 
     def __init__(self) -> None:
-        self.there: dict[str, Standing] = {}
+        self.there: dict[str, ReplicaStatus] = {}
         self.scores: dict[str, int | None] = {}
         self.taken_over: dict[str, str] = {}
 
@@ -43,34 +43,34 @@ class Room:
 
 
 class Peers:
-    def __init__(self, room: Room, host: str) -> None:
+    def __init__(self, room: Attributes, host: str) -> None:
         self._room = room
         self._host = host
 
-    async def standings(self) -> dict[str, Standing]:
+    async def standings(self) -> dict[str, ReplicaStatus]:
         return dict(self._room.there)
 
     async def taken_over(self, number: int) -> int | None:
         begun = dict(words.split() for words in self._room.taken_over.values())
         return int(begun[str(number)]) if str(number) in begun else None
 
-    async def tell_taken_over(self, words: str) -> None:
+    async def publish_taken_over(self, words: str) -> None:
         self._room.taken_over[self._host] = words
 
     async def has_majority(self) -> bool:
         return True
 
-    async def tell(self, standing: Standing) -> None:
+    async def publish(self, standing: ReplicaStatus) -> None:
         self._room.there[self._host] = standing
 
-    async def stand(self, score: int | None) -> None:
+    async def set_score(self, score: int | None) -> None:
         self._room.scores[self._host] = score
 
 
 class Machine:
     """One host: a directory, and its address on loopback."""
 
-    def __init__(self, cluster: Cluster, name: str, root: Path, room: Room) -> None:
+    def __init__(self, cluster: Cluster, name: str, root: Path, room: Attributes) -> None:
         self.name = name
         self.layout = Layout(root / name)
         self._cluster = cluster
@@ -80,7 +80,7 @@ class Machine:
     def boot(self) -> None:
         host = self._cluster.host(self.name)
         assert host is not None
-        self.tier = BackupTier(self._cluster, host, self.layout, self._room.peers(self.name), AGENT)
+        self.tier = ActiveBackupTier(self._cluster, host, self.layout, self._room.peers(self.name), AGENT)
         runs = [server.run() for server in self.tier.members.values()]
         self._parts = [asyncio.create_task(run) for run in (*runs, self.tier.run_upkeep(), self.tier.run_northd())]
 
@@ -116,12 +116,12 @@ class Machine:
         return await count(f"unix:{self.layout.database_run(Database.NB)}.sock")
 
 
-class Away(Peers):
+class FailsOnce(Peers):
     """Pacemaker has ended when it is asked for the first time."""
 
     asked = 0
 
-    async def standings(self) -> dict[str, Standing]:
+    async def standings(self) -> dict[str, ReplicaStatus]:
         self.asked += 1
         if self.asked == 1:
             raise CommandFailed(("attrd_updater",), 102, "Connection refused")
@@ -162,9 +162,9 @@ async def hosts(tmp_path: Path):
     net = f"127.9.{os.getpid() % 250}"
     both = [Host(name=f"h{i}", address=f"{net}.{i}", roles=frozenset({Role.CENTRAL})) for i in (1, 2)]
     cluster = Cluster(name="pair", hosts=tuple(both), databases="active-backup", address=f"{net}.100")
-    room = Room()
+    room = Attributes()
     machines = [Machine(cluster, host.name, tmp_path, room) for host in both]
-    permission = machines[0].layout.permission
+    permission = machines[0].layout.bootstrap_flag
     permission.parent.mkdir(parents=True)
     permission.touch()
     for machine in machines:
@@ -265,7 +265,7 @@ async def test_a_copy_goes_on_when_the_active_database_gets_a_newer_form(
         await controller.wait_connected(timeout_s=10)
         assert controller.schema.version == "5.0.0"
         await eventually(lambda: not first.tier.northd_is_wanted, within_s=10)  # it could not write that
-        await controller.call("convert", [Database.NB.value, packaged(Database.NB)], timeout_s=10)
+        await controller.call("convert", [Database.NB.value, packaged_schema(Database.NB)], timeout_s=10)
     await write(active, "after")
 
     async def has_both() -> bool:
@@ -289,8 +289,8 @@ async def test_a_host_that_comes_back_says_what_only_it_had(
     lag = second.tier.lag
     await eventually(lambda: lag.behind_s == dict.fromkeys(Database, 0), within_s=10)
     copy = second.tier.members[Database.OVENBIRD].spec
-    await daemon.ask(copy, "ovsdb-server/set-active-ovsdb-server", "unix:/nobody")
-    await daemon.ask(copy, "ovsdb-server/connect-active-ovsdb-server")  # what comes now does not reach it
+    await daemon.appctl(copy, "ovsdb-server/set-active-ovsdb-server", "unix:/nobody")
+    await daemon.appctl(copy, "ovsdb-server/connect-active-ovsdb-server")  # what comes now does not reach it
     await declare(first, revision=2, name="lost")
     await eventually(lambda: lag.behind_s[Database.OVENBIRD] >= 2, within_s=10)
     await first.lose_power()
@@ -298,7 +298,7 @@ async def test_a_host_that_comes_back_says_what_only_it_had(
     await eventually(lambda: not lag.behind_s, within_s=10)
 
     first.boot()
-    repairs = Repairs()
+    repairs = RepairCollector()
     with caplog.at_level("INFO"):
         told = await eventually(lambda: [one for one in caplog.records if one.msg == FORMER_KEPT], within_s=20)
     assert (told[0].changes_lost, told[0].objects) == (1, ["Network/lost"])
@@ -322,11 +322,11 @@ async def declare(host: Machine, *, revision: int, name: str) -> None:
 
 
 async def test_a_host_tells_anew_how_it_stands_when_pacemaker_comes_back(tmp_path: Path):
-    layout, room = Layout(tmp_path), Room()
+    layout, room = Layout(tmp_path), Attributes()
     for file in (layout.term_file, layout.databases_held):
         file.parent.mkdir(parents=True, exist_ok=True)
-    peers = Away(room, "h1")
-    looking = asyncio.create_task(Succession("h1", (Idle(),), layout, peers).run())
+    peers = FailsOnce(room, "h1")
+    looking = asyncio.create_task(Promotion("h1", (Idle(),), layout, peers).run())
     try:
         await eventually(lambda: "h1" in room.scores, within_s=10)
         assert peers.asked > 1

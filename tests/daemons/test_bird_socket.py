@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.waiting import eventually_sync
 
-from ovenbird.host.gateway.bird_socket import CONFIGURE, PROTOCOLS, ask
+from ovenbird.host.gateway.bird_socket import CONFIGURE, PROTOCOLS, send_command
 from ovenbird.model.errors import Refused, Unavailable
 
 CONFIGURATION = """
@@ -38,7 +38,7 @@ def bird(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
 
 
 def asked(path: Path, words: str, timeout_s: float = 10.0) -> tuple[tuple[str, str], ...]:
-    return asyncio.run(ask(path, words, timeout_s=timeout_s))
+    return asyncio.run(send_command(path, words, timeout_s=timeout_s))
 
 
 def test_protocols_are_told_with_their_details(bird: subprocess.Popen[bytes], tmp_path: Path) -> None:

@@ -53,8 +53,8 @@ async def test_members_started_at_once_form_one_cluster_per_database(site: Site,
         assert len(await site.cids(database)) == 1
     created = {name: len(site.events(name, "database.created")) for name in names}
     assert created == {"c1": 3, "c2": 0, "c3": 0}
-    await eventually(lambda: not site.layout("c1").permission.exists(), within_s=5)
-    assert site.layout("c1").permission.with_name("bootstrap.done").exists()
+    await eventually(lambda: not site.layout("c1").bootstrap_flag.exists(), within_s=5)
+    assert site.layout("c1").bootstrap_flag.with_name("bootstrap.done").exists()
 
 
 async def test_a_power_cut_of_all_hosts_keeps_cluster_and_data(site: Site):
@@ -81,7 +81,7 @@ async def test_a_power_cut_of_all_hosts_keeps_cluster_and_data(site: Site):
 async def test_a_second_permission_does_not_make_a_second_cluster(site: Site):
     site.start("c1")
     await eventually(lambda: len(site.events("c1", "database.ready")) == 3, within_s=WHOLE_WITHIN_S)
-    site.layout("c2").permission.touch()
+    site.layout("c2").bootstrap_flag.touch()
     site.start("c2", "c3")
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     for database in Database:

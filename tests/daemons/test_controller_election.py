@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.controller_bench import Databases, databases, documents, network, port, said, scribbler
+from tests.controller_bench import Databases, databases, documents, network, port, scribbler, wait_for_line
 from tests.waiting import eventually
 
 from ovenbird.controller.declared.fence import PULSE_TABLE, raise_epoch
@@ -20,8 +20,8 @@ from ovenbird.controller.events import LEADERSHIP_LOST, LEADERSHIP_TAKEN, LEADER
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Replica, Transaction, WaitFailed
-from ovenbird.plan.election.election import CONTROL_UUID, Claim, Control, Timers, Why
-from ovenbird.plan.election.heartbeat import PulseTimers
+from ovenbird.plan.election.election import CONTROL_UUID, Claim, Control, ResignReason, Timers
+from ovenbird.plan.election.heartbeat import HeartbeatTimers
 
 pytestmark = pytest.mark.daemons
 
@@ -94,7 +94,7 @@ async def test_a_leader_that_beats_but_reconciles_no_more_gives_its_place_up_and
             await other.store.apply(documents(network("n1", "10.1.0.0/24")))
             await eventually(lambda: other.nb.last_control.revision == 1, within_s=20)
             assert other.leadership.is_leader
-            assert [event.fields["why"] for event in hung.events.named(LEADERSHIP_LOST)] == [Why.STUCK.value]
+            assert [event.fields["why"] for event in hung.events.named(LEADERSHIP_LOST)] == [ResignReason.STUCK.value]
         assert not hung.leadership.is_leader, "the other one has left, and this one cannot act yet"
         over.set()
         await eventually(lambda: hung.leadership.is_leader, within_s=20)
@@ -148,7 +148,7 @@ async def test_a_leader_that_slept_cannot_write_when_it_wakes(dbs: Databases, fe
     Unfenced, the same leader does write: that is what the fence prevents, and shows that this test can tell.
     """
     async with scribbler(dbs, "stubborn", fenced) as old:
-        await said(old, "wrote")
+        await wait_for_line(old, "wrote")
         old.send_signal(signal.SIGSTOP)
         async with (
             dbs.candidate("new") as new,
@@ -166,7 +166,7 @@ async def test_a_leader_that_slept_cannot_write_when_it_wakes(dbs: Databases, fe
             old.send_signal(signal.SIGCONT)
             if fenced == "fenced":
                 for _ in range(5):
-                    await said(old, "fenced")
+                    await wait_for_line(old, "fenced")
                 await new.store.ready(10)
                 await new.store.apply(documents(network("blue", "10.0.0.0/24")))
                 await eventually(lambda: new.nb.last_control.revision == 1, within_s=10)
@@ -178,7 +178,7 @@ async def test_a_leader_that_slept_cannot_write_when_it_wakes(dbs: Databases, fe
 
 async def test_a_leader_that_hangs_is_robbed_by_one_candidate_and_steps_down_when_it_wakes(dbs: Databases) -> None:
     async with scribbler(dbs, "obedient", "fenced") as old:
-        await said(old, "wrote")
+        await wait_for_line(old, "wrote")
         async with dbs.candidate("one") as one, dbs.candidate("two") as two:
             await eventually(lambda: all(each.pulses.pulse is not None for each in (one, two)), within_s=20)
             old.send_signal(signal.SIGSTOP)
@@ -191,11 +191,11 @@ async def test_a_leader_that_hangs_is_robbed_by_one_candidate_and_steps_down_whe
             await new.store.apply(documents(network("blue", "10.0.0.0/24")))
             await eventually(lambda: new.nb.last_control.revision == 1, within_s=10)
             old.send_signal(signal.SIGCONT)
-            assert "'epoch': 1" in await said(old, "lost")
+            assert "'epoch': 1" in await wait_for_line(old, "lost")
             # It hears the new one's heartbeats, and does not rob it in turn.
             for _ in range(4):
-                await said(old, "heard")
-            assert not thefts_by("old", one, two)
+                await wait_for_line(old, "heard")
+            assert not takeovers_by("old", one, two)
 
 
 async def test_a_candidate_that_slept_does_not_rob_a_leader_that_went_on(dbs: Databases) -> None:
@@ -203,14 +203,14 @@ async def test_a_candidate_that_slept_does_not_rob_a_leader_that_went_on(dbs: Da
     async with dbs.candidate("new") as leader:
         await eventually(lambda: leader.leadership.is_leader, within_s=30)
         async with scribbler(dbs, "obedient", "fenced") as sleeper:
-            await said(sleeper, "heard")
+            await wait_for_line(sleeper, "heard")
             sleeper.send_signal(signal.SIGSTOP)
             beat = beats(leader)
             await eventually(lambda: beats(leader) >= beat + 5, within_s=15)
             sleeper.send_signal(signal.SIGCONT)
             for _ in range(4):
-                await said(sleeper, "heard")
-            assert not thefts_by("old", leader)
+                await wait_for_line(sleeper, "heard")
+            assert not takeovers_by("old", leader)
 
 
 async def test_a_heartbeat_that_moved_after_all_leaves_its_leader_everything(dbs: Databases) -> None:
@@ -220,12 +220,12 @@ async def test_a_heartbeat_that_moved_after_all_leaves_its_leader_everything(dbs
         seen, control = service.pulses.pulse, service.nb.control
         assert seen is not None and control is not None
         await eventually(lambda: beats(service) > seen.beat, within_s=10)
-        claim = Claim(seen.epoch + 1, seen.epoch, control, robbed=seen)
+        claim = Claim(seen.epoch + 1, seen.epoch, control, preempted=seen)
         with pytest.raises(WaitFailed):
             await service.store.client.transact(raise_epoch(claim, "thief", beats=True), timeout_s=10)
         assert service.pulses.last is not None and service.pulses.last.holder == "one"
         # The same without that wait is what a theft is.
-        now = replace(claim, robbed=None)
+        now = replace(claim, preempted=None)
         await service.store.client.transact(raise_epoch(now, "thief", beats=True, taken="from one"), timeout_s=10)
         await eventually(lambda: service.events.counts[LEADERSHIP_LOST], within_s=10)
 
@@ -255,7 +255,7 @@ async def test_time_counts_only_in_sight_of_the_database_and_thefts_only_of_who_
         (server,) = found[Database.OVENBIRD].members
         async with (
             Client("Ovenbird", found.remotes[Database.OVENBIRD]) as client,
-            PulseWatch(client, Events("c1"), PulseTimers()) as watch,
+            PulseWatch(client, Events("c1"), HeartbeatTimers()) as watch,
         ):
             await client.wait_connected(timeout_s=30)
 
@@ -287,7 +287,7 @@ async def test_time_counts_only_in_sight_of_the_database_and_thefts_only_of_who_
             assert after.since_s > before.since_s
 
 
-def thefts_by(thief: str, *services: ControllerService) -> list[Event]:
+def takeovers_by(thief: str, *services: ControllerService) -> list[Event]:
     """Return when these lost their place to that one by theft."""
     lost = [event for each in services for event in each.events.named(LEADERSHIP_LOST)]
     return [event for event in lost if event.fields.get("by") == thief and event.fields["taken"]]

@@ -87,7 +87,7 @@ async def test_after_a_failover_the_carrier_is_first_and_the_home_gets_it_back_w
     await chassis.claim(LEG.format("r1"), "g1")
     await eventually(lambda: len(history(service)) == 1, within_s=5)
     await chassis.report("g1", controller="not connected")
-    await eventually(lambda: "g1" not in service.gateways.look()[0].good_since_s, within_s=5)
+    await eventually(lambda: "g1" not in service.gateways.observe()[0].healthy_since_s, within_s=5)
     await chassis.claim(LEG.format("r1"), "g2")
     await ordered(service, "r1", "g2", "g1")
     assert service.reconciler.first_gateway("r1") == "g2"
@@ -110,7 +110,7 @@ async def test_a_drained_gateway_is_last_and_stays_so_for_the_next_controller(
     for router, gateway in (("r1", "g1"), ("r2", "g2")):
         await chassis.claim(LEG.format(router), gateway)
     operations = GatewayOperations(service)
-    await eventually(lambda: len(service.gateways.look()[0].good_since_s) == 2, within_s=5)
+    await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=5)
     expected = (Move("r1", "g1", "g2"),)
     assert (await operations.drain("g1", dry_run=True)).moves == expected
     assert service.store.state.drained == set()
@@ -139,12 +139,12 @@ async def test_a_move_makes_a_home_and_the_history_says_so(service: ControllerSe
     await declare(service, r1="{failback_delay_s: 1}")
     await chassis.claim(LEG.format("r1"), "g1")
     operations = GatewayOperations(service)
-    await eventually(lambda: len(service.gateways.look()[0].good_since_s) == 2, within_s=5)
+    await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=5)
     assert (await operations.move("r1", "g2")).moves == (Move("r1", "g1", "g2"),)
     await ordered(service, "r1", "g2", "g1")
     await chassis.claim(LEG.format("r1"), "g2")
     await eventually(lambda: history(service)[-1:] == [("r1", "g1", "g2", "move")], within_s=5)
-    assert (await operations.view()).routers[0].home == "g2"
+    assert (await operations.view()).routers[0].preferred == "g2"
     assert (await operations.move("r1", "g2")).moves == ()
     with pytest.raises(UserError):
         await operations.move("nobody", "g2")
@@ -159,12 +159,12 @@ async def test_a_move_to_one_that_is_not_good_just_now_is_made_when_it_is(
     await chassis.claim(LEG.format("r1"), "g1")
     for wrong in ({"held": True}, {"controller": "not connected"}):
         await chassis.report("g2", **wrong)
-        await eventually(lambda: set(service.gateways.look()[0].good_since_s) == {"g1"}, within_s=5)
+        await eventually(lambda: set(service.gateways.observe()[0].healthy_since_s) == {"g1"}, within_s=5)
     operations = GatewayOperations(service)
     assert (await operations.move("r1", "g2", force=True)).moves == (Move("r1", "g1", "g2"),)
 
     async def is_home() -> bool:
-        return (await operations.view()).routers[0].home == "g2"
+        return (await operations.view()).routers[0].preferred == "g2"
 
     await eventually(is_home, within_s=5)
     assert order(service, "r1") == ["g1", "g2"]
@@ -176,7 +176,7 @@ async def test_a_claim_that_did_not_last_is_no_change(service: ControllerService
     await declare(service, r1="{failback: manual}", r2="{failback: manual}")
     await chassis.claim(LEG.format("r1"), "g1")
     await eventually(lambda: len(history(service)) == 1, within_s=5)
-    await eventually(lambda: "g1" in service.gateways.look()[0].good_since_s, within_s=5)
+    await eventually(lambda: "g1" in service.gateways.observe()[0].healthy_since_s, within_s=5)
     for gateway in ("g2", "g1"):
         await chassis.claim(LEG.format("r1"), gateway)
     await chassis.claim(LEG.format("r2"), "g2")
@@ -189,7 +189,7 @@ async def test_what_is_not_known_moves_nothing(service: ControllerService, chass
     await chassis.claim(LEG.format("r1"), "g1")
     await chassis.report("g2", controller="unknown")
     operations = GatewayOperations(service)
-    await eventually(lambda: set(service.gateways.look()[0].good_since_s) == {"g1"}, within_s=5)
+    await eventually(lambda: set(service.gateways.observe()[0].healthy_since_s) == {"g1"}, within_s=5)
     with pytest.raises(Refused) as refused:
         await operations.drain("g1")
     assert refused.value.code == "last_gateway"
@@ -217,17 +217,17 @@ async def say(service: ControllerService, what: str, *requests: tuple[str, int])
 async def test_who_loses_a_router_and_who_sends_to_it_wait_until_each_may_go_on(
     service: ControllerService, chassis: Chassis, monkeypatch: pytest.MonkeyPatch, turns: bool
 ) -> None:
-    monkeypatch.setattr(planned_move, "HELD_S", 30.0)
-    monkeypatch.setattr(planned_move, "MOVED_S", 30.0)
-    monkeypatch.setattr(planned_move, "TURNED_S", 30.0 if turns else 0.2)
-    monkeypatch.setattr(planned_move, "SILENT_S", 30.0)
+    monkeypatch.setattr(planned_move, "PAUSE_TIMEOUT_S", 30.0)
+    monkeypatch.setattr(planned_move, "CLAIM_TIMEOUT_S", 30.0)
+    monkeypatch.setattr(planned_move, "SWITCH_TIMEOUT_S", 30.0 if turns else 0.2)
+    monkeypatch.setattr(planned_move, "SUPPRESS_TIMEOUT_S", 30.0)
     await begin_nb(service)
     await chassis.register("h1")
     await chassis.report("h1")
     await chassis.refer("r1", "h1", "g2")
     await declare(service, r1="{failback: manual}")
     await chassis.claim(LEG.format("r1"), "g1")
-    await eventually(lambda: len(service.gateways.look()[0].good_since_s) == 2, within_s=15)
+    await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=15)
     await eventually(lambda: service.gateways.senders(["r1"]) == {"h1", "g2"}, within_s=15)
     await GatewayOperations(service).move("r1", "g2")
     asked = service.store.state.handovers
@@ -268,13 +268,13 @@ async def test_who_loses_a_router_and_who_sends_to_it_wait_until_each_may_go_on(
 
 
 @contextlib.asynccontextmanager
-async def carried(
+async def active_routers(
     dbs: Databases, service: ControllerService, monkeypatch: pytest.MonkeyPatch, *, routers: int, at_once: int
 ) -> AsyncIterator[tuple[Chassis, list[str]]]:
     """Two gateways that carry so many routers, and those of g1, which leave so many at once when it is drained."""
-    monkeypatch.setattr(waiting_moves, "AT_ONCE", at_once)
-    monkeypatch.setattr(planned_move, "HELD_S", 0.1)
-    monkeypatch.setattr(planned_move, "MOVED_S", 60.0)
+    monkeypatch.setattr(waiting_moves, "BATCH_SIZE", at_once)
+    monkeypatch.setattr(planned_move, "PAUSE_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(planned_move, "CLAIM_TIMEOUT_S", 60.0)
     names = [f"r{number:02}" for number in range(routers)]
     async with Chassis(dbs, *map(LEG.format, names)) as chassis:
         await chassis.register("g1", "g2")
@@ -285,7 +285,7 @@ async def carried(
         at = {name: order(service, name)[0] for name in names}
         for name in names:
             await chassis.claim(LEG.format(name), at[name])
-        await eventually(lambda: len(service.gateways.look()[0].good_since_s) == 2, within_s=15)
+        await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=15)
         await eventually(lambda: len(history(service)) == len(names), within_s=15)
         yield chassis, [name for name in names if at[name] == "g1"]
 
@@ -293,7 +293,7 @@ async def carried(
 async def test_many_planned_moves_are_made_a_few_at_a_time(
     dbs: Databases, service: ControllerService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with carried(dbs, service, monkeypatch, routers=20, at_once=8) as (chassis, leaving):
+    async with active_routers(dbs, service, monkeypatch, routers=20, at_once=8) as (chassis, leaving):
         await GatewayOperations(service).drain("g1")
         moving, groups = set(leaving), list[int]()
         while moving:
@@ -314,7 +314,7 @@ async def test_what_is_declared_meanwhile_waits_for_no_other_routers_move(
     def is_written() -> bool:
         return service.nb.last_control.revision == service.store.revision
 
-    async with carried(dbs, service, monkeypatch, routers=8, at_once=1) as (chassis, leaving):
+    async with active_routers(dbs, service, monkeypatch, routers=8, at_once=1) as (chassis, leaving):
         await GatewayOperations(service).drain("g1")
         first, second, third, last = leaving
         await moves(first)

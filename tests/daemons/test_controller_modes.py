@@ -59,11 +59,11 @@ def pinned_to(service: ControllerService) -> str:
     return str(options.get("chassis", ""))
 
 
-async def carried_by_g1(service: ControllerService, chassis: Chassis) -> None:
+async def activate_on_g1(service: ControllerService, chassis: Chassis) -> None:
     await declare(service, r1=PINNED)
     assert pinned_to(service) == "g1"
     await chassis.claim(LEG, "g1")
-    await eventually(lambda: len(service.gateways.look()[0].good_since_s) == 2, within_s=5)
+    await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=5)
 
 
 async def lost(chassis: Chassis, *watchers: str) -> None:
@@ -75,10 +75,10 @@ async def lost(chassis: Chassis, *watchers: str) -> None:
 async def test_a_gateway_router_leaves_a_gateway_that_a_majority_sees_dead_and_goes_home(
     service: ControllerService, chassis: Chassis
 ) -> None:
-    await carried_by_g1(service, chassis)
+    await activate_on_g1(service, chassis)
     await lost(chassis, "g2")
     await chassis.report("g1", controller="not connected", bfd=sees(g2="up", h1="up", h2="up"))
-    await eventually(lambda: "g1" not in service.gateways.look()[0].good_since_s, within_s=5)
+    await eventually(lambda: "g1" not in service.gateways.observe()[0].healthy_since_s, within_s=5)
     assert pinned_to(service) == "g1", "one of three says so"
     await lost(chassis, "h1")
     await eventually(lambda: pinned_to(service) == "g2", within_s=5)
@@ -102,16 +102,16 @@ async def test_a_gateway_router_leaves_a_gateway_that_a_majority_sees_dead_and_g
 async def test_nobody_moves_while_sb_does_not_say_who_is_good(
     dbs: Databases, service: ControllerService, chassis: Chassis
 ) -> None:
-    await carried_by_g1(service, chassis)
+    await activate_on_g1(service, chassis)
     async with Client("OVN_Southbound", dbs.remotes[Database.SB]) as sb:
         await sb.wait_connected(timeout_s=5)
         txn = Transaction("g2 is away")
         txn.delete("Chassis_Private", where=[("name", "==", "g2")])
         txn.delete("Chassis", uuid=row_uuid("Chassis", "g2"))
         await sb.transact(txn, timeout_s=5)
-    await eventually(lambda: set(service.gateways.look()[0].good_since_s) == {"g1"}, within_s=5)
+    await eventually(lambda: set(service.gateways.observe()[0].healthy_since_s) == {"g1"}, within_s=5)
     await lost(chassis, "g2", "h1", "h2")
-    await eventually(lambda: service.gateways.look()[0].dead == {"g1"}, within_s=5)
+    await eventually(lambda: service.gateways.observe()[0].dead == {"g1"}, within_s=5)
     await declare(service, other="{}")  # the controller has looked at everything once more
     assert (pinned_to(service), order(service, "r1")) == ("g1", ["g1", "g2"])
 
@@ -121,7 +121,7 @@ async def test_shared_routers_follow_one_order(service: ControllerService, chass
     assert order(service, "s1") == order(service, "s2") == ["g1", "g2"]
     for name in ("s1", "s2"):
         await chassis.claim(f"cr-{name}_public", "g1")
-    await eventually(lambda: len(service.gateways.look()[0].good_since_s) == 2, within_s=5)
+    await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=5)
     operations = GatewayOperations(service)
     moves = (await operations.move("s2", "g2")).moves
     assert [(move.router, move.before, move.after) for move in moves] == [("s1", "g1", "g2"), ("s2", "g1", "g2")]

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.daemons.site import cluster_of
 
-from ovenbird.central.conversion import convert, is_due
+from ovenbird.central.conversion import convert, needs_conversion
 from ovenbird.central.inspect import read_file
 from ovenbird.central.member import Member
 from ovenbird.central.server import server_spec
@@ -42,8 +42,8 @@ async def clustered(layout: Layout) -> list[bool | None]:
 
 async def serve(cluster: Cluster, layout: Layout) -> None:
     """Have all members of a new cluster run."""
-    layout.permission.parent.mkdir(parents=True, exist_ok=True)
-    layout.permission.touch()
+    layout.bootstrap_flag.parent.mkdir(parents=True, exist_ok=True)
+    layout.bootstrap_flag.touch()
     members = [Member(cluster, cluster.hosts[0], database, layout) for database in Database]
     running = [asyncio.create_task(member.run()) for member in members]
     for member in members:
@@ -67,12 +67,12 @@ async def test_content_is_the_same_after_each_change(tmp_path: Path) -> None:
         words = ["ovsdb-client", "transact", f"unix:{layout.database_run(Database.NB)}.sock"]
         subprocess.run([*words, json.dumps(["OVN_Northbound", *change])], check=True, timeout=20, capture_output=True)
         before = rows(layout)
-        assert (len(before), is_due(raft, layout), is_due(backups, layout)) == (9, False, True)
+        assert (len(before), needs_conversion(raft, layout), needs_conversion(backups, layout)) == (9, False, True)
 
         await convert(backups, host, layout, leave)
         assert rows(layout) == before
         assert layout.term_file.read_text() == f"1 {host.name} {host.name}\n"
-        assert (let_go, is_due(backups, layout)) == ([], False)
+        assert (let_go, needs_conversion(backups, layout)) == ([], False)
 
         await convert(raft, host, layout, leave)
         assert (rows(layout), let_go, layout.term_file.exists()) == (before, [1], False)
@@ -86,8 +86,8 @@ async def test_content_is_the_same_after_each_change(tmp_path: Path) -> None:
 async def test_a_database_with_members_elsewhere_stays_as_it_is(tmp_path: Path) -> None:
     raft = cluster_of(2)
     layouts = {host.name: Layout(tmp_path / host.name) for host in raft.hosts}
-    layouts["c1"].permission.parent.mkdir(parents=True)
-    layouts["c1"].permission.touch()
+    layouts["c1"].bootstrap_flag.parent.mkdir(parents=True)
+    layouts["c1"].bootstrap_flag.touch()
     members = [Member(raft, host, database, layouts[host.name]) for host in raft.hosts for database in Database]
     running = [asyncio.create_task(member.run()) for member in members]
     try:

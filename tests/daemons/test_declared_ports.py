@@ -58,7 +58,7 @@ async def test_ports_are_read_again_only_when_something_was_declared(store: Stor
     before = await ports.settings("vm1")
     await store.apply(documents("{kind: Network, name: blue, spec: {cidr: 10.0.0.0/24, mtu: 1300}}"))
     assert await ports.settings("vm1") == before
-    ports.outdate()
+    ports.invalidate()
     assert (await ports.settings("vm1")).mtu == (await ports.settings("vm2")).mtu == 1300
     with pytest.raises(Refused, match="not declared"):
         await ports.settings("nobody")

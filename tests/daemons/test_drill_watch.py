@@ -10,7 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from tests.controller_bench import Databases, databases, documents, network, said, scribbler
+from tests.controller_bench import Databases, databases, documents, network, scribbler, wait_for_line
 from tests.core.drill.test_invariants import run
 from tests.waiting import eventually
 
@@ -18,7 +18,7 @@ from ovenbird.model.cluster import Database
 from ovenbird_lab.drill.judge.invariants import check
 from ovenbird_lab.drill.record.record import EPOCH_CHANGED, ROLE_CHANGED, Event
 from ovenbird_lab.drill.watch.database_watch import DatabaseWatch
-from ovenbird_lab.drill.watch.member_watch import MemberPlace
+from ovenbird_lab.drill.watch.member_watch import MemberEndpoint
 
 pytestmark = pytest.mark.daemons
 
@@ -33,7 +33,7 @@ def dbs(tmp_path: Path) -> Iterator[Databases]:
 async def watched(dbs: Databases) -> AsyncIterator[list[Event]]:
     """The events of all members of these databases, as they come."""
     places = [
-        MemberPlace(
+        MemberEndpoint(
             database=database,
             node=f"c{number}",
             remote=lambda member=member: member.remote,
@@ -60,14 +60,14 @@ def violations(events: list[Event], name: str) -> list[str]:
 async def test_a_controller_that_does_not_fence_is_caught(dbs: Databases, fenced: str) -> None:
     """The planted bug: a leader that slept through its succession and writes on, with and without the fence."""
     async with watched(dbs) as events, scribbler(dbs, "stubborn", fenced) as old:
-        await said(old, "wrote")
+        await wait_for_line(old, "wrote")
         old.send_signal(signal.SIGSTOP)
         async with dbs.candidate("new") as new:
             await eventually(lambda: new.leadership.is_leader, within_s=20)
             old.send_signal(signal.SIGCONT)
             if fenced == "fenced":
                 for _ in range(5):
-                    await said(old, "fenced")
+                    await wait_for_line(old, "fenced")
                 await new.store.ready(10)
                 await new.store.apply(documents(network("blue", "10.0.0.0/24")))
                 await eventually(

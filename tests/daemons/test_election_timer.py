@@ -58,7 +58,7 @@ async def test_a_timer_is_long_before_much_comes_and_short_again_after_it(
 
     # Another agent's memory of it, which has passed.
     site.stop_agent("c1")
-    monkeypatch.setattr(election_timer, "ASK_S", 0.1)
+    monkeypatch.setattr(election_timer, "QUERY_INTERVAL_S", 0.1)
     member = Member(site.cluster, site.cluster.hosts[0], Database.SB, layout)
     member.ready.set()
     files = {database: layout.database_file(database) for database in Database}

@@ -20,12 +20,12 @@ FOLLOW = """
 import sys
 from pathlib import Path
 from ovenbird.pki.authority import new_key, request
-from ovenbird.pki.knock import Door
+from ovenbird.pki.knock import JoinClient
 from ovenbird.pki.token import Token
 from ovenbird.pki.authority import fingerprint
 name, authority = sys.argv[1], Path(sys.argv[2]).read_text()
-door = Door(Token(cluster="site", host=name, doors=("127.8.0.1",), authority=fingerprint(authority), secret=""))
-door.greet()
+door = JoinClient(Token(cluster="site", host=name, doors=("127.8.0.1",), authority=fingerprint(authority), secret=""))
+door.verify_cluster()
 try:
     door.certificate(request(new_key(), name))
 except Exception as error:

@@ -19,20 +19,20 @@ from ovenbird.plan.raft.hearsay import Reports
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
-from ovenbird.process.supervisor import Kept
+from ovenbird.process.supervisor import DaemonSupervisor
 
 pytestmark = pytest.mark.daemons
 HOST = Host(name="c1", address="127.0.0.1", roles=frozenset({Role.CENTRAL}))
 
 
-async def tell(**leaders: bool) -> Reports:
+async def reports(**leaders: bool) -> Reports:
     return {
         host: MemberReport(status=MEMBER, role="leader" if leads else "follower") for host, leads in leaders.items()
     }
 
 
 @pytest.fixture
-async def kept(tmp_path: Path) -> AsyncIterator[Kept]:
+async def kept(tmp_path: Path) -> AsyncIterator[DaemonSupervisor]:
     """The only member of a cluster, and what keeps its server."""
     file = tmp_path / "nb.db"
     await run("ovsdb-tool", "create-cluster", str(file), str(SCHEMAS[Database.NB]), "tcp:127.9.9.1:26643")
@@ -43,7 +43,7 @@ async def kept(tmp_path: Path) -> AsyncIterator[Kept]:
         control=str(tmp_path / "nb.ctl"),
         log=tmp_path / "nb.log",
     )
-    keeper = Kept(spec)
+    keeper = DaemonSupervisor(spec)
     keeping = asyncio.create_task(keeper.run())
     await asyncio.wait_for(keeper.up.wait(), 10)
     yield keeper
@@ -53,10 +53,12 @@ async def kept(tmp_path: Path) -> AsyncIterator[Kept]:
         await daemon.stop(spec)
 
 
-async def test_a_deleted_file_is_written_anew_with_all_that_its_server_has(kept: Kept, tmp_path: Path) -> None:
+async def test_a_deleted_file_is_written_anew_with_all_that_its_server_has(
+    kept: DaemonSupervisor, tmp_path: Path
+) -> None:
     file = tmp_path / "nb.db"
     sid = await run("ovsdb-tool", "db-sid", str(file))
-    watching = asyncio.create_task(FileWatch(HOST, Database.NB, file, kept, lambda: tell(c1=True)).run())
+    watching = asyncio.create_task(FileWatch(HOST, Database.NB, file, kept, lambda: reports(c1=True)).run())
     await run("ovn-nbctl", f"--db=unix:{tmp_path}/nb.sock", "ls-add", "kept")
     file.unlink()
     await eventually(file.exists, within_s=20)
@@ -69,12 +71,12 @@ async def test_a_deleted_file_is_written_anew_with_all_that_its_server_has(kept:
 
 
 async def test_a_damaged_file_is_given_up_only_while_another_host_leads(
-    kept: Kept, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    kept: DaemonSupervisor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(file_watch, "FRESH_S", 3.0)
     file = tmp_path / "nb.db"
     leaders = {"c1": True, "c2": False}
-    watching = asyncio.create_task(FileWatch(HOST, Database.NB, file, kept, lambda: tell(**leaders)).run())
+    watching = asyncio.create_task(FileWatch(HOST, Database.NB, file, kept, lambda: reports(**leaders)).run())
     whole = bytearray(file.read_bytes())
     whole[len(whole) // 2] ^= 1
     file.write_bytes(whole)

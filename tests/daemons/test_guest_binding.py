@@ -14,7 +14,7 @@ from tests.waiting import eventually
 
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import Events
-from ovenbird.host.workload.guests import Guests
+from ovenbird.host.workload.guests import GuestBinder
 from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Transaction
@@ -79,7 +79,7 @@ async def host(tmp_path: Path) -> AsyncIterator[Host]:
         await store.apply(documents(network("blue", "10.0.0.0/24"), *ports))
         found = Host(switch, client, central, store, agent)
         await found.vsctl("init", "--", "add-br", "br-int")
-        guests = asyncio.create_task(Guests(layout, agent).run())
+        guests = asyncio.create_task(GuestBinder(layout, agent).run())
         yield found
         assert not guests.done()
         guests.cancel()

@@ -37,7 +37,7 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
         made.power_cut()
 
 
-async def spoil(site: Site, database: Database, table: str, *hosts: str, is_last: bool = False) -> None:
+async def corrupt_log(site: Site, database: Database, table: str, *hosts: str, is_last: bool = False) -> None:
     """Have the change that made `skipped` delete a row that is not there, too, with checksums that are right."""
     files = [site.layout(host).database_file(database) for host in hosts]
     await eventually(lambda: all(b'"skipped"' in file.read_bytes() for file in files), within_s=WITHIN_S)
@@ -59,7 +59,7 @@ async def control(site: Site, host: str, *words: str) -> str:
     return await unixctl(f"{site.layout(host).database_run(Database.NB)}.ctl", *words, timeout_s=10)
 
 
-async def told(site: Site, text: str, on: str = "c1") -> str:
+async def wait_for_status(site: Site, text: str, on: str = "c1") -> str:
     """Return what `ovenbird status` says, once it says that."""
 
     def says() -> str:
@@ -82,8 +82,8 @@ async def declare(site: Site, name: str, number: int) -> None:
 
 async def test_one_is_named_and_replaced_though_its_server_forgets_it(site: Site) -> None:
     await add_switch(site, "skipped")
-    await spoil(site, Database.NB, "Logical_Switch", "c3")
-    assert "replaced by itself" in await told(site, "nb on c3 lacks a change")
+    await corrupt_log(site, Database.NB, "Logical_Switch", "c3")
+    assert "replaced by itself" in await wait_for_status(site, "nb on c3 lacks a change")
     assert await switches(site, "c3") == []
     with pytest.raises(Refused, match="lacks a change"):
         await Backups("site", "c3", site.layout("c3")).make()
@@ -95,7 +95,7 @@ async def test_one_is_named_and_replaced_though_its_server_forgets_it(site: Site
     assert recover(site, "c3", "--inconsistent")["error"]["code"] == "quorum_lives"
 
     await eventually(lambda: archived(site, Database.NB), within_s=WITHIN_S)
-    await told(site, "HEALTHY")
+    await wait_for_status(site, "HEALTHY")
     assert await switches(site, "c3") == ["skipped"]
     assert archived(site, Database.NB) == {"c3"}
 
@@ -104,7 +104,7 @@ async def test_one_that_comes_to_lead_hands_that_on(site: Site) -> None:
     await add_switch(site, "skipped")
     await add_switch(site, "later")
     bad = max(await trading_pair(site, Database.NB))
-    await spoil(site, Database.NB, "Logical_Switch", bad)
+    await corrupt_log(site, Database.NB, "Logical_Switch", bad)
     await eventually(site.is_whole, within_s=WITHIN_S)
     site.stop_agent(bad)
 
@@ -126,14 +126,14 @@ async def test_all_wait_for_a_person_who_goes_on_without_the_change(site: Site) 
     await add_switch(site, "skipped")
     await add_switch(site, "kept")
     began_s = time.monotonic()
-    await spoil(site, Database.NB, "Logical_Switch", *HOSTS)
-    assert "`ovenbird recover` on a central host" in await told(site, "nb on c1, c2, c3 lacks a change")
-    await told(site, "DOWN")
+    await corrupt_log(site, Database.NB, "Logical_Switch", *HOSTS)
+    assert "`ovenbird recover` on a central host" in await wait_for_status(site, "nb on c1, c2, c3 lacks a change")
+    await wait_for_status(site, "DOWN")
     await eventually(lambda: recover(site, "c2")["error"]["code"] == "inconsistent", within_s=WITHIN_S)
     assert not archived(site, Database.NB)
 
     assert recover(site, "c2", "--inconsistent").get("recovered") == ["nb"]
-    await told(site, "HEALTHY")
+    await wait_for_status(site, "HEALTHY")
     await add_switch(site, "new")
     assert sorted(await switches(site, "c2")) == ["kept", "new"]
     assert archived(site, Database.NB) == set(HOSTS)
@@ -143,13 +143,13 @@ async def test_all_wait_for_a_person_who_goes_on_without_the_change(site: Site) 
 
 async def test_the_only_consistent_copy_of_what_is_declared_becomes_the_cluster(site: Site) -> None:
     await declare(site, "skipped", 1)
-    await spoil(site, Database.OVENBIRD, "Object", "c2", "c3")
-    await told(site, "lacks a change", on="c3")
+    await corrupt_log(site, Database.OVENBIRD, "Object", "c2", "c3")
+    await wait_for_status(site, "lacks a change", on="c3")
     await eventually(lambda: recover(site, "c1")["error"]["code"] == "inconsistent", within_s=WITHIN_S)
     assert recover(site, "c3", "--inconsistent")["error"]["hint"] == "type the same command on c1"
 
     assert recover(site, "c1", "--inconsistent").get("recovered") == ["ovenbird"]
-    await told(site, "HEALTHY")
+    await wait_for_status(site, "HEALTHY")
     await declare(site, "new", 2)
     for name in ("skipped", "new"):
         await eventually(lambda: ask(site, "get", "network", name, on="c3").status == 0, within_s=WITHIN_S)  # noqa: B023
@@ -158,9 +158,9 @@ async def test_the_only_consistent_copy_of_what_is_declared_becomes_the_cluster(
 async def test_nobody_can_tell_of_it_where_all_have_skipped_the_last_declaration(site: Site) -> None:
     await declare(site, "kept", 1)
     await declare(site, "skipped", 2)
-    await spoil(site, Database.OVENBIRD, "Object", *HOSTS, is_last=True)
-    assert "`ovenbird recover`" in await told(site, "ovenbird on c1 lacks a change")
+    await corrupt_log(site, Database.OVENBIRD, "Object", *HOSTS, is_last=True)
+    assert "`ovenbird recover`" in await wait_for_status(site, "ovenbird on c1 lacks a change")
     await eventually(lambda: recover(site, "c1", "--inconsistent").get("recovered") == ["ovenbird"], within_s=WITHIN_S)
     await declare(site, "new", 3)
-    await told(site, "HEALTHY")
+    await wait_for_status(site, "HEALTHY")
     assert [one["name"] for one in ask(site, "get", "networks", "-o", "json").json["objects"]] == ["kept", "new"]

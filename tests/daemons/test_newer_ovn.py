@@ -21,7 +21,7 @@ from ovenbird.model.errors import Refused
 from ovenbird.model.facts import NorthdState
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, Transaction
-from ovenbird.process.schemas import packaged, packaged_version
+from ovenbird.process.schemas import packaged_schema, packaged_version
 
 NEW = {"ovn": "25.03.0", "ovs": "3.5.0"}
 OLD = {"ovn": "23.03.1", "ovs": "3.1.0"}
@@ -31,7 +31,7 @@ ADDED = {Database.NB: ("Logical_Switch", "copp"), Database.SB: ("Chassis", "tran
 
 def older(database: Database, directory: Path) -> Path:
     """Return a file with the schema as an older OVN would have it."""
-    schema = json.loads(json.dumps(packaged(database)))
+    schema = json.loads(json.dumps(packaged_schema(database)))
     table, column = ADDED[database]
     del schema["tables"][table]["columns"][column]
     file = directory / f"{database.value}.ovsschema"
@@ -61,9 +61,9 @@ async def test_the_databases_follow_when_the_last_host_has_the_newer_ovn(tmp_pat
                 await report(host, **NEW)
             await report("h1", **OLD)  # and g2 is off
             await eventually(lambda: len(service.store.state.nodes) == 5, within_s=10)
-            assert list(service.upgrade.held_up()) == ["h1 runs OVN 23.03.1"]
+            assert list(service.upgrade.blockers()) == ["h1 runs OVN 23.03.1"]
             assert forms() == {"5.0.0"}
-            northd = await StatusReporter(service, Layout(tmp_path)).own_northd()
+            northd = await StatusReporter(service, Layout(tmp_path)).local_northd()
             assert northd.state is NorthdState.STANDBY, "it waits, and nothing is wrong with it"
             await report("h1", **NEW)
             await eventually(lambda: service.events.counts[DATABASE_CONVERTED] == 2, within_s=30)
@@ -85,10 +85,10 @@ async def test_an_untried_jump_is_refused_unless_forced(tmp_path: Path) -> None:
             upgrades = Upgrades(service, Layout(tmp_path))
             await eventually(lambda: len(service.store.state.nodes) == len(service.cluster.hosts), within_s=10)
             with pytest.raises(Refused) as refused:
-                await upgrades.go_on("h1", again=False, dry_run=True)
+                await upgrades.advance("h1", again=False, dry_run=True)
             (problem,) = refused.value.problems
             assert all(part in problem.message for part in ("23.03 to 26.03", "g1", "24.03", "25.03", "--force"))
-            assert (await upgrades.go_on("h1", again=False, dry_run=True, force=True))["stage"] == "ready"
+            assert (await upgrades.advance("h1", again=False, dry_run=True, force=True))["stage"] == "ready"
 
 
 async def test_ovn_northd_begins_once_the_databases_have_what_it_writes(tmp_path: Path) -> None:

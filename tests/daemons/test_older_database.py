@@ -26,7 +26,7 @@ from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
 from ovenbird.api.events import EventCalls, event_calls
-from ovenbird.controller.declared.journal import Asker, asker
+from ovenbird.controller.declared.journal import Requester, current_requester
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import (
     DATABASE_CONVERTED,
@@ -96,7 +96,7 @@ async def old(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, schema: dict[str, Any]
 ) -> AsyncIterator[tuple[ControllerService, Chassis, tuple[str, ...]]]:
     """A controller and two good gateways on databases of which ours is an old one, and its remotes."""
-    monkeypatch.setattr(gateway_estimates, "LOOK_S", 0.01)
+    monkeypatch.setattr(gateway_estimates, "POLL_S", 0.01)
     file = tmp_path / "old.ovsschema"
     file.write_text(json.dumps(schema), encoding="utf-8")
     schemas = {**SCHEMAS, Database.OVENBIRD: file}
@@ -117,7 +117,7 @@ async def test_planned_moves_and_history_work_without_handovers_and_estimates(
     await eventually(lambda: service.leadership.is_leader, within_s=30)
     await chassis.claim(LEG.format("r1"), "g1")
     await eventually(lambda: len(history(service)) == 1, within_s=30)
-    await eventually(lambda: len(service.gateways.look()[0].good_since_s) == 2, within_s=30)
+    await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=30)
     operations = GatewayOperations(service)
     for gateway, order_then in (("g2", ("g2", "g1")), ("g1", ("g1", "g2"))):
         await operations.move("r1", gateway)
@@ -158,7 +158,7 @@ async def test_a_planned_move_is_held_where_nobody_can_be_asked_for_silence(
     await eventually(lambda: service.leadership.is_leader, within_s=30)
     await chassis.claim(LEG.format("r1"), "g1")
     await eventually(lambda: len(history(service)) == 1, within_s=30)
-    await eventually(lambda: len(service.gateways.look()[0].good_since_s) == 2, within_s=30)
+    await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=30)
     asked = service.store.state.handovers
     async with Client("Ovenbird", remotes) as client, Replica(client, move_pause.TABLES) as replica:
         await replica.ready(timeout_s=30)
@@ -184,11 +184,11 @@ async def test_changes_are_made_where_nobody_can_be_told_who_made_them(
     old: tuple[ControllerService, Chassis, tuple[str, ...]],
 ) -> None:
     service, _chassis, _remotes = old
-    asker.set(Asker(name="root"))
+    current_requester.set(Requester(name="root"))
     await service.store.apply(documents("kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"))
     assert service.store.state.events == []
     (listed,) = (call for call in event_calls(EventCalls(service)) if call.path == "/v1/events")
-    told = json.loads(bytes((await listed.answering(Request({"type": "http", "query_string": b""}))).body))
+    told = json.loads(bytes((await listed.respond(Request({"type": "http", "query_string": b""}))).body))
     assert (told["error"]["code"], "schema 1.7.0" in told["error"]["hint"]) == ("older_database", True)
 
 

@@ -17,14 +17,14 @@ from pathlib import Path
 from ovenbird.host.chassis import daemons
 from ovenbird.model.layout import Layout
 from ovenbird.process import daemon
-from ovenbird.process.supervisor import Kept
+from ovenbird.process.supervisor import DaemonSupervisor
 
 async def play():
     layout = Layout(Path(sys.argv[1]))
     await daemons.ensure_conf_db(layout)
     spec = daemons.ovs_database(layout)
     for _ in ("started", "adopted"):
-        kept = Kept(spec)
+        kept = DaemonSupervisor(spec)
         keeping = asyncio.create_task(kept.run())
         await asyncio.wait_for(kept.up.wait(), 30)
         limits = Path(f"/proc/{kept.running.pid}/limits").read_text().splitlines()

@@ -123,7 +123,7 @@ async def test_leaders_move_and_every_host_restarts_while_writes_go_on(site: Sit
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     declared = f"{{kind: Network, name: {NETWORK}, spec: {{cidr: {CIDR}}}}}"
     await eventually(lambda: ovenbird_apply(site, declared), within_s=WHOLE_WITHIN_S)
-    await eventually(lambda: heard(site), within_s=WHOLE_WITHIN_S)
+    await eventually(lambda: all_agents_report(site), within_s=WHOLE_WITHIN_S)
     before = await leaders(site)
     async with written(site) as found:
         for name in sorted(set(before.values())):
@@ -143,7 +143,7 @@ async def test_leaders_move_and_every_host_restarts_while_writes_go_on(site: Sit
     print({name: round(longest_ms(times)) for name, times in found.times.items()})  # noqa: T201
 
 
-def heard(site: Site) -> bool:
+def all_agents_report(site: Site) -> bool:
     """Whether c2's API is there, and has heard all hosts' agents."""
     told = ovenbird("status", "-o", "json", server=site.layout("c2").api_socket).json
     return len(told.get("northd", {"standbys": ()})["standbys"]) == len(NAMES) - 1

@@ -10,7 +10,7 @@ OTHERS = "5000:\tfrom 192.0.2.1 lookup main"
 SCRIPT = f"""
 import asyncio
 import subprocess
-from ovenbird.host.gateway.routed_links import keep_rules
+from ovenbird.host.gateway.routed_links import ensure_rules
 from ovenbird.plan.host.routed import RoutedNetwork
 
 def networks(count):
@@ -22,7 +22,7 @@ def networks(count):
 async def play():
     subprocess.run(["ip", "rule", "add", "pref", "5000", "from", "192.0.2.1", "lookup", "main"], check=True)
     for count in ({NETWORKS}, {NETWORKS}, 3, 0):
-        await keep_rules(("ext",) if count else (), networks(count))
+        await ensure_rules(("ext",) if count else (), networks(count))
         print(subprocess.run(["ip", "-4", "rule", "show"], check=True, text=True, capture_output=True).stdout)
         print("--")
 

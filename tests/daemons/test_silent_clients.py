@@ -54,7 +54,7 @@ async def test_a_client_is_dropped_after_the_silence_that_it_may_have_and_no_soo
     spec, port, stem = server
     clients = Listening(spec, stem, [Listener(f"ptcp:{port}:127.0.0.1")])
     await clients.keep(10_000)
-    assert "Listening" not in await daemon.ask(spec, "ovsdb-server/list-dbs")  # the server does so by itself
+    assert "Listening" not in await daemon.appctl(spec, "ovsdb-server/list-dbs")  # the server does so by itself
 
     async with Client("OVN_Northbound", [f"tcp:127.0.0.1:{port}"]) as other:
         await other.wait_connected(timeout_s=10)

@@ -16,7 +16,7 @@ __all__ = ["chassis", "dbs", "service"]
 pytestmark = pytest.mark.daemons
 
 
-def told(service: ControllerService) -> list[str]:
+def logged(service: ControllerService) -> list[str]:
     """What the journal tells, oldest first."""
     events = sorted(service.store.state.events, key=lambda each: each.at_ms)
     return [each.text for each in events if each.kind != CHANGE]
@@ -32,14 +32,14 @@ async def test_elections_and_failovers_are_told_once_whoever_acts(
     await chassis.report("c1", **nb("leader", 1), northd="active")
     await chassis.report("c2", **nb("follower", 1), northd="standby")
     first = ["c1 acts as controller", "c1 has the active ovn-northd", "c1 leads nb, term 1"]
-    await eventually(lambda: sorted(told(service)) == first, within_s=15)
+    await eventually(lambda: sorted(logged(service)) == first, within_s=15)
 
     await declare(service, r1="{failback: manual}", r2="{failback: manual}")
     for gateway in ("g1", "g2"):
         for router in ("r1", "r2"):
             await chassis.claim(LEG.format(router), gateway)
-        await eventually(lambda gateway=gateway: f"to {gateway}" in told(service)[-1], within_s=10)
-    assert any("from g1 to g2: g1 was lost (failover)" in each for each in told(service)[-2:])
+        await eventually(lambda gateway=gateway: f"to {gateway}" in logged(service)[-1], within_s=10)
+    assert any("from g1 to g2: g1 was lost (failover)" in each for each in logged(service)[-2:])
 
     async with dbs.candidate("c2") as other:
         await other.store.ready(10)
@@ -49,13 +49,13 @@ async def test_elections_and_failovers_are_told_once_whoever_acts(
 
         async def last() -> bool:
             await chassis.report("c1", **nb("follower", 2), northd="standby", controller="connected")
-            new = sorted(told(other)[-3:])
+            new = sorted(logged(other)[-3:])
             assert new == [
                 "c2 acts as controller: c1 lives, and has handed it on or did not answer in time",
                 "c2 has the active ovn-northd: that of c1 is standby",
                 "c2 leads nb, term 2: c1 lives, and has handed it on or did not answer in time",
-            ], told(other)
+            ], logged(other)
             return True
 
         await eventually(last, within_s=20, every_s=1)
-        assert len(told(other)) == len(set(told(other))), "nothing is told twice"
+        assert len(logged(other)) == len(set(logged(other))), "nothing is told twice"

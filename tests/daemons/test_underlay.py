@@ -22,7 +22,7 @@ from ovenbird.host.chassis.underlay import find_interface, was_moved
 from ovenbird.install.address_moves import move_problems
 from ovenbird.model.errors import Down
 from ovenbird.model.facts import State
-from ovenbird.process.given_up import all_given_up
+from ovenbird.process.given_up import all_abandoned_moves
 from ovenbird.process.links import read_sysctls
 
 pytestmark = pytest.mark.daemons
@@ -96,7 +96,7 @@ async def test_everything_moves_and_the_watchdog_restores_it_without_the_agent(h
     before, link, sysctls = ip_state(), link_state(), read_sysctls("eth0")
     first = sh("ip route show default").partition("\n")[0]
     await (await host.agent(ext="eth0")).place_own(lambda: None)  # and then it dies
-    assert all_given_up(host.layout) == []
+    assert all_abandoned_moves(host.layout) == []
     assert ip_state("br-ext") == before
     assert not on("eth0")
     assert sh("ip route show default").partition("\n")[0] == first.replace("eth0", "br-ext")
@@ -107,7 +107,9 @@ async def test_everything_moves_and_the_watchdog_restores_it_without_the_agent(h
     assert (ip_state(), link_state()) == (before, link)
     assert host.vsctl("list-ports br-ext") == ""
     assert answers(GATEWAY)
-    assert [(each.file.name, each.bridge) for each in all_given_up(host.layout)] == [("uplink-given-up.json", "br-ext")]
+    assert [(each.file.name, each.bridge) for each in all_abandoned_moves(host.layout)] == [
+        ("uplink-given-up.json", "br-ext")
+    ]
 
 
 async def test_an_error_rolls_back_at_once_and_no_agent_tries_again(
@@ -125,7 +127,7 @@ async def test_an_error_rolls_back_at_once_and_no_agent_tries_again(
             assert states(addresses) == [State.BAD]
             assert (addresses.host.uplinks, addresses.host.underlay_interface, addresses.ports) == ({}, "", [])
         assert (ip_state(), link_state()) == (before, link)
-        assert {each.bridge for each in all_given_up(host.layout)} == {"br-ext", "br-phy"}
+        assert {each.bridge for each in all_abandoned_moves(host.layout)} == {"br-ext", "br-phy"}
         monkeypatch.undo()
 
 
@@ -136,12 +138,12 @@ async def test_a_restarted_agent_does_not_confirm_a_move_that_cut_the_host_off(
     sh(f"{ONLINK}; ovs-ofctl del-flows unix:{host.layout.ovs_run}/br-ext.mgmt")
     host.far(f"sysctl -q net.ipv4.icmp_echo_ignore_all={int(gateway_answers == 'ARP')}")
     before = ip_state()
-    monkeypatch.setattr(rollback, "PATIENCE_S", 3)
+    monkeypatch.setattr(rollback, "CONFIRM_TIMEOUT_S", 3)
     await (await host.agent(ext="eth0")).place_own(lambda: None)
     monkeypatch.undo()
     async with running(await host.agent(ext="eth0")) as addresses:
         await eventually(lambda: addresses.ports == ["eth0"], within_s=30)
-        assert [each.bridge for each in all_given_up(host.layout)] == ["br-ext"]
+        assert [each.bridge for each in all_abandoned_moves(host.layout)] == ["br-ext"]
         assert ip_state("br-phy") == before, "tunnels work without the uplink"
 
 
@@ -204,7 +206,7 @@ async def test_a_route_that_the_bridge_rejects_stays_on_the_interface(host: OneN
     sh(f"""{PLAIN}; ip route add 10.5.0.1 dev eth0; ip route add 10.6.0.0/16 via 10.5.0.1; ip route del 10.5.0.1""")
     before = ip_state()
     async with running(await host.agent()):
-        (given_up,) = all_given_up(host.layout)
+        (given_up,) = all_abandoned_moves(host.layout)
     assert "10.6.0.0/16" in given_up.reason
     assert ip_state() == before
 
@@ -248,7 +250,7 @@ async def test_a_move_of_an_earlier_version_is_taken_over(host: OneNic, bridge_h
         sh(f"ip link set br-ext up; {PLAIN.replace('eth0', 'br-ext')}")
     stored = {"interface": "eth0", "mac": MAC, "mtu": 1500, "addresses": [f"{ADDRESS}/24"], "home": "br-ext"}
     stored |= {"routes": [f"default via {GATEWAY}"], "former": ["10.0.0.7/24"]}
-    rollback.write_whole(host.layout.state_dir / "underlay.json", json.dumps(stored))
+    rollback.write_atomically(host.layout.state_dir / "underlay.json", json.dumps(stored))
     async with running(await host.agent(ext="eth0")) as addresses:
         assert (states(addresses), on("br-ext")) == ([], [ADDRESS])
     async with running(await host.agent()):

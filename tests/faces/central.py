@@ -17,7 +17,7 @@ from pathlib import Path
 
 from tests.waiting import eventually_sync
 
-from ovenbird.api.server import load_calls, serve, serve_door
+from ovenbird.api.server import load_calls, serve, serve_network
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.layout import Layout
@@ -159,7 +159,7 @@ class Central:
                 calls = await load_calls(service, layout)
                 own = next(each for each in described.hosts if each.name == host)
                 group.create_task(serve(service, socket_path=self.socket(host), calls=calls))
-                group.create_task(serve_door(service, own, layout, calls))
+                group.create_task(serve_network(service, own, layout, calls))
 
         def start() -> None:
             self._apis[host] = self._loop.create_task(run())

@@ -20,15 +20,15 @@ from tests.waiting import eventually_sync
 
 from ovenbird.api.hosts import limits
 from ovenbird.client.client import Client
-from ovenbird.install.enter import enter
+from ovenbird.install.enter import join_cluster
 from ovenbird.install.this_host import ThisHost
-from ovenbird.model.cluster import DOOR_PORT, KEY_FILES, Cluster, Database, Role
+from ovenbird.model.cluster import JOIN_PORT, KEY_FILES, Cluster, Database, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.layout import Layout
-from ovenbird.pki.authority import Authority
-from ovenbird.pki.knock import Door, ask
-from ovenbird.pki.renewal import first_keys, look
+from ovenbird.pki.authority import CertificateAuthority
+from ovenbird.pki.knock import JoinClient, request_central
+from ovenbird.pki.renewal import create_first_keys, inspect_certificate
 from ovenbird.pki.token import Token, read_token
 from ovenbird.plan.declared.rows import row_uuid
 
@@ -36,7 +36,7 @@ from ovenbird.plan.declared.rows import row_uuid
 class Site:
     """One central host, c1, whose join endpoints answer."""
 
-    def __init__(self, tier: Central, authority: Authority) -> None:
+    def __init__(self, tier: Central, authority: CertificateAuthority) -> None:
         self.tier = tier
         self.authority = authority
         self.address = tier.cluster.hosts[0].address
@@ -44,7 +44,7 @@ class Site:
         self._numbers = itertools.count(1)
 
     def is_listening(self) -> bool:
-        with contextlib.suppress(ConnectionRefusedError), socket.create_connection((self.address, DOOR_PORT), 10):
+        with contextlib.suppress(ConnectionRefusedError), socket.create_connection((self.address, JOIN_PORT), 10):
             return True
         return False
 
@@ -68,7 +68,7 @@ class Site:
         context = ssl.create_default_context(cadata=self.authority.certificate)
         if keys is not None:
             context.load_cert_chain(keys / KEY_FILES[1], keys / KEY_FILES[2])
-        return ask("blue", [self.address], context, "POST", path, body)
+        return request_central("blue", [self.address], context, "POST", path, body)
 
     def transact(self, *operations: dict[str, Any]) -> Any:
         remote = f"unix:{self.tier.layout('c1').database_run(Database.OVENBIRD)}.sock"
@@ -99,14 +99,14 @@ class NewHost:
         self.layout = layout
 
     def join(self, token: Token, *roles: str) -> Cluster:
-        door = Door(token)
-        door.greet()
+        door = JoinClient(token)
+        door.verify_cluster()
         host = ThisHost(name=self.name, address=self.address, interface="eth0", mtu=1500, uplinks={})
-        return enter(door, host, [Role(role) for role in roles], self.layout)
+        return join_cluster(door, host, [Role(role) for role in roles], self.layout)
 
     def report(self, **changes: Any) -> None:
         """Write the heartbeat that its agent would write."""
-        facts = HostFacts(certificate=replace(look(self.layout.keys), **changes)).to_text()
+        facts = HostFacts(certificate=replace(inspect_certificate(self.layout.keys), **changes)).to_text()
         self.site.put("Node", self.name, name=self.name, heartbeat_s=int(time.time()), facts=facts)
 
 
@@ -120,11 +120,11 @@ def refusal(action: Callable[..., Any], *args: Any) -> str:
 @contextlib.contextmanager
 def joinable(directory: Path) -> Iterator[Site]:
     """Run the site; refusals are not delayed."""
-    cluster, authority = describe(1, name="blue"), Authority.new("blue")
+    cluster, authority = describe(1, name="blue"), CertificateAuthority.new("blue")
     with Central(directory, cluster) as tier, pytest.MonkeyPatch.context() as patch:
         patch.setattr(limits, "SLOWED_S", 0)
         keys = tier.layout("c1").keys
-        first_keys("blue", cluster.hosts[0], keys, authority)
+        create_first_keys("blue", cluster.hosts[0], keys, authority)
         tier.start_api(cluster=replace(cluster, tls=str(keys), declared=True))
         site = Site(tier, authority)
         eventually_sync(site.is_listening, within_s=20)

@@ -22,7 +22,7 @@ def connect(tier) -> socket.socket:
 
 
 def test_who_comes_when_all_connections_are_taken_is_told_the_limit(tier, monkeypatch):
-    monkeypatch.setattr(connections, "MOST", 3)
+    monkeypatch.setattr(connections, "MAX_CONNECTIONS", 3)
     api = Client([tier.socket()])
     taken = [connect(tier) for _ in range(3)]
 
@@ -40,8 +40,8 @@ def test_who_comes_when_all_connections_are_taken_is_told_the_limit(tier, monkey
 
 
 def test_connections_far_beyond_the_limit_are_closed(tier, monkeypatch):
-    monkeypatch.setattr(connections, "MOST", 1)
-    monkeypatch.setattr(connections, "MOST_REFUSED", 1)
+    monkeypatch.setattr(connections, "MAX_CONNECTIONS", 1)
+    monkeypatch.setattr(connections, "MAX_REFUSED", 1)
     taken = [connect(tier) for _ in range(3)]
     assert taken[-1].recv(1) == b""
     for one in taken:
@@ -49,7 +49,7 @@ def test_connections_far_beyond_the_limit_are_closed(tier, monkeypatch):
 
 
 def test_a_connection_that_says_nothing_is_closed(tier, monkeypatch):
-    monkeypatch.setattr(connections, "SILENT_S", 0.2)
+    monkeypatch.setattr(connections, "IDLE_TIMEOUT_S", 0.2)
     with connect(tier) as silent, connect(tier) as slow:
         slow.sendall(b"GET /v1/schema HT")
         assert silent.recv(1) == b""
@@ -57,9 +57,9 @@ def test_a_connection_that_says_nothing_is_closed(tier, monkeypatch):
 
 
 def test_great_requests_are_taken_a_few_at_a_time(tier, monkeypatch):
-    monkeypatch.setattr(boundary, "MOST_GREAT", 1)
+    monkeypatch.setattr(boundary, "MAX_LARGE_REQUESTS", 1)
     api = Client([tier.socket()])
-    comment = "#" * 2 * boundary.GREAT_BODY_BYTES
+    comment = "#" * 2 * boundary.LARGE_BODY_BYTES
     body = json.dumps({"documents": [{"file": "a.yaml", "text": comment}]}).encode()
     head = f"POST /v1/apply HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\nConnection: close\r\n\r\n"
     with connect(tier) as first:

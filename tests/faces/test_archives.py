@@ -17,7 +17,7 @@ from tests.faces.command import DEADLINE_S, PROGRAM
 
 from ovenbird.central import backups, transfer
 from ovenbird.model.errors import UserError
-from ovenbird.process.archive import LIMIT_MIB, LIMIT_VARIABLE, MIB, MOST_MEMBERS, BadArchive, members
+from ovenbird.process.archive import LIMIT_MIB, LIMIT_VARIABLE, MAX_MEMBERS, MIB, BadArchive, members
 
 CAPS = ("prlimit", f"--as={512 * MIB}", f"--fsize={16 * MIB}", "--cpu=10")
 END = bytes(10240)
@@ -62,7 +62,7 @@ SPARSE_1_0 = {"GNU.sparse.major": "1", "GNU.sparse.minor": "0", "GNU.sparse.real
 EXHAUSTING: dict[str, tuple[Callable[[str], bytes], str]] = {
     "huge member": (lambda name: bomb(header(name, (LIMIT_MIB + 1) * MIB), LIMIT_MIB + 2), f"{LIMIT_MIB} MiB"),
     "huge JSON": (lambda name: bomb(header(name, 1000 * MIB)), "the limit is"),
-    "many members": (lambda _: gzip.compress(header("x", 0) * 1000) * 2000, f"{MOST_MEMBERS} members"),
+    "many members": (lambda _: gzip.compress(header("x", 0) * 1000) * 2000, f"{MAX_MEMBERS} members"),
     "huge pax header": (lambda _: bomb(header("x", 1000 * MIB, tarfile.XHDTYPE)), "headers exceed"),
     "sparse member": (lambda name: packed(member(name, b"1\n0\n0\n", **SPARSE_1_0)), "sparse"),
 }
@@ -108,7 +108,7 @@ def test_a_malformed_archive_is_refused(case: str, tmp_path: Path) -> None:
 async def test_restore_and_import_have_the_same_limits(case: str, code: str, tmp_path: Path) -> None:
     file = tmp_path / "archive"
     file.write_bytes(EXHAUSTING[case][0]("nb.db"))
-    for reading in (backups.declared(file), transfer.read(str(file))):
+    for reading in (backups.read_desired_state(file), transfer.read(str(file))):
         with pytest.raises(UserError) as error:
             await reading
         assert error.value.code == code

@@ -15,18 +15,18 @@ import pytest
 from tests.faces.central import Central
 from tests.faces.command import ovenbird
 
-from ovenbird.agent.log_sending import MOST_PACKED, packed_logs
+from ovenbird.agent.log_sending import MAX_PACKED_CHARS, packed_logs
 from ovenbird.cli.bundle_contents import LOG_BYTES
 from ovenbird.model.cluster_file import render_cluster
 from ovenbird.model.layout import Layout
-from ovenbird.model.log_requests import MOST_TEXT, unpack
-from ovenbird.pki.login import Login
+from ovenbird.model.log_requests import MAX_UNPACKED_BYTES, unpack
+from ovenbird.pki.login import LoginToken
 from ovenbird.pki.token import Token
 
 PASSWORD = 'it\'s "so" sécret'
 MONITOR = "5f0c1e77b2ab4a3d"
 JOIN = Token(cluster="c", host="h2", doors=("10.0.0.1",), authority="aa", secret="join-secret").text()
-LOGIN = Login(cluster="c", name="anna", doors=("10.0.0.1",), authorities=("aa",), secret="login-secret").text()
+LOGIN = LoginToken(cluster="c", name="anna", doors=("10.0.0.1",), authorities=("aa",), secret="login-secret").text()
 
 
 @pytest.fixture
@@ -92,7 +92,7 @@ def test_what_a_host_sends_of_its_logs_is_small_and_has_no_secret(host: Layout) 
     finally:
         noise.unlink()
     logs = unpack(packed)
-    assert len(packed) <= MOST_PACKED
+    assert len(packed) <= MAX_PACKED_CHARS
     assert (logs["journal.txt"], logs["noise.log"][-8:]) == ("from the journal: (hidden)\n", "the end\n")
     assert logs["old.log"].endswith("long ago\nlast\n")
     assert logs["ovn-northd.log"].endswith("ends\n")
@@ -105,7 +105,7 @@ def test_what_makes_no_sense_as_logs_is_refused() -> None:
         "",
         b85encode(zlib.compress(b"[1]")).decode(),
         b85encode(zlib.compress(b"[" * 100_000)).decode(),
-        b85encode(zlib.compress(b" " * 2 * MOST_TEXT)).decode(),
+        b85encode(zlib.compress(b" " * 2 * MAX_UNPACKED_BYTES)).decode(),
     ):
         with pytest.raises(ValueError):
             unpack(sent)

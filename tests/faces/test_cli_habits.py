@@ -13,7 +13,7 @@ from tests.faces.command import PROGRAM, ovenbird
 
 from ovenbird.api.boundary import MAX_BODY_BYTES
 from ovenbird.cli.example import examples
-from ovenbird.client.client import MOST_BYTES, Client
+from ovenbird.client.client import MAX_REQUEST_BYTES, Client
 from ovenbird.model.errors import UserError
 
 NETWORK = "kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"
@@ -93,12 +93,12 @@ def test_encodings_of_windows_and_what_cannot_be_told(tier, tmp_path):
 
 
 def test_what_is_too_large_is_neither_read_to_its_end_nor_sent(tmp_path):
-    assert MOST_BYTES == MAX_BODY_BYTES
+    assert MAX_REQUEST_BYTES == MAX_BODY_BYTES
     done = ovenbird("apply", "-f", "/dev/zero")
     assert done.status == 2
     assert "larger than 32 MiB" in done.err
     with pytest.raises(UserError, match="larger than 32 MiB"):
-        Client([tmp_path / "nobody.sock"]).post("/v1/apply", {"text": "\n" * (MOST_BYTES // 2)})
+        Client([tmp_path / "nobody.sock"]).post("/v1/apply", {"text": "\n" * (MAX_REQUEST_BYTES // 2)})
 
 
 def test_what_get_prints_of_odd_names_can_be_applied_again(tier):

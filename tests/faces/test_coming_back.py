@@ -12,19 +12,19 @@ import pytest
 from tests.faces.test_leaving import write_keys
 from tests.waiting import eventually
 
-from ovenbird.api.hosts.door import make_door
+from ovenbird.api.hosts.door import make_join_app
 from ovenbird.api.server import serve_tls
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.layout import Layout
-from ovenbird.pki.authority import Authority, fingerprint
-from ovenbird.pki.key_files import write_authority
-from ovenbird.pki.knock import Door
+from ovenbird.pki.authority import CertificateAuthority, fingerprint
+from ovenbird.pki.key_files import write_cas
+from ovenbird.pki.knock import JoinClient
 from ovenbird.pki.renewal import is_certified
 from ovenbird.pki.token import Token
 
 
-def host(root: Path, name: str, authority: Authority) -> Layout:
+def host(root: Path, name: str, authority: CertificateAuthority) -> Layout:
     """Return a host of a cluster with its certificate."""
     layout = Layout(root)
     write_keys(layout.keys, authority, name, "10.0.0.2")
@@ -34,24 +34,24 @@ def host(root: Path, name: str, authority: Authority) -> Layout:
 
 async def test_a_token_helps_only_a_host_that_needs_it(tmp_path: Path) -> None:
     address = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.1"
-    now, before = Authority.new("blue"), Authority.new("blue")
+    now, before = CertificateAuthority.new("blue"), CertificateAuthority.new("blue")
     keys = write_keys(tmp_path / "door", now, "c1", address)
-    write_authority(keys, now)
+    write_cas(keys, now)
     cluster = Cluster(name="blue", hosts=(), declared=True, tls=str(keys))
     service: Any = SimpleNamespace(cluster=cluster, store=SimpleNamespace(synced=False))
-    serving = asyncio.create_task(serve_tls(make_door(service, lambda *_: asyncio.sleep(0)), address, keys))
+    serving = asyncio.create_task(serve_tls(make_join_app(service, lambda *_: asyncio.sleep(0)), address, keys))
 
-    def door(authority: Authority, invited: str = "h2") -> Door:
+    def door(authority: CertificateAuthority, invited: str = "h2") -> JoinClient:
         words = {"cluster": "blue", "host": invited, "doors": (address,), "secret": "s"}
-        return Door(Token(authority=fingerprint(authority.certificate), **words))
+        return JoinClient(Token(authority=fingerprint(authority.certificate), **words))
 
     async def answers() -> bool:
         try:
-            return bool(await asyncio.to_thread(door(now).greet))
+            return bool(await asyncio.to_thread(door(now).verify_cluster))
         except OvenbirdError:
             return False
 
-    async def certified(layout: Layout, asked: Door) -> bool:
+    async def certified(layout: Layout, asked: JoinClient) -> bool:
         return await asyncio.to_thread(is_certified, layout, asked)
 
     await eventually(answers, within_s=10)

@@ -18,7 +18,7 @@ from ovenbird.client.client import Client
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import Events
 from ovenbird.model.cluster import Cluster, Database
-from ovenbird.model.declared_cluster import objects_of
+from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 
 DECLARED = """
@@ -41,7 +41,7 @@ BOUND = """
 async def declare_hosts(cluster: Cluster) -> None:
     async with Store(cluster, Events("test")) as store:
         await store.ready(20)
-        documents = [Document(key.kind, key.name, spec) for key, spec in objects_of(cluster).items()]
+        documents = [Document(key.kind, key.name, spec) for key, spec in objects_from_cluster(cluster).items()]
         await store.apply(documents, joining={host.name for host in cluster.hosts})
 
 

@@ -20,17 +20,17 @@ from tests.waiting import eventually_sync
 
 from ovenbird.api import boundary
 from ovenbird.api.hosts import limits
-from ovenbird.api.rates import Rates
+from ovenbird.api.rates import RateLimiter
 from ovenbird.controller.declared import joins
-from ovenbird.model.cluster import DOOR_PORT, Cluster
+from ovenbird.model.cluster import JOIN_PORT, Cluster
 from ovenbird.model.layout import Layout
 from ovenbird.pki import authority
 from ovenbird.pki.authority import join_id_of, new_key, request
-from ovenbird.pki.key_files import AUTHORITY_KEY, write_host, write_public
-from ovenbird.pki.knock import Door
+from ovenbird.pki.key_files import CA_KEY, write_host, write_public
+from ovenbird.pki.knock import JoinClient
 from ovenbird.pki.login import read_login
-from ovenbird.pki.renewal import come_back, look, renew, told
-from ovenbird.pki.token import Token, hidden, new_secret, read_token
+from ovenbird.pki.renewal import fetch_membership, inspect_certificate, renew, renew_with_token
+from ovenbird.pki.token import Token, hash_secret, new_secret, read_token
 
 
 @pytest.fixture(scope="module")
@@ -100,17 +100,17 @@ def test_a_repeated_join_changes_nothing_and_ends_with_the_token(site: Site) -> 
     assert refusal(NewHost(site, host.name, "10.0.2.1", host.layout).join, token) == "token_used"
     assert refusal(site.new_host(host.name).join, token) == "token_used"
     assert site.api.get("/v1/objects")["revision"] == revision
-    assert not (host.layout.keys / AUTHORITY_KEY).exists()
+    assert not (host.layout.keys / CA_KEY).exists()
     expire(site, host.name)
     assert refusal(host.join, token) == "token_expired"
-    assert refusal(come_back, Door(token), host.layout) == "token_expired"
+    assert refusal(renew_with_token, JoinClient(token), host.layout) == "token_expired"
 
 
 def test_a_token_that_renewed_a_certificate_cannot_change_roles(site: Site) -> None:
     host = site.new_host()
     host.join(site.token(host.name), "compute")
     token = site.token(host.name)
-    assert come_back(Door(token), host.layout) == come_back(Door(token), host.layout)
+    assert renew_with_token(JoinClient(token), host.layout) == renew_with_token(JoinClient(token), host.layout)
     assert refusal(host.join, token, "central") == "token_used"
 
 
@@ -129,7 +129,7 @@ def test_the_invitation_is_deleted_when_the_host_has_reported(site: Site) -> Non
 def test_a_token_of_an_older_version_works_until_it_expires(site: Site) -> None:
     host = site.new_host()
     token = replace(site.token(host.name), secret=new_secret())
-    site.put("Invitation", host.name, secret=hidden(token.secret))
+    site.put("Invitation", host.name, secret=hash_secret(token.secret))
     assert refusal(site.post, "/v1/witness", witness_request(token)) == "no_backups", "the token itself is accepted"
     assert host.join(token, "compute") == host.join(token)
     assert refusal(host.join, token, "central") == "token_used"
@@ -138,17 +138,17 @@ def test_a_token_of_an_older_version_works_until_it_expires(site: Site) -> None:
 
 
 def renewed(host: NewHost, cluster: Cluster) -> bool:
-    before, declared = look(host.layout.keys).serial, cluster.host(host.name)
+    before, declared = inspect_certificate(host.layout.keys).serial, cluster.host(host.name)
     assert declared is not None
     renew(cluster, declared, host.layout.keys)
-    return look(host.layout.keys).serial != before
+    return inspect_certificate(host.layout.keys).serial != before
 
 
 def certify_without_join_id(host: NewHost, *, age: timedelta) -> None:
     """Give a host a certificate as an older version issued it."""
     key, signing = new_key(), host.site.authority
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(authority, "EARLY", authority.EARLY + age)
+        patch.setattr(authority, "BACKDATE", authority.BACKDATE + age)
         certificate = signing.sign(request(key, host.name), host.name, host.address)
     write_host(host.layout.keys, key=key, certificate=certificate, trusted=signing.certificate)
 
@@ -166,10 +166,10 @@ def test_a_removed_host_is_not_renewed_when_its_name_is_reused(site: Site, is_ol
     cluster = new.join(site.token(new.name), "compute")
     assert refusal(renewed, old, cluster) == "host_left"
     assert refusal(site.post, "/v1/leave", {"force": True}, old.layout.keys) == "host_left"
-    assert told(cluster, old.name, old.layout.keys) == (True, None)
+    assert fetch_membership(cluster, old.name, old.layout.keys) == (True, None)
     assert renewed(new, cluster)
     assert renewed(new, cluster)
-    assert told(cluster, new.name, new.layout.keys) == (False, cluster)
+    assert fetch_membership(cluster, new.name, new.layout.keys) == (False, cluster)
 
 
 def test_hosts_keep_renewing_after_lost_answers_and_older_versions(site: Site) -> None:
@@ -201,9 +201,9 @@ def test_only_a_later_join_supersedes_a_host(site: Site, monkeypatch: pytest.Mon
     host = site.new_host()
     cluster = host.join(site.token(host.name), "compute")
     record_other_join(site, host.name, later_s=-60)  # as in a database from before the host's join
-    monkeypatch.setattr(authority, "EARLY", authority.EARLY - timedelta(days=1))  # the signer's clock is ahead
+    monkeypatch.setattr(authority, "BACKDATE", authority.BACKDATE - timedelta(days=1))  # the signer's clock is ahead
     assert renewed(host, cluster)
-    assert told(cluster, host.name, host.layout.keys) == (False, cluster)
+    assert fetch_membership(cluster, host.name, host.layout.keys) == (False, cluster)
     record_other_join(site, host.name, later_s=120)
     assert refusal(renewed, host, cluster) == "host_left"
 
@@ -212,18 +212,18 @@ def test_a_host_that_signs_for_itself_keeps_its_join_id(site: Site) -> None:
     host = site.new_host()
     cluster, file = host.join(site.token(host.name), "compute"), host.layout.keys / "host.pem"
     before = join_id_of(file.read_text())
-    (host.layout.keys / AUTHORITY_KEY).write_text(site.authority.key)
+    (host.layout.keys / CA_KEY).write_text(site.authority.key)
     assert renewed(host, cluster)
     assert join_id_of(file.read_text()) == before != ""
     host.join(site.token(host.name), "compute")
-    assert not (host.layout.keys / AUTHORITY_KEY).exists(), "left from a time as a central host"
+    assert not (host.layout.keys / CA_KEY).exists(), "left from a time as a central host"
 
 
 def test_the_last_host_with_the_ca_key_is_not_removed(site: Site) -> None:
     host = site.new_host("n1")
     certify_without_join_id(host, age=timedelta(0))
     host.report(signs=True)
-    key = site.tier.layout("c1").keys / AUTHORITY_KEY
+    key = site.tier.layout("c1").keys / CA_KEY
     aside = key.rename(key.with_suffix(".aside"))  # as if c1 had only just become central
     try:
         assert refusal(site.api.post, "/v1/hosts/remove", {"host": host.name}) == "last_ca_key"
@@ -234,7 +234,7 @@ def test_the_last_host_with_the_ca_key_is_not_removed(site: Site) -> None:
 def send(site: Site, path: str, body: Any, token: str = "") -> tuple[int, str]:
     """Return the status and the error code of a request over the network."""
     context = ssl.create_default_context(cadata=site.authority.certificate)
-    with contextlib.closing(HTTPSConnection(site.address, DOOR_PORT, timeout=30, context=context)) as connection:
+    with contextlib.closing(HTTPSConnection(site.address, JOIN_PORT, timeout=30, context=context)) as connection:
         connection.request("POST", path, json.dumps(body), {"Authorization": f"Bearer {token}"} if token else {})
         response = connection.getresponse()
         return response.status, json.loads(response.read()).get("error", {}).get("code", "")
@@ -270,9 +270,9 @@ def test_requests_are_small_and_names_are_checked_before_logging(
     host = site.new_host()
     token = replace(site.token(host.name), secret="wrong\ud800")
     body = join_request(host, token) | witness_request(token)
-    monkeypatch.setattr(boundary, "MOST_GREAT", 0)  # asking for a slot would be answered with 503
-    monkeypatch.setattr(Rates, "has", lambda *_: True)  # every refusal is logged
-    for size in (limits.MAX_BODY_BYTES, 2 * boundary.GREAT_BODY_BYTES):
+    monkeypatch.setattr(boundary, "MAX_LARGE_REQUESTS", 0)  # asking for a slot would be answered with 503
+    monkeypatch.setattr(RateLimiter, "has", lambda *_: True)  # every refusal is logged
+    for size in (limits.MAX_BODY_BYTES, 2 * boundary.LARGE_BODY_BYTES):
         assert send(site, path, {**body, "padding": "x" * size}) == (400, "bad_request")
     for name in ("x" * 50_000, "h1\nforged line"):
         assert send(site, path, {**body, "host": name}) == (400, "bad_request")
@@ -299,9 +299,9 @@ def test_an_address_is_limited_in_requests_and_log_lines(
 def test_the_cluster_description_is_for_root_alone(site: Site) -> None:
     host = site.new_host()
     host.join(site.token(host.name), "compute")
-    assert host.layout.known_cluster.stat().st_mode & 0o777 == 0o600
-    come_back(Door(site.token(host.name)), host.layout)
-    assert host.layout.known_cluster.stat().st_mode & 0o777 == 0o600
+    assert host.layout.cached_cluster_file.stat().st_mode & 0o777 == 0o600
+    renew_with_token(JoinClient(site.token(host.name)), host.layout)
+    assert host.layout.cached_cluster_file.stat().st_mode & 0o777 == 0o600
 
 
 def test_the_agent_restricts_files_that_an_older_version_left_readable(tmp_path: Path) -> None:

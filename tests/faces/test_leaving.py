@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 from tests.faces.joining import joinable
 
-from ovenbird.model.cluster import DOOR_PORT, KEY_FILES
-from ovenbird.pki.authority import Authority, new_key, request
+from ovenbird.model.cluster import JOIN_PORT, KEY_FILES
+from ovenbird.pki.authority import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 
 
-def write_keys(directory: Path, authority: Authority, host: str, address: str) -> Path:
+def write_keys(directory: Path, authority: CertificateAuthority, host: str, address: str) -> Path:
     key = new_key()
     certificate = authority.sign(request(key, host), host, address)
     write_host(directory, key=key, certificate=certificate, trusted=authority.certificate)
@@ -28,7 +28,7 @@ def ask_to_leave(address: str, trusted: Path, own: Path | None) -> Any:
     context = ssl.create_default_context(cafile=trusted / KEY_FILES[0])
     if own is not None:
         context.load_cert_chain(own / KEY_FILES[1], own / KEY_FILES[2])
-    with contextlib.closing(HTTPSConnection(address, DOOR_PORT, timeout=10, context=context)) as connection:
+    with contextlib.closing(HTTPSConnection(address, JOIN_PORT, timeout=10, context=context)) as connection:
         connection.request("POST", "/v1/leave", json.dumps({"host": "g1", "force": True}))
         return json.loads(connection.getresponse().read())
 
@@ -37,7 +37,7 @@ def test_a_host_is_known_by_its_certificate(tmp_path: Path) -> None:
     with joinable(tmp_path) as site:
         keys = site.tier.layout("c1").keys
         own = write_keys(tmp_path / "n1", site.authority, "n1", "10.0.0.2")
-        strange = write_keys(tmp_path / "other", Authority.new("theirs"), "n1", "10.0.0.2")
+        strange = write_keys(tmp_path / "other", CertificateAuthority.new("theirs"), "n1", "10.0.0.2")
         assert ask_to_leave(site.address, keys, None)["error"]["code"] == "no_certificate"
         with pytest.raises((ssl.SSLError, ConnectionError)):
             ask_to_leave(site.address, keys, strange)

@@ -22,8 +22,8 @@ from ovenbird.api.outside import outside_app
 from ovenbird.api.server import load_monitors, serve_tls
 from ovenbird.client.client import Client
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.cluster import DOOR_PORT, KEY_FILES, Database
-from ovenbird.pki.authority import Authority
+from ovenbird.model.cluster import JOIN_PORT, KEY_FILES, Database
+from ovenbird.pki.authority import CertificateAuthority
 
 ROUTER = """\
 kind: ExternalNetwork
@@ -60,7 +60,7 @@ async def test_over_the_network_hosts_and_the_token_are_answered(
     tmp_path: Path, service: ControllerService, monitors: Monitors
 ) -> None:
     address = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.1"
-    authority = Authority.new("ours")
+    authority = CertificateAuthority.new("ours")
     own, other = (write_keys(tmp_path / name, authority, name, address) for name in ("h1", "h2"))
     token = monitors.reporter.layout.monitor_token
     serving = asyncio.create_task(serve_tls(outside_app(service, monitor_routes(monitors), token), address, own))
@@ -69,7 +69,7 @@ async def test_over_the_network_hosts_and_the_token_are_answered(
         context = ssl.create_default_context(cafile=own / KEY_FILES[0])
         if keys is not None:
             context.load_cert_chain(keys / KEY_FILES[1], keys / KEY_FILES[2])
-        with contextlib.closing(HTTPSConnection(address, DOOR_PORT, timeout=20, context=context)) as connection:
+        with contextlib.closing(HTTPSConnection(address, JOIN_PORT, timeout=20, context=context)) as connection:
             connection.request("GET", path, headers={"Authorization": shown} if shown else {})
             return connection.getresponse().status
 

@@ -96,7 +96,7 @@ def test_a_long_log_is_named_with_the_command_that_cures_it(api, report, tier, m
 
     def warnings():
         status = parse_raft_status(typed("ovs-appctl -t /run/ovenbird/db.ctl cluster/status Ovenbird"))
-        report("c1", HostFacts(databases={"ovenbird": hearsay.report(status, {})}).to_text())
+        report("c1", HostFacts(databases={"ovenbird": hearsay.member_report(status, {})}).to_text())
         return [each for each in api.get("/v1/status")["warnings"] if "the log of ovenbird on c1" in each]
 
     for _ in range(60):

@@ -28,15 +28,15 @@ from tests.waiting import eventually_sync
 
 from ovenbird.api import connections, gate
 from ovenbird.api.app import calls_of
-from ovenbird.api.calls import Call, Right
-from ovenbird.api.hosts.door import make_door
+from ovenbird.api.calls import Call, Permission
+from ovenbird.api.hosts.door import make_join_app
 from ovenbird.api.monitors import Monitors
 from ovenbird.api.outside import outside_app
 from ovenbird.api.status import StatusReporter
 from ovenbird.client.client import Client
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.cluster import DOOR_PORT, KEY_FILES
-from ovenbird.pki.authority import Authority
+from ovenbird.model.cluster import JOIN_PORT, KEY_FILES
+from ovenbird.pki.authority import CertificateAuthority
 from ovenbird.pki.key_files import write_host
 from ovenbird.pki.login import read_login
 
@@ -46,7 +46,7 @@ NOBODY = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.9"
 
 
 def answers(address: str) -> bool:
-    with contextlib.suppress(ConnectionRefusedError), socket.create_connection((address, DOOR_PORT), timeout=10):
+    with contextlib.suppress(ConnectionRefusedError), socket.create_connection((address, JOIN_PORT), timeout=10):
         return True
     return False
 
@@ -55,7 +55,7 @@ def answers(address: str) -> bool:
 def encrypted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Central]:
     """A central host that answers at its address, too."""
     directory, cluster = tmp_path_factory.mktemp("encrypted"), describe(1, name="blue")
-    keys = write_keys(directory / "keys", Authority.new("blue"), "c1", cluster.hosts[0].address)
+    keys = write_keys(directory / "keys", CertificateAuthority.new("blue"), "c1", cluster.hosts[0].address)
     with Central(directory, cluster) as tier:
         tier.start_api(cluster=replace(cluster, tls=str(keys)))
         eventually_sync(lambda: answers(cluster.hosts[0].address), within_s=10)
@@ -86,7 +86,7 @@ def connected(tier: Central) -> Iterator[HTTPSConnection]:
     """Reach the central host over the network."""
     context = ssl.create_default_context(cafile=tier.directory / "keys" / KEY_FILES[0])
     address = tier.cluster.hosts[0].address
-    with contextlib.closing(HTTPSConnection(address, DOOR_PORT, timeout=60, context=context)) as connection:
+    with contextlib.closing(HTTPSConnection(address, JOIN_PORT, timeout=60, context=context)) as connection:
         yield connection
 
 
@@ -106,10 +106,10 @@ def every_call(tier: Central) -> list[Call]:
 def test_every_call_names_who_may_make_it(running: Central) -> None:
     service: Any = ControllerService(running.cluster, "c1")
     calls = every_call(running)
-    for route in (*calls, *make_door(service, lambda *_: service).routes):
+    for route in (*calls, *make_join_app(service, lambda *_: service).routes):
         assert isinstance(route, Call), f"{route} is no Call: it names no right"
-        assert isinstance(route.right, Right)
-    may_read = {each.path for each in calls if each.right is Right.READ and each.methods != {"GET", "HEAD"}}
+        assert isinstance(route.right, Permission)
+    may_read = {each.path for each in calls if each.right is Permission.READ and each.methods != {"GET", "HEAD"}}
     assert may_read == {"/v1/wait"}, "whatever else is no GET changes something"
     assert len(outside_app(service, calls, Path("/nowhere")).routes) == len(calls) + 1
 
@@ -125,9 +125,9 @@ def test_over_the_network_each_call_is_for_those_with_its_right(
             method, path = min(call.methods or ()), call.path.format(kind="Port", name="a", port="a", router="a")
             assert asked(far, method, path) == 401, path
             assert asked(far, method, path, "nobody:x") == 401, path
-            if call.right in (Right.OPERATE, Right.CENTRAL):
+            if call.right in (Permission.OPERATE, Permission.CENTRAL):
                 assert asked(far, method, path, reader) == 403, path
-            if call.right is Right.CENTRAL:
+            if call.right is Permission.CENTRAL:
                 assert asked(far, method, path, operator) == 403, path
         for path in ("/health/live", "/v1/schema"):
             assert [asked(far, "GET", path, shown) for shown in (reader, operator)] == [200, 200]
@@ -201,19 +201,19 @@ def test_who_loses_access_does_not_get_what_they_wait_for(encrypted: Central) ->
 
 
 def test_one_who_asks_too_much_does_not_keep_others_out(encrypted: Central, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connections, "MOST_OF_ONE", 1)
+    monkeypatch.setattr(connections, "MAX_PER_ADDRESS", 1)
     with connected(encrypted) as first, connected(encrypted) as second:
         assert asked(first, "GET", "/health/live") == 401
         assert asked(second, "GET", "/health/live") == 503
         assert Client([encrypted.socket()]).get("/v1/schema"), "other ways are open"
-        monkeypatch.setattr(gate.Rates, "has", lambda *_: False)
+        monkeypatch.setattr(gate.RateLimiter, "has", lambda *_: False)
         assert asked(first, "GET", "/health/live") == 429
 
 
 def test_tokens_that_do_not_count(
     encrypted: Central, desk: Callable[..., Done], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(gate.Rates, "has", lambda *_: True)
+    monkeypatch.setattr(gate.RateLimiter, "has", lambda *_: True)
     word = token(encrypted, "dora", "read")
     told = read_login(word)
     for other, why in (
@@ -267,7 +267,7 @@ def test_another_authority_is_told_with_what_to_do(encrypted: Central, desk: Cal
     assert desk("login", "-", given=token(encrypted, "carl", "operate")).status == 0
     keys, address = encrypted.directory / "keys", encrypted.cluster.hosts[0].address
     before = {name: (keys / name).read_text() for name in KEY_FILES}
-    new = Authority.new("blue")
+    new = CertificateAuthority.new("blue")
     try:
         both = before[KEY_FILES[0]] + new.certificate
         write_host(keys, key=before[KEY_FILES[2]], certificate=before[KEY_FILES[1]], trusted=both)
@@ -275,7 +275,7 @@ def test_another_authority_is_told_with_what_to_do(encrypted: Central, desk: Cal
         write_keys(keys, new, "c1", address)
         assert desk("get").status == 0, "it has learnt of the new one while both counted"
 
-        write_keys(keys, Authority.new("blue"), "c1", address)
+        write_keys(keys, CertificateAuthority.new("blue"), "c1", address)
         done = desk("get")
         assert done.status == 69
         assert "its certificate is not of the authority that this context trusts" in done.err

@@ -8,11 +8,11 @@ from dataclasses import replace
 import click
 from tests.core.health.test_health import DEAD_G1, healthy, router, told
 
-from ovenbird.api.render import matters, rendered
+from ovenbird.api.render import render_diagnoses, render_status
 from ovenbird.cli.status import as_text
 from ovenbird.model.facts import NO_FACTS, NorthdState
-from ovenbird.plan.election.heartbeat import Pulse, evidence
-from ovenbird.plan.health.health import judge
+from ovenbird.plan.election.heartbeat import ControllerHeartbeat, takeover_evidence
+from ovenbird.plan.health.health import evaluate_health
 from ovenbird.plan.health.observation import Member, MemberState, Report
 
 REPORTS = {name: Report(facts=NO_FACTS, host_now_s=0.0) for name in ("g1", "g2")}
@@ -72,8 +72,8 @@ r1      active-standby  g2              3 h ago (unfit)  g1 (100) DEAD"""
 
 def text_of(snapshot, monkeypatch) -> str:
     monkeypatch.setattr(time, "localtime", time.gmtime)
-    health = judge(snapshot)
-    seen = rendered(snapshot, health) | {"matters": matters(snapshot, health, {"c3": "10.0.0.3"})}
+    health = evaluate_health(snapshot)
+    seen = render_status(snapshot, health) | {"matters": render_diagnoses(snapshot, health, {"c3": "10.0.0.3"})}
     for each in seen["routers"] or ():
         each |= {"since_ms": 1000 * (seen["at_s"] - 3 * 3600), "cause": "unfit"}
     return click.unstyle(as_text(seen))
@@ -92,14 +92,16 @@ def test_on_demand_it_tells_who_does_what(monkeypatch):
         {"what": "remember neighbors", "by": "ovenbird", "why": "OVN forgets them"},
         {"what": "forward", "by": "ovn", "why": ""},
     ]
-    seen = rendered(healthy(), judge(healthy())) | {"tasks": tasks}
+    seen = render_status(healthy(), evaluate_health(healthy())) | {"tasks": tasks}
     text = click.unstyle(as_text(seen, is_wide=True))
     assert text.endswith("""
 TASK                DONE BY   WHY NOT BY OVN
 remember neighbors  Ovenbird  OVN forgets them
 forward             OVN       -""")
     assert as_text(seen, is_wide=True).startswith(as_text(seen))
-    assert as_text(rendered(healthy(), judge(healthy())), is_wide=True).endswith("not known"), "of an older version"
+    assert as_text(render_status(healthy(), evaluate_health(healthy())), is_wide=True).endswith("not known"), (
+        "of an older version"
+    )
 
 
 def test_in_trouble_the_reasons_come_first(monkeypatch):
@@ -120,8 +122,8 @@ def test_in_trouble_the_reasons_come_first(monkeypatch):
 
 
 def test_a_controller_that_robbed_another_says_so_within_a_line(monkeypatch):
-    pulse = Pulse(epoch=12345, holder="central-1", beat=12_345_678, since_s=100.0)
-    seen = replace(healthy(), controller=replace(healthy().controller, taken=evidence(pulse, 103.04)))
+    pulse = ControllerHeartbeat(epoch=12345, holder="central-1", beat=12_345_678, since_s=100.0)
+    seen = replace(healthy(), controller=replace(healthy().controller, taken=takeover_evidence(pulse, 103.04)))
     lines = text_of(seen, monkeypatch).splitlines()
     (line,) = [line for line in lines if "took the place" in line]
     assert line.strip().startswith("took the place from central-1: beat 12345678 of epoch 12345 stood still for 3.0")

@@ -51,9 +51,9 @@ def test_json_and_yaml_have_it_exactly(monkeypatch):
     assert json.loads(text) == data
     assert not set(text) & set("\x1b\x9b\x07")
     monkeypatch.setattr(output, "_chosen", "json")
-    assert output.for_people(data) is data
+    assert output.escape_response(data) is data
     monkeypatch.setattr(output, "_chosen", "table")
-    assert output.for_people({"a": [{ODD: ODD}, 7, None]}) == {"a": [{SHOWN: SHOWN}, 7, None]}
+    assert output.escape_response({"a": [{ODD: ODD}, 7, None]}) == {"a": [{SHOWN: SHOWN}, 7, None]}
 
 
 def test_errors_with_several_lines_stay_readable():

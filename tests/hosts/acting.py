@@ -24,7 +24,7 @@ from typing import Protocol
 from tests.waiting import eventually_sync
 
 
-class Watched(Protocol):
+class MonitoredHost(Protocol):
     """A machine, or a lab's node."""
 
     @property
@@ -38,8 +38,8 @@ class Watched(Protocol):
     def local_addresses(self) -> set[str]: ...
 
 
-LOOK_S = 0.05
-TOGETHER_S = 1.0
+POLL_S = 0.05
+OVERLAP_S = 1.0
 """Nobody becomes active, loses that and gets it back so soon."""
 NB_PORT = 6641
 _KEYS = "/etc/ovenbird/tls"
@@ -50,7 +50,7 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 @dataclass
-class Acting:
+class Observations:
     """What was seen."""
 
     address: str
@@ -61,7 +61,7 @@ class Acting:
     address_alone: list[str] = field(default_factory=list)
     """Who had the address without active databases."""
 
-    def look(self, hosts: Sequence[Watched]) -> None:
+    def look(self, hosts: Sequence[MonitoredHost]) -> None:
         """An address that is there before and after the look at the databases was there meanwhile."""
         has = [one.name for one in hosts if self.address in one.local_addresses()]
         acts = {one.name for one in hosts if one.path("/run/ovenbird/databases-active").exists()}
@@ -77,7 +77,7 @@ class Acting:
     def both(self) -> list[str]:
         """Return when two took changes at the same time."""
         turns = self.turns()
-        back = [(a, b, c) for a, b, c in zip(turns, turns[1:], turns[2:], strict=False) if c[1] - a[2] < TOGETHER_S]
+        back = [(a, b, c) for a, b, c in zip(turns, turns[1:], turns[2:], strict=False) if c[1] - a[2] < OVERLAP_S]
         return [f"{b[0]} for {b[2] - b[1]:.3f} s, while {a[0]} did" for a, b, _ in back]
 
     def longest_wait_s(self) -> float:
@@ -87,12 +87,12 @@ class Acting:
 
 
 @contextmanager
-def watched(hosts: Sequence[Watched], address: str) -> Iterator[Acting]:
+def monitor_writes(hosts: Sequence[MonitoredHost], address: str) -> Iterator[Observations]:
     """Look every 50 ms, and have each host take a change as often."""
-    seen, over = Acting(address), Event()
+    seen, over = Observations(address), Event()
 
     def go_on() -> None:
-        while not over.wait(LOOK_S):
+        while not over.wait(POLL_S):
             seen.look(hosts)
 
     threads = [Thread(target=go_on), *(Thread(target=_write, args=(one, seen, over)) for one in hosts)]
@@ -106,36 +106,36 @@ def watched(hosts: Sequence[Watched], address: str) -> Iterator[Acting]:
             thread.join()
 
 
-def _write(machine: Watched, seen: Acting, over: Event) -> None:
+def _write(machine: MonitoredHost, seen: Observations, over: Event) -> None:
     """Change nothing in NB, again and again, and note when that was acknowledged."""
-    while not over.wait(LOOK_S):
-        with suppress(OSError, ValueError), _connected(machine, machine.address) as connection:
-            while not over.wait(LOOK_S):
+    while not over.wait(POLL_S):
+        with suppress(OSError, ValueError), _connect(machine, machine.address) as connection:
+            while not over.wait(POLL_S):
                 connection.sendall(_REQUEST)
-                said = _answer(connection, machine, over)
+                said = _read_response(connection, machine, over)
                 if '"error":"' in said.replace(" ", ""):
                     break
                 seen.taken.append((time.monotonic(), machine.name))
 
 
-def await_change(machine: Watched, address: str, *, is_encrypted: bool = True, within_s: float = 60) -> float:
+def await_change(machine: MonitoredHost, address: str, *, is_encrypted: bool = True, within_s: float = 60) -> float:
     """Return when a change was acknowledged at an address, tried again and again from a machine."""
 
     def taken() -> bool:
-        with suppress(OSError), _connected(machine, address, is_encrypted=is_encrypted) as connection:
+        with suppress(OSError), _connect(machine, address, is_encrypted=is_encrypted) as connection:
             connection.sendall(_REQUEST)
             return b'"count"' in connection.recv(65536)
         return False
 
     def tried() -> float:
-        eventually_sync(taken, within_s=within_s, every_s=LOOK_S)
+        eventually_sync(taken, within_s=within_s, every_s=POLL_S)
         return time.monotonic()
 
     with ThreadPoolExecutor(1) as thread:  # which gets into the machine's network, and ends there
         return thread.submit(tried).result()
 
 
-def _connected(machine: Watched, address: str, *, is_encrypted: bool = True) -> socket.socket:
+def _connect(machine: MonitoredHost, address: str, *, is_encrypted: bool = True) -> socket.socket:
     """Connect from within the machine, but for its processes: they may stand still."""
     process = machine.path("").parent
     with Path(process, "ns", "net").open() as namespace:
@@ -150,7 +150,7 @@ def _connected(machine: Watched, address: str, *, is_encrypted: bool = True) -> 
     return context.wrap_socket(plain)
 
 
-def _answer(connection: socket.socket, machine: Watched, over: Event) -> str:
+def _read_response(connection: socket.socket, machine: MonitoredHost, over: Event) -> str:
     """Return the answer, however late; one that comes after another host has taken over is what must not be."""
     said, process = b"", machine.path("")
     while not said.endswith(b"}") or said.count(b"{") != said.count(b"}"):

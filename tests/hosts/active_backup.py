@@ -18,7 +18,7 @@ RISK = ("--accept-risk", "two-actives")
 
 
 @contextmanager
-def made_site(release: str, packages: Packages, disks: Path, wires: Wires, *how: str) -> Iterator[Trio]:
+def create_cluster(release: str, packages: Packages, disks: Path, wires: Wires, *how: str) -> Iterator[Trio]:
     """Make one cluster of them by what an administrator types; the third one is the witness, unless a risk is accepted.
 
     `how`: further words of `ovenbird init`.
@@ -51,7 +51,7 @@ def active(site: Trio) -> Machine:
     return site.machines[eventually_sync(found, within_s=60)]
 
 
-def both(site: Trio) -> tuple[Machine, Machine]:
+def active_and_standby(site: Trio) -> tuple[Machine, Machine]:
     """Return the host that is active and the one that follows, once all is well."""
     site.await_healthy()
     here = active(site)

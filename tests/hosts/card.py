@@ -44,7 +44,7 @@ cat {directory}/answer
 """The simulator calls it with `get power`, or with `set power 0`."""
 
 
-class Card:
+class Bmc:
     """The card of one machine."""
 
     def __init__(self, machine: Machine, address: str, wires: Wires, directory: Path) -> None:
@@ -102,11 +102,11 @@ class Card:
 
 
 @contextmanager
-def given_cards(site: Trio, disks: Path, wires: Wires) -> Iterator[Mapping[str, Card]]:
+def simulated_bmcs(site: Trio, disks: Path, wires: Wires) -> Iterator[Mapping[str, Bmc]]:
     """Give the two hosts with databases cards, of which each is told to the other one."""
     first, second = site.all[:2]
     made = {
-        machine.name: Card(machine, f"{UNDERLAY}.20{number}", wires, disks / f"card-{machine.name}")
+        machine.name: Bmc(machine, f"{UNDERLAY}.20{number}", wires, disks / f"card-{machine.name}")
         for number, machine in enumerate((first, second), 1)
     }
     try:
@@ -114,7 +114,7 @@ def given_cards(site: Trio, disks: Path, wires: Wires) -> Iterator[Mapping[str, 
             card.plug_in()
         for here, there in ((first, second), (second, first)):
             here.do("sh", "-c", f"umask 77; echo {PASSWORD} > {_SECRET}")
-            print(here.do(*fence(there, made[there.name]), timeout_s=120))  # noqa: T201 - `pytest -rP` shows it
+            print(here.do(*fencing_command(there, made[there.name]), timeout_s=120))  # noqa: T201 - `pytest -rP` shows it
         yield made
     finally:
         site.remove()
@@ -122,7 +122,7 @@ def given_cards(site: Trio, disks: Path, wires: Wires) -> Iterator[Mapping[str, 
             card.remove()
 
 
-def fence(host: Machine, card: Card) -> tuple[str, ...]:
+def fencing_command(host: Machine, card: Bmc) -> tuple[str, ...]:
     """Return what is typed on the other host. The simulator does not tell which ciphers it has."""
     words = ("--address", card.address, "--user", USER, "--password-file", _SECRET, "--option", "cipher=3")
     return ("ovenbird", "fence", host.name, *words)

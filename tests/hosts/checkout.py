@@ -8,17 +8,17 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.hosts.images import CACHE, CHECKOUT, PYTHON, made_from, root_with_all
+from tests.hosts.images import CACHE, CHECKOUT, PYTHON, derived_root, root_with_all
 
 PLACE = "/srv/ovenbird"
 _WHEELS = "/srv/wheels"
-NOT_BROUGHT = (".git", ".venv", ".*_cache", "__pycache__", "dist")
+NOT_COPIED = (".git", ".venv", ".*_cache", "__pycache__", "dist")
 _PIP_S = 1800
 
 
-def bring(disk: Path, release: str) -> None:
+def copy_checkout(disk: Path, release: str) -> None:
     """Put the checkout on the disk of a system that does not run. Its pip asks no registry."""
-    shutil.copytree(CHECKOUT, disk / PLACE.lstrip("/"), ignore=shutil.ignore_patterns(*NOT_BROUGHT))
+    shutil.copytree(CHECKOUT, disk / PLACE.lstrip("/"), ignore=shutil.ignore_patterns(*NOT_COPIED))
     shutil.copytree(wheels(release), disk / _WHEELS.lstrip("/"))
     (disk / "etc").mkdir(exist_ok=True)
     (disk / "etc/pip.conf").write_text(f"[global]\nno-index = true\nfind-links = {_WHEELS}\n", encoding="utf-8")
@@ -30,7 +30,7 @@ def root_with_tools(release: str) -> Path:
     inside = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--pipe", f"--bind-ro={found}:{_WHEELS}"]
     pip = f"{PLACE}/.venv/bin/pip install --quiet --no-index --find-links {_WHEELS}"
     install = f"python3 -m venv {PLACE}/.venv && {pip} --requirement /srv/requirements.txt"
-    return made_from(
+    return derived_root(
         base,
         f"{base.name}-{found.name}",
         lambda root: [

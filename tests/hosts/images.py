@@ -50,12 +50,14 @@ def root_with(release: str, *packages: str) -> Path:
 
 def _with_packages(base: Path, *packages: str) -> Path:
     name = f"{base.name}-{hashlib.sha256(' '.join(packages).encode()).hexdigest()[:12]}"
-    return made_from(base, name, lambda root: [[*_apt(root), "install", "--yes", "--no-install-recommends", *packages]])
+    return derived_root(
+        base, name, lambda root: [[*_apt(root), "install", "--yes", "--no-install-recommends", *packages]]
+    )
 
 
 def root_with_all(release: str, *further: str) -> Path:
     """Return the same with all that Ovenbird and its tests need, and with further packages."""
-    root = root_with(release, *needed())
+    root = root_with(release, *required_packages())
     return _with_packages(root, *further) if further else root
 
 
@@ -68,7 +70,7 @@ def root_with_file(release: str, package: Path) -> Path:
     """Return the bare system with a package file installed. Its name must change when its content does."""
     base = root_of(release)
     install = ("install", "--yes", "--no-install-recommends", f"/root/{package.name}")
-    return made_from(
+    return derived_root(
         base,
         f"{base.name}-{package.stem}",
         lambda root: [["cp", str(package), f"{root}/root"], [*_apt(root), *install]],
@@ -78,7 +80,7 @@ def root_with_file(release: str, package: Path) -> Path:
 def root_to_upgrade(release: str, newer: str) -> Path:
     """Return the same with all that Ovenbird needs, whose apt has the packages to make it a newer release."""
     base = root_with_all(release)
-    return made_from(
+    return derived_root(
         base,
         f"{base.name}-to-{newer}",
         lambda root: [
@@ -89,7 +91,7 @@ def root_to_upgrade(release: str, newer: str) -> Path:
     )
 
 
-def made_from(base: Path, name: str, steps: Callable[[Path], list[list[str]]]) -> Path:
+def derived_root(base: Path, name: str, steps: Callable[[Path], list[list[str]]]) -> Path:
     """Return a copy of a root file system to which something was done, once."""
     root = CACHE / name
     with (CACHE / f"{name}.lock").open("w") as lock:
@@ -119,12 +121,12 @@ def _steps(release: str, root: Path) -> list[list[str]]:
         ["chroot", str(root), "systemctl", "enable", "systemd-networkd"],
         ["chroot", str(root), "systemctl", "disable", "systemd-networkd-wait-online"],
         [*apt, "update"],
-        [*apt, "install", "--download-only", "--yes", "--no-install-recommends", *needed()],
+        [*apt, "install", "--download-only", "--yes", "--no-install-recommends", *required_packages()],
         ["rm", "-f", f"{root}/etc/machine-id", f"{root}/etc/hostname", f"{root}/etc/resolv.conf"],
     ]
 
 
-def needed() -> list[str]:
+def required_packages() -> list[str]:
     """Return the packages that scripts/setup installs, and those that Ovenbird's own package depends on."""
     setup = (CHECKOUT / "scripts" / "setup").read_text(encoding="utf-8").replace("\\\n", "")
     control = (CHECKOUT / "packaging" / "debian" / "control").read_text(encoding="utf-8")

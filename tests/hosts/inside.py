@@ -11,7 +11,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.hosts.checkout import PLACE, bring, root_with_tools
+from tests.hosts.checkout import PLACE, copy_checkout, root_with_tools
 
 RELEASE = "trixie"
 CORE = (
@@ -53,7 +53,7 @@ def main(tests: list[str]) -> int:
         for part in ("disk", "work", "root", "labs"):
             (directory / part).mkdir()
         (directory / "disk").chmod(0o755)
-        bring(directory / "disk", RELEASE)
+        copy_checkout(directory / "disk", RELEASE)
         (directory / "disk/etc/resolv.conf").touch()  # ip-netns(8) puts that of a workload in its place
         inside = ["unshare", "--mount", "sh", "-c", _MOUNT, "sh", str(root), name, *_NSPAWN]
         inside += [f"--directory={name}/root", f"--bind={name}/labs:/var/lib/ovenbird-lab"]  # labs: on no overlay

@@ -24,20 +24,20 @@ ADDRESS = f"{UNDERLAY}.100"
 AGENT = "ocf:pacemaker:Stateful"
 _FENCES = {"bookworm": ("fence-agents", "ipmitool"), "trixie": ("fence-agents-ipmilan",)}
 _STATE = "/run/Stateful-ovenbird-databases.state"
-_SEEN = {
+_MOUNTS = {
     CHECKOUT / "src": "/opt/ovenbird",
     CHECKOUT / ".venv" / "lib" / "python3.11" / "site-packages": "/opt/site-packages",
 }
 _CALL = """
 import asyncio, dataclasses, json, sys
-from ovenbird.pacemaker import cib, host, look, shared, witness
+from ovenbird.pacemaker import cib, host, shared, status, witness
 from ovenbird.plan.pacemaker.site import Site
 told = json.loads(sys.stdin.read())
 site = told.get("site")
 if site:
     told["site"] = Site(**site)
 if "shared" in told:
-    told["shared"] = shared.Shared.from_json(told["shared"])
+    told["shared"] = shared.SharedSecrets.from_json(told["shared"])
 async def main():
     CODE
 print(json.dumps(asyncio.run(main()), default=dataclasses.asdict))
@@ -52,7 +52,7 @@ def packages_of(release: str) -> tuple[str, ...]:
 
 
 @dataclass
-class Seen:
+class Timeline:
     """What was seen of the machines, moment by moment."""
 
     moments: list[tuple[float, frozenset[str], frozenset[str]]] = field(default_factory=list)
@@ -73,7 +73,7 @@ class Pair:
     def __init__(self, release: str, disks: Path, wires: Wires) -> None:
         root = root_with(release, *packages_of(release))
         self.machines = {
-            name: Machine(name, number, root, disks / f"{release}-{name}", wires, seen=_SEEN)
+            name: Machine(name, number, root, disks / f"{release}-{name}", wires, seen=_MOUNTS)
             for number, name in enumerate(("h1", "h2", "witness"), 31)
         }
         self.hosts = [self.machines["h1"], self.machines["h2"]]
@@ -100,18 +100,18 @@ class Pair:
 
     def certify(self) -> dict[str, str]:
         """Have the witness open, and return the secrets of a cluster that it knows."""
-        authority = self.call("witness", "return await witness.open_witness()")
-        request = self.call("h1", "return await witness.ask(told['a'], 'pair')", a=authority)
+        authority = self.call("witness", "return await witness.start_witness()")
+        request = self.call("h1", "return await witness.create_request(told['a'], 'pair')", a=authority)
         certificate = self.call("witness", "return await witness.sign('pair', told['r'])", r=request)
-        code = "return (await witness.accept(shared.new_shared(), told['w'], told['a'], told['c'])).to_json()"
+        code = "return (await witness.import_certificate(shared.new_shared(), told['w'], told['a'], told['c'])).to_json()"
         return self.call("h1", code, w=self.machines["witness"].address, a=authority, c=certificate)
 
     def bring(self, site: Mapping[str, Any]) -> list[bool]:
         """Set the site's hosts up; whether that changed anything on each, and in Pacemaker."""
-        code = "return await host.bring(told['site'], told['shared'])"
+        code = "return await host.configure_host(told['site'], told['shared'])"
         with ThreadPoolExecutor(2) as pool:
             done = list(pool.map(lambda name: self.call(name, code, site=site, shared=self.shared), site["hosts"]))
-        code = f"return await cib.settle(told['site'], agent='{AGENT}', alone=True)"
+        code = f"return await cib.apply_resources(told['site'], agent='{AGENT}', alone=True)"
         return [*done, self.call("h1", code, site=site)]
 
     def unite(self) -> None:
@@ -148,10 +148,10 @@ class Pair:
         return active, "h2" if active == "h1" else "h1"
 
     @contextmanager
-    def watched(self) -> Iterator[Seen]:
+    def watched(self) -> Iterator[Timeline]:
         """Look at the hosts every 20 ms."""
-        seen = Seen()
-        with _again_and_again(lambda: seen.moments.append((time.monotonic(), *self.now()))):
+        seen = Timeline()
+        with _polling(lambda: seen.moments.append((time.monotonic(), *self.now()))):
             yield seen
 
     def remove(self) -> None:
@@ -161,7 +161,7 @@ class Pair:
 
 
 @contextmanager
-def _again_and_again(act: Callable[[], None]) -> Iterator[None]:
+def _polling(act: Callable[[], None]) -> Iterator[None]:
     """Do something every 20 ms."""
     done = Event()
 

@@ -47,7 +47,7 @@ class Stock:
         for host in self.hosts:
             host.do("sh", "-c", _PREPARE, timeout_s=600)
             told = {"site": site, "shared": self._pair.shared}
-            self._pair.call(host.name, "return await host.bring(told['site'], told['shared'])", **told)
+            self._pair.call(host.name, "return await host.configure_host(told['site'], told['shared'])", **told)
         eventually_sync(lambda: "2 nodes configured" in self.hosts[0].run("crm_mon", "-1").stdout, within_s=120)
         self.hosts[0].do("sh", "-c", _RESOURCES, timeout_s=120)
 

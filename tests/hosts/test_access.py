@@ -23,7 +23,7 @@ from tests.waiting import eventually_sync
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Timeout, Unavailable
 from ovenbird.pki.authority import new_key, request
-from ovenbird.pki.key_files import read_authority, write_host
+from ovenbird.pki.key_files import read_ca, write_host
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
 
@@ -33,7 +33,7 @@ LONGEST_S = 60.0
 """For which a change may wait while APIs and databases begin anew on a busy machine."""
 
 
-def described(trio: Trio) -> str:
+def cluster_file(trio: Trio) -> str:
     hosts = [
         {"name": each.name, "address": each.address, "roles": roles, "uplinks": {"ext": UPLINKS[each.name]}}
         for each in trio.all
@@ -49,7 +49,7 @@ def trio(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     made = Trio("bookworm", package, disks, wires)
     try:
         for machine in made.all:
-            machine.write("/etc/ovenbird/cluster.yaml", described(made))
+            machine.write("/etc/ovenbird/cluster.yaml", cluster_file(made))
             machine.power_on()
         for machine in made.all:
             machine.await_up()
@@ -74,7 +74,7 @@ def changing(trio: Trio, prefix: str, least: int) -> Iterator[None]:
             text = f"{{kind: SecurityGroup, name: {prefix}{count[0]}, spec: {{}}}}"
             body = {"documents": [{"file": "test", "text": text}], "dry_run": False}
             deadline_s = time.monotonic() + LONGEST_S
-            while not is_taken(api, body):
+            while not try_apply(api, body):
                 assert time.monotonic() < deadline_s, f"change {count[0]} was not taken"
             count[0] += 1
 
@@ -89,7 +89,7 @@ def changing(trio: Trio, prefix: str, least: int) -> Iterator[None]:
     assert there >= {f"{prefix}{number}" for number in range(count[0])}
 
 
-def is_taken(api: Client, body: dict) -> bool:
+def try_apply(api: Client, body: dict) -> bool:
     """Declare something; the same again is harmless."""
     try:
         api.post("/v1/apply", body, timeout_s=LONGEST_S)
@@ -157,7 +157,7 @@ def test_a_host_that_was_off_until_its_certificate_ended_comes_back(trio: Trio) 
     first, machine = trio.all[0], trio.all[2]
     declare_roles(trio, machine, "gateway, compute")  # central hosts certify themselves
     eventually_sync(lambda: not machine.read(f"{KEYS}/ca-key.pem"), within_s=120, every_s=1)
-    authority, key = read_authority(first.path(KEYS)), new_key()
+    authority, key = read_ca(first.path(KEYS)), new_key()
     assert authority is not None
     ended = authority.sign(request(key, "h3"), "h3", machine.address, life=timedelta(seconds=-5))
     machine.power_off()

@@ -104,12 +104,12 @@ def answers(host: Machine, workload: str) -> bool:
     return host.run("ip", "netns", "exec", workload, "ping", "-q", "-c", "1", "-W", "2", ADDRESS).ok
 
 
-def written(section: str) -> str:
+def documented_config(section: str) -> str:
     """Return the first block of code in a section of the manual."""
     return re.findall(rf"## {section}\n.*?```\w*\n(.*?)```", DOCUMENT, re.DOTALL)[0]
 
 
-def has_its_port(host: Machine, *enter: str) -> None:
+def assert_port_works(host: Machine, *enter: str) -> None:
     """See that the container has its address, and answers those alone whom its rules let in."""
     eventually_sync(lambda: answers(host, "client"), within_s=60, every_s=0.5)
     assert not answers(host, "stranger")
@@ -117,20 +117,20 @@ def has_its_port(host: Machine, *enter: str) -> None:
 
 
 def test_a_container_of_incus_has_its_port_and_its_rules_also_after_a_restart(host: Machine) -> None:
-    host.path("/root/web1.yaml").write_text(written("Incus"))
+    host.path("/root/web1.yaml").write_text(documented_config("Incus"))
     host.do("sh", "-c", "incus profile create web1 < /root/web1.yaml")
     host.do("incus", "launch", "small", "web1", "--profile", "default", "--profile", "web1", timeout_s=120)
-    has_its_port(host, "incus", "exec", "web1")
+    assert_port_works(host, "incus", "exec", "web1")
     host.do("incus", "restart", "--force", "web1", timeout_s=120)
-    has_its_port(host, "incus", "exec", "web1")
+    assert_port_works(host, "incus", "exec", "web1")
     host.do("incus", "delete", "--force", "web1", timeout_s=120)
 
 
 def test_a_container_of_lxc_has_its_port_and_its_rules_also_after_a_restart(host: Machine) -> None:
     host.do("mkdir", "-p", "/var/lib/lxc/web1")
-    host.path("/var/lib/lxc/web1/config").write_text(host.do("cat", "/srv/lxc") + written("LXC"))
+    host.path("/var/lib/lxc/web1/config").write_text(host.do("cat", "/srv/lxc") + documented_config("LXC"))
     for _ in range(2):
         host.do("lxc-start", "web1")
-        has_its_port(host, "lxc-attach", "web1")
+        assert_port_works(host, "lxc-attach", "web1")
         host.do("lxc-stop", "--kill", "web1")
         eventually_sync(lambda: not answers(host, "client"), within_s=20)

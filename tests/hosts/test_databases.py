@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from tests.hosts.debs import Packages
-from tests.hosts.images import needed
+from tests.hosts.images import required_packages
 from tests.hosts.machine import Machine
 from tests.hosts.trio import PACKAGE, Trio
 from tests.hosts.wires import Wires
@@ -24,7 +24,7 @@ FILES = "/var/lib/ovn/*.db /var/lib/ovenbird/*.db"
 def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     """Three machines as one healthy cluster with workloads."""
     package = packages("bookworm")
-    made = Trio("bookworm", package, disks, wires, needed())
+    made = Trio("bookworm", package, disks, wires, required_packages())
     try:
         start(made, made.all)
         made.unite()
@@ -61,7 +61,7 @@ def counts(site: Trio) -> set[tuple[int, int]]:
     return {(each["living"], each["counted"]) for each in databases.values()}
 
 
-def await_whole(site: Trio) -> None:
+def await_three_members(site: Trio) -> None:
     eventually_sync(lambda: counts(site) == {(3, 3)}, within_s=180, every_s=1)
     site.await_healthy()
 
@@ -71,7 +71,7 @@ def test_a_host_with_a_new_disk_joins_again(site: Trio) -> None:
     replace(site, [lost])
     start(site, [lost])
     site.invite(lost)
-    await_whole(site)
+    await_three_members(site)
     assert site.declared() == before
 
 
@@ -83,7 +83,7 @@ def test_a_host_whose_databases_are_lost_twice_needs_nobody(site: Trio) -> None:
     eventually_sync(lambda: lost.run("sh", "-c", f"ls {FILES}").stdout, within_s=60)
     lost.do("sh", "-c", lose.replace("rm", "rm -f"))
     lost.do("systemctl", "start", "ovenbird")
-    await_whole(site)
+    await_three_members(site)
     assert site.declared() == before
 
 
@@ -100,7 +100,7 @@ def test_one_host_of_three_is_left_and_goes_on(site: Trio) -> None:
     start(site, others)
     for machine in others:
         site.invite(machine)
-    await_whole(site)
+    await_three_members(site)
     assert site.declared() == before
 
 
@@ -113,5 +113,5 @@ def test_all_hosts_are_lost_and_a_backup_brings_everything_back(site: Trio) -> N
     start(site, site.all)
     site.unite()
     first.do("ovenbird", "backup", "restore", "/root/elsewhere", timeout_s=120)
-    await_whole(site)
+    await_three_members(site)
     assert site.declared() == before

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from tests.hosts import inside
-from tests.hosts.checkout import PLACE, bring
+from tests.hosts.checkout import PLACE, copy_checkout
 from tests.hosts.images import root_of
 from tests.hosts.machine import Machine
 from tests.hosts.wires import Wires
@@ -25,7 +25,7 @@ LIMIT_S = 3000
 @pytest.fixture(scope="module")
 def debian13(wires: Wires, disks: Path) -> Iterator[Machine]:
     machine = Machine("debian13", 13, root_of(RELEASE), disks / "debian13", wires)
-    bring(machine.place("/"), RELEASE)
+    copy_checkout(machine.place("/"), RELEASE)
     machine.boot(runs_labs=True)
     machine.do(f"{PLACE}/scripts/setup", timeout_s=LIMIT_S)
     yield machine

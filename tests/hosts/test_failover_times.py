@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 from tests.hosts import stock
-from tests.hosts.acting import await_change, watched
-from tests.hosts.active_backup import ADDRESS, RISK, both, made_site
-from tests.hosts.card import given_cards
+from tests.hosts.acting import await_change, monitor_writes
+from tests.hosts.active_backup import ADDRESS, RISK, active_and_standby, create_cluster
+from tests.hosts.card import simulated_bmcs
 from tests.hosts.debs import Packages
 from tests.hosts.images import CHECKOUT
 from tests.hosts.machine import Machine
@@ -32,14 +32,14 @@ TOKEN_S = TOKEN_MS / 1000
 BOTH = "a witness, and fences by IPMI"
 CONSENSUS_S = 1.2 * TOKEN_S
 """With a witness, Corosync waits so long before anybody is fenced: the published goal is missed by up to this."""
-LET_GO_S = 7.0
+LEASE_EXPIRY_S = 7.0
 """A host that heard nothing of the active one waits for so long, as docs/adr/0025-pacemaker.md says."""
 
 
 @pytest.fixture
 def site(packages: Packages, tmp_path: Path, wires: Wires) -> Iterator[Trio]:
     """Two hosts that have neither a witness nor fences at first."""
-    with made_site("bookworm", packages, tmp_path, wires, *RISK) as made:
+    with create_cluster("bookworm", packages, tmp_path, wires, *RISK) as made:
         yield made
 
 
@@ -62,20 +62,20 @@ def count(pytestconfig: pytest.Config) -> int:
 def test_neither_witness_nor_fences(site: Trio, others: Stock, count: int) -> None:
     ours, stocks = [], []
     for _ in range(count):
-        ours.append(lose_power(lambda: both(site), ADDRESS))
+        ours.append(lose_power(lambda: active_and_standby(site), ADDRESS))
         stocks.append(lose_power(others.both, stock.ADDRESS, is_encrypted=False))
         record("neither, the risk accepted", 0.0, ours, stocks)
     check(ours, 0.0)
 
 
 def test_a_planned_move(site: Trio, count: int) -> None:
-    waited_s = [move(*both(site)) for _ in range(2 * count)]
+    waited_s = [move(*active_and_standby(site)) for _ in range(2 * count)]
     print(f"moved: no changes for {', '.join(f'{each:.2f}' for each in sorted(waited_s))} s")  # noqa: T201
 
 
 def move(here: Machine, there: Machine) -> float:
     """Move the databases on purpose; return for how long neither host took changes."""
-    with watched([here, there], ADDRESS) as seen:
+    with monitor_writes([here, there], ADDRESS) as seen:
         eventually_sync(lambda: seen.taken, within_s=20)
         there.do("ovenbird", "move-leader", here.name)
         eventually_sync(lambda: len(seen.turns()) > 1, within_s=20)
@@ -84,30 +84,30 @@ def move(here: Machine, there: Machine) -> float:
     return seen.longest_wait_s()
 
 
-def give_witness(site: Trio) -> None:
+def add_witness(site: Trio) -> None:
     first, third = site.all[0], site.all[2]
     third.do(*first.do("ovenbird", "host", "add", "witness", "--witness").split(), timeout_s=240)
     eventually_sync(lambda: all("Qdevice" in votes(host) for host in site.all[:2]), within_s=120, every_s=1)
 
 
 def test_a_witness(site: Trio, count: int) -> None:
-    give_witness(site)
+    add_witness(site)
     ours: list[float] = []
     for _ in range(count):
-        ours.append(lose_power(lambda: both(site), ADDRESS))
-        record("a witness", LET_GO_S, ours)
-    check(ours, LET_GO_S)
+        ours.append(lose_power(lambda: active_and_standby(site), ADDRESS))
+        record("a witness", LEASE_EXPIRY_S, ours)
+    check(ours, LEASE_EXPIRY_S)
 
 
 @pytest.mark.parametrize("setting", ["fences by IPMI", BOTH])
 def test_fences(site: Trio, tmp_path: Path, wires: Wires, count: int, setting: str) -> None:
     if setting == BOTH:
-        give_witness(site)
+        add_witness(site)
     ours, sure = [], []
-    with given_cards(site, tmp_path, wires):
+    with simulated_bmcs(site, tmp_path, wires):
         for _ in range(count):
-            _, there = both(site)
-            ours.append(lose_power(lambda: both(site), ADDRESS, is_fenced=True))
+            _, there = active_and_standby(site)
+            ours.append(lose_power(lambda: active_and_standby(site), ADDRESS, is_fenced=True))
             sure.append(fencing_s(there))
             record(setting, max(sure), ours)
     check(ours, max(sure) + (CONSENSUS_S if setting == BOTH else 0))

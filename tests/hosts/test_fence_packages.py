@@ -34,5 +34,5 @@ async def test_an_agent_that_is_there_needs_no_package(tmp_path: Path, monkeypat
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     monkeypatch.setattr(fences, "install", lambda packages: pytest.fail(f"would install {packages}"))
     with pytest.raises(Down) as error:
-        await fences.fence(TWO, "h1", Fence(host="h2", agent=agent.name, options={}))
+        await fences.configure_fencing(TWO, "h1", Fence(host="h2", agent=agent.name, options={}))
     assert error.value.code == "no_card"

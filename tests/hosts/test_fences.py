@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.hosts.acting import watched
-from tests.hosts.active_backup import ADDRESS, RISK, active, both, made_site
-from tests.hosts.card import Card, fence, given_cards
+from tests.hosts.acting import monitor_writes
+from tests.hosts.active_backup import ADDRESS, RISK, active, active_and_standby, create_cluster
+from tests.hosts.card import Bmc, fencing_command, simulated_bmcs
 from tests.hosts.debs import Packages
 from tests.hosts.images import CHECKOUT
 from tests.hosts.machine import Machine
@@ -65,19 +65,19 @@ def site(
 ) -> Iterator[Trio]:
     """The machines; `balancer` answers before they ask."""
     release = pytestconfig.getoption("--release")
-    with made_site(release, packages, disks, wires, "--load-balancer", *RISK) as made:
+    with create_cluster(release, packages, disks, wires, "--load-balancer", *RISK) as made:
         yield made
 
 
 @pytest.fixture(scope="module")
-def cards(site: Trio, disks: Path, wires: Wires) -> Iterator[Mapping[str, Card]]:
+def cards(site: Trio, disks: Path, wires: Wires) -> Iterator[Mapping[str, Bmc]]:
     """The cards of both, which the cluster knows from the first test on that asks for them."""
-    with given_cards(site, disks, wires) as made:
+    with simulated_bmcs(site, disks, wires) as made:
         yield made
 
 
 def test_only_the_active_host_listens(site: Trio) -> None:
-    here, there = both(site)
+    here, there = active_and_standby(site)
     for database in Database:
         assert here.listens(database.client_port)
         assert not there.listens(database.client_port)
@@ -85,11 +85,11 @@ def test_only_the_active_host_listens(site: Trio) -> None:
 
 
 def test_changes_go_on_through_the_balancer_when_the_active_host_dies(site: Trio) -> None:
-    here, there = both(site)
+    here, there = active_and_standby(site)
     client = Balanced(there)
     with (
-        watched([here, there], ADDRESS) as seen,
-        watched([client], ADDRESS) as balanced,
+        monitor_writes([here, there], ADDRESS) as seen,
+        monitor_writes([client], ADDRESS) as balanced,
         site.nothing_lost(site.workload_on(there)),
     ):
         eventually_sync(lambda: seen.taken and balanced.taken, within_s=20)
@@ -98,38 +98,38 @@ def test_changes_go_on_through_the_balancer_when_the_active_host_dies(site: Trio
         count = len(balanced.taken)
         eventually_sync(lambda: len(balanced.taken) > count + 50, within_s=60)
         here.boot()
-        assert both(site) == (there, here)
+        assert active_and_standby(site) == (there, here)
     print(f"no changes through the balancer for {balanced.longest_wait_s():.1f} s")  # noqa: T201 - `pytest -rP` shows it
     assert not seen.both()
     assert not here.listens(Database.NB.client_port)
 
 
 def test_changes_go_on_through_the_balancer_when_the_databases_are_moved(site: Trio) -> None:
-    here, there = both(site)
-    with watched([Balanced(site.all[2])], ADDRESS) as balanced:
+    here, there = active_and_standby(site)
+    with monitor_writes([Balanced(site.all[2])], ADDRESS) as balanced:
         eventually_sync(lambda: balanced.taken, within_s=20)
         there.do("ovenbird", "move-leader", here.name, timeout_s=60)
         count = len(balanced.taken)
         eventually_sync(lambda: len(balanced.taken) > count + 50, within_s=60)
     print(f"moved: no changes through the balancer for {balanced.longest_wait_s():.1f} s")  # noqa: T201
-    assert both(site) == (there, here)
+    assert active_and_standby(site) == (there, here)
 
 
-def stands_still(machine: Machine) -> None:
+def freeze(machine: Machine) -> None:
     machine.stand_still()
 
 
-def is_cut_off(machine: Machine) -> None:
+def partition(machine: Machine) -> None:
     machine.unplug()
 
 
-@pytest.mark.parametrize("breaks", [stands_still, is_cut_off])
+@pytest.mark.parametrize("breaks", [freeze, partition])
 def test_the_active_host_is_off_before_the_other_one_takes_over(
-    site: Trio, cards: Mapping[str, Card], breaks: Callable[[Machine], None]
+    site: Trio, cards: Mapping[str, Bmc], breaks: Callable[[Machine], None]
 ) -> None:
-    here, there = both(site)
+    here, there = active_and_standby(site)
     card, count = cards[here.name], len(cards[here.name].switched_off_s)
-    with watched([here, there], ADDRESS) as seen:
+    with monitor_writes([here, there], ADDRESS) as seen:
         eventually_sync(lambda: seen.taken, within_s=20)
         began_s = time.monotonic()
         breaks(here)
@@ -139,20 +139,20 @@ def test_the_active_host_is_off_before_the_other_one_takes_over(
         off_s = card.switched_off_s[-1]
         eventually_sync(lambda: not here.is_off, within_s=60)  # Pacemaker has it switched on again
         here.await_up()
-        assert both(site) == (there, here)
+        assert active_and_standby(site) == (there, here)
     print(f"{breaks.__name__}: off after {off_s - began_s:.1f} s, changes again after {taken_s - began_s:.1f} s")  # noqa: T201
     assert off_s < taken_s
     assert not seen.both()
     assert not seen.address_alone
 
 
-def test_nobody_takes_over_from_a_host_that_cannot_be_switched_off(site: Trio, cards: Mapping[str, Card]) -> None:
-    here, there = both(site)
+def test_nobody_takes_over_from_a_host_that_cannot_be_switched_off(site: Trio, cards: Mapping[str, Bmc]) -> None:
+    here, there = active_and_standby(site)
     card = cards[here.name]
     card.unplug()
     here.unplug()  # it runs, and nobody can know that
     try:
-        said = eventually_sync(lambda: told(there, "could not be switched off"), within_s=120, every_s=1)
+        said = eventually_sync(lambda: status_containing(there, "could not be switched off"), within_s=120, every_s=1)
         print(said)  # noqa: T201
         assert f"stonith_admin --confirm {here.name}" in said
         assert not there.path("/run/ovenbird/databases-active").exists()
@@ -162,21 +162,23 @@ def test_nobody_takes_over_from_a_host_that_cannot_be_switched_off(site: Trio, c
     eventually_sync(lambda: there.path("/run/ovenbird/databases-active").exists(), within_s=60)
     card.plug_in()
     here.boot()
-    assert both(site) == (there, here)
+    assert active_and_standby(site) == (there, here)
 
 
-def test_a_card_that_does_not_answer_is_told_before_it_is_needed(site: Trio, cards: Mapping[str, Card]) -> None:
-    here, there = both(site)
+def test_a_card_that_does_not_answer_is_told_before_it_is_needed(site: Trio, cards: Mapping[str, Bmc]) -> None:
+    here, there = active_and_standby(site)
     cards[here.name].unplug()
-    refused = there.run(*fence(here, cards[here.name]), timeout_s=120)
+    refused = there.run(*fencing_command(here, cards[here.name]), timeout_s=120)
     assert refused.status == 5
     assert "nothing was changed" in refused.stderr
-    eventually_sync(lambda: told(there, f"ovenbird-fence-{here.name} cannot be used"), within_s=180, every_s=1)
+    eventually_sync(
+        lambda: status_containing(there, f"ovenbird-fence-{here.name} cannot be used"), within_s=180, every_s=1
+    )
     cards[here.name].plug_in()
     site.await_healthy()
 
 
-def told(machine: Machine, what: str) -> str:
+def status_containing(machine: Machine, what: str) -> str:
     """Return what status says on a machine if that is in it."""
     said = machine.run("ovenbird", "status").stdout
     return said if what in said else ""

@@ -100,7 +100,7 @@ def prepare(machine: Machine) -> None:
     machine.do("systemctl", "start", "libvirtd-tcp.socket", "libvirtd")
 
 
-def has_its_port(trio: Trio) -> bool:
+def port_works(trio: Trio) -> bool:
     """Whether the guest answers those alone whom its rules let in."""
     return trio.ping("vm3", ADDRESS) and not trio.ping("vm1", ADDRESS)
 
@@ -119,7 +119,7 @@ def test_a_guest_has_its_port_and_its_rules_where_it_starts_and_where_it_moves(t
     h1.path("/srv/web1.xml").write_text(DOMAIN.format(interface=interface.replace("virtio", "e1000")))
     h1.do("virsh", "define", "/srv/web1.xml")
     h1.do("virsh", "start", "web1")
-    eventually_sync(lambda: has_its_port(trio), within_s=300, every_s=1)
+    eventually_sync(lambda: port_works(trio), within_s=300, every_s=1)
 
     declare(trio, "h1", "h2")
     with trio.nothing_lost("vm3", ADDRESS, but=20):
@@ -127,4 +127,4 @@ def test_a_guest_has_its_port_and_its_rules_where_it_starts_and_where_it_moves(t
         h1.do(*move, "qemu+tcp://h2/system", "tcp://h2", timeout_s=300)
     declare(trio)
     assert "running" in h2.do("virsh", "domstate", "web1")
-    assert has_its_port(trio)
+    assert port_works(trio)

@@ -36,7 +36,7 @@ Table=100
 Priority=100
 """
 INIT = ("ovenbird", "init", "--uplink", "ext=eth0")
-DEAF = 'table inet deaf { chain input { type filter hook input priority -300; iifname "br-ext" drop; }; }'
+DROP_ON_BRIDGE = 'table inet deaf { chain input { type filter hook input priority -300; iifname "br-ext" drop; }; }'
 
 
 @pytest.fixture
@@ -95,7 +95,7 @@ def test_a_rented_server_keeps_its_routes_until_the_package_is_removed(server: M
 
 def test_the_watchdog_rolls_back_a_move_that_cut_the_host_off_although_the_agent_is_dead(server: Machine) -> None:
     plain = routing(server)
-    server.do("nft", DEAF)
+    server.do("nft", DROP_ON_BRIDGE)
     killer = (
         "for _ in $(seq 600); do ip -4 address show br-ext | grep -q inet && break; sleep 0.1; done;"
         " systemctl mask --runtime ovenbird; systemctl kill --signal=KILL ovenbird"

@@ -81,7 +81,7 @@ def follow_advice(machine: Machine, *command: str) -> str:
     return problems
 
 
-def invitation(first: Machine, *words: str) -> list[str]:
+def join_command(first: Machine, *words: str) -> list[str]:
     return first.do("ovenbird", "host", "add", *words).split()
 
 
@@ -100,7 +100,7 @@ def test_a_cluster_works_behind_both_firewalls_and_no_host_is_locked_out(boot: B
     assert set(re.findall(r"\b6\d{3}\b", problems)) == {"6644", "6645", "6660", "6661", "6663", "6664", "6081"}
 
     second.do("firewall-cmd", "--zone=work", "--add-rich-rule=rule family=ipv4 port port=6644 protocol=tcp reject")
-    assert "br-phy" in follow_advice(second, *invitation(first, "h2"), "--uplink", "ext=eth1")
+    assert "br-phy" in follow_advice(second, *join_command(first, "h2"), "--uplink", "ext=eth1")
     for is_rebooted in (False, True):
         if is_rebooted:
             reboot(hosts)
@@ -141,7 +141,7 @@ def test_a_host_that_may_not_connect_out_is_told_so(boot: Boot) -> None:
     first.do("firewall-cmd", "--zone=trusted", "--change-interface=eth0")
     first.do("ovenbird", "init", timeout_s=300)
     second.do("ufw", "default", "deny", "outgoing")
-    problems = follow_advice(second, *invitation(first, "h2"), "--roles", "compute")
+    problems = follow_advice(second, *join_command(first, "h2"), "--roles", "compute")
     assert set(re.findall(r"\b6\d{3}\b", problems)) == {"6642", "6660", "6661", "6081"}
 
 
@@ -152,8 +152,8 @@ def test_two_hosts_and_their_witness_work_behind_firewalls(boot: Boot) -> None:
     assert "--host-address" in first.run(*init).stderr
     problems = follow_advice(first, *init, "--host-address", first.address)
     assert set(re.findall(r"\b[56]\d{3}\b", problems)) == {"5405", "6081", "6641", "6642", "6660", "6661"}
-    assert re.findall(r"\b[56]\d{3}\b", follow_advice(witness, *invitation(first, "w1", "--witness"))) == ["5403"]
-    problems = follow_advice(second, *invitation(first, "h2"))
+    assert re.findall(r"\b[56]\d{3}\b", follow_advice(witness, *join_command(first, "w1", "--witness"))) == ["5403"]
+    problems = follow_advice(second, *join_command(first, "h2"))
     assert "5405" in problems
     assert "Raft" not in problems
     eventually_sync(lambda: first.run("ovenbird", "status").ok, within_s=240, every_s=1)

@@ -46,7 +46,7 @@ def test_after_a_power_failure_a_host_waits_for_the_other_one(pair: Pair) -> Non
     with pair.watched() as seen:
         pair.boot(other)
         eventually_sync(lambda: "Qdevice" in pair.machines[other].run("corosync-quorumtool", "-s").stdout, within_s=60)
-        report = eventually_sync(lambda: pair.call(other, "return await look.look()"), within_s=30)
+        report = eventually_sync(lambda: pair.call(other, "return await status.query_pacemaker()"), within_s=30)
         assert not report["has_quorum"]
         assert not any(names for _, names, _ in seen.moments)
         pair.boot(active)

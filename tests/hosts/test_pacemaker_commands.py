@@ -20,9 +20,9 @@ EMPTY = """<cib crm_feature_set="3.16.1" validate-with="pacemaker-3.9" epoch="1"
 </configuration><status/></cib>"""
 SITE = Site(cluster="blue", hosts={"h1": "10.0.0.1", "h2": "10.0.0.2"}, address="10.0.0.100", prefix_length=24)
 
-_CARD = "username=ha password_script=/root/fence-password op monitor interval=60s"
+_BMC = "username=ha password_script=/root/fence-password op monitor interval=60s"
 FENCES = (
-    f"crm configure primitive fence-h1 stonith:fence_ipmilan params ip=10.1.0.1 pcmk_host_list=h1 {_CARD}",
+    f"crm configure primitive fence-h1 stonith:fence_ipmilan params ip=10.1.0.1 pcmk_host_list=h1 {_BMC}",
     "crm configure location fence-h1-elsewhere fence-h1 -inf: h1",
     "crm configure property stonith-enabled=true priority-fencing-delay=3s",
 )
@@ -34,19 +34,19 @@ def test_typed_commands_make_the_same_resources(tool: str, tmp_path: Path) -> No
         "pcs": [f"pcs -f /x/cib.xml {each.removeprefix('pcs ')}" for each in pcs(SITE, agent=AGENT, alone=True)],
         "crm": [f"export CIB_file=/x/cib.xml; {each}" for each in crm(SITE, agent=AGENT, alone=True)],
     }
-    cib = typed(commands[tool], EMPTY, tmp_path)
+    cib = cib_after(commands[tool], EMPTY, tmp_path)
     assert merged(cib, SITE, agent=AGENT, alone=True) == cib
 
 
 def test_fences_that_people_have_set_up_stay(tmp_path: Path) -> None:
     before = merged(EMPTY, SITE, agent=AGENT, alone=True)
-    cib = typed(["export CIB_file=/x/cib.xml", *FENCES], before, tmp_path)
+    cib = cib_after(["export CIB_file=/x/cib.xml", *FENCES], before, tmp_path)
     assert 'name="stonith-enabled" value="true"' in cib
     assert "fence_ipmilan" in cib
     assert merged(cib, SITE, agent=AGENT, alone=True) == cib
 
 
-def typed(commands: list[str], before: str, directory: Path) -> str:
+def cib_after(commands: list[str], before: str, directory: Path) -> str:
     """Return Pacemaker's database after commands, which find it at /x/cib.xml."""
     file = directory / "cib.xml"
     file.write_text(before, "utf-8")

@@ -17,7 +17,7 @@ from tests.waiting import eventually_sync
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
-DEBIANS = (
+DEBIAN_UNITS = (
     "openvswitch-switch", "ovsdb-server", "ovs-vswitchd", "ovn-central", "ovn-ovsdb-server-nb", "ovn-ovsdb-server-sb",
     "ovn-northd", "ovn-host", "ovn-controller", "bird",
 )  # fmt: skip
@@ -46,7 +46,7 @@ def trio(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires:
 
 def running(machine: Machine) -> list[str]:
     """Return which of Debian's own units run."""
-    units = [f"{name}.service" for name in DEBIANS]
+    units = [f"{name}.service" for name in DEBIAN_UNITS]
     states = machine.run("systemctl", "is-active", *units).stdout.split()
     return [unit for unit, state in zip(units, states, strict=True) if state == "active"]
 
@@ -259,7 +259,7 @@ def test_without_the_package_packets_flow_and_debians_units_serve_the_data_after
         machine.do("apt-get", "remove", "--yes", "ovenbird", timeout_s=600)
     assert trio.daemons(machine) == before
     reboot([machine])
-    assert set(running(machine)) >= {f"{name}.service" for name in DEBIANS}
+    assert set(running(machine)) >= {f"{name}.service" for name in DEBIAN_UNITS}
     eventually_sync(lambda: trio.all[1].run("ping", "-c", "1", "-W", "1", machine.address).ok, within_s=60, every_s=1)
     networks = ("ovn-nbctl", "--no-leader-only", "--timeout=10", "show")
     eventually_sync(lambda: "vm1" in machine.run(*networks).stdout, within_s=60, every_s=1)

@@ -11,15 +11,15 @@ from itertools import cycle, islice
 from pathlib import Path
 
 import pytest
-from tests.hosts.acting import NB_PORT, watched
-from tests.hosts.active_backup import ADDRESS, active, both, change, made_site
+from tests.hosts.acting import NB_PORT, monitor_writes
+from tests.hosts.active_backup import ADDRESS, active, active_and_standby, change, create_cluster
 from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.trio import Trio
 from tests.hosts.wires import OUTSIDE, Wires
 from tests.waiting import eventually_sync
 
-from ovenbird.plan.election.election import Why
+from ovenbird.plan.election.election import ResignReason
 
 pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 
@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 @pytest.fixture(scope="module")
 def site(packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
     """The machines as one healthy cluster, by what an administrator types."""
-    with made_site(pytestconfig.getoption("--release"), packages, disks, wires) as made:
+    with create_cluster(pytestconfig.getoption("--release"), packages, disks, wires) as made:
         yield made
 
 
@@ -40,7 +40,7 @@ def test_the_cluster_is_healthy_and_one_host_has_the_address(site: Trio) -> None
 
 
 def test_the_other_host_takes_over_when_the_active_one_loses_its_power(site: Trio) -> None:
-    before, other = both(site)
+    before, other = active_and_standby(site)
     before.pull_the_plug()
     began_s = time.monotonic()
     eventually_sync(lambda: other.run(*change("after")).ok, within_s=60, every_s=0.2)
@@ -77,12 +77,12 @@ echo $n $longest > /run/written
     print(f"{said}longest time without an acknowledged change: {longest_ms} ms, of {count}")  # noqa: T201
     there = {each["name"] for each in json.loads(other.do("ovenbird", "get", "ports", "-o", "json"))["objects"]}
     assert {f"w{number}" for number in range(count)} <= there
-    assert Why.MOVED.value in before.do("journalctl", "--unit=ovenbird", "--no-pager")
+    assert ResignReason.MOVED.value in before.do("journalctl", "--unit=ovenbird", "--no-pager")
     site.await_healthy()
 
 
 def test_a_host_that_is_cut_off_lets_go_before_the_other_one_takes_over(site: Trio) -> None:
-    before, other = both(site)
+    before, other = active_and_standby(site)
     seen = []
     before.unplug()
     try:
@@ -100,7 +100,7 @@ def test_a_host_that_is_cut_off_lets_go_before_the_other_one_takes_over(site: Tr
 
 
 def test_after_all_were_off_the_last_active_host_goes_on_whoever_starts_first(site: Trio) -> None:
-    last, first = both(site)
+    last, first = active_and_standby(site)
     first.pull_the_plug()
     eventually_sync(lambda: last.run(*change("alone")).ok, within_s=60, every_s=1)
     last.pull_the_plug()
@@ -113,7 +113,7 @@ def test_after_all_were_off_the_last_active_host_goes_on_whoever_starts_first(si
 
 
 def test_a_host_that_went_on_alone_needs_nobody_after_its_own_reboot(site: Trio) -> None:
-    last, other = both(site)
+    last, other = active_and_standby(site)
     other.pull_the_plug()
     record = ("cat", "/var/lib/ovenbird/term")
     eventually_sync(lambda: other.name not in last.do(*record), within_s=120, every_s=1)
@@ -125,15 +125,15 @@ def test_a_host_that_went_on_alone_needs_nobody_after_its_own_reboot(site: Trio)
 
 
 def test_the_active_host_tells_that_the_other_one_has_no_pacemaker(site: Trio) -> None:
-    here, there = both(site)
-    ended(there, "pacemaker")
+    here, there = active_and_standby(site)
+    kill_unit(there, "pacemaker")
     there.do("systemctl", "stop", "pacemaker")
     try:
         hint = f"`systemctl status pacemaker corosync` on {there.name}"
         eventually_sync(lambda: hint in here.run("ovenbird", "status").stdout, within_s=20, every_s=1)
     finally:
         there.do("systemctl", "start", "pacemaker")
-    assert both(site) == (here, there)
+    assert active_and_standby(site) == (here, there)
 
 
 def until_active(machine: Machine) -> None:
@@ -157,21 +157,21 @@ def until_without_witness(machine: Machine) -> None:
 
 
 @contextmanager
-def off(machine: Machine) -> Iterator[None]:
+def powered_off(machine: Machine) -> Iterator[None]:
     machine.pull_the_plug()
     yield
     machine.boot()
 
 
 @contextmanager
-def cut(machine: Machine) -> Iterator[None]:
+def partitioned(machine: Machine) -> Iterator[None]:
     machine.unplug()
     yield
     machine.plug_in()
 
 
 @contextmanager
-def still(machine: Machine) -> Iterator[None]:
+def frozen(machine: Machine) -> Iterator[None]:
     machine.stand_still()
     yield
     machine.go_on()
@@ -192,48 +192,48 @@ def cold_boot(*machines: Machine) -> None:
         one.await_up()
 
 
-def killed(machine: Machine, pid_file: str) -> None:
+def kill_process(machine: Machine, pid_file: str) -> None:
     machine.do("sh", "-c", f"kill -KILL $(cat {pid_file})")
 
 
-def ended(machine: Machine, unit: str) -> None:
+def kill_unit(machine: Machine, unit: str) -> None:
     machine.do("systemctl", "kill", "--signal=KILL", unit)
 
 
 FAILOVERS: dict[str, Callable[[Machine, Machine, Machine], object]] = {
     "the databases are moved": lambda here, there, _: there.do("ovenbird", "move-leader", here.name),
-    "the active host loses its power": lambda here, there, _: during(off(here), until_active, there),
-    "the active host is cut off": lambda here, there, _: during(cut(here), until_active, there),
+    "the active host loses its power": lambda here, there, _: during(powered_off(here), until_active, there),
+    "the active host is cut off": lambda here, there, _: during(partitioned(here), until_active, there),
     "the active host stands still until it is replaced": lambda here, there, _: during(
-        still(here), until_active, there
+        frozen(here), until_active, there
     ),
 }
 """After these, the other host is active."""
 OTHERS: dict[str, Callable[[Machine, Machine, Machine], object]] = {
-    "NB's server is killed": lambda here, _, __: killed(here, "/run/ovn/ovnnb_db.pid"),
-    "the follower's server is killed": lambda _, there, __: killed(there, "/run/ovn/ovnnb_db.pid"),
-    "the active host's Pacemaker is killed": lambda here, _, __: ended(here, "pacemaker"),
-    "the active host's Corosync is killed": lambda here, _, __: ended(here, "corosync"),
+    "NB's server is killed": lambda here, _, __: kill_process(here, "/run/ovn/ovnnb_db.pid"),
+    "the follower's server is killed": lambda _, there, __: kill_process(there, "/run/ovn/ovnnb_db.pid"),
+    "the active host's Pacemaker is killed": lambda here, _, __: kill_unit(here, "pacemaker"),
+    "the active host's Corosync is killed": lambda here, _, __: kill_unit(here, "corosync"),
     "the active host stands still until it is missed": lambda here, there, _: during(
-        still(here), until_missed, here, there
+        frozen(here), until_missed, here, there
     ),
     "the active host stands still until its lease ends": lambda here, _, __: during(
-        still(here), until_without_lease, here
+        frozen(here), until_without_lease, here
     ),
-    "the other host loses its power": lambda here, there, _: during(off(there), until_missed, there, here),
-    "the other host is cut off": lambda here, there, _: during(cut(there), until_missed, there, here),
-    "the witness is away": lambda here, _, third: during(cut(third), until_without_witness, here),
+    "the other host loses its power": lambda here, there, _: during(powered_off(there), until_missed, there, here),
+    "the other host is cut off": lambda here, there, _: during(partitioned(there), until_missed, there, here),
+    "the witness is away": lambda here, _, third: during(partitioned(third), until_without_witness, here),
     "all lose their power": cold_boot,
 }
 LATER = 100
 """So many changes are taken after an event until it is over: what is wrong may show a little later."""
 
 
-def go_through(site: Trio, event: str) -> None:
+def inject_and_check(site: Trio, event: str) -> None:
     """Have something happen, and see that only one host acts, all the time, until all is well again."""
-    here, there = both(site)
+    here, there = active_and_standby(site)
     began_s = time.monotonic()
-    with watched([here, there], ADDRESS) as seen:
+    with monitor_writes([here, there], ADDRESS) as seen:
         eventually_sync(lambda: seen.taken, within_s=20)
         (FAILOVERS | OTHERS)[event](here, there, site.all[2])
         count = len(seen.taken)
@@ -249,9 +249,9 @@ def go_through(site: Trio, event: str) -> None:
 
 @pytest.mark.parametrize("event", FAILOVERS | OTHERS)
 def test_in_a_bad_week_never_do_two_hosts_take_changes(site: Trio, event: str) -> None:
-    go_through(site, event)
+    inject_and_check(site, event)
 
 
 def test_nor_in_many_failovers_in_a_row(site: Trio, pytestconfig: pytest.Config) -> None:
     for event in islice(cycle(FAILOVERS), pytestconfig.getoption("--failovers")):
-        go_through(site, event)
+        inject_and_check(site, event)

@@ -31,7 +31,7 @@ OPTIONS = (
 UPGRADE = f"DEBIAN_FRONTEND=noninteractive apt-get {OPTIONS} --fix-broken full-upgrade {NEWER}"
 DPKG_LOG = "/var/log/dpkg.log"
 STATUS = ("ovenbird", "upgrade", "status")
-MIDST = "upgrade openvswitch-switch"
+INTERRUPT_AT = "upgrade openvswitch-switch"
 """Debian's packages of Python and OVN are unpacked by then, and none of them is configured."""
 INSIDE = {"h3": ("vm2", "192.168.1.11"), "h2": ("vm3", "192.168.1.11"), "h1": ("vm2", "192.168.2.13")}
 """While a host is upgraded: a workload on another one, and the address to which it sends, on the third."""
@@ -44,7 +44,7 @@ MORE = """
 ---
 {kind: FloatingIP, name: vm2-public, spec: {network: public, address: 172.16.0.150, port: vm2}}
 """
-HOMES = WORKLOADS | {"vm4": "h1", "vm5": "h2"}
+HOST_OF = WORKLOADS | {"vm4": "h1", "vm5": "h2"}
 DECLARE = """
 n=0
 while [ -e /run/declares ]; do
@@ -56,8 +56,8 @@ while [ -e /run/declares ]; do
 done > /run/declared 2> /run/not-declared
 """
 REPORT = CHECKOUT / "reports/upgrade"
-MOST_S = 1.0
-MOST_DECLARING_S = 5.0
+MAX_OUTAGE_S = 1.0
+MAX_WRITE_OUTAGE_S = 5.0
 
 
 @pytest.fixture(scope="module")
@@ -77,25 +77,25 @@ def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
         first = made.all[0]
         first.do("sh", "-c", f"echo '{MORE}' | ovenbird apply --wait -f -")
         for port in ("vm4", "vm5"):
-            first.do("ovenbird", "port", "attach", port, "--node", HOMES[port], "--wait")
+            first.do("ovenbird", "port", "attach", port, "--node", HOST_OF[port], "--wait")
         made.await_healthy()
         yield made
     finally:
         made.remove()
 
 
-class Watch:
+class OutageMonitor:
     """What is felt of a host's upgrade: pings inside, outward and inward, and changes that are declared meanwhile."""
 
     def __init__(self, site: Trio, wires: Wires, host: str, directory: Path) -> None:
         inside, (behind, public) = INSIDE[host], OUTWARD[host]
         self._host = host
         self._pings = {"between workloads": inside, "by SNAT": (behind, OUTSIDE)}
-        self._machines = {name: site.machines[HOMES[workload]] for name, (workload, _) in self._pings.items()}
+        self._machines = {name: site.machines[HOST_OF[workload]] for name, (workload, _) in self._pings.items()}
         self._pids = {name: self._ping(name, *way) for name, way in self._pings.items()}
         self._inward = directory / host
         self._from_outside = wires.begin_outside(self._inward, "ping", "-D", "-i", "0.1", public)
-        self._declarer = site.machines[HOMES[behind]]
+        self._declarer = site.machines[HOST_OF[behind]]
         self._declarer.do("touch", "/run/declares")
         self._declarer.do("sh", "-c", 'sh -c "$1" sh "$2" > /dev/null 2>&1 &', "sh", DECLARE, f"while-{host}")
 
@@ -127,10 +127,10 @@ def gap_s(said: str, ended_s: float) -> float:
     return max(later - earlier for earlier, later in pairwise(at_s))
 
 
-def cut_short(machine: Machine) -> None:
+def interrupt_upgrade(machine: Machine) -> None:
     """Pull the plug in the midst of the packages' upgrade, and switch the machine on again."""
     machine.do("sh", "-c", f"{UPGRADE} > /root/apt.log 2>&1 &")
-    eventually_sync(lambda: MIDST in machine.read(DPKG_LOG), within_s=900, every_s=0.2)
+    eventually_sync(lambda: INTERRUPT_AT in machine.read(DPKG_LOG), within_s=900, every_s=0.2)
     machine.pull_the_plug()
     machine.power_on()
     # systemd never finishes: some of Debian's own services do not work in this state.
@@ -146,7 +146,7 @@ def upgrade(site: Trio, machine: Machine, *, is_cut_short: bool) -> Iterator[str
     refused = other.run("ovenbird", "upgrade", "host", other.name, timeout_s=120)
     assert f"{machine.name} is being upgraded" in refused.stderr
     if is_cut_short:
-        cut_short(machine)
+        interrupt_upgrade(machine)
         machine.run(
             "env", "DEBIAN_FRONTEND=noninteractive", "dpkg", "--force-confold", "--configure", "-a", timeout_s=900
         )
@@ -161,19 +161,19 @@ def upgrade(site: Trio, machine: Machine, *, is_cut_short: bool) -> Iterator[str
     yield "healthy"
 
 
-def seen(site: Trio) -> dict[str, object]:
+def upgrade_status(site: Trio) -> dict[str, object]:
     told: dict[str, object] = json.loads(site.all[0].do(*STATUS, "-o", "json"))
     return told
 
 
 def test_three_hosts_get_a_newer_debian_one_by_one(site: Trio, wires: Wires, tmp_path: Path) -> None:
-    before = seen(site)["schemas"]
+    before = upgrade_status(site)["schemas"]
     print(site.all[0].do("ovenbird", "upgrade", "plan"))  # noqa: T201 - `pytest -rP` shows it
     felt: list[dict[str, Any]] = []
     first_s = time.monotonic()
     for machine in reversed(site.all):
         at_s = {"began": time.monotonic() - first_s}
-        watch = Watch(site, wires, machine.name, tmp_path)
+        watch = OutageMonitor(site, wires, machine.name, tmp_path)
         is_cut_short = machine is site.all[-1]
         for step in upgrade(site, machine, is_cut_short=is_cut_short):
             at_s[step] = time.monotonic() - first_s
@@ -181,12 +181,14 @@ def test_three_hosts_get_a_newer_debian_one_by_one(site: Trio, wires: Wires, tmp
         felt.append({"host": machine.name, "note": note, "at_s": at_s, "gaps_s": watch.gaps_s()})
         record(felt)
         print(felt[-1])  # noqa: T201
-        assert (seen(site)["schemas"] == before) == (machine is not site.all[0])
-    eventually_sync(lambda: {one["versions"]["ovn"] for one in seen(site)["hosts"]} == {"25.03.0"}, within_s=60)
+        assert (upgrade_status(site)["schemas"] == before) == (machine is not site.all[0])
+    eventually_sync(
+        lambda: {one["versions"]["ovn"] for one in upgrade_status(site)["hosts"]} == {"25.03.0"}, within_s=60
+    )
     site.await_healthy()
     for gaps in (one["gaps_s"] for one in felt):
-        assert gaps.pop("changes") <= MOST_DECLARING_S, felt
-        assert max(gaps.values()) <= MOST_S, felt
+        assert gaps.pop("changes") <= MAX_WRITE_OUTAGE_S, felt
+        assert max(gaps.values()) <= MAX_OUTAGE_S, felt
 
 
 def record(felt: list[dict[str, Any]]) -> None:

@@ -15,7 +15,7 @@ from tests.hosts.checkout import wheels
 from tests.hosts.debs import Packages
 from tests.hosts.images import CHECKOUT, root_of
 from tests.hosts.machine import Machine, reboot
-from tests.hosts.test_package import DEBIANS, running
+from tests.hosts.test_package import DEBIAN_UNITS, running
 from tests.hosts.trio import PACKAGE
 from tests.hosts.wires import Wires
 from tests.waiting import eventually_sync
@@ -97,7 +97,7 @@ def test_a_host_of_a_wheel_gets_its_system_part_even_after_a_power_cut_and_loses
     assert host.do(*DAEMONS) == daemons
     assert not host.run("systemctl", "cat", "ovenbird").ok
     reboot([host])
-    assert set(running(host)) >= {f"{name}.service" for name in DEBIANS}
+    assert set(running(host)) >= {f"{name}.service" for name in DEBIAN_UNITS}
 
 
 def test_a_host_of_a_wheel_joins_and_leaves(hosts: list[Machine]) -> None:

@@ -25,7 +25,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.hosts.checkout import NOT_BROUGHT, wheels
+from tests.hosts.checkout import NOT_COPIED, wheels
 from tests.hosts.images import CACHE, CHECKOUT, root_of
 
 RELEASE = "bookworm"
@@ -74,7 +74,7 @@ def main() -> int:
         try:
             return _run(system, disk, Path(work, "console.log"))
         finally:
-            _bring_back(disk)
+            _copy_reports(disk)
 
 
 def _system() -> Path:
@@ -107,7 +107,7 @@ def _system() -> Path:
 
 
 def _copy_checkout(place: Path) -> None:
-    shutil.copytree(CHECKOUT, place, ignore=shutil.ignore_patterns(*NOT_BROUGHT), dirs_exist_ok=True)
+    shutil.copytree(CHECKOUT, place, ignore=shutil.ignore_patterns(*NOT_COPIED), dirs_exist_ok=True)
 
 
 def _stamp(checkout: Path) -> None:
@@ -133,7 +133,7 @@ def _image(file: Path, content: Path, size: str) -> Path:
     return file
 
 
-def _bring_back(disk: Path) -> None:
+def _copy_reports(disk: Path) -> None:
     """Put the reports that the job wrote beside those of this machine."""
     # A machine that was ended early leaves changes in the journal alone; what e2fsck(8) has put right it tells by 1.
     _step("sh", "-c", 'e2fsck -y -E journal_only "$1" || [ $? = 1 ]', "sh", str(disk))

@@ -46,7 +46,7 @@ def serving(place: Node | Workload, address: str, port: int) -> Iterator[None]:
 
 
 @contextmanager
-def hearing_datagrams(place: Node | Workload, port: int) -> Iterator[None]:
+def udp_sink(place: Node | Workload, port: int) -> Iterator[None]:
     """Let somebody listen on a UDP port of all addresses of a place, who never answers."""
     with _running(place, _SILENT, str(port)):
         yield

@@ -55,13 +55,13 @@ def prometheus(node: Node, log: Path) -> Iterator[None]:
         process.wait(timeout=10)
 
 
-def asked(node: Node, expression: str) -> list[dict[str, str]]:
+def query_labels(node: Node, expression: str) -> list[dict[str, str]]:
     """Return the labels of what Prometheus has."""
     done = node.run(["promtool", "query", "instant", "--format=json", SERVER, expression], timeout_s=10)
     return [one["metric"] for one in json.loads(done.stdout)] if done.status == 0 else []
 
 
-def unanswered(node: Node) -> list[str]:
+def scrape_errors(node: Node) -> list[str]:
     """Return why Prometheus has nothing of some that it asks."""
     ask = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1], timeout=5).read().decode())"
     done = node.run([sys.executable, "-c", ask, f"{SERVER}/api/v1/targets"], timeout_s=10).checked(subject="targets")
@@ -70,5 +70,5 @@ def unanswered(node: Node) -> list[str]:
 
 def firing(node: Node) -> set[str]:
     """Return the alerts that fire, each with the host that it names."""
-    alerts = asked(node, 'ALERTS{alertstate="firing"}')
+    alerts = query_labels(node, 'ALERTS{alertstate="firing"}')
     return {" ".join(filter(None, (one["alertname"], one.get("host", "")))) for one in alerts}

@@ -63,7 +63,7 @@ def test_workloads_reach_each_other_before_and_after_the_backup_is_restored(site
     make_fault(site.lab, "backup", ["c1"]).inject()
     make_fault(site.lab, "disk-replaced", ["c1"]).inject()
     heal(site.lab)
-    site.lab.node("c1").path(str(Layout().permission)).touch()
+    site.lab.node("c1").path(str(Layout().bootstrap_flag)).touch()
     eventually_sync(lambda: has_new_southbound(site), within_s=60)
     sent = first.run(["ping", "-q", "-c", "40", "-i", "0.2", "-W", "1", "192.168.1.12"]).stdout
     counts = re.search(r"(\d+) packets transmitted, (\d+) received", sent)

@@ -32,8 +32,8 @@ from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
-from ovenbird.pki.authority import Authority, new_key, read_certificate, request
-from ovenbird.pki.key_files import read_authority, write_host
+from ovenbird.pki.authority import CertificateAuthority, new_key, read_certificate, request
+from ovenbird.pki.key_files import read_ca, write_host
 from ovenbird.pki.token import read_token
 from ovenbird.plan.health.certificates import DAY_S
 from ovenbird.process.schemas import SCHEMAS
@@ -66,8 +66,8 @@ def pair() -> Iterator[Lab]:
         remove(name)
 
 
-def authority(lab: Lab) -> Authority:
-    found = read_authority(lab.node("c1").path(KEYS))
+def authority(lab: Lab) -> CertificateAuthority:
+    found = read_ca(lab.node("c1").path(KEYS))
     assert found is not None
     return found
 
@@ -331,7 +331,7 @@ def test_a_host_that_becomes_central_can_invite_hosts(pair: Lab) -> None:
     declare(pair, "central, compute")
     eventually_sync(key.exists, within_s=30)
     assert key.stat().st_mode & 0o777 == 0o600
-    assert read_authority(second.path(KEYS)) == authority(pair)
+    assert read_ca(second.path(KEYS)) == authority(pair)
     eventually_sync(lambda: ovenbird(second, "host", "add", "n2").ok, within_s=60, every_s=0.5)
     eventually_sync(lambda: len(members(pair).get("ovenbird", ())) == 2, within_s=60, every_s=0.5)
     certify(pair, second, -5)  # a central host helps itself, so that a cluster comes back that was off for long

@@ -194,7 +194,7 @@ def queues(node: Node) -> list[int]:
 
 
 def test_switches_are_given_queues_that_take_a_burst(setup: Setup) -> None:
-    deepened = switch_queues.deepen(setup.lab)
+    deepened = switch_queues.enlarge_queues(setup.lab)
     assert deepened.keys() == {"g1", "g2", "n1", "n2"}
     for name, count in deepened.items():
         large = [size for size in queues(setup.lab.node(name)) if size >= switch_queues.QUEUE_BYTES]
@@ -226,7 +226,7 @@ def test_a_write_that_goes_missing_is_caught(setup: Setup) -> None:
 
 def test_nothing_is_left_behind(setup: Setup) -> None:
     assert any("drill-snat" in thing for thing in residue(setup.lab, setup.api, timeout_s=0))
-    testbeds.strike(setup.api)
+    testbeds.tear_down(setup.api)
     assert residue(setup.lab, setup.api) == []
-    testbeds.strike(setup.api)
+    testbeds.tear_down(setup.api)
     assert isinstance(collect_final(setup.lab, setup.api, setup.testbed), Final)

@@ -57,7 +57,7 @@ def breakable(few: Site) -> Iterator[Site]:
     yield few
     faults.heal(few.lab)
     few.lab.up()
-    few.forgiven()
+    few.reset_hold_downs()
     eventually_sync(lambda: few.status()["verdict"] == "healthy", within_s=60)
 
 

@@ -365,7 +365,7 @@ def test_one_that_fails_again_and_again_is_held_down_longer_each_time(site: Four
 def test_gateways_that_are_not_on_one_layer_2_are_named(site: Four) -> None:
     """One sees another upstream router of the same address, as behind a switch that was cabled wrongly."""
     fabric = site.lab.fabric.require_init()
-    (port,) = (cable.port for cable in site.lab.cables(site.lab.node("g2")) if cable.interface == "eth1")
+    (port,) = (cable.port for cable in site.lab.veth_pairs(site.lab.node("g2")) if cable.interface == "eth1")
 
     def link(*words: str) -> str:
         return wiring.in_network_of(fabric, ["ip", *words]).checked(subject="fabric").stdout

@@ -16,7 +16,7 @@ from tests.core.pki.test_own_authority import RSA_KEY, pem, site
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.pki.authority import Authority, new_key, request
+from ovenbird.pki.authority import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.lab import Lab, remove
@@ -190,7 +190,7 @@ def test_an_uplink_that_the_host_does_not_have_is_refused(bare: Lab) -> None:
 
 def test_hosts_with_certificates_of_another_ca_are_not_called_powered_off(bare: Lab) -> None:
     """As after a snapshot from before `cert rotate-ca` was restored: a central host, and one that is not."""
-    former, names = Authority.new("blue"), ("c2", "g1")
+    former, names = CertificateAuthority.new("blue"), ("c2", "g1")
     for name in names:
         node, key = bare.node(name), new_key()
         certificate = former.sign(request(key, name), name, node.address)

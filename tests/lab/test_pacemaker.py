@@ -14,14 +14,14 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from tests.hosts.acting import watched
+from tests.hosts.acting import monitor_writes
 from tests.lab.conftest import unique_name
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Fault, Kill, MoveLeader, Partition, PowerOff, StandStill
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node
-from ovenbird_lab.lab.readiness import ask_status, wait_ready
+from ovenbird_lab.lab.readiness import get_status, wait_ready
 from ovenbird_lab.lab.spec import from_yaml
 
 pytestmark = [
@@ -92,7 +92,7 @@ def test_never_do_two_hosts_take_changes_nor_is_the_address_without_them(lab: La
         event = list(EVENTS)[number % len(EVENTS)]
         before = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
         make, hold_s = EVENTS[event]
-        with watched(hosts, lab.spec.address) as seen:
+        with monitor_writes(hosts, lab.spec.address) as seen:
             eventually_sync(lambda: seen.taken, within_s=20)
             fault = make(lab, before)
             fault.inject()
@@ -108,7 +108,7 @@ def test_never_do_two_hosts_take_changes_nor_is_the_address_without_them(lab: La
 
 def active(lab: Lab) -> str:
     """Return the host that has the databases, once all is well."""
-    status = next(filter(None, map(ask_status, lab.central_sockets())), None)
+    status = next(filter(None, map(get_status, lab.central_sockets())), None)
     if status is None or status["verdict"] != "healthy":
         return ""
     return str(status["databases"]["nb"]["leader"] or "")

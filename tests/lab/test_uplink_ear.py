@@ -13,7 +13,7 @@ pytestmark = pytest.mark.lab
 
 WIRE = """
 import json, select, socket, struct, subprocess
-from ovenbird.host.wire.arp_probe import MOST_FRAMES, ArpSocket
+from ovenbird.host.wire.arp_probe import MAX_FRAMES, ArpSocket
 
 for line in ("link add up0 type veth peer name wire", "link set up0 up", "link set wire up"):
     subprocess.run(["ip", *line.split()], check=True)
@@ -66,9 +66,9 @@ ear = ArpSocket("up0", of=["172.16.0.254"])
 SO_RCVBUFFORCE = 33
 with socket.socket(fileno=ear.fileno()) as same:
     same.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 64 * 1024 * 1024)
-    for _ in range(3 * MOST_FRAMES):
+    for _ in range(3 * MAX_FRAMES):
         wire.send(frame(2))
-    print(json.dumps([len(ear.replies()) / MOST_FRAMES for _ in range(4)]))
+    print(json.dumps([len(ear.replies()) / MAX_FRAMES for _ in range(4)]))
     same.detach()
 """
 

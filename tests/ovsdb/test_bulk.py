@@ -11,7 +11,7 @@ from ovenbird.ovsdb.client import BULK_BYTES
 BULK = 3
 
 
-def great(name: str) -> Transaction:
+def large(name: str) -> Transaction:
     txn = Transaction()
     for number in range(BULK):
         txn.insert("Logical_Switch", {"name": f"{name}{number}"})
@@ -27,7 +27,7 @@ async def test_a_great_transaction_is_committed_and_comes_to_the_replica(server:
         session = client.session
         assert session is not None
         assert session.bulk is not None
-        result = await client.transact(great("a"))
+        result = await client.transact(large("a"))
         assert len({result.uuid(number) for number in range(BULK)}) == BULK
         await eventually(lambda: len(replica.table("Logical_Switch")) == BULK, within_s=10)
         small = Transaction()
@@ -40,7 +40,7 @@ async def test_a_lock_can_be_asserted_however_great_the_transaction(server: Ovsd
     async with Client(server.database, [server.unix], bulk_operations=BULK) as client:
         await client.wait_connected(timeout_s=5)
         await client.lock("mine").acquire(timeout_s=5)
-        txn = great("a")
+        txn = large("a")
         txn.assert_lock("mine")
         await client.transact(txn)
 
@@ -57,7 +57,7 @@ async def test_when_either_connection_ends_both_are_made_anew(server: OvsdbServe
             before.connections[which].abort("test")
             after = await client.session_after(before)
             assert not set(after.connections) & set(before.connections)
-            await client.transact(great(f"{which}-"))
+            await client.transact(large(f"{which}-"))
         await eventually(lambda: len(replica.table("Logical_Switch")) == 2 * BULK, within_s=10)
 
 
@@ -68,8 +68,8 @@ async def test_news_can_be_held_while_great_transactions_are_answered(server: Ov
     ):
         await replica.ready(timeout_s=5)
         client.hold_news(60)
-        await client.transact(great("a"))
-        await client.transact(great("b"))
+        await client.transact(large("a"))
+        await client.transact(large("b"))
         assert not replica.table("Logical_Switch")
         client.release_news()
         await eventually(lambda: len(replica.table("Logical_Switch")) == 2 * BULK, within_s=10)
@@ -97,5 +97,5 @@ async def test_held_news_comes_by_itself_when_nobody_releases_it(server: OvsdbSe
     ):
         await replica.ready(timeout_s=5)
         client.hold_news(0.05)
-        await client.transact(great("a"))
+        await client.transact(large("a"))
         await eventually(lambda: len(replica.table("Logical_Switch")) == BULK, within_s=10)

@@ -9,17 +9,17 @@ import asyncio
 import logging
 from collections.abc import Iterator, Mapping
 
-from ovenbird.agent.identity import source_to
+from ovenbird.agent.identity import source_address_to
 from ovenbird.model.cluster import Access, Cluster, Database, Host
 from ovenbird.model.facts import AccessReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError, probe_server
 from ovenbird.pki.key_files import write_public
-from ovenbird.plan.operations.access import access_of, later
+from ovenbird.plan.operations.access import access_stage, later_stage
 from ovenbird.process.keys import tls_of
 
 ACCESS_FOLLOWED = "access.followed"
-LOOK_S = 5.0
+POLL_S = 5.0
 PROBE_S = 2.0
 
 _log = logging.getLogger(__name__)
@@ -33,7 +33,7 @@ def read_access(layout: Layout) -> Access:
         return Access.SHARED
 
 
-class OwnAccess:
+class AccessMigration:
     """One host's part of it."""
 
     def __init__(
@@ -59,7 +59,7 @@ class OwnAccess:
         known = self._cluster.access
         while True:
             if known is not Access.BY_ROLE:
-                told = later(known, access_of(self._marks))
+                told = later_stage(known, access_stage(self._marks))
                 if told is not known:
                     write_public(self._layout.access_file, f"{told.value}\n")
                     _log.info(ACCESS_FOLLOWED, extra={"was": known.value, "now": told.value})
@@ -67,12 +67,12 @@ class OwnAccess:
                         return
                     known = told
             if self._host.is_central:
-                await self._look_at_others()
-            await asyncio.sleep(LOOK_S)
+                await self._check_central_hosts()
+            await asyncio.sleep(POLL_S)
 
-    async def _look_at_others(self) -> None:
+    async def _check_central_hosts(self) -> None:
         """See whether this host reaches the other central hosts as they let it in."""
-        found = [text for host in self._cluster.centrals for text in self._strange_way(host)]
+        found = [text for host in self._cluster.centrals for text in self._wrong_source_address(host)]
         if self._cluster.access is Access.SHARED:
             closed = await asyncio.gather(*(self._closed_ports(host) for host in self._cluster.centrals))
             found += [port for ports in closed for port in ports]
@@ -80,9 +80,9 @@ class OwnAccess:
         if self._unreached != before:
             self._news.set()
 
-    def _strange_way(self, host: Host) -> Iterator[str]:
+    def _wrong_source_address(self, host: Host) -> Iterator[str]:
         """Yield a host to which this one comes from an address that is not the declared one."""
-        source = source_to(host.address) if host.name != self._host.name else ""
+        source = source_address_to(host.address) if host.name != self._host.name else ""
         if source and source != self._host.address:
             yield f"{host.name} from {self._host.address} (it comes from {source})"
 

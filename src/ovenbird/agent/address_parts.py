@@ -28,7 +28,7 @@ def address_section(
         async with Replica(client, {"Cluster": ("marks",)}) as replica:
             async for _ in replica.changes():
                 rows = replica.table("Cluster").values() if replica.has("Cluster", "marks") else ()
-                await survey.obey(next((row["marks"].get(SURVEY_MARK, "") for row in rows), ""))
+                await survey.handle(next((row["marks"].get(SURVEY_MARK, "") for row in rows), ""))
 
     return Section(
         {"address-probes": probing.run, "address-surveys": run_surveys},

@@ -12,35 +12,35 @@ from contextlib import ExitStack, closing
 from itertools import islice
 
 from ovenbird.host.wire.arp_probe import ArpSocket, Target
-from ovenbird.host.workload.obeying import Obeying
+from ovenbird.host.workload.obeying import RequestHandler
 from ovenbird.model.address_facts import (
-    MOST_SURVEYED,
+    MAX_SURVEY_ADDRESSES,
     SURVEY_PASSES,
-    SURVEY_PER_S,
+    SURVEY_PROBES_PER_S,
     SurveyedNetwork,
-    SurveyOrder,
     SurveyReport,
+    SurveyRequest,
 )
 from ovenbird.model.addresses import format_address, parse_range
 from ovenbird.plan.host.address_watch import control_addresses
 from ovenbird.plan.host.switch import provider_bridge
 
 BURST = 25
-ANSWER_S = 0.15
+REPLY_WAIT_S = 0.15
 """Waited after each pass."""
 
-Answers = dict[tuple[str, Target], set[str]]
+Replies = dict[tuple[str, Target], set[str]]
 """Physical network and target -> MAC addresses that answered."""
 
 
-class AddressSurvey(Obeying[SurveyOrder, SurveyReport]):
+class AddressSurvey(RequestHandler[SurveyRequest, SurveyReport]):
     """The surveys of one gateway."""
 
     def __init__(self, host: str, news: asyncio.Event) -> None:
-        super().__init__(SurveyOrder, news)
+        super().__init__(SurveyRequest, news)
         self._host = host
 
-    async def _carried_out(self, order: SurveyOrder) -> SurveyReport | None:
+    async def _execute(self, order: SurveyRequest) -> SurveyReport | None:
         if order.host != self._host:
             return None
         try:
@@ -54,16 +54,18 @@ class AddressSurvey(Obeying[SurveyOrder, SurveyReport]):
             )
         except (OSError, ValueError) as error:
             return SurveyReport(id=order.id, trouble=str(error))
-        return SurveyReport(id=order.id, taken={each.name: _taken(each, wanted[each], answers) for each in wanted})
+        return SurveyReport(
+            id=order.id, taken={each.name: _addresses_in_use(each, wanted[each], answers) for each in wanted}
+        )
 
 
 def _addresses(network: SurveyedNetwork) -> list[str]:
     numbers = (number for first, last in map(parse_range, network.ranges) for number in range(first, last + 1))
-    return [format_address(number) for number in islice(numbers, MOST_SURVEYED)]
+    return [format_address(number) for number in islice(numbers, MAX_SURVEY_ADDRESSES)]
 
 
-async def _probe(targets: Sequence[tuple[str, Target]]) -> Answers:
-    answers: Answers = defaultdict(set)
+async def _probe(targets: Sequence[tuple[str, Target]]) -> Replies:
+    answers: Replies = defaultdict(set)
     with ExitStack() as stack:
         physnets = {physnet for physnet, _ in targets}
         bridges = {each: stack.enter_context(closing(ArpSocket(provider_bridge(each)))) for each in physnets}
@@ -78,12 +80,12 @@ async def _probe(targets: Sequence[tuple[str, Target]]) -> Answers:
             for count, (physnet, target) in enumerate(targets, 1):
                 bridges[physnet].send(target)
                 if count % BURST == 0:
-                    await listen(BURST / SURVEY_PER_S)
-            await listen(ANSWER_S)
+                    await listen(BURST / SURVEY_PROBES_PER_S)
+            await listen(REPLY_WAIT_S)
     return answers
 
 
-def _taken(network: SurveyedNetwork, addresses: Sequence[str], answers: Answers) -> dict[str, str]:
+def _addresses_in_use(network: SurveyedNetwork, addresses: Sequence[str], answers: Replies) -> dict[str, str]:
     """Return who has answered for which address, without ARP proxies."""
 
     def macs(address: str) -> set[str]:

@@ -15,9 +15,9 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 
-async def watched(work: Coroutine[Any, Any, T], environ: Mapping[str, str] = os.environ) -> T:
+async def run_with_watchdog(work: Coroutine[Any, Any, T], environ: Mapping[str, str] = os.environ) -> T:
     """Do some work, and have systemd know meanwhile that the event loop runs."""
-    telling = asyncio.create_task(_tell(environ), name="alive")
+    telling = asyncio.create_task(_send_keepalives(environ), name="alive")
     try:
         return await work
     finally:
@@ -25,7 +25,7 @@ async def watched(work: Coroutine[Any, Any, T], environ: Mapping[str, str] = os.
         await asyncio.gather(telling, return_exceptions=True)
 
 
-async def _tell(environ: Mapping[str, str]) -> None:
+async def _send_keepalives(environ: Mapping[str, str]) -> None:
     address, limit_us = environ.get("NOTIFY_SOCKET", ""), int(environ.get("WATCHDOG_USEC") or 0)
     if not address or not limit_us or environ.get("WATCHDOG_PID", str(os.getpid())) != str(os.getpid()):
         return

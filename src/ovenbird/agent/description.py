@@ -14,30 +14,30 @@ from pathlib import Path
 
 from ovenbird.agent.access import read_access
 from ovenbird.central.port_filter import open_ports
-from ovenbird.central.retiring import retiring
+from ovenbird.central.retiring import retirement_tasks
 from ovenbird.host.chassis.daemons import ovn_controller
-from ovenbird.install.encrypted import goes_by_file
+from ovenbird.install.encrypted import uses_cluster_file
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.cluster_file import ClusterFile, parse_cluster, render_cluster
-from ovenbird.model.declared_cluster import cluster_of
+from ovenbird.model.declared_cluster import cluster_from_objects
 from ovenbird.model.decoding import decoded
 from ovenbird.model.errors import OvenbirdError, Timeout, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import KINDS, Key, Spec
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
-from ovenbird.pki.key_files import delete_authority_key, write_secret
-from ovenbird.pki.renewal import told
+from ovenbird.pki.key_files import delete_ca_key, write_secret
+from ovenbird.pki.renewal import fetch_membership
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.process import daemon
 from ovenbird.process.keys import tls_of
 
-DESCRIPTION_CHANGED = "description.changed"
+CONFIG_CHANGED = "description.changed"
 HOST_LEFT = "host.left"
 CA_KEY_DELETED = "authority.key_given_up"
-DESCRIPTION_ODD = "description.odd"
-FAREWELL_S = 5.0
-ASK_S = 10.0
-SURE = 2
+CONFIG_INVALID = "description.odd"
+DELETE_REPORT_TIMEOUT_S = 5.0
+POLL_S = 10.0
+REMOVAL_CONFIRMATIONS = 2
 """Answers in a row that say that this host was removed."""
 _TABLES = {"Object": ("kind", "name", "spec")}
 _WHERE = {"Object": [("kind", "==", "Host"), ("kind", "==", "Cluster")]}
@@ -45,10 +45,10 @@ _WHERE = {"Object": [("kind", "==", "Host"), ("kind", "==", "Cluster")]}
 _log = logging.getLogger(__name__)
 
 
-def read_description(layout: Layout, given: Path | None = None) -> ClusterFile:
+def read_cluster_config(layout: Layout, given: Path | None = None) -> ClusterFile:
     """Return the cluster that this host belongs to. Raises UserError without one, or with all that is wrong with it."""
-    declared = given is None and not goes_by_file(layout) and layout.known_cluster.exists()
-    path = layout.known_cluster if declared else given or layout.cluster_file
+    declared = given is None and not uses_cluster_file(layout) and layout.cached_cluster_file.exists()
+    path = layout.cached_cluster_file if declared else given or layout.cluster_file
     try:
         text = decoded(path.read_bytes(), str(path))
     except FileNotFoundError:
@@ -63,7 +63,9 @@ def read_description(layout: Layout, given: Path | None = None) -> ClusterFile:
         raise UserError(message, subject=str(path), hint=hint) from error
     found = parse_cluster(text, file=str(path))
     cluster = replace(found.cluster, declared=declared)
-    return replace(found, cluster=replace(cluster, access=read_access(layout)) if cluster.names_hosts else cluster)
+    return replace(
+        found, cluster=replace(cluster, access=read_access(layout)) if cluster.has_host_identities else cluster
+    )
 
 
 async def leave(cluster: Cluster, host: Host, layout: Layout) -> None:
@@ -71,30 +73,30 @@ async def leave(cluster: Cluster, host: Host, layout: Layout) -> None:
 
     Open vSwitch goes on: the host's own address may be on it. Databases serve until the others do without them.
     """
-    if delete_authority_key(layout.keys):  # first: the rest may take long, or be interrupted
+    if delete_ca_key(layout.keys):  # first: the rest may take long, or be interrupted
         _log.warning(CA_KEY_DELETED)
     controller = replace(ovn_controller(cluster, layout, is_gateway=False), exit_command=("exit",))
     with suppress(Timeout):
         await daemon.stop(controller)  # which takes the chassis and its tunnels away (ovn-controller(8))
-        await _say_farewell(cluster, host)
-    await asyncio.gather(*(end() for end in retiring(cluster, host, layout).values()))
-    if host.is_central and cluster.names_hosts:
+        await _delete_host_report(cluster, host)
+    await asyncio.gather(*(end() for end in retirement_tasks(cluster, host, layout).values()))
+    if host.is_central and cluster.has_host_identities:
         await open_ports()
-    layout.known_cluster.replace(layout.known_cluster.with_suffix(".left"))
+    layout.cached_cluster_file.replace(layout.cached_cluster_file.with_suffix(".left"))
     _log.warning(HOST_LEFT, extra={"cluster": cluster.name})
 
 
-async def _say_farewell(cluster: Cluster, host: Host) -> None:
+async def _delete_host_report(cluster: Cluster, host: Host) -> None:
     """Take back this host's last report, for which the others would wait; the controller does it after a time."""
     txn = Transaction(f"{host.name} has left")
     txn.delete("Node", uuid=row_uuid("Node", host.name))
     with suppress(OvsdbError):
         async with Client(Database.OVENBIRD.value, cluster.remotes(Database.OVENBIRD), tls=tls_of(cluster)) as client:
-            await client.wait_connected(timeout_s=FAREWELL_S)
-            await client.transact(txn, timeout_s=FAREWELL_S)
+            await client.wait_connected(timeout_s=DELETE_REPORT_TIMEOUT_S)
+            await client.transact(txn, timeout_s=DELETE_REPORT_TIMEOUT_S)
 
 
-class Description:
+class ConfigWatcher:
     """Follows what is declared of hosts and settings."""
 
     def __init__(self, cluster: Cluster, host: str, client: Client, layout: Layout) -> None:
@@ -110,9 +112,9 @@ class Description:
 
         The copy of a host that has been let go stays as it is: it says where the others are.
         """
-        tasks = [asyncio.create_task(self._follow())]
+        tasks = [asyncio.create_task(self._watch_database())]
         if self._cluster.tls:
-            tasks.append(asyncio.create_task(self._ask_central_hosts()))
+            tasks.append(asyncio.create_task(self._poll_central_hosts()))
         try:
             ended, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for each in ended:
@@ -121,40 +123,42 @@ class Description:
             for each in tasks:
                 each.cancel()
 
-    async def _ask_central_hosts(self) -> None:
+    async def _poll_central_hosts(self) -> None:
         """Return once they say that this host was removed, or that the databases are elsewhere now.
 
         One that was off meanwhile is let to no database that could tell it, or finds none.
         """
         times = 0
-        while times < SURE:
-            await asyncio.sleep(ASK_S)
+        while times < REMOVAL_CONFIRMATIONS:
+            await asyncio.sleep(POLL_S)
             if self._client.state.connected:
                 times = 0
                 continue
             with suppress(OvenbirdError):
-                is_removed, found = await asyncio.to_thread(told, self._cluster, self._host, self._layout.keys)
+                is_removed, found = await asyncio.to_thread(
+                    fetch_membership, self._cluster, self._host, self._layout.keys
+                )
                 times = times + 1 if is_removed else 0
-                if found is not None and self._has_changed(replace(found, declared=True)):
+                if found is not None and self._save_if_changed(replace(found, declared=True)):
                     return
         self.has_host = False
 
-    def _has_changed(self, found: Cluster) -> bool:
+    def _save_if_changed(self, found: Cluster) -> bool:
         """Whether that is another cluster than this agent runs for; then the copy says so."""
         if found == self._cluster:
             return False
-        write_secret(self._layout.known_cluster, render_cluster(found))
-        _log.warning(DESCRIPTION_CHANGED, extra={"hosts": [host.name for host in found.hosts]})
+        write_secret(self._layout.cached_cluster_file, render_cluster(found))
+        _log.warning(CONFIG_CHANGED, extra={"hosts": [host.name for host in found.hosts]})
         return True
 
-    async def _follow(self) -> None:
+    async def _watch_database(self) -> None:
         async with Replica(self._client, _TABLES, where=_WHERE) as replica:
             async for _ in replica.changes():
                 found = self._read(replica)
                 if found is not None and found.host(self._host) is None:
                     self.has_host = False
                     return
-                if found is not None and self._has_changed(found):
+                if found is not None and self._save_if_changed(found):
                     return
 
     def _read(self, replica: Replica) -> Cluster | None:
@@ -168,7 +172,7 @@ class Description:
             if settings is None:
                 return None
             hosts = {key.name: spec for key, spec in specs.items() if key.kind == "Host"}
-            return cluster_of(self._cluster.name, settings, hosts).cluster
+            return cluster_from_objects(self._cluster.name, settings, hosts).cluster
         except (ValueError, UserError) as error:  # pydantic's errors are ValueErrors
-            _log.error(DESCRIPTION_ODD, extra={"error": str(error)})
+            _log.error(CONFIG_INVALID, extra={"error": str(error)})
             return None

@@ -6,21 +6,21 @@ import asyncio
 import logging
 from collections.abc import Mapping
 
-from ovenbird.install.encrypted import follow, goes_by_file
+from ovenbird.install.encrypted import follow, uses_cluster_file
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import CertificateReport
 from ovenbird.model.layout import Layout
-from ovenbird.plan.operations.encryption import offer_of
+from ovenbird.plan.operations.encryption import tls_migration
 
-KEYS_TAKEN = "keys.taken"
-KEYS_NOT_TAKEN = "keys.not_taken"
-LOOK_S = 2.0
+KEYS_RECEIVED = "keys.taken"
+KEYS_NOT_RECEIVED = "keys.not_taken"
+POLL_S = 2.0
 
 _log = logging.getLogger(__name__)
 
 
-class Encryption:
+class TlsEnrollment:
     """One host's part of it."""
 
     def __init__(
@@ -36,21 +36,21 @@ class Encryption:
 
     async def run(self) -> None:
         """Return once this host has keys, and another description."""
-        while goes_by_file(self._layout) or not self._layout.known_cluster.exists():
-            offer = offer_of(self._marks)
+        while uses_cluster_file(self._layout) or not self._layout.cached_cluster_file.exists():
+            offer = tls_migration(self._marks)
             if offer is not None and offer.at != self._host.name:
                 try:
                     await asyncio.to_thread(follow, self._cluster, self._host, self._layout, offer)
                 except (OvenbirdError, OSError, ValueError) as error:
-                    self._tell(error)
+                    self._report_error(error)
                 else:
-                    _log.warning(KEYS_TAKEN, extra={"of": offer.at})
+                    _log.warning(KEYS_RECEIVED, extra={"of": offer.at})
                     return
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
-    def _tell(self, error: Exception) -> None:
+    def _report_error(self, error: Exception) -> None:
         told = f"{error.message}; {error.hint}" if isinstance(error, OvenbirdError) and error.hint else str(error)
         if self.report is None or self.report.trouble != told:
-            _log.error(KEYS_NOT_TAKEN, extra={"error": told})
+            _log.error(KEYS_NOT_RECEIVED, extra={"error": told})
             self.report = CertificateReport(host=self._host.name, trouble=told)
             self._news.set()

@@ -9,29 +9,29 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ovenbird import __version__
-from ovenbird.central.backup_tier import BackupTier, Server
+from ovenbird.central.backup_tier import ActiveBackupTier, Server
 from ovenbird.central.member import Member
 from ovenbird.central.tier import CentralTier
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.switch import root_row
-from ovenbird.host.gateway.fitness import Fitness
+from ovenbird.host.gateway.fitness import GatewayHealthChecks
 from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
-from ovenbird.host.gateway.strain import Strain
+from ovenbird.host.gateway.strain import CpuPressureMonitor
 from ovenbird.model.cluster import Database
 from ovenbird.model.facts import (
+    AnnouncementsReport,
     BfdReport,
     DaemonReport,
-    FitnessReport,
+    GatewayHealthReport,
     HostFacts,
     MemberReport,
     NorthdState,
-    OutsideReport,
     PackagesReport,
     parse_northd,
 )
 from ovenbird.model.lenient_json import NOT_KNOWN
-from ovenbird.model.strain_facts import StrainReport
+from ovenbird.model.strain_facts import CpuPressureReport
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec, Running
@@ -47,11 +47,11 @@ _known_versions: dict[Path, tuple[Running, str]] = {}
 
 
 async def gather_facts(
-    tier: CentralTier | BackupTier | None,
+    tier: CentralTier | ActiveBackupTier | None,
     chassis: Chassis | None,
-    fitness: Fitness | None = None,
+    fitness: GatewayHealthChecks | None = None,
     southbound: Southbound | None = None,
-    strain: Strain | None = None,
+    strain: CpuPressureMonitor | None = None,
     outside: NextHopConfirmation | None = None,
     bird: Bird | None = None,
     *,
@@ -63,11 +63,11 @@ async def gather_facts(
     if tier is not None:
         northd = [tier.northd.spec] if tier.northd_is_wanted else []
         specs += [member.spec for member in tier.members.values()] + northd
-        members = {database.short: await _database(member) for database, member in tier.members.items()}
-        if isinstance(tier, BackupTier):
+        members = {database.short: await _member_report(member) for database, member in tier.members.items()}
+        if isinstance(tier, ActiveBackupTier):
             late = {database.short: behind_s for database, behind_s in tier.lag.behind_s.items()}
             members = {name: replace(one, behind_s=late.get(name)) for name, one in members.items()}
-        state = await _northd(tier.northd.spec) if northd else NorthdState.STANDBY
+        state = await _northd_state(tier.northd.spec) if northd else NorthdState.STANDBY
         facts = replace(facts, databases=members, northd=state, disks=tier.disks.troubles())
         facts = replace(facts, reads_schema=packaged_version(Database.OVENBIRD))
         answered |= {member.spec.name for db, member in tier.members.items() if members[db.short].term is not None}
@@ -76,12 +76,12 @@ async def gather_facts(
     if chassis is not None:
         specs += chassis.specs
         hangs = fitness is not None and fitness.hangs
-        controller = NOT_KNOWN if hangs else await _controller(chassis.controller_spec)
+        controller = NOT_KNOWN if hangs else await _connection_status(chassis.controller_spec)
         if controller != NOT_KNOWN:
             answered.add(chassis.controller_spec.name)
-        facts = replace(facts, controller=controller, bfd=_bfd(chassis), datapath=chassis.datapath.value)
+        facts = replace(facts, controller=controller, bfd=_bfd_reports(chassis), datapath=chassis.datapath.value)
     specs += southbound.specs if southbound is not None else ()
-    answers = await asyncio.gather(*(_daemon(spec, answered=spec.name in answered) for spec in specs))
+    answers = await asyncio.gather(*(_daemon_report(spec, answered=spec.name in answered) for spec in specs))
     daemons = {spec.name: answer for spec, (answer, _) in zip(specs, answers, strict=True)}
     return replace(
         facts,
@@ -95,13 +95,13 @@ async def gather_facts(
         held=chassis.held if chassis is not None else False,  # after the pids: a new ovs-vswitchd is told with its hold
         southbound=southbound.report() if southbound is not None else None,
         bgp=bird.report() if bird is not None else (),
-        fitness=fitness.report() if fitness is not None else FitnessReport(),
-        outside=outside.report() if outside is not None else OutsideReport(),
-        strain=strain.report() if strain is not None else StrainReport(),
+        fitness=fitness.report() if fitness is not None else GatewayHealthReport(),
+        outside=outside.report() if outside is not None else AnnouncementsReport(),
+        strain=strain.report() if strain is not None else CpuPressureReport(),
     )
 
 
-async def _daemon(spec: DaemonSpec, *, answered: bool) -> tuple[DaemonReport, str]:
+async def _daemon_report(spec: DaemonSpec, *, answered: bool) -> tuple[DaemonReport, str]:
     """Return the daemon and its version.
 
     One that has `answered` another question just now is asked for its version only once.
@@ -113,7 +113,7 @@ async def _daemon(spec: DaemonSpec, *, answered: bool) -> tuple[DaemonReport, st
     if answered and known is not None and known[0] == running:
         return DaemonReport(pid=running.pid, alive=True), known[1]
     try:
-        version = await daemon.ask(spec, "version")
+        version = await daemon.appctl(spec, "version")
     except (OvsdbError, OSError):
         return DaemonReport(pid=running.pid), ""
     found = _VERSION.search(version)
@@ -130,7 +130,7 @@ def _versions(specs: list[DaemonSpec], versions: list[str]) -> dict[str, str]:
     return found
 
 
-async def _database(member: Member | Server) -> MemberReport:
+async def _member_report(member: Member | Server) -> MemberReport:
     try:
         status = await member.status()
     except (OvsdbError, OSError):
@@ -138,22 +138,22 @@ async def _database(member: Member | Server) -> MemberReport:
     return member.report(status)
 
 
-async def _northd(spec: DaemonSpec) -> NorthdState:
+async def _northd_state(spec: DaemonSpec) -> NorthdState:
     try:
-        return parse_northd(await daemon.ask(spec, "status"))
+        return parse_northd(await daemon.appctl(spec, "status"))
     except (OvsdbError, OSError):
         return NorthdState.UNKNOWN
 
 
-async def _controller(spec: DaemonSpec) -> str:
+async def _connection_status(spec: DaemonSpec) -> str:
     """Return connected, not connected or unknown (ovn-controller(8), `connection-status`)."""
     try:
-        return (await daemon.ask(spec, "connection-status")).strip()
+        return (await daemon.appctl(spec, "connection-status")).strip()
     except (OvsdbError, OSError):
         return NOT_KNOWN
 
 
-def _bfd(chassis: Chassis) -> tuple[BfdReport, ...]:
+def _bfd_reports(chassis: Chassis) -> tuple[BfdReport, ...]:
     """Return the state of each tunnel with BFD, by the chassis at its other end."""
     replica = chassis.replica
     if replica is None or root_row(replica) is None:

@@ -18,9 +18,9 @@ from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.gateway.announcer import Announcer
 from ovenbird.host.gateway.bridge_rules import BridgeRules
-from ovenbird.host.gateway.fitness import Fitness
-from ovenbird.host.gateway.isolation import Isolated
-from ovenbird.host.gateway.left_behind import LeftBehind
+from ovenbird.host.gateway.fitness import GatewayHealthChecks
+from ovenbird.host.gateway.isolation import IsolationGuard
+from ovenbird.host.gateway.left_behind import StaleFlows
 from ovenbird.host.gateway.move_pause import MovePause
 from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
 from ovenbird.host.gateway.recompute import Recompute
@@ -33,26 +33,26 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class GatewayParts:
+class GatewayTasks:
     """What to run, by name, and whom to ask what the outside knows and what is carried."""
 
-    parts: dict[str, Callable[[], Awaitable[None]]]
-    outside: NextHopConfirmation
-    carried: Callable[[], int]
+    tasks: dict[str, Callable[[], Awaitable[None]]]
+    next_hops: NextHopConfirmation
+    active_ports: Callable[[], int]
     """How many routers' ports this gateway carries, or still forwards for."""
     addresses: Section
 
 
-def gateway_parts(
+def gateway_tasks(
     cluster: Cluster,
     host: Host,
     layout: Layout,
     chassis: Chassis,
     southbound: Southbound,
-    fitness: Fitness,
+    fitness: GatewayHealthChecks,
     client: Client,
     bird: Bird | None,
-) -> GatewayParts:
+) -> GatewayTasks:
     """Return what announces what this gateway carries, hands it over without a gap, and sees that it lets go."""
     gateways = [each.name for each in cluster.hosts if Role.GATEWAY in each.roles]
     rows = SouthboundRows(cluster)
@@ -68,15 +68,15 @@ def gateway_parts(
         return is_ours() and not early and chassis.held is not True
 
     announcer = Announcer(host, chassis, layout, rows, is_ours, lambda: moves.senders_wait, outside, rules)
-    left_behind = LeftBehind(host.name, rows, announcer, lambda: not fitness.controller_is_bad)
-    isolated = Isolated(host, chassis, southbound, announcer, rules, gateways, left_behind)
+    left_behind = StaleFlows(host.name, rows, announcer, lambda: not fitness.controller_is_bad)
+    isolated = IsolationGuard(host, chassis, southbound, announcer, rules, gateways, left_behind)
     parts: dict[str, Callable[[], Awaitable[None]]] = {}
     routed = None
     if host.bgp is not None and bird is not None:
         from ovenbird.host.gateway.routed import Routed
 
         whom = (host.bgp, cluster, chassis, layout, client)
-        routed = Routed(*whom, may_add=may_add, is_silent=lambda: isolated.is_silent)
+        routed = Routed(*whom, may_add=may_add, is_silent=lambda: isolated.is_blocked)
         parts |= {"routed": routed.run, "bird": bird.run}
     parts |= {
         "southbound-rows": rows.run,
@@ -85,5 +85,5 @@ def gateway_parts(
         "recompute": Recompute(host.name, chassis, rows, announcer).run,
         "handover": partial(moves.run, announcer),
     }
-    addresses = address_section(host, chassis, client, announcer, lambda: is_ours() and not isolated.is_silent)
-    return GatewayParts(parts, outside, lambda: len(rows.claimed_by(host.name)) + moves.holding, addresses)
+    addresses = address_section(host, chassis, client, announcer, lambda: is_ours() and not isolated.is_blocked)
+    return GatewayTasks(parts, outside, lambda: len(rows.claimed_by(host.name)) + moves.holding, addresses)

@@ -12,7 +12,7 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.link import possible_uplinks, watch_links
 from ovenbird.host.chassis.switch_checks import SwitchChecks
 from ovenbird.host.chassis.uplinks import in_other_bridges
-from ovenbird.host.workload.upstream import Upstream
+from ovenbird.host.workload.upstream import UpstreamProber
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.layout import Layout
@@ -22,7 +22,7 @@ from ovenbird.plan.host.evidence import Grace, missing_evidence
 from ovenbird.process.task_health import task_health
 
 
-def health_parts(host: Host, layout: Layout, chassis: Chassis | None, client: Client, news: asyncio.Event) -> Section:
+def health_section(host: Host, layout: Layout, chassis: Chassis | None, client: Client, news: asyncio.Event) -> Section:
     """Return the tasks, and what they report. This section comes last: it judges the others."""
     # An interface that a script has just created is reported before that script's `apply` names it.
     parts: dict[str, Callable[[], Awaitable[None]]] = {"links": lambda: watch_links(news)}
@@ -31,7 +31,7 @@ def health_parts(host: Host, layout: Layout, chassis: Chassis | None, client: Cl
         checks = SwitchChecks(host, chassis, layout)
         parts["switch-checks"] = checks.run
         if host.uplinks and Role.GATEWAY not in host.roles:
-            upstream = Upstream(host, chassis, client)
+            upstream = UpstreamProber(host, chassis, client)
             parts["upstream"] = upstream.run
 
     def add_facts(facts: HostFacts) -> HostFacts:

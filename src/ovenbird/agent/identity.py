@@ -74,7 +74,7 @@ def is_local(address: str) -> bool:
     return True
 
 
-def source_to(address: str) -> str:
+def source_address_to(address: str) -> str:
     """Return the address from which this host would send to another one; "" when it has no way there."""
     with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as asked:
         try:

@@ -18,13 +18,13 @@ from enum import Enum
 from typing import TYPE_CHECKING
 
 from ovenbird.agent.identity import check_address, is_local
-from ovenbird.agent.parts import keep_part
+from ovenbird.agent.parts import supervise_task
 from ovenbird.agent.shutdown import Shutdown
-from ovenbird.central.backup_tier import BackupTier
+from ovenbird.central.backup_tier import ActiveBackupTier
 from ovenbird.central.backups import Backups
-from ovenbird.central.conversion import convert, is_due
-from ovenbird.central.northd import end_hung
-from ovenbird.central.retiring import retiring
+from ovenbird.central.conversion import convert, needs_conversion
+from ovenbird.central.northd import kill_hung_northd
+from ovenbird.central.retiring import retirement_tasks
 from ovenbird.central.tier import CentralTier
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
@@ -38,33 +38,33 @@ from ovenbird.process import precedence
 from ovenbird.process.keys import tls_of
 
 if TYPE_CHECKING:
-    from ovenbird.agent.access import OwnAccess
-    from ovenbird.agent.certificate import OwnCertificate
-    from ovenbird.agent.encryption import Encryption
+    from ovenbird.agent.access import AccessMigration
+    from ovenbird.agent.certificate import CertificateRenewer
+    from ovenbird.agent.encryption import TlsEnrollment
     from ovenbird.agent.sections import Section
     from ovenbird.controller.service import ControllerService
     from ovenbird.host.gateway.bird import Bird
-    from ovenbird.host.gateway.fitness import Fitness
+    from ovenbird.host.gateway.fitness import GatewayHealthChecks
     from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
-    from ovenbird.host.gateway.strain import Strain
+    from ovenbird.host.gateway.strain import CpuPressureMonitor
     from ovenbird.model.facts import HostFacts
 
 AGENT_STARTED = "agent.started"
 AGENT_STOPPED = "agent.stopped"
 HOST_WITHOUT_ADDRESS = "host.without_address"
 ADDRESS_POLL_S = 2.0
-STOP_PATIENCE_S = 1.5
+STOP_TIMEOUT_S = 1.5
 """After SIGTERM the parts get this long to end; then the process leaves anyway."""
 
 _log = logging.getLogger(__name__)
 
 
-class Ending(Enum):
+class ExitReason(Enum):
     """Why an agent has ended."""
 
-    ASKED = "asked to"
-    CHANGED = "the cluster's description has changed"
-    LET_GO = "the host is no part of the cluster any more"
+    REQUESTED = "asked to"
+    CONFIG_CHANGED = "the cluster's description has changed"
+    HOST_REMOVED = "the host is no part of the cluster any more"
 
 
 class Agent:
@@ -75,22 +75,22 @@ class Agent:
         self._host = host
         self._layout = layout or Layout()
         self._tasks: list[asyncio.Task[None]] = []
-        self.tier: CentralTier | BackupTier | None = None
+        self.tier: CentralTier | ActiveBackupTier | None = None
         self._marks: dict[str, str] = {}
         """What the whole cluster is told."""
         self.chassis: Chassis | None = None
         self.southbound: Southbound | None = None
         self._service: ControllerService | None = None
-        self.access: OwnAccess | None = None
-        self.encryption: Encryption | None = None
+        self.access: AccessMigration | None = None
+        self.encryption: TlsEnrollment | None = None
 
-    async def run(self) -> Ending:
+    async def run(self) -> ExitReason:
         """Run until SIGTERM or SIGINT, or until another description of the cluster is in force.
 
         Raises `Refused` when this host is not what the description says.
         """
         began = time.monotonic()
-        precedence.give(os.getpid(), precedence.AGENT)
+        precedence.set_session_niceness(os.getpid(), precedence.AGENT)
         ended = asyncio.Event()
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -100,17 +100,17 @@ class Agent:
         except Refused as error:
             if not self._cluster.declared:
                 raise
-            return await self._without_address(error, ended)
+            return await self._wait_for_address(error, ended)
         # Whatever may be refused comes before anything is started.
         chassis = await Chassis.prepare(self._cluster, self._host, self._layout) if self._host.is_chassis else None
         if self._host.is_central:
-            make = BackupTier if self._cluster.has_backups else CentralTier
+            make = ActiveBackupTier if self._cluster.is_active_backup else CentralTier
             tier = make(self._cluster, self._host, self._layout)
             tier.port_filter.marks = self._marks
             await tier.port_filter.close()
             self._add_central(tier)
         else:
-            for name, end in retiring(self._cluster, self._host, self._layout).items():
+            for name, end in retirement_tasks(self._cluster, self._host, self._layout).items():
                 self._add(name, end)
         if chassis is not None:
             self._add_chassis(chassis)
@@ -122,67 +122,69 @@ class Agent:
             try:
                 # Slow imports, beside the daemons' start and not before it.
                 await asyncio.to_thread(
-                    _import_late_parts, central=self._host.is_central, encrypted=bool(self._cluster.tls)
+                    _import_slow_modules, central=self._host.is_central, encrypted=bool(self._cluster.tls)
                 )
                 if self._host.bgp is None and (self._layout.bird_run / "bird.pid").exists():
-                    await self._end_bird()
+                    await self._stop_bird()
                 self._add_reporting(client)
                 if self.tier is not None:
                     self._add("controller", self._run_controller)
-                return await self._last(ended, client)
+                return await self._wait_for_exit(ended, client)
             finally:
                 await self._stop()
 
-    async def _without_address(self, why: Refused, ended: asyncio.Event) -> Ending:
+    async def _wait_for_address(self, why: Refused, ended: asyncio.Event) -> ExitReason:
         """Start nothing until this host has the address that is declared of it, or another one is declared."""
         hint = f"its new address is declared on another central host: `ovenbird apply` of Host/{self._host.name}"
         _log.error(HOST_WITHOUT_ADDRESS, extra={"error": str(why), "hint": hint})
         remotes, tls = self._cluster.remotes(Database.OVENBIRD), tls_of(self._cluster)
         async with Client(Database.OVENBIRD.value, remotes, tls=tls) as client:
-            last = asyncio.create_task(self._last(ended, client))
+            last = asyncio.create_task(self._wait_for_exit(ended, client))
             while not last.done() and not is_local(self._host.address):
                 await asyncio.wait((last,), timeout=ADDRESS_POLL_S)
             if last.done():
                 return last.result()
             last.cancel()
-            return Ending.CHANGED
+            return ExitReason.CONFIG_CHANGED
 
-    async def _last(self, ended: asyncio.Event, client: Client) -> Ending:
+    async def _wait_for_exit(self, ended: asyncio.Event, client: Client) -> ExitReason:
         """Return when this agent is to end, with the reason."""
         told = asyncio.create_task(ended.wait())
         if not self._cluster.declared:
-            changed = [asyncio.create_task(keep_part("encryption", self.encryption.run))] if self.encryption else []
+            changed = (
+                [asyncio.create_task(supervise_task("encryption", self.encryption.run))] if self.encryption else []
+            )
             await asyncio.wait((told, *changed), return_when=asyncio.FIRST_COMPLETED)
             for each in (told, *changed):
                 each.cancel()
-            return Ending.ASKED if ended.is_set() else Ending.CHANGED
-        from ovenbird.agent.description import Description
+            return ExitReason.REQUESTED if ended.is_set() else ExitReason.CONFIG_CHANGED
+        from ovenbird.agent.description import ConfigWatcher
 
-        following = Description(self._cluster, self._host.name, client, self._layout)
-        changed = [asyncio.create_task(keep_part("description", following.run))]
+        following = ConfigWatcher(self._cluster, self._host.name, client, self._layout)
+        changed = [asyncio.create_task(supervise_task("description", following.run))]
         if self.access is not None:
-            changed.append(asyncio.create_task(keep_part("access", self.access.run)))
+            changed.append(asyncio.create_task(supervise_task("access", self.access.run)))
         await asyncio.wait((told, *changed), return_when=asyncio.FIRST_COMPLETED)
         for each in (told, *changed):
             each.cancel()
         if ended.is_set():
-            return Ending.ASKED
-        return Ending.CHANGED if following.has_host else Ending.LET_GO
+            return ExitReason.REQUESTED
+        return ExitReason.CONFIG_CHANGED if following.has_host else ExitReason.HOST_REMOVED
 
     def _add(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
-        self._tasks.append(asyncio.create_task(keep_part(name, run), name=name))
+        self._tasks.append(asyncio.create_task(supervise_task(name, run), name=name))
 
-    def _add_central(self, tier: CentralTier | BackupTier) -> None:
+    def _add_central(self, tier: CentralTier | ActiveBackupTier) -> None:
         self.tier = tier
         if self._cluster.declared and self._cluster.tls:
             self._add("port-filter", tier.port_filter.run)
         parts = {f"database-{database.short}": member.run for database, member in tier.members.items()}
-        if self._cluster.has_backups:
+        if self._cluster.is_active_backup:
             parts["pacemaker"] = self._set_up_pacemaker
         parts |= {"northd": tier.run_northd, "upkeep": tier.run_upkeep}
-        parts["northd-hangs"] = lambda: end_hung(tier.northd.spec)
+        parts["northd-hangs"] = lambda: kill_hung_northd(tier.northd.spec)
         parts["backups"] = Backups(self._cluster.name, self._host.name, self._layout).run
-        if self._cluster.declared and is_due(self._cluster, self._layout):
+        if self._cluster.declared and needs_conversion(self._cluster, self._layout):
             self._add("databases", lambda: self._run_converted(parts))
             return
         for name, run in parts.items():
@@ -193,7 +195,7 @@ class Agent:
         await convert(self._cluster, self._host, self._layout)
         async with asyncio.TaskGroup() as group:
             for name, run in parts.items():
-                group.create_task(keep_part(name, run), name=name)
+                group.create_task(supervise_task(name, run), name=name)
 
     async def _set_up_pacemaker(self) -> None:
         from ovenbird.agent.pacemaker import set_up
@@ -224,26 +226,26 @@ class Agent:
     async def _run_controller(self) -> None:
         """Stand for election as controller and serve the API, whichever of the centrals wins."""
         from ovenbird.api.hosts.worker import Worker
-        from ovenbird.api.server import load_calls, serve, serve_door
+        from ovenbird.api.server import load_calls, serve, serve_network
         from ovenbird.controller.service import ControllerService
 
-        async with ControllerService(self._cluster, self._host.name, is_in_place=self._is_in_place) as service:
+        async with ControllerService(self._cluster, self._host.name, is_in_place=self._may_lead) as service:
             self._service = service
             socket, layout = self._layout.api_socket, self._layout
             calls = await load_calls(service, layout)
             async with asyncio.TaskGroup() as group:
-                group.create_task(keep_part("api", lambda: serve(service, socket_path=socket, calls=calls)))
-                group.create_task(keep_part("door", lambda: serve_door(service, self._host, layout, calls)))
-                group.create_task(keep_part("planned-work", Worker(service, self._layout).run))
+                group.create_task(supervise_task("api", lambda: serve(service, socket_path=socket, calls=calls)))
+                group.create_task(supervise_task("door", lambda: serve_network(service, self._host, layout, calls)))
+                group.create_task(supervise_task("planned-work", Worker(service, self._layout).run))
 
-    def _is_in_place(self) -> bool:
+    def _may_lead(self) -> bool:
         """Whether this host's controller may act: the one beside the active databases, where one host has them."""
-        return not self._cluster.has_backups or self._layout.databases_active.exists()
+        return not self._cluster.is_active_backup or self._layout.databases_active.exists()
 
     def _add_reporting(self, client: Client) -> None:
         from ovenbird.agent.facts import gather_facts
-        from ovenbird.agent.health_parts import health_parts
-        from ovenbird.agent.orders import Orders
+        from ovenbird.agent.health_parts import health_section
+        from ovenbird.agent.orders import ClusterRequests
         from ovenbird.agent.repairs import repairs
         from ovenbird.agent.reporter import REPORTER, Reporter
 
@@ -251,48 +253,48 @@ class Agent:
         news = self.chassis.news if self.chassis else asyncio.Event()
         shutdown = Shutdown(self._layout, self.tier, news)
         bird = self._bird()
-        fitness = self._add_fitness(client, bird)
+        fitness = self._add_gateway_health(client, bird)
         sections = self._add_sections(client)
-        outside = self._add_gateway_parts(fitness, client, bird, shutdown, sections) if fitness is not None else None
+        outside = self._add_gateway_tasks(fitness, client, bird, shutdown, sections) if fitness is not None else None
         if fitness is None and self.chassis is not None:
             from ovenbird.host.gateway.move_pause import MovePause
 
             self._add("handover", MovePause(self._host, self.chassis, client).run)
-        strain = self._add_strain()
+        strain = self._add_cpu_pressure()
         certificate = self._add_certificate(client, news)
-        if self._cluster.names_hosts:
-            from ovenbird.agent.access import OwnAccess
+        if self._cluster.has_host_identities:
+            from ovenbird.agent.access import AccessMigration
 
-            self.access = OwnAccess(self._cluster, self._host, self._marks, self._layout, news)
+            self.access = AccessMigration(self._cluster, self._host, self._marks, self._layout, news)
 
-        orders = Orders(self._host.name, self.chassis, self._layout, client, self._marks, news)
+        orders = ClusterRequests(self._host.name, self.chassis, self._layout, client, self._marks, news)
         self._add("orders", orders.run)
-        own_health = self._add_section(health_parts(self._host, self._layout, self.chassis, client, news))
+        own_health = self._add_section(health_section(self._host, self._layout, self.chassis, client, news))
 
         async def look() -> HostFacts:
             whom = (self.tier, self.chassis, fitness, self.southbound, strain, outside, bird)
-            facts = await gather_facts(*whom, leaving=shutdown.is_near)
+            facts = await gather_facts(*whom, leaving=shutdown.is_pending)
             if self.access is not None and isinstance(self.tier, CentralTier):
                 facts = replace(facts, access=self.access.report(self.tier.open_to_all))
-            facts = orders.answered(facts)
+            facts = orders.add_responses(facts)
             for section in sections:
                 facts = section.add_facts(facts)
-            acting = self._service.told() if self._service and self._service.leadership.is_leader else None
+            acting = self._service.active_report() if self._service and self._service.leadership.is_leader else None
             facts = replace(facts, acting=acting, certificate=certificate.report, repairs=repairs.latest())
             return own_health.add_facts(facts)
 
         reporter = Reporter(self._host, client, look, news=news)
         self._add(REPORTER, reporter.run)
         self._add("shutdown", shutdown.run)
-        self._add_monitored(client, reporter.latest)
+        self._add_metrics_server(client, reporter.latest)
 
-    def _add_monitored(self, client: Client, facts: Callable[[], HostFacts]) -> None:
+    def _add_metrics_server(self, client: Client, facts: Callable[[], HostFacts]) -> None:
         """Answer monitors, where no API does."""
         if self._host.is_central:
             return
-        from ovenbird.agent.monitored import Monitored
+        from ovenbird.agent.monitored import MetricsServer
 
-        monitored = Monitored(self._cluster, self._host, self._layout, client, facts)
+        monitored = MetricsServer(self._cluster, self._host, self._layout, client, facts)
         self._add("metrics", monitored.run_socket)
         if self._cluster.tls:
             self._add("monitors", monitored.run_port)
@@ -301,44 +303,44 @@ class Agent:
         """Look after this chassis' workloads and tunnels."""
         if self.chassis is None:
             return []
-        from ovenbird.agent.tunnel_parts import tunnel_parts
-        from ovenbird.agent.workload_parts import workload_parts
+        from ovenbird.agent.tunnel_parts import tunnel_section
+        from ovenbird.agent.workload_parts import workload_section
 
         given = (self._cluster, self._host, self._layout, self.chassis, client)
-        return [self._add_section(make(*given)) for make in (workload_parts, tunnel_parts)]
+        return [self._add_section(make(*given)) for make in (workload_section, tunnel_section)]
 
     def _add_section(self, section: Section) -> Section:
-        for name, run in section.parts.items():
+        for name, run in section.tasks.items():
             self._add(name, run)
         return section
 
-    def _add_certificate(self, client: Client, news: asyncio.Event) -> OwnCertificate | Encryption:
+    def _add_certificate(self, client: Client, news: asyncio.Event) -> CertificateRenewer | TlsEnrollment:
         """Look after this host's certificate; where the databases speak plain TCP, wait for one."""
         if not self._cluster.tls:
-            from ovenbird.agent.encryption import Encryption
+            from ovenbird.agent.encryption import TlsEnrollment
 
-            self.encryption = Encryption(self._cluster, self._host, self._marks, news, self._layout)
+            self.encryption = TlsEnrollment(self._cluster, self._host, self._marks, news, self._layout)
             return self.encryption
-        from ovenbird.agent.certificate import OwnCertificate
+        from ovenbird.agent.certificate import CertificateRenewer
 
-        certificate = OwnCertificate(self._cluster, self._host, self._marks, news, self._layout)
+        certificate = CertificateRenewer(self._cluster, self._host, self._marks, news, self._layout)
         self._add("certificate", certificate.run)
         return certificate
 
-    def _add_strain(self) -> Strain | None:
+    def _add_cpu_pressure(self) -> CpuPressureMonitor | None:
         """Measure how busy the host is, where BFD depends on it."""
         if self.chassis is None:
             return None
-        from ovenbird.host.gateway.strain import Strain
+        from ovenbird.host.gateway.strain import CpuPressureMonitor
 
-        strain = Strain(self.chassis)
+        strain = CpuPressureMonitor(self.chassis)
         self._add("strain", strain.run)
         return strain
 
-    async def _end_bird(self) -> None:
-        from ovenbird.host.gateway.bird import end_leftover
+    async def _stop_bird(self) -> None:
+        from ovenbird.host.gateway.bird import stop_leftover
 
-        await end_leftover(self._layout)
+        await stop_leftover(self._layout)
 
     def _bird(self) -> Bird | None:
         """Return BIRD, on gateways that route."""
@@ -348,43 +350,48 @@ class Agent:
 
         return Bird(self._cluster, self._host, self._host.bgp, self._layout)
 
-    def _add_fitness(self, client: Client, bird: Bird | None) -> Fitness | None:
+    def _add_gateway_health(self, client: Client, bird: Bird | None) -> GatewayHealthChecks | None:
         """Measure what BFD cannot see, on hosts that may carry routers."""
         if self.chassis is None or Role.GATEWAY not in self._host.roles:
             return None
-        from ovenbird.host.gateway.fitness import Fitness
+        from ovenbird.host.gateway.fitness import GatewayHealthChecks
 
-        fitness = Fitness(self._host, self.chassis, client, bird)
+        fitness = GatewayHealthChecks(self._host, self.chassis, client, bird)
         self._add("fitness", fitness.run)
         return fitness
 
-    def _add_gateway_parts(
-        self, fitness: Fitness, client: Client, bird: Bird | None, shutdown: Shutdown, sections: list[Section]
+    def _add_gateway_tasks(
+        self,
+        fitness: GatewayHealthChecks,
+        client: Client,
+        bird: Bird | None,
+        shutdown: Shutdown,
+        sections: list[Section],
     ) -> NextHopConfirmation:
         """Announce what this gateway carries, hand it over without a gap, and let go of what it should not carry."""
-        from ovenbird.agent.gateway_parts import gateway_parts
+        from ovenbird.agent.gateway_parts import gateway_tasks
 
         assert self.chassis is not None
         assert self.southbound is not None
         whom = (self.chassis, self.southbound, fitness, client, bird)
-        found = gateway_parts(self._cluster, self._host, self._layout, *whom)
-        for name, run in found.parts.items():
+        found = gateway_tasks(self._cluster, self._host, self._layout, *whom)
+        for name, run in found.tasks.items():
             self._add(name, run)
         sections.append(self._add_section(found.addresses))
-        shutdown.carried = found.carried
-        return found.outside
+        shutdown.active_ports = found.active_ports
+        return found.next_hops
 
     async def _stop(self) -> None:
         for task in self._tasks:
             task.cancel()
         if self._tasks:
-            _, stuck = await asyncio.wait(self._tasks, timeout=STOP_PATIENCE_S)
+            _, stuck = await asyncio.wait(self._tasks, timeout=STOP_TIMEOUT_S)
             for task in stuck:
                 _log.warning("part.stuck", extra={"part": task.get_name()})
         _log.info(AGENT_STOPPED)
 
 
-def _import_late_parts(*, central: bool, encrypted: bool) -> None:
+def _import_slow_modules(*, central: bool, encrypted: bool) -> None:
     names = ["ovenbird.agent.facts", "ovenbird.agent.reporter"]
     names += [f"ovenbird.agent.{each}_parts" for each in ("workload", "tunnel", "health")]
     if encrypted:

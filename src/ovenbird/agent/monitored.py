@@ -11,19 +11,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ovenbird.api.server import listen, remove, serve_tls, server_context
-from ovenbird.model.cluster import DOOR_PORT, Cluster, Database, Host
+from ovenbird.model.cluster import JOIN_PORT, Cluster, Database, Host
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
 
 if TYPE_CHECKING:
-    from ovenbird.api.metrics import ChassisSeen
+    from ovenbird.api.metrics import ChassisCollector
 
 TOKEN_POLL_S = 2.0
 DISCONNECTED_S = 8.0
 
 
-class Monitored:
+class MetricsServer:
     """Two parts of such a host's agent."""
 
     def __init__(
@@ -42,20 +42,20 @@ class Monitored:
             if self._client.connected:
                 connected_s = time.monotonic()
             elif time.monotonic() - connected_s > DISCONNECTED_S:
-                await self._show_certificate()
+                await self._serve_handshakes()
             await asyncio.sleep(TOKEN_POLL_S)
         module = await asyncio.to_thread(importlib.import_module, "ovenbird.api.chassis_monitors")
-        app = module.chassis_app(self._look, self._layout.monitor_token)
+        app = module.chassis_app(self._collector, self._layout.monitor_token)
         await serve_tls(app, self._host.address, Path(self._cluster.tls))
 
-    async def _show_certificate(self) -> None:
+    async def _serve_handshakes(self) -> None:
         """While the databases cannot be reached, complete TLS handshakes and nothing else.
 
         That lets a central host see whether this host's certificate is the cause.
         """
         try:
             context = server_context(Path(self._cluster.tls))
-            server = await asyncio.start_server(_close, self._host.address, DOOR_PORT, ssl=context)
+            server = await asyncio.start_server(_close, self._host.address, JOIN_PORT, ssl=context)
         except OSError:  # unusable keys are logged by the task that renews them
             return
         async with server:
@@ -74,14 +74,14 @@ class Monitored:
     async def _write(self, _reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer):
             metrics = await asyncio.to_thread(importlib.import_module, "ovenbird.api.metrics")
-            writer.write(metrics.exposed(self._look()))
+            writer.write(metrics.exposed(self._collector()))
 
-    def _look(self) -> ChassisSeen:
-        from ovenbird.api.metrics import ChassisSeen  # noqa: PLC0415 - both were loaded in a thread
+    def _collector(self) -> ChassisCollector:
+        from ovenbird.api.metrics import ChassisCollector  # noqa: PLC0415 - both were loaded in a thread
         from ovenbird.api.own_host import read_expiry_s  # noqa: PLC0415
 
         facts = self._facts()
-        return ChassisSeen(
+        return ChassisCollector(
             cluster=self._cluster.name,
             name=self._host.name,
             facts=facts,

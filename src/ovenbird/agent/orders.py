@@ -9,17 +9,17 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.agent.log_sending import LogSending
+from ovenbird.agent.log_sending import LogSender
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.workload.counting import Counting
-from ovenbird.host.workload.echoing import Echoing
-from ovenbird.host.workload.obeying import Obeying
+from ovenbird.host.workload.counting import FlowCounter
+from ovenbird.host.workload.echoing import EchoSender
+from ovenbird.host.workload.obeying import RequestHandler
 from ovenbird.model import echoes, flow_counts, log_requests
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.layout import Layout
-from ovenbird.model.pause import pause_in
+from ovenbird.model.pause import current_pause
 from ovenbird.ovsdb import Client, Replica
-from ovenbird.process.hands_off import hands_off
+from ovenbird.process.hands_off import repair_pause
 
 PAUSED = "agent.paused"
 RESUMED = "agent.resumed"
@@ -27,7 +27,7 @@ RESUMED = "agent.resumed"
 _log = logging.getLogger(__name__)
 
 
-class Orders:
+class ClusterRequests:
     """What one host does of it."""
 
     def __init__(
@@ -42,11 +42,11 @@ class Orders:
         """Take in `marks`, which are kept as they are in the database; `news` is set when there is an answer."""
         self._client = client
         self._marks = marks
-        self._echoing = Echoing(node, chassis, layout) if chassis is not None else None
-        self._counting = Counting(chassis, layout) if chassis is not None else None
-        self._log_sending = LogSending(node, layout, news)
+        self._echoing = EchoSender(node, chassis, layout) if chassis is not None else None
+        self._counting = FlowCounter(chassis, layout) if chassis is not None else None
+        self._log_sending = LogSender(node, layout, news)
 
-    def answered(self, facts: HostFacts) -> HostFacts:
+    def add_responses(self, facts: HostFacts) -> HostFacts:
         """Return the facts with the answers to what the host was asked."""
         facts = replace(facts, logs=self._log_sending.report)
         if self._echoing is None or self._counting is None:
@@ -60,21 +60,23 @@ class Orders:
             flow_counts.MARK: self._counting,
             log_requests.MARK: self._log_sending,
         }
-        obeying: Mapping[str, Obeying[Any, Any]] = {mark: each for mark, each in wanted.items() if each is not None}
+        obeying: Mapping[str, RequestHandler[Any, Any]] = {
+            mark: each for mark, each in wanted.items() if each is not None
+        }
         async with Replica(self._client, {"Cluster": ("marks",)}) as replica:
             async for _ in replica.changes():
                 if not replica.has("Cluster", "marks"):
                     continue  # a database of an older version
                 self._marks.clear()
                 self._marks.update(next((row["marks"] for row in replica.table("Cluster").values()), {}))
-                _heed_pause(self._marks)
+                _apply_pause(self._marks)
                 for mark, each in obeying.items():
-                    await each.obey(self._marks.get(mark, ""))
+                    await each.handle(self._marks.get(mark, ""))
 
 
-def _heed_pause(marks: Mapping[str, str]) -> None:
-    pause = pause_in(marks, time.time())
+def _apply_pause(marks: Mapping[str, str]) -> None:
+    pause = current_pause(marks, time.time())
     until_s = pause.until_s if pause is not None else 0
-    if until_s != hands_off.until_s:
-        hands_off.until_s = until_s
+    if until_s != repair_pause.until_s:
+        repair_pause.until_s = until_s
         _log.warning(PAUSED if pause else RESUMED, extra={"until_s": until_s})

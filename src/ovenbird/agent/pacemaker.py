@@ -8,55 +8,57 @@ from pathlib import Path
 
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import Refused, Unavailable
-from ovenbird.pacemaker.cib import settle
-from ovenbird.pacemaker.host import CONF, bring, forget, is_others
-from ovenbird.pacemaker.look import look, own_addresses
-from ovenbird.pacemaker.shared import Shared, read_shared
-from ovenbird.pki.renewal import of_corosync
+from ovenbird.pacemaker.cib import apply_resources
+from ovenbird.pacemaker.host import CONF, configure_host, is_externally_managed, remove_node
+from ovenbird.pacemaker.look import own_addresses, query_pacemaker
+from ovenbird.pacemaker.shared import SharedSecrets, read_shared
+from ovenbird.pki.renewal import fetch_corosync_secrets
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.pacemaker.site import site_on
-from ovenbird.plan.pacemaker.theirs import check_theirs
+from ovenbird.plan.pacemaker.theirs import check_external_pacemaker
 from ovenbird.process.command import run
 
-STARTS_S = 30.0
+STARTUP_TIMEOUT_S = 30.0
 POLL_S = 0.5
 
 
 async def set_up(cluster: Cluster, host: Host) -> None:
     """Bring this host to what the description says; where it is so, nothing is done."""
     site = site_on(cluster, await own_addresses())
-    if is_others():
-        check_theirs(site, await _first_report(host), CONF.read_text("utf-8"))
-        await settle(site, alone=False)
+    if is_externally_managed():
+        check_external_pacemaker(site, await _first_report(host), CONF.read_text("utf-8"))
+        await apply_resources(site, alone=False)
         return
-    shared = read_shared() or await _given(cluster, host)
+    shared = read_shared() or await _fetch_shared(cluster, host)
     if shared is None:
         hint = f"`ovenbird host add {host.name}` on another central host, then `ovenbird join TOKEN` here"
         raise Refused("this host has no key of the others' Corosync", code="no_key", subject=host.name, hint=hint)
-    if site.asks_witness and shared.witness != site.witness:  # another central host has taken it in
-        shared = Shared.from_json(await asyncio.to_thread(of_corosync, cluster, host, Path(cluster.tls)))
+    if site.uses_witness and shared.witness != site.witness:  # another central host has taken it in
+        shared = SharedSecrets.from_json(
+            await asyncio.to_thread(fetch_corosync_secrets, cluster, host, Path(cluster.tls))
+        )
         if shared.witness != site.witness:
             raise Unavailable("no central host can prove itself to the witness yet", subject=site.witness)
-    await bring(site, shared)
-    await settle(site, alone=True)
+    await configure_host(site, shared)
+    await apply_resources(site, alone=True)
     for line in (await run("crm_node", "--list")).splitlines():
         if (name := line.split()[1]) not in site.hosts:
-            await forget(name)
+            await remove_node(name)
 
 
 async def _first_report(host: Host) -> PacemakerReport:
     """Return how a Pacemaker of others is, which at boot starts beside this agent. Raises `Unavailable`."""
-    deadline_s = time.monotonic() + STARTS_S
-    while (report := await look()) is None:
+    deadline_s = time.monotonic() + STARTUP_TIMEOUT_S
+    while (report := await query_pacemaker()) is None:
         if time.monotonic() > deadline_s:
             raise Unavailable("Pacemaker does not answer", subject=host.name, hint="`systemctl status pacemaker`")
         await asyncio.sleep(POLL_S)
     return report
 
 
-async def _given(cluster: Cluster, host: Host) -> Shared | None:
+async def _fetch_shared(cluster: Cluster, host: Host) -> SharedSecrets | None:
     """Return what the other central hosts share, for one that gets this role later than by joining."""
     if cluster.centrals == (host,):
         return None
-    told = await asyncio.to_thread(of_corosync, cluster, host, Path(cluster.tls))
-    return Shared.from_json(told) if told.get("key") else None
+    told = await asyncio.to_thread(fetch_corosync_secrets, cluster, host, Path(cluster.tls))
+    return SharedSecrets.from_json(told) if told.get("key") else None

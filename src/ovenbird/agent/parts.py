@@ -10,16 +10,16 @@ from collections.abc import Awaitable, Callable
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.process.task_health import causes_of, describe, task_health
 
-PART_FAILED = "part.failed"
-PART_ENDED = "part.ended"
+TASK_FAILED = "part.failed"
+TASK_ENDED = "part.ended"
 FIRST_DELAY_S = 0.2
-LONGEST_DELAY_S = 10.0
+MAX_DELAY_S = 10.0
 STABLE_S = 30.0
 
 _log = logging.getLogger(__name__)
 
 
-async def keep_part(name: str, run: Callable[[], Awaitable[None]]) -> None:
+async def supervise_task(name: str, run: Callable[[], Awaitable[None]]) -> None:
     """Run a task until it returns. After a failure it is restarted with a growing delay."""
     delay_s, logged = FIRST_DELAY_S, ""
     with task_health.supervising(name) as task:
@@ -33,12 +33,12 @@ async def keep_part(name: str, run: Callable[[], Awaitable[None]]) -> None:
                     logged = describe(error)
                     _log_failure(name, error)
             else:
-                _log.info(PART_ENDED, extra={"part": name})
+                _log.info(TASK_ENDED, extra={"part": name})
                 return
             if time.monotonic() - began > STABLE_S:
                 delay_s, logged = FIRST_DELAY_S, ""
             await asyncio.sleep(delay_s)
-            delay_s = min(LONGEST_DELAY_S, delay_s * 2)
+            delay_s = min(MAX_DELAY_S, delay_s * 2)
 
 
 def _log_failure(name: str, error: Exception) -> None:
@@ -46,4 +46,4 @@ def _log_failure(name: str, error: Exception) -> None:
     expected = all(isinstance(cause, OvenbirdError) for cause in causes)
     hints = [cause.hint for cause in causes if isinstance(cause, OvenbirdError) and cause.hint]
     fields = {"part": name, "error": describe(error), "hints": hints}
-    _log.error(PART_FAILED, extra=fields, exc_info=None if expected else error)
+    _log.error(TASK_FAILED, extra=fields, exc_info=None if expected else error)

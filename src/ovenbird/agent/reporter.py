@@ -23,14 +23,14 @@ from ovenbird.process.task_health import task_health
 REPORTER = "reporter"
 """Name of the task that runs it."""
 REPORT_FAILED = "report.failed"
-LOUD_REFUSALS = 10
+WARN_AFTER_REFUSALS = 10
 """A new cluster says only after a moment what hosts may write."""
 HEARTBEAT_S = 5.0
-LOOK_S = 1.0
-FIRST_LOOK_S = 0.25
+POLL_S = 1.0
+STARTUP_POLL_S = 0.25
 """While the host comes up much changes, and others wait for it."""
-EARLY_S = 30.0
-PAUSE_S = 0.1
+STARTUP_S = 30.0
+MIN_INTERVAL_S = 0.1
 """At least this from one look to the next: several things change at once, but what comes alone is told at once."""
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
@@ -51,7 +51,7 @@ class Reporter:
         """`look` gathers the facts; `news` is set by whoever knows that they changed."""
         self._host = host
         self._client = client
-        self._look = look
+        self._gather = look
         self._news = news or asyncio.Event()
         self._refusals = 0
         """In a row."""
@@ -70,7 +70,7 @@ class Reporter:
         await self._report_own_failure()
         while True:
             looked = time.monotonic()
-            seen = await self._look()
+            seen = await self._gather()
             self._latest, facts = (looked, seen), seen.to_text()
             now = time.monotonic()
             if self._client.connected and (facts != written or now - written_at >= HEARTBEAT_S):
@@ -79,11 +79,11 @@ class Reporter:
                     await self._write(facts)
                     written, written_at, self._refusals = facts, now, 0
                 except OvsdbError as error:
-                    self._tell(str(error), is_refused=isinstance(error, TransactionError))
+                    self._log_failure(str(error), is_refused=isinstance(error, TransactionError))
             with suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_S if now - began > EARLY_S else FIRST_LOOK_S):
+                async with asyncio.timeout(POLL_S if now - began > STARTUP_S else STARTUP_POLL_S):
                     await self._news.wait()
-                await asyncio.sleep(max(0.0, looked + PAUSE_S - time.monotonic()))
+                await asyncio.sleep(max(0.0, looked + MIN_INTERVAL_S - time.monotonic()))
             self._news.clear()
 
     async def _report_own_failure(self) -> None:
@@ -93,10 +93,10 @@ class Reporter:
             with suppress(OvsdbError):
                 await self._write(HostFacts(tasks=tasks, held=None).to_text())
 
-    def _tell(self, why: str, *, is_refused: bool) -> None:
+    def _log_failure(self, why: str, *, is_refused: bool) -> None:
         """Log why a report was not written; loudly once it seems that none will be, as with a wrong certificate."""
         self._refusals = self._refusals + 1 if is_refused else 0
-        level = logging.WARNING if self._refusals == LOUD_REFUSALS else logging.DEBUG
+        level = logging.WARNING if self._refusals == WARN_AFTER_REFUSALS else logging.DEBUG
         _log.log(level, REPORT_FAILED, extra={"host": self._host.name, "error": why})
 
     async def _write(self, facts: str) -> None:

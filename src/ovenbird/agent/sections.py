@@ -12,5 +12,5 @@ from ovenbird.model.facts import HostFacts
 class Section:
     """Tasks to run, by name, and a function that adds their results to the facts."""
 
-    parts: Mapping[str, Callable[[], Awaitable[None]]]
+    tasks: Mapping[str, Callable[[], Awaitable[None]]]
     add_facts: Callable[[HostFacts], HostFacts]

@@ -11,7 +11,7 @@ from pathlib import Path
 from ovenbird.model.errors import Refused
 
 
-def agent_runs(path: Path) -> bool:
+def is_agent_running(path: Path) -> bool:
     """Whether another process holds the lock. Never for the agent: who closes the file loses its lock."""
     try:
         with path.open("rb") as file:
@@ -25,7 +25,7 @@ def agent_runs(path: Path) -> bool:
 
 
 @contextmanager
-def only_agent(path: Path) -> Iterator[None]:
+def agent_lock(path: Path) -> Iterator[None]:
     """Hold the lock. Raises `Refused` naming the pid of the agent that holds it already."""
     path.parent.mkdir(parents=True, exist_ok=True)
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)

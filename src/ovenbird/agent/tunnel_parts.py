@@ -12,7 +12,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
 
 
-def tunnel_parts(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
+def tunnel_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
     """Return the tasks, and what they report."""
     probes = TunnelProbes(host, chassis, layout, cluster.underlay_mtu)
     return Section({"tunnel-probes": probes.run}, lambda facts: replace(facts, tunnels=probes.report()))

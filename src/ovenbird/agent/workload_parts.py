@@ -7,22 +7,22 @@ from dataclasses import replace
 from ovenbird.agent.sections import Section
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.workload.attachments import Attachments
-from ovenbird.host.workload.guests import Guests
+from ovenbird.host.workload.guests import GuestBinder
 from ovenbird.host.workload.next_hops import WorkloadHops
-from ovenbird.host.workload.stray_guests import StrayGuests
+from ovenbird.host.workload.stray_guests import UnboundGuests
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
 
 
-def workload_parts(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
+def workload_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
     """Return the tasks, and what they report."""
-    hops, strays = WorkloadHops(chassis, client, cluster.underlay_mtu), StrayGuests(chassis)
+    hops, strays = WorkloadHops(chassis, client, cluster.underlay_mtu), UnboundGuests(chassis)
     attachments = Attachments(cluster, host.name, chassis, client, layout)
     parts = {
         "attachments": attachments.run,
-        "guests": Guests(layout, client).run,
+        "guests": GuestBinder(layout, client).run,
         "workload-hops": hops.run,
         "stray-guests": strays.run,
     }

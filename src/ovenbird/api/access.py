@@ -13,9 +13,9 @@ from starlette.requests import Request
 
 from ovenbird.api import bodies
 from ovenbird.api.boundary import field, json_body
-from ovenbird.api.calls import Call, Right
+from ovenbird.api.calls import Call, Permission
 from ovenbird.controller.declared import access
-from ovenbird.controller.declared.journal import asker
+from ovenbird.controller.declared.journal import current_requester
 from ovenbird.controller.declared.records import AccessRecord
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.access import Role
@@ -23,78 +23,85 @@ from ovenbird.model.cluster import KEY_FILES, Cluster
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.explain import did_you_mean, name_hint
 from ovenbird.model.names import NAME_PATTERN
-from ovenbird.pki.authority import fingerprint, parts
-from ovenbird.pki.login import Login
-from ovenbird.pki.token import hidden, new_secret
+from ovenbird.pki.authority import fingerprint, pem_blocks
+from ovenbird.pki.login import LoginToken
+from ovenbird.pki.token import hash_secret, new_secret
 
 READ_S = 10.0
 READY_S = 4.0
 DAY_S = 24 * 3600
-GIVEN_S = 90 * DAY_S
-LONGEST_GIVEN_S = 366 * DAY_S
+DEFAULT_VALIDITY_S = 90 * DAY_S
+MAX_VALIDITY_S = 366 * DAY_S
 _NAME = re.compile(NAME_PATTERN)
 
 
-class Access:
+class AccessHandlers:
     """The handlers."""
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
         self._store = service.store
 
-    async def listed(self, _request: Request) -> Any:
+    async def list_users(self, _request: Request) -> Any:
         """List who has access."""
         await self._ready()
-        return {"access": [_told(each) for _, each in sorted(self._store.state.access.items())]}
+        return {"access": [_access_json(each) for _, each in sorted(self._store.state.access.items())]}
 
     async def add(self, request: Request) -> Any:
         """Give a person access; return the token, which nobody can be told again."""
         body = await json_body(request)
         name, role = field(body, "name", str), field(body, "role", str)
-        valid_s = field(body, "valid_s", int, default=GIVEN_S)
+        valid_s = field(body, "valid_s", int, default=DEFAULT_VALIDITY_S)
         if not _NAME.fullmatch(name):
             raise UserError(f"{name!r} is not a valid name", subject=name, hint=name_hint(name))
         if role not in {each.value for each in Role}:
             raise UserError(f"there is no role {role!r}", subject=name, hint=did_you_mean(role, Role))
-        if not 0 < valid_s <= LONGEST_GIVEN_S:
-            raise UserError(f"access is given for 1 to {LONGEST_GIVEN_S} seconds", subject=name)
-        trusted = _trusted(self._service.cluster)
+        if not 0 < valid_s <= MAX_VALIDITY_S:
+            raise UserError(f"access is given for 1 to {MAX_VALIDITY_S} seconds", subject=name)
+        trusted = _trusted_cas(self._service.cluster)
         await self._ready()
         secret, now_s = new_secret(), int(time.time())
-        given = AccessRecord(name=name, role=role, secret=hidden(secret), created_s=now_s, expires_s=now_s + valid_s)
-        await self._store.write(lambda: access.give(self._store.state, given))
-        login = Login(
+        given = AccessRecord(
+            name=name, role=role, secret=hash_secret(secret), created_s=now_s, expires_s=now_s + valid_s
+        )
+        await self._store.write(lambda: access.grant(self._store.state, given))
+        login = LoginToken(
             cluster=self._service.cluster.name,
             name=name,
-            doors=tuple(_doors(self._service.cluster)),
-            authorities=tuple(fingerprint(each) for each in parts(trusted)),
+            doors=tuple(_central_addresses(self._service.cluster)),
+            authorities=tuple(fingerprint(each) for each in pem_blocks(trusted)),
             secret=secret,
         )
-        return {**_told(given), "token": login.text()}
+        return {**_access_json(given), "token": login.text()}
 
     async def remove(self, request: Request) -> Any:
         """Take a person's access back."""
         await self._ready()
         name = request.path_params["name"]
-        await self._store.write(lambda: access.take_back(self._store.state, name))
+        await self._store.write(lambda: access.revoke(self._store.state, name))
         return {}
 
     async def context(self, _request: Request) -> Any:
         """Tell a person elsewhere what they may do, whom to ask and whom to trust."""
-        who = asker.get()
+        who = current_requester.get()
         person = self._store.state.access.get(who.name) if who is not None else None
         if person is None:
             raise Refused("only people with a token have a context", code="not_known", hint="see `ovenbird login`")
         cluster = self._service.cluster
-        told = {"cluster": cluster.name, **_told(person), "doors": _doors(cluster), "trusted": _trusted(cluster)}
-        return {**told, "mark": context_mark(cluster)}
+        told = {
+            "cluster": cluster.name,
+            **_access_json(person),
+            "doors": _central_addresses(cluster),
+            "trusted": _trusted_cas(cluster),
+        }
+        return {**told, "mark": context_digest(cluster)}
 
     async def _ready(self) -> None:
         await self._store.ready(READY_S)
-        check_able(self._service)
+        check_schema_supported(self._service)
 
 
-def check_able(service: ControllerService) -> None:
+def check_schema_supported(service: ControllerService) -> None:
     """Raise Refused where the database has no place for people and events."""
     if not service.store.keeps_access:
         raise Refused(
@@ -107,12 +114,12 @@ def check_able(service: ControllerService) -> None:
 
 def access_calls(service: ControllerService) -> list[Call]:
     """Return the calls about people."""
-    handlers = Access(service)
+    handlers = AccessHandlers(service)
     return [
-        Call("/v1/access", handlers.listed, Right.READ, timeout_s=READ_S),
-        Call("/v1/access", handlers.add, Right.CENTRAL, timeout_s=READ_S, method="POST", takes=bodies.Give),
-        Call("/v1/access/{name}", handlers.remove, Right.CENTRAL, timeout_s=READ_S, method="DELETE"),
-        Call("/v1/context", handlers.context, Right.READ, timeout_s=READ_S),
+        Call("/v1/access", handlers.list_users, Permission.READ, timeout_s=READ_S),
+        Call("/v1/access", handlers.add, Permission.CENTRAL, timeout_s=READ_S, method="POST", takes=bodies.Give),
+        Call("/v1/access/{name}", handlers.remove, Permission.CENTRAL, timeout_s=READ_S, method="DELETE"),
+        Call("/v1/context", handlers.context, Permission.READ, timeout_s=READ_S),
     ]
 
 
@@ -120,26 +127,26 @@ def trust_call(service: ControllerService) -> Call:
     """Return the call by which somebody learns whom hosts of this cluster trust; a token says whether to believe it."""
 
     async def trusted(_request: Request) -> Any:
-        return {"trusted": _trusted(service.cluster)}
+        return {"trusted": _trusted_cas(service.cluster)}
 
-    return Call("/v1/trusted", trusted, Right.NONE, timeout_s=READ_S)
+    return Call("/v1/trusted", trusted, Permission.NONE, timeout_s=READ_S)
 
 
-def context_mark(cluster: Cluster) -> str:
+def context_digest(cluster: Cluster) -> str:
     """Return a word that is another one once there are other central hosts, or another authority."""
-    return hashlib.sha256(f"{_doors(cluster)} {_trusted(cluster)}".encode()).hexdigest()[:16]
+    return hashlib.sha256(f"{_central_addresses(cluster)} {_trusted_cas(cluster)}".encode()).hexdigest()[:16]
 
 
-def _doors(cluster: Cluster) -> list[str]:
+def _central_addresses(cluster: Cluster) -> list[str]:
     return [each.address for each in cluster.centrals]
 
 
-def _told(access: AccessRecord) -> dict[str, Any]:
+def _access_json(access: AccessRecord) -> dict[str, Any]:
     """Return a person's access as the API tells it: without its secret."""
     return {key: value for key, value in asdict(access).items() if key != "secret"}
 
 
-def _trusted(cluster: Cluster) -> str:
+def _trusted_cas(cluster: Cluster) -> str:
     """Return the certificates of the authorities that hosts of this cluster trust."""
     if not cluster.tls:
         raise Refused(

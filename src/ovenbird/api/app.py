@@ -16,10 +16,10 @@ from starlette.routing import Route
 
 from ovenbird.api import bodies
 from ovenbird.api.access import access_calls
-from ovenbird.api.audit import audited
+from ovenbird.api.audit import audit_json
 from ovenbird.api.boundary import BAD_REQUEST, field, json_body, on_http_exception
-from ovenbird.api.calls import Call, Right
-from ovenbird.api.check import checked
+from ovenbird.api.calls import Call, Permission
+from ovenbird.api.check import check_json
 from ovenbird.api.connections import USER
 from ovenbird.api.connectivity import Connectivity
 from ovenbird.api.events import EventCalls, event_calls
@@ -29,22 +29,22 @@ from ovenbird.api.hosts.database_model import database_model_calls
 from ovenbird.api.hosts.encryption import encryption_routes
 from ovenbird.api.hosts.hosts import Hosts, host_routes
 from ovenbird.api.hosts.logs import log_calls
-from ovenbird.api.hosts.planned_work import planned_routes
+from ovenbird.api.hosts.planned_work import maintenance_routes
 from ovenbird.api.hosts.rotation import certificate_routes
-from ovenbird.api.loss import lost
+from ovenbird.api.loss import loss_json
 from ovenbird.api.monitors import Monitors, monitor_routes
-from ovenbird.api.objects import described, keys_of, listed, of_kind, outcome_json, parsed
-from ovenbird.api.openapi import described as described_calls
-from ovenbird.api.page import Page, page_calls
+from ovenbird.api.objects import describe_object, keys_of, list_response, of_kind, outcome_json, parse_files
+from ovenbird.api.openapi import openapi_document as described_calls
+from ovenbird.api.page import WebUi, web_ui_calls
 from ovenbird.api.pausing import pause_calls, refuse_paused, refuse_waiting
 from ovenbird.api.ports import attachments_json, guests_json, where_bound
-from ovenbird.api.restoring import check_cluster, restore, stored
+from ovenbird.api.restoring import check_cluster, restore, state_from_rows
 from ovenbird.api.rule_counts import CALL_S as COUNTS_S
 from ovenbird.api.rule_counts import RuleCounts
 from ovenbird.api.running import guarded, reported_interfaces, require_no_guest
 from ovenbird.api.trace import CALL_S, Tracer
 from ovenbird.api.upgrade import upgrade_calls
-from ovenbird.controller.declared.journal import Asker, asker
+from ovenbird.controller.declared.journal import Requester, current_requester
 from ovenbird.controller.declared.proposals import Guard
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
@@ -60,7 +60,7 @@ WRITE_S = 110.0
 AUDIT_S = 60.0
 READY_S = 4.0
 """How long a question waits for the Ovenbird database, through an election or two."""
-LONGEST_WAIT_S = 3600.0
+MAX_WAIT_S = 3600.0
 
 
 class Api:
@@ -79,7 +79,7 @@ class Api:
         body = await json_body(request)
         files = field(body, "documents", list)
         dry_run, force = _flag(body, "dry_run"), _flag(body, "force")
-        documents = await asyncio.to_thread(parsed, files)
+        documents = await asyncio.to_thread(parse_files, files)
         arithmetic = await self._hosts.check_roles(documents)
         interfaces = None if force else reported_interfaces(self._service)
         apply = partial(self._store.apply, documents, dry_run=dry_run, interfaces=interfaces)
@@ -93,7 +93,7 @@ class Api:
     async def restore(self, request: Request) -> Any:
         """Declare again what the rows of a backup hold."""
         body = await json_body(request)
-        then = await asyncio.to_thread(stored, field(body, "rows", dict))
+        then = await asyncio.to_thread(state_from_rows, field(body, "rows", dict))
         dry_run = field(body, "dry_run", bool, default=False)
         if not dry_run:
             await self._store.ready(READ_S)
@@ -106,7 +106,7 @@ class Api:
         body = await json_body(request)
         dry_run, force = _flag(body, "dry_run"), _flag(body, "force")
         if "documents" in body:
-            keys = [each.key for each in await asyncio.to_thread(parsed, field(body, "documents", list))]
+            keys = [each.key for each in await asyncio.to_thread(parse_files, field(body, "documents", list))]
         else:
             keys = keys_of(field(body, "objects", list))
         outcome = await guarded(
@@ -122,21 +122,21 @@ class Api:
         await self._store.ready(READY_S)
         found = [list(of_kind(self._service, each).values()) for each in kinds]
         # 60,000 ports take 1.6 s: a controller that did nothing else meanwhile would be taken for dead.
-        return await asyncio.to_thread(listed, self._store.revision, found)
+        return await asyncio.to_thread(list_response, self._store.revision, found)
 
     async def one_object(self, request: Request) -> Any:
         """Tell everything known about one object."""
         key = Key(_kind(request.path_params["kind"]), request.path_params["name"])
         await self._store.ready(READY_S)
-        found = described(self._service, key)
+        found = describe_object(self._service, key)
         return {**found, **(await where_bound(self._service, key.name))} if key.kind == "Port" else found
 
     async def wait(self, request: Request) -> Any:
         """Wait until a revision is realised."""
         body = await json_body(request)
         timeout_s = float(field(body, "timeout_s", int, float, default=30.0))
-        if not 0 <= timeout_s <= LONGEST_WAIT_S:
-            raise UserError(f'"timeout_s" must be between 0 and {LONGEST_WAIT_S:g}', code=BAD_REQUEST)
+        if not 0 <= timeout_s <= MAX_WAIT_S:
+            raise UserError(f'"timeout_s" must be between 0 and {MAX_WAIT_S:g}', code=BAD_REQUEST)
         revision = field(body, "revision", int, default=None)
         # A host that is cut off would wait in vain for what others have long realised: let another one be asked.
         await self._store.ready(READY_S)
@@ -146,17 +146,17 @@ class Api:
     async def audit(self, request: Request) -> Any:
         """Tell what a full audit would do to NB, by the acting controller only; others are unavailable for it."""
         await self._store.ready(READY_S)
-        return await audited(self._service)
+        return await audit_json(self._service)
 
     async def check(self, request: Request) -> Any:
         """Tell what is unsafe as it is built."""
         await self._store.ready(READY_S)
-        return await checked(self._service)
+        return await check_json(self._service)
 
     async def loss(self, request: Request) -> Any:
         """Tell what would stop if a host died now."""
         await self._store.ready(READY_S)
-        return await lost(self._service, self._reporter, request.path_params["name"])
+        return await loss_json(self._service, self._reporter, request.path_params["name"])
 
     async def status(self, request: Request) -> Any:
         """Tell how it is."""
@@ -195,26 +195,26 @@ class Api:
         refuse_paused(self._service)
         body = await json_body(request)
         node = field(body, "node", str)
-        outcome = await self._gateways.drain(node, force=_flag(body, "force"), **_dry(body))
+        outcome = await self._gateways.drain(node, force=_flag(body, "force"), **_dry_run_option(body))
         return outcome.to_json() | foreign_routers(self._service.running.now(), node)
 
     async def undrain(self, request: Request) -> Any:
         """Let a gateway carry routers again."""
         refuse_paused(self._service)
         body = await json_body(request)
-        return (await self._gateways.undrain(field(body, "node", str), **_dry(body))).to_json()
+        return (await self._gateways.undrain(field(body, "node", str), **_dry_run_option(body))).to_json()
 
     async def move(self, request: Request) -> Any:
         """Make a gateway a router's home."""
         refuse_paused(self._service)
         body = await json_body(request)
         router, to = field(body, "router", str), field(body, "to", str)
-        return (await self._gateways.move(router, to, force=_flag(body, "force"), **_dry(body))).to_json()
+        return (await self._gateways.move(router, to, force=_flag(body, "force"), **_dry_run_option(body))).to_json()
 
     async def rebalance(self, request: Request) -> Any:
         """Spread routers over gateways."""
         refuse_paused(self._service)
-        return (await self._gateways.rebalance(**_dry(await json_body(request)))).to_json()
+        return (await self._gateways.rebalance(**_dry_run_option(await json_body(request)))).to_json()
 
     async def gateway_history(self, request: Request) -> Any:
         """Tell which gateway carried which router when, newest first."""
@@ -235,47 +235,57 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
     api, layout, events = Api(service, monitors), monitors.reporter.layout, EventCalls(service)
     one, tracer = "/v1/objects/{kind}/{name}", Tracer(service)
     calls = [
-        Call("/v1/apply", api.apply, Right.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Apply),
-        Call("/v1/restore", api.restore, Right.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Restore),
-        Call("/v1/delete", api.delete, Right.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Delete),
-        Call("/v1/objects", api.objects, Right.READ, timeout_s=READ_S, query=("kind",)),
-        Call(one, api.one_object, Right.READ, timeout_s=READ_S),
-        Call("/v1/wait", api.wait, Right.READ, timeout_s=None, method="POST", takes=bodies.Wait),
-        Call("/v1/audit", api.audit, Right.READ, timeout_s=AUDIT_S),
-        Call("/v1/check", api.check, Right.READ, timeout_s=READ_S),
-        Call("/v1/hosts/{name}/loss", api.loss, Right.READ, timeout_s=READ_S),
-        Call("/v1/status", api.status, Right.READ, timeout_s=READ_S),
-        Call("/v1/attachments", api.attachments, Right.READ, timeout_s=READ_S),
-        Call("/v1/guests", api.guests, Right.READ, timeout_s=READ_S),
-        Call("/v1/attachments", api.attach, Right.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Attach),
-        Call("/v1/attachments/{port}", api.detach, Right.OPERATE, timeout_s=WRITE_S, method="DELETE"),
-        Call("/v1/gateways", api.gateways, Right.READ, timeout_s=READ_S),
-        Call("/v1/gateways/history", api.gateway_history, Right.READ, timeout_s=READ_S, query=("router",)),
-        Call("/v1/gateways/drain", api.drain, Right.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Drain),
+        Call("/v1/apply", api.apply, Permission.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Apply),
+        Call("/v1/restore", api.restore, Permission.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Restore),
+        Call("/v1/delete", api.delete, Permission.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Delete),
+        Call("/v1/objects", api.objects, Permission.READ, timeout_s=READ_S, query=("kind",)),
+        Call(one, api.one_object, Permission.READ, timeout_s=READ_S),
+        Call("/v1/wait", api.wait, Permission.READ, timeout_s=None, method="POST", takes=bodies.Wait),
+        Call("/v1/audit", api.audit, Permission.READ, timeout_s=AUDIT_S),
+        Call("/v1/check", api.check, Permission.READ, timeout_s=READ_S),
+        Call("/v1/hosts/{name}/loss", api.loss, Permission.READ, timeout_s=READ_S),
+        Call("/v1/status", api.status, Permission.READ, timeout_s=READ_S),
+        Call("/v1/attachments", api.attachments, Permission.READ, timeout_s=READ_S),
+        Call("/v1/guests", api.guests, Permission.READ, timeout_s=READ_S),
+        Call("/v1/attachments", api.attach, Permission.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Attach),
+        Call("/v1/attachments/{port}", api.detach, Permission.OPERATE, timeout_s=WRITE_S, method="DELETE"),
+        Call("/v1/gateways", api.gateways, Permission.READ, timeout_s=READ_S),
+        Call("/v1/gateways/history", api.gateway_history, Permission.READ, timeout_s=READ_S, query=("router",)),
+        Call("/v1/gateways/drain", api.drain, Permission.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Drain),
         Call(
-            "/v1/gateways/undrain", api.undrain, Right.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Undrain
+            "/v1/gateways/undrain",
+            api.undrain,
+            Permission.OPERATE,
+            timeout_s=WRITE_S,
+            method="POST",
+            takes=bodies.Undrain,
         ),
-        Call("/v1/gateways/move", api.move, Right.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Move),
+        Call("/v1/gateways/move", api.move, Permission.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Move),
         Call(
-            "/v1/gateways/rebalance", api.rebalance, Right.OPERATE, timeout_s=WRITE_S, method="POST", takes=bodies.Plain
+            "/v1/gateways/rebalance",
+            api.rebalance,
+            Permission.OPERATE,
+            timeout_s=WRITE_S,
+            method="POST",
+            takes=bodies.Plain,
         ),
         Call(
             "/v1/trace",
             tracer.trace,
-            Right.READ,
+            Permission.READ,
             timeout_s=CALL_S,
             query=("from", "to", "protocol", "port", "raw"),
         ),
         Call(
             "/v1/connectivity",
             Connectivity(service, tracer).check,
-            Right.OPERATE,
+            Permission.OPERATE,
             timeout_s=None,
             method="POST",
             takes=bodies.Ports,
         ),
-        Call("/v1/security-groups/{name}/counters", RuleCounts(service).counts, Right.READ, timeout_s=COUNTS_S),
-        Call("/v1/schema", api.schema, Right.READ, timeout_s=READ_S),
+        Call("/v1/security-groups/{name}/counters", RuleCounts(service).counts, Permission.READ, timeout_s=COUNTS_S),
+        Call("/v1/schema", api.schema, Permission.READ, timeout_s=READ_S),
         *log_calls(service),
         *pause_calls(service),
         *upgrade_calls(service, layout),
@@ -283,43 +293,47 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
         *encryption_routes(service, layout),
         *database_model_calls(service, layout),
         *host_routes(service, layout),
-        *planned_routes(service, layout),
+        *maintenance_routes(service, layout),
         *access_calls(service),
         *event_calls(events),
-        *page_calls(Page(service, monitors, events)),
+        *web_ui_calls(WebUi(service, monitors, events)),
         *monitor_routes(monitors),
     ]
     for call in calls:
-        if call.changes:
-            call.answering = events.noting(call.answering)
+        if call.is_mutating:
+            call.respond = events.recording_refusals(call.respond)
 
     async def openapi(_: Request) -> Any:
         """Return this description."""
         return described_calls(calls)
 
-    calls.append(Call("/v1/openapi.json", openapi, Right.READ, timeout_s=READ_S))
+    calls.append(Call("/v1/openapi.json", openapi, Permission.READ, timeout_s=READ_S))
     return calls
 
 
 def make_app(calls: Iterable[Call]) -> Starlette:
     """Return the application for the socket, whose users may make every call."""
-    return Starlette(routes=[_for_users(call) for call in calls], exception_handlers={HTTPException: on_http_exception})
+    return Starlette(
+        routes=[_with_local_user(call) for call in calls], exception_handlers={HTTPException: on_http_exception}
+    )
 
 
-def _for_users(call: Call) -> Route:
+def _with_local_user(call: Call) -> Route:
     """Return a call that says on behalf of which user of this host it works."""
 
     async def asked(request: Request) -> Response:
         user = getattr(request.state, USER)
-        asker.set(Asker(name=await asyncio.to_thread(user.name)) if call.changes and user is not None else None)
-        return await call.answering(request)
+        current_requester.set(
+            Requester(name=await asyncio.to_thread(user.name)) if call.is_mutating and user is not None else None
+        )
+        return await call.respond(request)
 
     return Route(call.path, asked, methods=list(call.methods or ()))
 
 
 def _authorized(guard: Guard | None) -> Guard | None:
     """Return a guard that first checks the permissions of a remote user, which `force` does not override."""
-    by = asker.get()
+    by = current_requester.get()
     if by is None or not by.address:
         return guard
 
@@ -335,7 +349,7 @@ def _flag(body: dict[str, Any], name: str) -> bool:
     return bool(field(body, name, bool, default=False))
 
 
-def _dry(body: dict[str, Any]) -> dict[str, bool]:
+def _dry_run_option(body: dict[str, Any]) -> dict[str, bool]:
     return {"dry_run": _flag(body, "dry_run")}
 
 

@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 from uuid import uuid4
 
-from ovenbird.controller.declared.journal import asker
+from ovenbird.controller.declared.journal import current_requester
 from ovenbird.controller.declared.orders import drop_mark, put_mark
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.model.errors import Refused
 from ovenbird.model.facts import HostFacts
-from ovenbird.model.host_orders import HostOrder, read_order
+from ovenbird.model.host_orders import HostRequest, read_request
 
 
 class Report(Protocol):
@@ -34,21 +34,21 @@ R = TypeVar("R", bound=Report)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Asking:
+class RequestKind:
     """One sort of questions; hosts get one of a sort at a time."""
 
     mark: str
-    does: str
+    started_text: str
     """What the hosts do then, in the past tense, for the events."""
-    is_over: str
-    busy: str
+    finished_text: str
+    busy_message: str
     """What is said while somebody else asks."""
 
 
-async def ask_hosts(
+async def request_from_hosts(
     store: Store,
-    asking: Asking,
-    make: Callable[..., HostOrder],
+    asking: RequestKind,
+    make: Callable[..., HostRequest],
     hosts: Collection[str],
     told: Callable[[HostFacts], R | None],
     *,
@@ -65,8 +65,8 @@ async def ask_hosts(
         mine = {host: each for host, each in found.items() if each is not None and each.id == order.id}
         return {host: mine.get(host) for host in hosts}
 
-    await store.write(lambda: _given(store, asking, order))
-    asker.set(None)  # what follows is tidying up
+    await store.write(lambda: _propose_request(store, asking, order))
+    current_requester.set(None)  # what follows is tidying up
     try:
         async with asyncio.timeout(timeout_s):
             await store.wait_for(lambda: None not in reports().values(), timeout_s=timeout_s)
@@ -74,16 +74,16 @@ async def ask_hosts(
         pass
     finally:
         found = reports()
-        await asyncio.shield(store.write(lambda: drop_mark(store.state, asking.mark, asking.is_over)))
+        await asyncio.shield(store.write(lambda: drop_mark(store.state, asking.mark, asking.finished_text)))
     return found
 
 
-def _given(store: Store, asking: Asking, order: HostOrder) -> Proposal[None]:
+def _propose_request(store: Store, asking: RequestKind, order: HostRequest) -> Proposal[None]:
     marks = store.state.cluster.marks if store.state.cluster is not None else None
     if marks is None:
         message = "this cluster's Ovenbird database is of an older version, and has no place for orders"
         raise Refused(message, code="older_database", hint="upgrade Ovenbird on all central hosts")
-    there = read_order(HostOrder, marks.get(asking.mark, ""))
+    there = read_request(HostRequest, marks.get(asking.mark, ""))
     if there is not None and there.id != order.id and there.until_s > time.time():
-        raise Refused(asking.busy, code="busy", hint="try again in a moment")
-    return put_mark(store.state, asking.mark, order.to_text(), asking.does)
+        raise Refused(asking.busy_message, code="busy", hint="try again in a moment")
+    return put_mark(store.state, asking.mark, order.to_text(), asking.started_text)

@@ -8,11 +8,11 @@ from ovenbird.controller.election.leadership import LeadershipLost
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Unavailable
 
-SHOWN = 100
+MAX_LISTED = 100
 """At most so many steps and conflicts are told one by one; the counts are of all."""
 
 
-async def audited(service: ControllerService) -> dict[str, Any]:
+async def audit_json(service: ControllerService) -> dict[str, Any]:
     """Return what `GET /v1/audit` answers; raises Unavailable `not_acting` anywhere but at the acting controller."""
     try:
         plan = await service.reconciler.audit()
@@ -31,7 +31,7 @@ async def audited(service: ControllerService) -> dict[str, Any]:
         "steps": len(plan.steps),
         "conflicts": len(plan.conflicts),
         "shown": [
-            *(f"{type(step).__name__} {step.table} {step.uuid}: {step.reason}" for step in plan.steps[:SHOWN]),
-            *(f"{each.owner}: {each.kind.value}: {each.detail}" for each in plan.conflicts[:SHOWN]),
+            *(f"{type(step).__name__} {step.table} {step.uuid}: {step.reason}" for step in plan.steps[:MAX_LISTED]),
+            *(f"{each.owner}: {each.kind.value}: {each.detail}" for each in plan.conflicts[:MAX_LISTED]),
         ],
     }

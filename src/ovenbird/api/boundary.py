@@ -23,8 +23,8 @@ from ovenbird.model.errors import Bug, OvenbirdError, Refused, Timeout, Unavaila
 API_BUG = "api.bug"
 MAX_BODY_BYTES = 32 * 1024 * 1024
 """Declarations of 100,000 ports take about 10 MB."""
-GREAT_BODY_BYTES = 1024 * 1024
-MOST_GREAT = 4
+LARGE_BODY_BYTES = 1024 * 1024
+MAX_LARGE_REQUESTS = 4
 """Requests of more than `GREAT_BODY_BYTES` that are taken at once: reading one takes many times its size in memory."""
 BODY_TIMEOUT_S = 30.0
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -75,27 +75,27 @@ def http_status(error: OvenbirdError) -> int:
     return 503
 
 
-def answer(data: Any, status: int = 200) -> Response:
+def json_response(data: Any, status: int = 200) -> Response:
     """Return data as JSON; half a character, which UTF-8 does not have, as JSON writes it."""
     text = json.dumps(data, ensure_ascii=False).encode("utf-8", "backslashreplace")
     return Response(text, status_code=status, media_type="application/json")
 
 
-def yes_or_no(is_so: bool, reason: str) -> Response:
+def health_response(is_so: bool, reason: str) -> Response:
     """Return the answer to a health check."""
-    return answer({"ok": is_so, "reason": reason}, 200 if is_so else 503)
+    return json_response({"ok": is_so, "reason": reason}, 200 if is_so else 503)
 
 
-def refusal(error: OvenbirdError) -> Response:
+def error_response(error: OvenbirdError) -> Response:
     """Return an error as the API tells it."""
     status = http_status(error)
-    refused = answer({"error": error.to_json()}, status)
+    refused = json_response({"error": error.to_json()}, status)
     if status == 401:
         refused.headers["WWW-Authenticate"] = "Bearer"
     return refused
 
 
-async def let_come(request: Request) -> None:
+async def drain_body(request: Request) -> None:
     """Return when a request that is refused has come, or will not: a client that still sends hears no answer."""
     with suppress(ClientDisconnect, TimeoutError, RuntimeError):  # the last one: it was read already
         async with asyncio.timeout(BODY_TIMEOUT_S):
@@ -110,27 +110,27 @@ def endpoint(handler: Handler, *, timeout_s: float | None) -> Endpoint:
         try:
             async with asyncio.timeout(timeout_s):
                 found = await handler(request)
-                return found if isinstance(found, Response) else answer(found)
+                return found if isinstance(found, Response) else json_response(found)
         except OvenbirdError as error:
             if isinstance(error, Refused):
                 setattr(request.state, REFUSED, error)
-            return refusal(error)
+            return error_response(error)
         except TimeoutError:
             message = f"{request.method} {request.url.path} took longer than {timeout_s:g} s"
-            return refusal(Timeout(message, hint="see `ovenbird status`: a database may be without quorum"))
+            return error_response(Timeout(message, hint="see `ovenbird status`: a database may be without quorum"))
         except ClientDisconnect:
             return Response(status_code=400)  # nobody hears it
         except asyncio.CancelledError:  # the agent ends, and waits for this answer alone
-            return refusal(_ending(request))
+            return error_response(_shutdown_error(request))
         except Exception as error:  # the boundary: a client must get an answer, and we must get to know
-            return refusal(_bug(request, error))
+            return error_response(_bug(request, error))
         finally:
-            _great.discard(id(request))
+            _large_requests.discard(id(request))
 
     return guarded
 
 
-def _ending(request: Request) -> OvenbirdError:
+def _shutdown_error(request: Request) -> OvenbirdError:
     """Return what a client hears whose request was not done when the agent was told to end."""
     if request.method == "GET":
         return Unavailable("the agent of this host ends", hint="ask another central host")
@@ -141,20 +141,20 @@ def _ending(request: Request) -> OvenbirdError:
     )
 
 
-_great: set[int] = set()
+_large_requests: set[int] = set()
 """Great requests that are being answered."""
 
 
-def _take_great(request: Request) -> None:
+def _acquire_large_slot(request: Request) -> None:
     """Let a request be a great one; raises Unavailable while there are enough of them."""
-    if id(request) not in _great and len(_great) >= MOST_GREAT:
-        size = f"{GREAT_BODY_BYTES // 1024 // 1024} MiB"
+    if id(request) not in _large_requests and len(_large_requests) >= MAX_LARGE_REQUESTS:
+        size = f"{LARGE_BODY_BYTES // 1024 // 1024} MiB"
         raise Unavailable(
-            f"{MOST_GREAT} requests of more than {size} are being answered, and no more are taken at once",
+            f"{MAX_LARGE_REQUESTS} requests of more than {size} are being answered, and no more are taken at once",
             code="too_many_great_requests",
             hint="try again once they are done: changes are made one after the other in any case",
         )
-    _great.add(id(request))
+    _large_requests.add(id(request))
 
 
 def _bug(request: Request, error: Exception) -> Bug:
@@ -172,7 +172,7 @@ async def on_http_exception(request: Request, error: Exception) -> Response:
     status = error.status_code if isinstance(error, HTTPException) else 500
     code = NOT_FOUND if status == 404 else BAD_REQUEST
     told = UserError(f"{request.method} {request.url.path}: {error}", code=code)
-    return answer({"error": told.to_json()}, status)
+    return json_response({"error": told.to_json()}, status)
 
 
 async def json_body(request: Request, *, max_bytes: int = MAX_BODY_BYTES) -> dict[str, Any]:
@@ -184,12 +184,12 @@ async def json_body(request: Request, *, max_bytes: int = MAX_BODY_BYTES) -> dic
                 body += chunk
                 if len(body) > max_bytes:
                     raise _too_large(max_bytes)
-                if len(body) > GREAT_BODY_BYTES:
-                    _take_great(request)
+                if len(body) > LARGE_BODY_BYTES:
+                    _acquire_large_slot(request)
     except TimeoutError:
         raise UserError(f"the request did not arrive within {BODY_TIMEOUT_S:g} s", code=BAD_REQUEST) from None
     try:
-        data = await asyncio.to_thread(json.loads, body) if len(body) > GREAT_BODY_BYTES else json.loads(body)
+        data = await asyncio.to_thread(json.loads, body) if len(body) > LARGE_BODY_BYTES else json.loads(body)
     except ValueError as error:
         raise UserError(f"the request is not JSON: {error}", code=BAD_REQUEST) from None
     except RecursionError:

@@ -13,7 +13,7 @@ from starlette.routing import Route
 from ovenbird.api.boundary import Handler, endpoint
 
 
-class Right(Enum):
+class Permission(Enum):
     """What somebody elsewhere needs to make a call. It has nothing to do with the HTTP method."""
 
     NONE = "none"
@@ -38,20 +38,20 @@ class Call(Route):
         self,
         path: str,
         handler: Handler,
-        right: Right,
+        right: Permission,
         *,
         timeout_s: float | None,
         method: str = "GET",
         takes: type | None = None,
         query: Sequence[str] = (),
     ) -> None:
-        self.answering = endpoint(handler, timeout_s=timeout_s)
-        super().__init__(path, self.answering, methods=[method])
+        self.respond = endpoint(handler, timeout_s=timeout_s)
+        super().__init__(path, self.respond, methods=[method])
         self.right = right
-        self.changes = right in (Right.OPERATE, Right.CENTRAL)
+        self.is_mutating = right in (Permission.OPERATE, Permission.CENTRAL)
         """Whether it changes something."""
-        self.is_brief = timeout_s is not None
+        self.has_deadline = timeout_s is not None
         """Whether it is answered as soon as that can be; others wait for something."""
         self.takes = takes
         self.query = tuple(query)
-        self.about = (handler.__doc__ or "").partition("\n")[0]
+        self.summary = (handler.__doc__ or "").partition("\n")[0]

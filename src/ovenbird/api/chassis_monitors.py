@@ -15,32 +15,32 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from ovenbird.api.boundary import METRICS_TYPE, endpoint, on_http_exception, yes_or_no
-from ovenbird.api.metrics import ChassisSeen, exposed
+from ovenbird.api.boundary import METRICS_TYPE, endpoint, health_response, on_http_exception
+from ovenbird.api.metrics import ChassisCollector, render_metrics
 from ovenbird.api.monitor_token import (
     ADDRESS_BURST,
     ADDRESS_RATE,
-    SLOWED_S,
-    address_of,
-    is_monitors,
-    shown_token,
+    REFUSAL_DELAY_S,
+    bearer_token,
+    client_address,
+    is_monitor_token,
     token_hint,
 )
-from ovenbird.api.rates import Rates
+from ovenbird.api.rates import RateLimiter
 from ovenbird.model.errors import Refused
 
 READ_S = 5.0
 
 
-def chassis_app(look: Callable[[], ChassisSeen], token: Path) -> Starlette:
+def chassis_app(look: Callable[[], ChassisCollector], token: Path) -> Starlette:
     """Return an application that answers who shows the monitors' token."""
-    addresses = Rates(ADDRESS_RATE, ADDRESS_BURST)
+    addresses = RateLimiter(ADDRESS_RATE, ADDRESS_BURST)
 
-    def route(path: str, answering: Callable[[ChassisSeen], Response]) -> Route:
+    def route(path: str, answering: Callable[[ChassisCollector], Response]) -> Route:
         async def guarded(request: Request) -> Response:
-            addresses.take(address_of(request))
-            if not is_monitors(shown_token(request), token):
-                await asyncio.sleep(SLOWED_S)
+            addresses.acquire(client_address(request))
+            if not is_monitor_token(bearer_token(request), token):
+                await asyncio.sleep(REFUSAL_DELAY_S)
                 raise Refused(
                     "only monitors with its token are told how it is", code="not_known", hint=token_hint(token)
                 )
@@ -49,15 +49,15 @@ def chassis_app(look: Callable[[], ChassisSeen], token: Path) -> Starlette:
         return Route(path, endpoint(guarded, timeout_s=READ_S))
 
     routes = [
-        route("/metrics", lambda seen: Response(exposed(seen), media_type=METRICS_TYPE)),
-        route("/health/live", lambda seen: yes_or_no(True, f"the agent of {seen.name} answers")),
+        route("/metrics", lambda seen: Response(render_metrics(seen), media_type=METRICS_TYPE)),
+        route("/health/live", lambda seen: health_response(True, f"the agent of {seen.name} answers")),
         route("/health/ready", _ready),
     ]
     return Starlette(routes=routes, exception_handlers={HTTPException: on_http_exception})
 
 
-def _ready(seen: ChassisSeen) -> Response:
+def _ready(seen: ChassisCollector) -> Response:
     """Tell whether a workload that starts on this host would get its network."""
     wrong = [f"{name} does not run" for name, runs in seen.facts.running.items() if not runs]
     wrong += [f"{seen.name} does not reach {name}" for name, is_reached in seen.reached.items() if not is_reached]
-    return yes_or_no(not wrong, "; ".join(wrong) or f"{seen.name} reaches its databases, and its daemons run")
+    return health_response(not wrong, "; ".join(wrong) or f"{seen.name} reaches its databases, and its daemons run")

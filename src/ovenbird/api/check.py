@@ -10,14 +10,14 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from ovenbird.api.hosts.certificates import told_certificates
-from ovenbird.api.hosts.members import ask_members, ask_own, with_lists
+from ovenbird.api.hosts.certificates import reported_certificates
+from ovenbird.api.hosts.members import local_raft_statuses, probe_members, with_raft_membership
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.facts import AccessReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
 from ovenbird.plan.health.health import HEARTBEAT_STALE_S
-from ovenbird.plan.health.topology import ChassisSight, GatewayPort, SwitchSight, Topology, findings
+from ovenbird.plan.health.topology import ChassisView, GatewayPort, SwitchView, Topology, findings
 
 READ_TIMEOUT_S = 3.0
 MAPPINGS = "ovn-bridge-mappings"
@@ -25,14 +25,14 @@ Selects = tuple[tuple[str, tuple[tuple[str, str, Any], ...], tuple[str, ...]], .
 """Table, conditions, columns."""
 
 
-async def checked(service: ControllerService, layout: Layout | None = None) -> dict[str, Any]:
+async def check_json(service: ControllerService, layout: Layout | None = None) -> dict[str, Any]:
     """Return what `GET /v1/check` answers; `layout` says where this host's control sockets are."""
     unknown: list[str] = []
-    chassis: Mapping[str, ChassisSight] | None = None
+    chassis: Mapping[str, ChassisView] | None = None
     ports: tuple[GatewayPort, ...] | None = None
-    switches: tuple[SwitchSight, ...] | None = None
+    switches: tuple[SwitchView, ...] | None = None
     try:
-        chassis = chassis_sights(*await _select(service.sb.client, SB_TABLES))
+        chassis = parse_chassis(*await _select(service.sb.client, SB_TABLES))
     except OvsdbError as error:
         unknown.append(f"SB: {error}")
     try:
@@ -40,20 +40,20 @@ async def checked(service: ControllerService, layout: Layout | None = None) -> d
         *of_ports, l2gateways = rows
         logical_switches, localnets = of_ports[5:7]
         ports = tuple(gateway_ports(*of_ports))
-        switches = tuple(switch_sights(logical_switches, {**localnets, **l2gateways}))
+        switches = tuple(parse_switches(logical_switches, {**localnets, **l2gateways}))
     except OvsdbError as error:
         unknown.append(f"NB: {error}")
-    own = await ask_own(layout or Layout())
+    own = await local_raft_statuses(layout or Layout())
     topology = Topology(
         cluster=service.cluster,
-        databases=await with_lists(await ask_members(service.cluster), service.cluster, own),
+        databases=await with_raft_membership(await probe_members(service.cluster), service.cluster, own),
         drained=frozenset(service.store.state.drained),
         inventory=service.store.inventory,
         chassis=chassis,
         ports=ports,
         switches=switches,
         places={each.port: each.host for each in service.running.now().workloads()},
-        certificates=told_certificates(service),
+        certificates=reported_certificates(service),
         at_s=time.time(),
         next_hops=_next_hops(service),
         access=_access(service),
@@ -94,10 +94,10 @@ async def _select(client: Client, selects: Selects) -> list[dict[str, Row]]:
     return [{row.uuid: row for row in result.rows(at)} for at in range(len(selects))]
 
 
-def chassis_sights(chassis: Mapping[str, Row], encaps: Mapping[str, Row]) -> dict[str, ChassisSight]:
+def parse_chassis(chassis: Mapping[str, Row], encaps: Mapping[str, Row]) -> dict[str, ChassisView]:
     """Return the chassis of SB by name."""
     return {
-        row["name"]: ChassisSight(
+        row["name"]: ChassisView(
             name=row["name"],
             mappings=dict(
                 pair.split(":", 1) for pair in row["other_config"].get(MAPPINGS, "").split(",") if ":" in pair
@@ -139,12 +139,12 @@ def gateway_ports(
                 )
 
 
-def switch_sights(switches: Mapping[str, Row], leading: Mapping[str, Row]) -> Iterator[SwitchSight]:
+def parse_switches(switches: Mapping[str, Row], leading: Mapping[str, Row]) -> Iterator[SwitchView]:
     """Yield the switches that lead to physical networks; `leading`: the localnet and l2gateway ports."""
     for switch in sorted(switches.values(), key=lambda row: str(row["name"])):
         physnets = [leading[uuid]["options"].get("network_name", "") for uuid in switch["ports"] if uuid in leading]
         if physnets:
-            yield SwitchSight(name=switch["name"], physnets=tuple(sorted(physnets)))
+            yield SwitchView(name=switch["name"], physnets=tuple(sorted(physnets)))
 
 
 def _physnets_by_router_port(
@@ -164,7 +164,7 @@ def _physnets_by_router_port(
 def _access(service: ControllerService) -> dict[str, AccessReport | None]:
     """Return how central hosts keep apart what others may write, where their certificates name them."""
     nodes, now_s = service.store.state.nodes, time.time()
-    names = [host.name for host in service.cluster.centrals] if service.cluster.names_hosts else []
+    names = [host.name for host in service.cluster.centrals] if service.cluster.has_host_identities else []
     heard = {name for name in names if name in nodes and nodes[name].age_s(now_s) <= HEARTBEAT_STALE_S}
     return {name: nodes[name].facts.access if name in heard else None for name in names}
 

@@ -15,26 +15,26 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api.asking import Asking, ask_hosts
+from ovenbird.api.asking import RequestKind, request_from_hosts
 from ovenbird.api.boundary import BAD_REQUEST, field, json_body
 from ovenbird.api.ports import attachments_json
 from ovenbird.api.trace import Tracer
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.echoes import CLOSED, MARK, OPEN, Echo, EchoOrder, EchoReport
+from ovenbird.model.echoes import CLOSED, MARK, OPEN, Echo, EchoBatchRequest, EchoReport
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.objects import Key
 from ovenbird.plan.declared.packet_sizes import CompileContext
 from ovenbird.plan.health.health import HEARTBEAT_STALE_S
-from ovenbird.plan.packet.connectivity import SMALL, Ping, chosen, ping_to, pings_of
-from ovenbird.plan.packet.ends import End, target_of
-from ovenbird.plan.packet.flow import Protocol, Stop
-from ovenbird.plan.packet.tunnels import Crossing, blame, crossings
+from ovenbird.plan.packet.connectivity import DEFAULT_PING_BYTES, Ping, ping_to, pings_of, sample_ports
+from ovenbird.plan.packet.ends import Endpoint, resolve_target
+from ovenbird.plan.packet.flow import DropReason, Protocol
+from ovenbird.plan.packet.tunnels import Crossing, crossings, find_failing_tunnel
 
 READY_S = 4.0
-ANSWER_S = 10.0
+RESPONSE_TIMEOUT_S = 10.0
 """How long hosts have; they need 3 s at most."""
-MOST_NAMED = 20
-MOST_TRACED = 8
+MAX_LISTED = 20
+MAX_TRACED = 8
 """Pings without an answer whose way is followed: each takes a second or more."""
 BUSY = "somebody else has workloads ping just now"
 
@@ -57,12 +57,12 @@ class Connectivity:
         protocol = _protocol(body)
         await self._service.store.ready(READY_S)
         attachments = {each["port"]: each for each in attachments_json(self._service)}
-        places = _places(attachments, named)
-        ports = list(dict.fromkeys(named)) or chosen(places, self._service.store.inventory)
+        places = _workload_hosts(attachments, named)
+        ports = list(dict.fromkeys(named)) or sample_ports(places, self._service.store.inventory)
         pings = self._pings(ports, places, protocol, field(body, "to", str, default=""))
         answers = [_planned(ping) for ping in pings]
         if not is_dry and pings:
-            reports = await self._sent(pings, places)
+            reports = await self._send(pings, places)
             answers = [
                 {**told, "state": _state(ping, at, reports, places)}
                 for at, (told, ping) in enumerate(zip(answers, pings, strict=True))
@@ -74,7 +74,7 @@ class Connectivity:
             "pings": answers,
             "workloads": len(ports),
             "attached": len(places),
-            "left_out": {} if named else _unable(attachments),
+            "left_out": {} if named else _unattached(attachments),
         }
 
     def _pings(self, ports: Sequence[str], places: Mapping[str, str], protocol: Protocol, to: str) -> list[Ping]:
@@ -85,26 +85,28 @@ class Connectivity:
             return pings_of(ports, places, view, context, protocol)
         found = []
         for port in ports:
-            target = target_of(to, End(Key("Port", port)), view)
+            target = resolve_target(to, Endpoint(Key("Port", port)), view)
             if target.key != Key("Port", port):
                 found.append(ping_to(port, target, "named", places, view, context, protocol))
         pings = [each for each in found if isinstance(each, Ping)]
-        if not pings and (stop := next((each for each in found if isinstance(each, Stop)), None)):
+        if not pings and (stop := next((each for each in found if isinstance(each, DropReason)), None)):
             raise UserError(stop.message, code=stop.rule, subject=to, hint=stop.hint)
         return pings
 
-    async def _sent(self, pings: Sequence[Ping], places: Mapping[str, str]) -> Reports:
+    async def _send(self, pings: Sequence[Ping], places: Mapping[str, str]) -> Reports:
         """Have the hosts send them; return what each says, None of those that say nothing."""
         echoes = tuple(_echo(at, ping, places) for at, ping in enumerate(pings))
-        order = partial(EchoOrder, echoes=echoes)
-        asking = Asking(
+        order = partial(EchoBatchRequest, echoes=echoes)
+        asking = RequestKind(
             mark=MARK,
-            does=f"had workloads send {len(echoes)} pings",
-            is_over="pings of workloads are over",
-            busy=BUSY,
+            started_text=f"had workloads send {len(echoes)} pings",
+            finished_text="pings of workloads are over",
+            busy_message=BUSY,
         )
         hosts, store = {host for echo in echoes for host in (echo.host, echo.to_host) if host}, self._service.store
-        reports = await ask_hosts(store, asking, order, hosts, lambda facts: facts.echoes, timeout_s=ANSWER_S)
+        reports = await request_from_hosts(
+            store, asking, order, hosts, lambda facts: facts.echoes, timeout_s=RESPONSE_TIMEOUT_S
+        )
         return {host: each if each and not each.trouble else None for host, each in reports.items()}
 
     async def _explain(
@@ -114,14 +116,14 @@ class Connectivity:
         failed = [
             at for state in ("silent", "sent", "small") for at, one in enumerate(answers) if one["state"] == state
         ]
-        crossed = {at: await self._trace(pings[at], answers[at]) for at in failed[:MOST_TRACED]}
-        for at in failed[MOST_TRACED:]:
+        crossed = {at: await self._trace(pings[at], answers[at]) for at in failed[:MAX_TRACED]}
+        for at in failed[MAX_TRACED:]:
             if (ping := pings[at]).about in ("network", "router"):  # these go straight to the receiver's host
                 crossed[at] = crossings([("", ping.host), ("", places.get(ping.receiver, ""))])
         path_mtus = await self._probe({each for some in crossed.values() for each in some})
         for at, some in crossed.items():
             is_small = answers[at]["state"] == "small"
-            if stop := blame(some, path_mtus, self._service.cluster.underlay_mtu, is_small=is_small):
+            if stop := find_failing_tunnel(some, path_mtus, self._service.cluster.underlay_mtu, is_small=is_small):
                 answers[at].update(state="small" if is_small else "silent", why=asdict(stop))
 
     async def _trace(self, ping: Ping, answer: dict[str, Any]) -> list[Crossing]:
@@ -132,7 +134,7 @@ class Connectivity:
             answer["why"] = {"rule": error.code, "message": error.message, "hint": error.hint}
             return []
         if answer["state"] == "silent" or (answer["state"] == "sent" and traced["why"] is not None):
-            answer["why"] = _why(ping, traced)
+            answer["why"] = _failure_reason(ping, traced)
             answer["state"] = "refused" if answer["why"]["rule"] == "security_group" else "silent"
         if traced["verdict"] == "dropped" and answer["state"] != "small":
             return []
@@ -150,10 +152,14 @@ class Connectivity:
             peers[host] = (*peers.get(host, ()), peer)
         if not peers:
             return {}
-        order = partial(EchoOrder, echoes=(), tunnels=peers, underlay_mtu=self._service.cluster.underlay_mtu)
-        asking = Asking(mark=MARK, does="had hosts probe tunnels", is_over="tunnel probes are over", busy=BUSY)
+        order = partial(EchoBatchRequest, echoes=(), tunnels=peers, underlay_mtu=self._service.cluster.underlay_mtu)
+        asking = RequestKind(
+            mark=MARK, started_text="had hosts probe tunnels", finished_text="tunnel probes are over", busy_message=BUSY
+        )
         try:
-            found = await ask_hosts(store, asking, order, peers, lambda facts: facts.echoes, timeout_s=ANSWER_S)
+            found = await request_from_hosts(
+                store, asking, order, peers, lambda facts: facts.echoes, timeout_s=RESPONSE_TIMEOUT_S
+            )
         except Refused:  # the results of the pings are worth having without this
             return {}
         answering = {host for host, report in reports.items() if report is not None and report.answers}
@@ -165,7 +171,7 @@ class Connectivity:
         }
 
 
-def _why(ping: Ping, traced: Mapping[str, Any]) -> dict[str, str]:
+def _failure_reason(ping: Ping, traced: Mapping[str, Any]) -> dict[str, str]:
     """Return what keeps a ping from being answered, or what people may look at."""
     found: dict[str, str] | None = traced["why"]
     notes = [note for hop in traced["hops"] for note in hop["notes"]]
@@ -204,7 +210,7 @@ def _protocol(body: dict[str, Any]) -> Protocol:
     return next((Protocol(name, port) for name, port in ports.items() if port), Protocol())
 
 
-def _places(attachments: Mapping[str, Mapping[str, Any]], named: Sequence[str]) -> dict[str, str]:
+def _workload_hosts(attachments: Mapping[str, Mapping[str, Any]], named: Sequence[str]) -> dict[str, str]:
     """Return the host of each workload that can ping; raises UserError for a named one that cannot."""
     able = {port: str(each["node"]) for port, each in attachments.items() if each["status"].get("state") == "attached"}
     for port in named:
@@ -220,10 +226,10 @@ def _places(attachments: Mapping[str, Mapping[str, Any]], named: Sequence[str]) 
     return able
 
 
-def _unable(attachments: Mapping[str, Mapping[str, Any]]) -> dict[str, str]:
+def _unattached(attachments: Mapping[str, Mapping[str, Any]]) -> dict[str, str]:
     """Return the first workloads that are not attached as they should be, each with the reason."""
     found = ((port, each["status"]) for port, each in attachments.items() if each["status"].get("state") != "attached")
-    return {port: str(status.get("detail") or "") for port, status in islice(found, MOST_NAMED)}
+    return {port: str(status.get("detail") or "") for port, status in islice(found, MAX_LISTED)}
 
 
 def _planned(ping: Ping) -> dict[str, Any]:
@@ -249,7 +255,7 @@ def _echo(number: int, ping: Ping, places: Mapping[str, str]) -> Echo:
         to_mac=flow.to_mac,
         source=flow.source,
         target=flow.target,
-        sizes=(CLOSED,) if protocol.port else (SMALL, ping.mtu),
+        sizes=(CLOSED,) if protocol.port else (DEFAULT_PING_BYTES, ping.mtu),
         tcp=protocol.port if protocol.name == "tcp" else 0,
         udp=protocol.port if protocol.name == "udp" else 0,
         to_host=places.get(ping.receiver, "") if protocol.name == "udp" else "",

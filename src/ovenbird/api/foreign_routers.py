@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from ovenbird.plan.workloads.running import Running
+from ovenbird.plan.workloads.running import WorkloadInventory
 
 
-def foreign_routers(running: Running, host: str | None = None) -> dict[str, Any]:
+def foreign_routers(running: WorkloadInventory, host: str | None = None) -> dict[str, Any]:
     """Return them, or those on one host. While SB cannot be read they are the last known, and the answer says so."""
     ports = running.gateway_ports if host is None else running.gateway_ports_on(host)
     return {

@@ -11,37 +11,37 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from ovenbird.api.asking import Asking, ask_hosts
-from ovenbird.controller.declared.journal import asker
+from ovenbird.api.asking import RequestKind, request_from_hosts
+from ovenbird.controller.declared.journal import current_requester
 from ovenbird.controller.declared.proposals import ApplyOutcome
 from ovenbird.controller.declared.store import Store
 from ovenbird.model.address_facts import (
-    MOST_SURVEYED,
+    MAX_SURVEY_ADDRESSES,
     SURVEY_MARK,
     SURVEY_PASSES,
-    SURVEY_PER_S,
+    SURVEY_PROBES_PER_S,
     SurveyedNetwork,
-    SurveyOrder,
     SurveyReport,
+    SurveyRequest,
 )
 from ovenbird.model.addresses import Range, format_address
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts, State
-from ovenbird.plan.admission.probed import Candidates, Probed, Unprobed
+from ovenbird.plan.admission.probed import Candidates, ProbeRequired, ProbeResults
 from ovenbird.plan.gateways.fitness import BRIDGE, OVS_VSWITCHD, UPLINK
 from ovenbird.plan.health.health import HEARTBEAT_STALE_S
 
-LONGEST_S = 10.0
+SEARCH_TIMEOUT_S = 10.0
 """No survey begins later than this after an apply's first."""
-ANSWER_S = 2.0
+RESPONSE_TIMEOUT_S = 2.0
 """How long a gateway may take, beside the time for sending its probes."""
 BUSY_S = 0.1
-SURVEY = Asking(
+SURVEY = RequestKind(
     mark=SURVEY_MARK,
-    does="probed external addresses",
-    is_over="external addresses are probed",
-    busy="addresses are being probed for another change",
+    started_text="probed external addresses",
+    finished_text="external addresses are probed",
+    busy_message="addresses are being probed for another change",
 )
 
 
@@ -59,53 +59,55 @@ class FreeAddresses:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._turn = asyncio.Lock()
-        self._latest = Probed()
+        self._lock = asyncio.Lock()
+        self._latest = ProbeResults()
 
-    async def probing(self, apply: Callable[[Probed], Awaitable[ApplyOutcome]]) -> ApplyOutcome:
+    async def probing(self, apply: Callable[[ProbeResults], Awaitable[ApplyOutcome]]) -> ApplyOutcome:
         """Call `apply` with what is known of addresses, and again after each survey that it asks for."""
-        probed, search = Probed(), None
+        probed, search = ProbeResults(), None
         while True:
             seen = self._latest
             try:
                 return await apply(probed)
-            except Unprobed as unprobed:
+            except ProbeRequired as unprobed:
                 wanted = unprobed.wanted
-            search = search or _Search(time.monotonic() + LONGEST_S)
-            async with self._turn:
+            search = search or _Search(time.monotonic() + SEARCH_TIMEOUT_S)
+            async with self._lock:
                 if self._latest is not seen and time.monotonic() < search.until_s:
                     probed = probed.merged(self._latest)
                 else:
                     # In a task of its own, whose writes are not journalled as the user's changes.
                     probed = probed.merged(await asyncio.create_task(self._probe(wanted, search)))
 
-    async def _probe(self, wanted: Sequence[Candidates], search: _Search) -> Probed:
+    async def _probe(self, wanted: Sequence[Candidates], search: _Search) -> ProbeResults:
         """Return what one survey finds, or which networks cannot be probed."""
-        asker.set(None)
+        current_requester.set(None)
         hosts = {each.name: self._gateway(each.network.physnet, search) for each in wanted}
-        if given_up := {each.name: self._why_not(each, search) for each in wanted if not hosts[each.name]}:
-            return Probed(given_up=given_up)
+        if given_up := {each.name: self._unavailable_reason(each, search) for each in wanted if not hosts[each.name]}:
+            return ProbeResults(given_up=given_up)
         if time.monotonic() >= search.until_s:
-            return Probed(given_up=dict.fromkeys(hosts, f"probing took more than {LONGEST_S:.0f} s"))
+            return ProbeResults(given_up=dict.fromkeys(hosts, f"probing took more than {SEARCH_TIMEOUT_S:.0f} s"))
         host = hosts[wanted[0].name]
         asked = list(_limited(each for each in wanted if hosts[each.name] == host))
         try:
-            report = await self._ask(host, asked)
+            report = await self._request_survey(host, asked)
         except OvenbirdError as error:
             if error.code != "busy":
-                return Probed(given_up=dict.fromkeys(hosts, error.message))
+                return ProbeResults(given_up=dict.fromkeys(hosts, error.message))
             await asyncio.sleep(BUSY_S)
-            return Probed()
+            return ProbeResults()
         if report is None or report.trouble:
             search.failed[host] = f"{host}: {report.trouble}" if report else f"{host} did not answer"
-            return Probed()
-        self._latest = Probed(is_free={each.name: self._free(each, report) for each in asked})
+            return ProbeResults()
+        self._latest = ProbeResults(is_free={each.name: self._free(each, report) for each in asked})
         return self._latest
 
-    async def _ask(self, host: str, asked: Sequence[Candidates]) -> SurveyReport | None:
-        order = partial(SurveyOrder, host=host, networks=tuple(map(_surveyed, asked)))
-        timeout_s = ANSWER_S + SURVEY_PASSES * sum(len(each.addresses) for each in asked) / SURVEY_PER_S * 1.5
-        return (await ask_hosts(self._store, SURVEY, order, [host], _survey, timeout_s=timeout_s))[host]
+    async def _request_survey(self, host: str, asked: Sequence[Candidates]) -> SurveyReport | None:
+        order = partial(SurveyRequest, host=host, networks=tuple(map(_surveyed, asked)))
+        timeout_s = (
+            RESPONSE_TIMEOUT_S + SURVEY_PASSES * sum(len(each.addresses) for each in asked) / SURVEY_PROBES_PER_S * 1.5
+        )
+        return (await request_from_hosts(self._store, SURVEY, order, [host], _survey, timeout_s=timeout_s))[host]
 
     def _free(self, asked: Candidates, report: SurveyReport) -> dict[int, bool]:
         """Return whether each address is free. Our own routers answer for a moment for what was just deleted."""
@@ -130,7 +132,7 @@ class FreeAddresses:
                 faults[name] = len(bad)
         return min(faults, key=faults.__getitem__, default="")
 
-    def _why_not(self, wanted: Candidates, search: _Search) -> str:
+    def _unavailable_reason(self, wanted: Candidates, search: _Search) -> str:
         physnet = wanted.network.physnet
         gateways = self._gateways(physnet)
         failed = "; ".join(search.failed[name] for name in gateways if name in search.failed)
@@ -143,7 +145,7 @@ def _survey(facts: HostFacts) -> SurveyReport | None:
 
 def _limited(wanted: Iterable[Candidates]) -> Iterator[Candidates]:
     """Yield as much as one order may hold."""
-    room = MOST_SURVEYED
+    room = MAX_SURVEY_ADDRESSES
     for each in wanted:
         if room > 0:
             yield Candidates(each.name, each.network, each.addresses[:room])

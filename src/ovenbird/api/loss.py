@@ -10,11 +10,11 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.plan.health.loss import consequences
 
 
-async def lost(service: ControllerService, reporter: StatusReporter, host: str) -> dict[str, Any]:
+async def loss_json(service: ControllerService, reporter: StatusReporter, host: str) -> dict[str, Any]:
     """Return what `GET /v1/hosts/{name}/loss` answers."""
     names = [one.name for one in service.cluster.hosts]
     if host not in names:
         raise unknown_host(host, names)
-    snapshot, _ = await reporter.glance()
+    snapshot, _ = await reporter.cached_status()
     found = consequences(snapshot, host)
     return {"host": host, "consequences": [{"fate": each.fate.value, "text": each.text} for each in found]}

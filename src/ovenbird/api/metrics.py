@@ -16,10 +16,10 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from ovenbird import __version__
-from ovenbird.api.own_host import OwnHost
+from ovenbird.api.own_host import LocalStats
 from ovenbird.model.facts import HostFacts, NorthdState
 from ovenbird.plan.health.conditions import Conditions
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S, SEVERITY, Health, acting
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S, SEVERITY, Health, active_controller
 from ovenbird.plan.health.observation import DatabaseView, MemberState, Snapshot
 from ovenbird.plan.health.rules.load_balancers import TargetState, load_balancer_health
 from ovenbird.plan.workloads.running import State
@@ -29,12 +29,12 @@ Samples = Iterable[tuple[tuple[str, ...], float]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen(Collector):
+class CentralCollector(Collector):
     """All that one answer is made of."""
 
     snapshot: Snapshot
     health: Health
-    own: OwnHost
+    own: LocalStats
     failovers: Mapping[str, int]
     """By router."""
     outage_ms: Mapping[str, int]
@@ -46,8 +46,8 @@ class Seen(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """Yield every metric."""
-        yield from _verdict(self.snapshot, self.health)
-        yield _one("paused", "Whether somebody has paused the cluster", self.paused)
+        yield from _health_status(self.snapshot, self.health)
+        yield _scalar("paused", "Whether somebody has paused the cluster", self.paused)
         yield from _databases(self.snapshot)
         yield from _daemons(self.snapshot)
         yield from _progress(self.snapshot)
@@ -55,15 +55,15 @@ class Seen(Collector):
         conditions = Conditions(self.snapshot, self.health)
         yield from _gateways(conditions)
         yield from _routers(conditions, self.failovers)
-        yield from _told(self.outage_ms, self.versions)
-        yield from _running(self.snapshot)
+        yield from _outages_and_versions(self.outage_ms, self.versions)
+        yield from _workloads(self.snapshot)
         yield from _load_balancers(self.snapshot)
-        yield from _own(self.snapshot, self.own)
+        yield from _local_host(self.snapshot, self.own)
         yield from _agent(self.own.name, self.own.expiry_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChassisSeen(Collector):
+class ChassisCollector(Collector):
     """All that an answer of a host is made of that is not central."""
 
     cluster: str
@@ -86,7 +86,7 @@ class ChassisSeen(Collector):
         return [((self.name, what), is_so) for what, is_so in found.items() if is_so is not None]
 
 
-def exposed(seen: Seen | ChassisSeen) -> bytes:
+def render_metrics(seen: CentralCollector | ChassisCollector) -> bytes:
     """Return the answer of `GET /metrics`."""
     return generate_latest(seen)
 
@@ -98,7 +98,7 @@ def _gauge(name: str, what: str, labels: tuple[str, ...], samples: Samples) -> M
     return family
 
 
-def _one(name: str, what: str, number: float | None) -> Metric:
+def _scalar(name: str, what: str, number: float | None) -> Metric:
     return _gauge(name, what, (), [] if number is None else [((), number)])
 
 
@@ -106,9 +106,11 @@ def _info(cluster: str, host: str) -> Metric:
     return _gauge("info", "The host that answers", ("cluster", "host", "version"), [((cluster, host, __version__), 1)])
 
 
-def _verdict(snapshot: Snapshot, health: Health) -> Iterator[Metric]:
+def _health_status(snapshot: Snapshot, health: Health) -> Iterator[Metric]:
     yield _info(snapshot.cluster, snapshot.observer)
-    yield _one("verdict", "Verdict of `ovenbird status`: 0 healthy, 1 degraded, 2 down", SEVERITY.index(health.verdict))
+    yield _scalar(
+        "verdict", "Verdict of `ovenbird status`: 0 healthy, 1 degraded, 2 down", SEVERITY.index(health.verdict)
+    )
     rules = Counter(reason.rule for reason in health.reasons)
     yield _gauge("reasons", "Reasons of that verdict", ("rule",), [((rule,), count) for rule, count in rules.items()])
     missing = Counter((reason.rule,) for reason in health.reasons if reason.is_unknown)
@@ -145,7 +147,7 @@ def _term(view: DatabaseView) -> int:
 def _daemons(snapshot: Snapshot) -> Iterator[Metric]:
     northds = [((one.host,), one.state is NorthdState.ACTIVE) for one in snapshot.northds]
     yield _gauge("northd_active", "Whether a host's ovn-northd says that it is active", ("host",), northds)
-    holder = acting(snapshot.controller)
+    holder = active_controller(snapshot.controller)
     controllers = [] if holder is None else [((one.host,), one.host == holder) for one in snapshot.northds]
     yield _gauge("controller_active", "Whether a host's controller acts", ("host",), controllers)
 
@@ -155,10 +157,10 @@ def _progress(snapshot: Snapshot) -> Iterator[Metric]:
     behind = None
     if seen.declared_revision is not None and seen.nb_revision is not None:
         behind = max(0, seen.declared_revision - seen.nb_revision)
-    yield _one("nb_behind_revisions", "Declared revisions that NB does not hold yet", behind)
+    yield _scalar("nb_behind_revisions", "Declared revisions that NB does not hold yet", behind)
     is_known = snapshot.nb_cfg is not None and snapshot.sb_has is not None
     owed_s = (snapshot.northd_silent_s or 0.0) if is_known else None
-    yield _one("sb_behind_seconds", "For how long ovn-northd has owed SB what NB asks for, without progress", owed_s)
+    yield _scalar("sb_behind_seconds", "For how long ovn-northd has owed SB what NB asks for, without progress", owed_s)
     wanted = snapshot.sb_cfg
     lags = [
         ((one.name,), max(0, wanted - (one.nb_cfg or 0)))
@@ -168,13 +170,13 @@ def _progress(snapshot: Snapshot) -> Iterator[Metric]:
     what = "Requests to confirm what is in SB (nb_cfg) that a host has not answered"
     yield _gauge("host_behind_requests", what, ("host",), lags)
     problems = None if snapshot.problems is None else len(snapshot.problems)
-    yield _one("problems", "Declared objects that cannot be realised", problems)
+    yield _scalar("problems", "Declared objects that cannot be realised", problems)
 
 
 def _hosts(snapshot: Snapshot) -> Iterator[Metric]:
     silent_s = {one.host: 0.0 if one.host == snapshot.observer else one.age_s for one in snapshot.northds}
     silent_s |= {one.name: one.heartbeat_age_s for one in snapshot.chassis if one.declared}
-    told = [((name,), age_s) for name, age_s in silent_s.items() if age_s is not None and snapshot.knows_declared]
+    told = [((name,), age_s) for name, age_s in silent_s.items() if age_s is not None and snapshot.is_store_readable]
     yield _gauge("host_silent_seconds", "Time since a host's agent gave a sign", ("host",), told)
     ahead = [((name,), ahead_s) for name, ahead_s in snapshot.clock_ahead_s.items()]
     yield _gauge(
@@ -194,10 +196,10 @@ def _bfd(sessions: Samples) -> Metric:
 
 def _gateways(conditions: Conditions) -> Iterator[Metric]:
     snapshot = conditions.snapshot
-    names = [one.name for one in snapshot.autonomy] if snapshot.knows_declared else []
+    names = [one.name for one in snapshot.autonomy] if snapshot.is_store_readable else []
     drained = [((name,), name in snapshot.drained) for name in names]
     yield _gauge("gateway_drained", "Whether an operator wants a gateway to carry nothing", ("host",), drained)
-    unfit = [((name,), not is_fit) for name in names if (is_fit := conditions.is_fit(name)) is not None]
+    unfit = [((name,), not is_fit) for name in names if (is_fit := conditions.is_gateway_healthy(name)) is not None]
     yield _gauge("gateway_unfit", "Whether something speaks against a gateway, or did until lately", ("host",), unfit)
 
 
@@ -212,7 +214,7 @@ def _routers(conditions: Conditions, failovers: Mapping[str, int]) -> Iterator[M
     yield _gauge(
         "router_gateway_active", "Gateways of a router: 1 carries it, 0 stands by", ("router", "host"), carriers
     )
-    ready = [((one.name,), len(conditions.standbys(one))) for one in routers if snapshot.knows_declared]
+    ready = [((one.name,), len(conditions.standbys(one))) for one in routers if snapshot.is_store_readable]
     yield _gauge(
         "router_standbys", "Standby gateways that are known to be fit, and are not drained", ("router",), ready
     )
@@ -223,9 +225,9 @@ def _routers(conditions: Conditions, failovers: Mapping[str, int]) -> Iterator[M
     yield family
 
 
-def _running(snapshot: Snapshot) -> Iterator[Metric]:
+def _workloads(snapshot: Snapshot) -> Iterator[Metric]:
     running = snapshot.running
-    is_known = snapshot.knows_declared and not running.unreadable
+    is_known = snapshot.is_store_readable and not running.unreadable
     counts = Counter(State.FAILED if each.fault else each.state for each in running.workloads())
     states = [((state.value,), counts[state]) for state in State if is_known]
     yield _gauge("workloads", "Attachments, guests and others' ports on the hosts", ("state",), states)
@@ -236,7 +238,7 @@ def _running(snapshot: Snapshot) -> Iterator[Metric]:
 
 def _load_balancers(snapshot: Snapshot) -> Iterator[Metric]:
     targets, down = list[tuple[tuple[str, ...], float]](), list[tuple[tuple[str, ...], float]]()
-    for each in load_balancer_health(snapshot) if snapshot.knows_declared else ():
+    for each in load_balancer_health(snapshot) if snapshot.is_store_readable else ():
         name, counts = each.view.name, Counter(one.state for one in each.targets.values())
         targets += [((name, state.value), counts[state]) for state in TargetState]
         dead = {"cluster": each.dead_listeners(by_cluster=True), "guests": each.dead_listeners(by_cluster=False)}
@@ -246,7 +248,7 @@ def _load_balancers(snapshot: Snapshot) -> Iterator[Metric]:
     yield _gauge("load_balancer_down", what, ("load_balancer", "cause"), down)
 
 
-def _told(outage_ms: Mapping[str, int], versions: Mapping[str, Mapping[str, str]]) -> Iterator[Metric]:
+def _outages_and_versions(outage_ms: Mapping[str, int], versions: Mapping[str, Mapping[str, str]]) -> Iterator[Metric]:
     what = (
         "Estimated time for which routers that changed gateways carried nothing, since the agent that answers started"
     )
@@ -258,7 +260,7 @@ def _told(outage_ms: Mapping[str, int], versions: Mapping[str, Mapping[str, str]
     yield _gauge("installed", "What each host runs", ("host", "package", "version"), found)
 
 
-def _own(snapshot: Snapshot, own: OwnHost) -> Iterator[Metric]:
+def _local_host(snapshot: Snapshot, own: LocalStats) -> Iterator[Metric]:
     def each(name: str, what: str, found: Mapping[str, float]) -> Metric:
         samples = [((database, own.name), number) for database, number in found.items()]
         return _gauge(f"database_{name}", what, ("database", "host"), samples)

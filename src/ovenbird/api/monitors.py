@@ -17,13 +17,13 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from ovenbird.api.boundary import METRICS_TYPE
-from ovenbird.api.calls import Call, Right
+from ovenbird.api.calls import Call, Permission
 from ovenbird.api.health import HealthChecks, health_routes
-from ovenbird.api.pausing import pause_of
+from ovenbird.api.pausing import cluster_pause
 from ovenbird.api.status import StatusReporter
 from ovenbird.controller.declared.records import GatewayChangeRecord
 from ovenbird.controller.service import ControllerService
-from ovenbird.plan.health.unrest import TROUBLE
+from ovenbird.plan.health.unrest import FAILURE_CAUSES
 
 READ_S = 9.0
 """Prometheus gives up after 10 s."""
@@ -41,22 +41,22 @@ class Failovers:
         self.counts = Counter[str]()
         self.outage_ms = Counter[str]()
         """By cause, as far as it can be estimated."""
-        self._felt = frozenset[tuple[int, str]]()
+        self._with_outage = frozenset[tuple[int, str]]()
 
-    def look(self, changes: Mapping[tuple[int, str], GatewayChangeRecord]) -> None:
+    def update(self, changes: Mapping[tuple[int, str], GatewayChangeRecord]) -> None:
         """Count what is new among the changes that are kept."""
         known = self._known
         if known is None:
             known = frozenset(each for each in changes if each[0] < self._began_ms)
         new = (changes[each] for each in changes.keys() - known)
-        self.counts.update(change.router for change in new if change.cause in TROUBLE)
+        self.counts.update(change.router for change in new if change.cause in FAILURE_CAUSES)
         self._known = frozenset(changes)
         felt = frozenset(
             key for key, one in changes.items() if key[0] >= self._began_ms and one.estimate.outage_ms is not None
         )
-        for key in felt - self._felt:
+        for key in felt - self._with_outage:
             self.outage_ms[changes[key].cause] += changes[key].estimate.outage_ms or 0
-        self._felt = felt
+        self._with_outage = felt
 
 
 class Monitors:
@@ -72,9 +72,9 @@ class Monitors:
         """Tell how it is in numbers."""
         service = self._service
         own_host, metrics = await asyncio.to_thread(_load)
-        snapshot, health = await self.reporter.glance()
+        snapshot, health = await self.reporter.cached_status()
         if service.store.synced:
-            self._failovers.look(service.store.state.gateway_changes)
+            self._failovers.update(service.store.state.gateway_changes)
         own = await asyncio.to_thread(own_host.read_own, service.cluster, service.node, self.reporter.layout)
         seen = metrics.Seen(
             snapshot=snapshot,
@@ -83,7 +83,7 @@ class Monitors:
             failovers=dict(self._failovers.counts),
             outage_ms=dict(self._failovers.outage_ms),
             versions={node.name: node.facts.versions for node in service.store.nodes()},
-            paused=pause_of(service) is not None if service.store.synced else None,
+            paused=cluster_pause(service) is not None if service.store.synced else None,
         )
         return Response(await asyncio.to_thread(metrics.exposed, seen), media_type=METRICS_TYPE)
 
@@ -95,4 +95,4 @@ def _load() -> tuple[ModuleType, ModuleType]:
 
 def monitor_routes(monitors: Monitors) -> list[Call]:
     """Return the calls of monitors."""
-    return [Call("/metrics", monitors.metrics, Right.MONITOR, timeout_s=READ_S), *health_routes(monitors.checks)]
+    return [Call("/metrics", monitors.metrics, Permission.MONITOR, timeout_s=READ_S), *health_routes(monitors.checks)]

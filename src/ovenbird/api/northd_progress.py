@@ -18,8 +18,8 @@ SETTLE_S = 3.0
 """Changes within this time are asked about once."""
 SETTLE_PER_OBJECT_S = 0.002
 """For one question OVN 23.03's northd computes everything three times, and the next change waits for that."""
-PATIENCE_S = 15.0
-PATIENCE_PER_OBJECT_S = 0.002
+TIMEOUT_S = 15.0
+TIMEOUT_PER_OBJECT_S = 0.002
 """northd computes a great network for a minute and more: 60,000 declared objects have two."""
 
 
@@ -28,9 +28,9 @@ class NorthdProgress:
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
-        self._asked_revision = 0
+        self._requested_revision = 0
         self._timer: asyncio.TimerHandle | None = None
-        self._owes: tuple[int, float] | None = None
+        self._lag: tuple[int, float] | None = None
         """SB's number while it is behind, and since when it has been that."""
         self.nb_cfg: int | None = None
         self._published: deque[tuple[float, int]] = deque()
@@ -38,25 +38,25 @@ class NorthdProgress:
         self.due = 0
         """The newest number that SB has had for longer than a chassis may take to confirm it."""
 
-    def note(self, change: NbChange) -> None:
+    def on_nb_change(self, change: NbChange) -> None:
         """Take notice of a change of NB."""
         self._follow()
         revision = change.control.revision if change.control is not None else 0
-        if revision > self._asked_revision and self._service.leadership.is_leader:
+        if revision > self._requested_revision and self._service.leadership.is_leader:
             if self._timer is None:
                 settle_s = SETTLE_S + SETTLE_PER_OBJECT_S * len(self._service.store.inventory)
-                self._timer = asyncio.get_running_loop().call_later(settle_s, self._ask)
-            self._asked_revision = revision
+                self._timer = asyncio.get_running_loop().call_later(settle_s, self._bump_nb_cfg)
+            self._requested_revision = revision
 
-    def _ask(self) -> None:
+    def _bump_nb_cfg(self) -> None:
         self._timer = None
         if self._service.leadership.is_leader:
             self._service.realisation.prompt()
 
-    def look(self) -> tuple[int | None, float | None]:
+    def progress(self) -> tuple[int | None, float | None]:
         """Return SB's number, and for how long northd has owed a greater one without progress; None: it does not."""
         self._follow()
-        return self._service.sb.nb_cfg, None if self._owes is None else time.monotonic() - self._owes[1]
+        return self._service.sb.nb_cfg, None if self._lag is None else time.monotonic() - self._lag[1]
 
     def _follow(self) -> None:
         known = self._service.nb.synced
@@ -65,9 +65,9 @@ class NorthdProgress:
         there = self._service.sb.nb_cfg
         self._follow_published(there)
         if self.nb_cfg is None or there is None or there >= self.nb_cfg:
-            self._owes = None
-        elif self._owes is None or self._owes[0] != there:
-            self._owes = (there, time.monotonic())
+            self._lag = None
+        elif self._lag is None or self._lag[0] != there:
+            self._lag = (there, time.monotonic())
 
     def _follow_published(self, number: int | None) -> None:
         now_s = time.monotonic()
@@ -77,10 +77,10 @@ class NorthdProgress:
             self.due = 0
         elif number > latest:
             self._published.append((now_s, number))
-        while self._published and now_s - self._published[0][0] > self.patience_s:
+        while self._published and now_s - self._published[0][0] > self.timeout_s:
             self.due = self._published.popleft()[1]
 
     @property
-    def patience_s(self) -> float:
+    def timeout_s(self) -> float:
         """How long it may take."""
-        return PATIENCE_S + PATIENCE_PER_OBJECT_S * len(self._service.store.inventory)
+        return TIMEOUT_S + TIMEOUT_PER_OBJECT_S * len(self._service.store.inventory)

@@ -10,29 +10,29 @@ from typing import Any
 
 from starlette.responses import Response
 
-from ovenbird.api.boundary import BAD_REQUEST, NOT_FOUND, answer
+from ovenbird.api.boundary import BAD_REQUEST, NOT_FOUND, json_response
 from ovenbird.api.ports import port_json
 from ovenbird.api.targets import targets_json
-from ovenbird.controller.declared.journal import asker
+from ovenbird.controller.declared.journal import current_requester
 from ovenbird.controller.declared.proposals import ApplyOutcome
 from ovenbird.controller.declared.records import GatewayChangeRecord
-from ovenbird.controller.gateways.latest import latest_changes, since
+from ovenbird.controller.gateways.latest import active_since, latest_changes
 from ovenbird.controller.gateways.placing import placement_in_nb
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.declared_cluster import objects_of
+from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document, bad_input, parse_documents
 from ovenbird.model.errors import Problem, UserError
-from ovenbird.model.explain import MOST_SEARCHED
+from ovenbird.model.explain import MAX_SUGGESTION_CANDIDATES
 from ovenbird.model.objects import KINDS, Declared, Key
 from ovenbird.model.rendering import spec_to_json
 from ovenbird.plan.admission.hosts import HOST_KINDS
 from ovenbird.plan.declared.addressing6 import addresses6_of
-from ovenbird.plan.declared.legs import legs_of
+from ovenbird.plan.declared.legs import gateway_ports_of
 
 HIDDEN = "(hidden)"
 
 
-def parsed(files: Sequence[Any]) -> list[Document]:
+def parse_files(files: Sequence[Any]) -> list[Document]:
     """Return the documents of every file; raises one UserError with the problems of all of them.
 
     It takes seconds for great files: call it in a thread.
@@ -66,7 +66,7 @@ def keys_of(objects: Sequence[Any]) -> list[Key]:
 
 def object_json(declared: Declared) -> dict[str, Any]:
     """Return an object as the API shows it; who may only read is not told passwords."""
-    by = asker.get()
+    by = current_requester.get()
     spec = spec_to_json(declared.spec)
     return {
         "kind": declared.kind,
@@ -83,10 +83,10 @@ def _without_passwords(value: Any) -> Any:
     return [_without_passwords(each) for each in value] if isinstance(value, list) else value
 
 
-def listed(revision: int, kinds: Sequence[Sequence[Declared]]) -> Response:
+def list_response(revision: int, kinds: Sequence[Sequence[Declared]]) -> Response:
     """Return the answer that lists objects, each kind by name."""
     objects = [object_json(each) for of_kind in kinds for each in sorted(of_kind, key=lambda one: one.name)]
-    return answer({"revision": revision, "objects": objects})
+    return json_response({"revision": revision, "objects": objects})
 
 
 def outcome_json(outcome: ApplyOutcome) -> dict[str, Any]:
@@ -101,12 +101,12 @@ def of_kind(service: ControllerService, kind: str) -> Mapping[str, Declared]:
         return found
     return {
         key.name: Declared(kind=kind, name=key.name, spec=spec)
-        for key, spec in objects_of(service.cluster).items()
+        for key, spec in objects_from_cluster(service.cluster).items()
         if key.kind == kind
     }
 
 
-def described(service: ControllerService, key: Key) -> dict[str, Any]:
+def describe_object(service: ControllerService, key: Key) -> dict[str, Any]:
     """Return an object with everything known about it; raises UserError `not_found`."""
     inventory = service.store.inventory
     declared = of_kind(service, key.kind).get(key.name)
@@ -115,7 +115,7 @@ def described(service: ControllerService, key: Key) -> dict[str, Any]:
             f"{key} does not exist",
             code=NOT_FOUND,
             subject=str(key),
-            hint=near(of_kind(service, key.kind), key),
+            hint=similar_name_hint(of_kind(service, key.kind), key),
         )
     rows = service.nb.index.rows_of(key) if service.nb.synced else ()
     return {
@@ -136,26 +136,26 @@ def _gateways(service: ControllerService, key: Key) -> dict[str, Any]:
     declared = service.store.inventory.get(key)
     why = service.lacking()
     placement = placement_in_nb(service.store.inventory, service.nb.index)
-    carriers, latest = service.gateways.carriers(), latest_changes(service.store.state.gateway_changes)
+    carriers, latest = service.gateways.active_gateways(), latest_changes(service.store.state.gateway_changes)
     legs = [
         {
             "name": leg.name,
             "address": leg.address,
             "active": carriers.get(leg.name),
             **_since(latest, leg.name, carriers.get(leg.name)),
-            "home": placement.home(leg.name),
+            "home": placement.preferred_gateway(leg.name),
             "gateways": [
                 {"chassis": name, "priority": priority, "unfit": why.get(leg.name, {}).get(name, "")}
                 for name, priority in placement.routers.get(leg.name, ())
             ],
         }
-        for leg in (legs_of(declared) if declared is not None else ())
+        for leg in (gateway_ports_of(declared) if declared is not None else ())
     ]
     return {"legs": legs}
 
 
 def _since(latest: Mapping[str, GatewayChangeRecord], leg: str, active: str | None) -> dict[str, Any]:
-    found = since(latest, leg, active)
+    found = active_since(latest, leg, active)
     at_ms = found["since_ms"]
     at = datetime.fromtimestamp(int(at_ms) // 1000, UTC) if at_ms else None
     return {"since": f"{at:%Y-%m-%d %H:%M:%S} UTC" if at else None, "cause": found["cause"]}
@@ -171,9 +171,9 @@ def _realised(service: ControllerService, declared: Declared) -> dict[str, Any]:
     return {"nb": not service.problems.get(declared.key), "detail": f"NB holds revision {control.revision}"}
 
 
-def near(named: Mapping[str, Declared], key: Key) -> str:
+def similar_name_hint(named: Mapping[str, Declared], key: Key) -> str:
     """Return a hint for a name that does not exist; among very many names, none is looked for."""
-    found = difflib.get_close_matches(key.name, named, n=1) if len(named) <= MOST_SEARCHED else ()
+    found = difflib.get_close_matches(key.name, named, n=1) if len(named) <= MAX_SUGGESTION_CANDIDATES else ()
     return f'did you mean "{found[0]}"?' if found else f"see `ovenbird get {key.kind.lower()}`"
 
 

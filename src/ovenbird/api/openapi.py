@@ -14,7 +14,7 @@ from ovenbird.api.calls import Call
 _PARAMETER = re.compile(r"{(\w+)}")
 
 
-def described(calls: Iterable[Call]) -> dict[str, Any]:
+def openapi_document(calls: Iterable[Call]) -> dict[str, Any]:
     """Return the description of these calls."""
     paths: dict[str, dict[str, Any]] = {}
     for call in calls:
@@ -38,7 +38,7 @@ def _operation(call: Call) -> dict[str, Any]:
         for name in names
     ]
     told = {
-        "description": call.about,
+        "description": call.summary,
         "x-right": call.right.value,
         "parameters": parameters,
         "responses": {"200": {"description": "done"}, "default": {"description": 'an error: {"error": {...}}'}},

@@ -11,15 +11,15 @@ from pathlib import Path
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 
-from ovenbird.api.access import context_mark, trust_call
+from ovenbird.api.access import context_digest, trust_call
 from ovenbird.api.boundary import on_http_exception
 from ovenbird.api.calls import Call
-from ovenbird.api.gate import Gate
+from ovenbird.api.gate import Authenticator
 from ovenbird.controller.service import ControllerService
 
 
 def outside_app(service: ControllerService, calls: Iterable[Call], monitor_token: Path) -> Starlette:
     """Return an application with these calls, and what a person needs to begin with."""
-    gate = Gate(service.store, monitor_token, lambda: context_mark(service.cluster))
-    routes = [gate.behind(call) for call in (*calls, trust_call(service))]
+    gate = Authenticator(service.store, monitor_token, lambda: context_digest(service.cluster))
+    routes = [gate.protect(call) for call in (*calls, trust_call(service))]
     return Starlette(routes=routes, exception_handlers={HTTPException: on_http_exception})

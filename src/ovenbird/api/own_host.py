@@ -15,7 +15,7 @@ from ovenbird.pki.authority import read_certificate
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OwnHost:
+class LocalStats:
     """One central host. What could not be read is absent."""
 
     name: str
@@ -29,7 +29,7 @@ class OwnHost:
     """When certificates end, unix seconds: `ca` is the authority's, `host` the host's own."""
 
 
-def read_own(cluster: Cluster, name: str, layout: Layout) -> OwnHost:
+def read_own(cluster: Cluster, name: str, layout: Layout) -> LocalStats:
     """Return what there is on this host."""
     sizes, free = {}, {}
     for database in Database:
@@ -37,7 +37,7 @@ def read_own(cluster: Cluster, name: str, layout: Layout) -> OwnHost:
         with suppress(OSError):
             sizes[database.short] = file.stat().st_size
             free[database.short] = free_bytes(file.parent)
-    return OwnHost(
+    return LocalStats(
         name=name,
         file_bytes=sizes,
         free_bytes=free,

@@ -18,68 +18,68 @@ from typing import Any
 from starlette.requests import Request
 from starlette.responses import Response
 
-from ovenbird.api.boundary import answer
-from ovenbird.api.calls import Call, Right
+from ovenbird.api.boundary import json_response
+from ovenbird.api.calls import Call, Permission
 from ovenbird.api.events import EventCalls, event_json
 from ovenbird.api.monitors import Monitors
 from ovenbird.api.page_tables import tables
-from ovenbird.api.pausing import pause_json, pause_of
-from ovenbird.api.render import matters
-from ovenbird.client.elsewhere import CUT_OFF
-from ovenbird.controller.gateways.latest import latest_changes, since
+from ovenbird.api.pausing import cluster_pause, pause_json
+from ovenbird.api.render import render_diagnoses
+from ovenbird.client.elsewhere import CUT_OFF_HEADER
+from ovenbird.controller.gateways.latest import active_since, latest_changes
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import NorthdState
 from ovenbird.model.problems import first_few
 from ovenbird.plan.health.conditions import WORST_FIRST, Conditions
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S, Health, acting, lives, unfit
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S, Health, active_controller, gateway_liveness, why_unhealthy
 from ovenbird.plan.health.observation import RouterView, Snapshot
 from ovenbird.plan.health.picture import draw
 
 READ_S = 10.0
-SHARED_S = 1.0
+CACHE_S = 1.0
 """Who asks within this time is shown the same."""
-EVENTS = 40
-MOST_HOSTS = 100
-MOST_ROUTERS = 60
-CHANGES = 8
+MAX_EVENTS = 40
+MAX_HOSTS = 100
+MAX_ROUTERS = 60
+MAX_CHANGES = 8
 """Of each router's changes of gateways, so many are told."""
 _FILES = files("ovenbird.api") / "web"
-_IN_MARKUP = {ord(each): f"\\u{ord(each):04x}" for each in "<>&\u2028\u2029"}
+_SCRIPT_ESCAPES = {ord(each): f"\\u{ord(each):04x}" for each in "<>&\u2028\u2029"}
 """What could end a script element, or a line of it."""
 
 
-class Page:
+class WebUi:
     """The handlers, over one service."""
 
     def __init__(self, service: ControllerService, monitors: Monitors, events: EventCalls) -> None:
         self._service = service
         self._reporter = monitors.reporter
         self._events = events
-        self._looking = asyncio.Lock()
-        self._shown: tuple[float, dict[str, Any]] | None = None
+        self._lock = asyncio.Lock()
+        self._cached: tuple[float, dict[str, Any]] | None = None
 
     async def page(self, _request: Request) -> Response:
         """Return the page, for a browser that `ovenbird page` has opened the way for."""
-        shown = await self._now()
-        return _marked(html(shown), shown)
+        shown = await self._current()
+        return _with_cut_off_header(html(shown), shown)
 
     async def data(self, _request: Request) -> Any:
         """Tell what the page shows now."""
-        shown = await self._now()
-        return _marked(answer(shown), shown)
+        shown = await self._current()
+        return _with_cut_off_header(json_response(shown), shown)
 
-    async def _now(self) -> dict[str, Any]:
-        async with self._looking:
-            if self._shown is None or time.monotonic() - self._shown[0] > SHARED_S:
-                self._shown = time.monotonic(), self._look(*await self._reporter.glance())
-            return self._shown[1]
+    async def _current(self) -> dict[str, Any]:
+        async with self._lock:
+            if self._cached is None or time.monotonic() - self._cached[0] > CACHE_S:
+                self._cached = time.monotonic(), self._build(*await self._reporter.cached_status())
+            return self._cached[1]
 
-    def _look(self, snapshot: Snapshot, health: Health) -> dict[str, Any]:
+    def _build(self, snapshot: Snapshot, health: Health) -> dict[str, Any]:
         service = self._service
         conditions = Conditions(snapshot, health)
         addresses = {host.name: host.address for host in service.cluster.hosts}
-        newest = self._events.since(0)[-EVENTS:]
+        newest = self._events.since(0)[-MAX_EVENTS:]
         return {
             "cluster": snapshot.cluster,
             "observer": snapshot.observer,
@@ -87,8 +87,8 @@ class Page:
             "cut_off": any(reason.rule == "database.cut_off" for reason in health.reasons),
             "verdict": health.verdict.value,
             "traffic": traffic(snapshot, health),
-            "pause": pause_json(pause_of(service)),
-            "matters": matters(snapshot, health, addresses),
+            "pause": pause_json(cluster_pause(service)),
+            "matters": render_diagnoses(snapshot, health, addresses),
             "warnings": list(snapshot.warnings),
             "hosts": hosts(conditions, service.cluster.hosts),
             "backup": self._reporter.newest_backup(),
@@ -105,37 +105,37 @@ class Page:
         known = self._service.store.state.gateway_changes
         for _, change in sorted(known.items(), reverse=True):
             told = changes.setdefault(change.router, [])
-            if len(told) < CHANGES:
+            if len(told) < MAX_CHANGES:
                 told.append(change.to_json(pinned=change.router in pinned))
         snapshot, latest = conditions.snapshot, latest_changes(known)
-        live, legs = lives(snapshot), snapshot.routers or ()
-        shown = sorted(legs, key=lambda leg: (WORST_FIRST.index(conditions.leg(leg).state), leg.name))
+        live, legs = gateway_liveness(snapshot), snapshot.routers or ()
+        shown = sorted(legs, key=lambda leg: (WORST_FIRST.index(conditions.router_port(leg).state), leg.name))
         return {
             "are_known": snapshot.routers is not None,
             "count": len(legs),
             "shown": [
                 {
-                    **_ladder(conditions, health, leg, live),
-                    **since(latest, leg.name, leg.active),
+                    **_router_json(conditions, health, leg, live),
+                    **active_since(latest, leg.name, leg.active),
                     "changes": changes.get(leg.name, []),
                 }
-                for leg in shown[:MOST_ROUTERS]
+                for leg in shown[:MAX_ROUTERS]
             ],
         }
 
 
-def page_calls(page: Page) -> list[Call]:
+def web_ui_calls(page: WebUi) -> list[Call]:
     """Return the calls of the page."""
     return [
-        Call("/page", page.page, Right.READ, timeout_s=READ_S),
-        Call("/v1/page", page.data, Right.READ, timeout_s=READ_S),
+        Call("/page", page.page, Permission.READ, timeout_s=READ_S),
+        Call("/v1/page", page.data, Permission.READ, timeout_s=READ_S),
     ]
 
 
-def _marked(response: Response, shown: Mapping[str, Any]) -> Response:
+def _with_cut_off_header(response: Response, shown: Mapping[str, Any]) -> Response:
     """Return an answer that says whether its host is cut off."""
     if shown["cut_off"]:
-        response.headers[CUT_OFF] = "yes"
+        response.headers[CUT_OFF_HEADER] = "yes"
     return response
 
 
@@ -146,7 +146,7 @@ def html(data: Mapping[str, Any]) -> Response:
         "{{nonce}}": nonce,
         "{{style}}": (_FILES / "page.css").read_text("utf-8"),
         "{{script}}": (_FILES / "page.js").read_text("utf-8"),
-        "{{data}}": json.dumps(data).translate(_IN_MARKUP),
+        "{{data}}": json.dumps(data).translate(_SCRIPT_ESCAPES),
     }
     text = (_FILES / "page.html").read_text("utf-8")
     for name, part in parts.items():  # the data last: nothing in it is taken for a name
@@ -190,7 +190,7 @@ def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> dict[str, Any]:
         age_s = silent.get(host.name)
         found = conditions.host(host.name)
         is_silent = age_s is not None and age_s > HEARTBEAT_STALE_S
-        does = ["acts as controller"] if acting(snapshot.controller) == host.name else []
+        does = ["acts as controller"] if active_controller(snapshot.controller) == host.name else []
         does += ["active ovn-northd"] if northds.get(host.name) is NorthdState.ACTIVE else []
         if there := carried.get(host.name):
             does.append(f"carries {', '.join(there[:3])}{f' and {len(there) - 3} more' if len(there) > 3 else ''}")
@@ -208,24 +208,26 @@ def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> dict[str, Any]:
         }
 
     found = sorted(map(told, declared), key=lambda host: (WORST_FIRST.index(host["state"]), host["name"]))
-    return {"count": len(found), "shown": found[:MOST_HOSTS]}
+    return {"count": len(found), "shown": found[:MAX_HOSTS]}
 
 
-def _ladder(conditions: Conditions, health: Health, leg: RouterView, live: Mapping[str, bool | None]) -> dict[str, Any]:
+def _router_json(
+    conditions: Conditions, health: Health, leg: RouterView, live: Mapping[str, bool | None]
+) -> dict[str, Any]:
     snapshot = conditions.snapshot
     names = dict.fromkeys((*(name for name, _ in leg.gateways), *filter(None, (leg.active,))))
     return {
         "name": leg.name,
         "mode": leg.mode,
         "verdict": health.about("router", leg.name).value,
-        **asdict(conditions.leg(leg)),
+        **asdict(conditions.router_port(leg)),
         "active": leg.active,
         "gateways": [
             {
                 "name": name,
                 "alive": live.get(name),
                 "drained": name in snapshot.drained,
-                "unfit": unfit(snapshot, leg, name),
+                "unfit": why_unhealthy(snapshot, leg, name),
                 **asdict(conditions.gateway(name, leg)),
             }
             for name in names

@@ -13,7 +13,7 @@ from ovenbird.plan.declared.reach import router_between
 from ovenbird.plan.health.conditions import WORST_FIRST, Condition, Conditions
 from ovenbird.plan.health.rules.load_balancers import load_balancer_health
 
-MOST_ROWS = 50
+MAX_ROWS = 50
 
 
 class _Row(NamedTuple):
@@ -54,7 +54,7 @@ def _floating_ips(conditions: Conditions, view: InventoryView) -> Iterator[_Row]
 
 def _table(title: str, command: str, rows: Iterable[_Row]) -> dict[str, Any]:
     found = list(rows)
-    shown = heapq.nsmallest(MOST_ROWS, found, key=lambda row: (WORST_FIRST.index(row.condition.state), row.name))
+    shown = heapq.nsmallest(MAX_ROWS, found, key=lambda row: (WORST_FIRST.index(row.condition.state), row.name))
     return {
         "title": title,
         "command": command,

@@ -10,24 +10,24 @@ from starlette.requests import Request
 
 from ovenbird.api import bodies
 from ovenbird.api.boundary import field, json_body
-from ovenbird.api.calls import Call, Right
-from ovenbird.controller.declared.journal import asker
+from ovenbird.api.calls import Call, Permission
+from ovenbird.controller.declared.journal import current_requester
 from ovenbird.controller.declared.orders import drop_mark, put_mark
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Degraded, Refused, UserError
-from ovenbird.model.pause import MARK, Pause, pause_in
+from ovenbird.model.pause import MARK, Pause, current_pause
 from ovenbird.plan.declared.legs import router_of
 
 READ_S = 10.0
 READY_S = 4.0
-LONGEST_S = 24 * 3600
-LONGEST_REASON = 200
+MAX_DURATION_S = 24 * 3600
+MAX_REASON_LENGTH = 200
 
 
-def pause_of(service: ControllerService) -> Pause | None:
+def cluster_pause(service: ControllerService) -> Pause | None:
     """Return the pause that there is now."""
     record = service.store.state.cluster
-    return pause_in(record.marks, time.time()) if record is not None else None
+    return current_pause(record.marks, time.time()) if record is not None else None
 
 
 def pause_json(pause: Pause | None) -> dict[str, Any] | None:
@@ -35,18 +35,18 @@ def pause_json(pause: Pause | None) -> dict[str, Any] | None:
     return asdict(pause) if pause is not None else None
 
 
-def until(pause: Pause) -> str:
+def describe_until(pause: Pause) -> str:
     """Return in words how long a pause lasts."""
     return f"until {time.strftime('%FT%TZ', time.gmtime(pause.until_s))}: {pause.reason}"
 
 
 def _paused(pause: Pause) -> str:
-    return f"the cluster is paused by {pause.by or 'somebody'} {until(pause)}"
+    return f"the cluster is paused by {pause.by or 'somebody'} {describe_until(pause)}"
 
 
 def refuse_paused(service: ControllerService) -> None:
     """Raise Refused during a pause: what is asked would be left undone."""
-    if pause := pause_of(service):
+    if pause := cluster_pause(service):
         raise Refused(
             _paused(pause),
             code="paused",
@@ -57,7 +57,7 @@ def refuse_paused(service: ControllerService) -> None:
 def refuse_waiting(service: ControllerService, revision: int | None) -> None:
     """Raise Degraded where somebody waits for what is not done before a pause ends."""
     wanted = service.store.revision if revision is None else revision
-    if (pause := pause_of(service)) and service.nb.synced and service.nb.last_control.revision < wanted:
+    if (pause := cluster_pause(service)) and service.nb.synced and service.nb.last_control.revision < wanted:
         raise Degraded(
             _paused(pause),
             code="paused",
@@ -73,28 +73,30 @@ def pause_calls(service: ControllerService) -> list[Call]:
         """Have controller and agents leave everything as it is for some time."""
         body = await json_body(request)
         reason, for_s = field(body, "reason", str).strip(), field(body, "for_s", int, default=30 * 60)
-        if not reason or len(reason) > LONGEST_REASON:
-            raise UserError(f"a pause needs a reason of 1 to {LONGEST_REASON} characters", code="reason")
-        if not 0 < for_s <= LONGEST_S:
-            raise UserError(f"a pause lasts 1 to {LONGEST_S} seconds", code="too_long")
+        if not reason or len(reason) > MAX_REASON_LENGTH:
+            raise UserError(f"a pause needs a reason of 1 to {MAX_REASON_LENGTH} characters", code="reason")
+        if not 0 < for_s <= MAX_DURATION_S:
+            raise UserError(f"a pause lasts 1 to {MAX_DURATION_S} seconds", code="too_long")
         await store.ready(READY_S)
         if store.state.cluster is None or store.state.cluster.marks is None:
             message = "this cluster's Ovenbird database is of an older version, and has no place for a pause"
             raise Refused(message, code="older_database", hint="upgrade Ovenbird on all central hosts")
-        by, now_s = asker.get(), int(time.time())
+        by, now_s = current_requester.get(), int(time.time())
         wanted = Pause(by=by.name if by else "", reason=reason, since_s=now_s, until_s=now_s + for_s)
-        await store.write(lambda: put_mark(store.state, MARK, wanted.to_text(), f"paused the cluster {until(wanted)}"))
+        await store.write(
+            lambda: put_mark(store.state, MARK, wanted.to_text(), f"paused the cluster {describe_until(wanted)}")
+        )
         pinned = sorted({router_of(leg) for leg in service.gateways.pinned})
         return {**asdict(wanted), "without_failover": pinned}
 
     async def resume(_request: Request) -> Any:
         """End a pause."""
         await store.ready(READY_S)
-        ended = pause_of(service)
+        ended = cluster_pause(service)
         await store.write(lambda: drop_mark(store.state, MARK, "ended the pause of the cluster"))
         return {"ended": pause_json(ended)}
 
     return [
-        Call("/v1/pause", pause, Right.OPERATE, timeout_s=READ_S, method="POST", takes=bodies.Pause),
-        Call("/v1/pause", resume, Right.OPERATE, timeout_s=READ_S, method="DELETE"),
+        Call("/v1/pause", pause, Permission.OPERATE, timeout_s=READ_S, method="POST", takes=bodies.Pause),
+        Call("/v1/pause", resume, Permission.OPERATE, timeout_s=READ_S, method="DELETE"),
     ]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ovenbird.controller.declared.attached import still_lacks
+from ovenbird.controller.declared.attached import pending_settings
 from ovenbird.controller.declared.records import AttachmentRecord
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Unavailable
@@ -13,7 +13,7 @@ from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.declared.addressing6 import addresses6_of
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.reach import groups_of
-from ovenbird.plan.workloads.running import Fault, Kind, Running, State, Workload
+from ovenbird.plan.workloads.running import Fault, Kind, State, Workload, WorkloadInventory
 
 READ_S = 2.0
 
@@ -25,7 +25,7 @@ def attachments_json(service: ControllerService) -> list[dict[str, Any]]:
 
 
 def attachment_json(
-    service: ControllerService, each: AttachmentRecord, running: Running | None = None
+    service: ControllerService, each: AttachmentRecord, running: WorkloadInventory | None = None
 ) -> dict[str, Any]:
     """Return an attachment, with what is declared of its port beside it.
 
@@ -33,7 +33,7 @@ def attachment_json(
     as declared, and that is said until its agent has set it up anew, even if that agent is dead.
     """
     inventory, answer = service.store.inventory, each.to_json()
-    lacks = still_lacks(each, inventory, service.cluster.underlay_mtu)
+    lacks = pending_settings(each, inventory, service.cluster.underlay_mtu)
     if lacks and each.status.get("state") == "attached":
         detail = f"{each.status.get('detail', '')}: has not taken {lacks}"
         answer["status"] = {**answer["status"], "state": "pending", "detail": detail}
@@ -44,10 +44,10 @@ def attachment_json(
     why = running.down.get(each.node)
     if why is not None:
         answer["status"] = {**answer["status"], "state": "unknown", "detail": f"{each.node} is dead or cut off: {why}"}
-    return {**answer, **_reached(each.port, inventory)}
+    return {**answer, **_addresses_json(each.port, inventory)}
 
 
-def _reached(name: str, inventory: InventoryView) -> dict[str, Any]:
+def _addresses_json(name: str, inventory: InventoryView) -> dict[str, Any]:
     """Return by which addresses a port is reached; nothing for one that is not declared."""
     port = inventory.get(Key("Port", name))
     if port is None or not isinstance(port.spec, Port):
@@ -70,7 +70,7 @@ def guests_json(service: ControllerService) -> list[dict[str, Any]]:
             "node": each.host,
             "spec": {"type": each.kind.value},
             "status": _status(each),
-            **_reached(each.port, service.store.inventory),
+            **_addresses_json(each.port, service.store.inventory),
         }
         for each in sorted(running.workloads(), key=lambda each: each.port)
         if each.kind is not Kind.ATTACHMENT

@@ -11,12 +11,12 @@ from typing import Any
 
 from ovenbird.model.facts import NorthdState
 from ovenbird.plan.health.advice import advise
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S, Health, lives, unfit
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S, Health, gateway_liveness, why_unhealthy
 from ovenbird.plan.health.observation import DatabaseView, Member, MemberState, RouterView, Snapshot
-from ovenbird.plan.health.rules.gateways import gateway_is_fit
+from ovenbird.plan.health.rules.gateways import is_gateway_healthy
 
 
-def rendered(snapshot: Snapshot, health: Health) -> dict[str, Any]:
+def render_status(snapshot: Snapshot, health: Health) -> dict[str, Any]:
     """Return the whole answer."""
     return {
         "verdict": health.verdict.value,
@@ -58,7 +58,7 @@ def rendered(snapshot: Snapshot, health: Health) -> dict[str, Any]:
     }
 
 
-def matters(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> list[dict[str, Any]]:
+def render_diagnoses(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> list[dict[str, Any]]:
     """Return the same reasons put together, and what to do. `addresses` of hosts by name."""
     return [
         {
@@ -79,15 +79,15 @@ def works_without_central(snapshot: Snapshot) -> bool | None:
 
 
 def _database(view: DatabaseView, health: Health) -> dict[str, Any]:
-    leaders = view.having(MemberState.LEADER)
+    leaders = view.members_in(MemberState.LEADER)
     cids = sorted({member.cid for member in view.members if member.cid})
-    connected = view.having(MemberState.LEADER, MemberState.FOLLOWER)
+    connected = view.members_in(MemberState.LEADER, MemberState.FOLLOWER)
     return {
         "verdict": health.about("database", view.name).value,
         "leader": leaders[0].host if len(leaders) == 1 else None,
         "term": max((member.term for member in view.members if member.term is not None), default=None),
         "cid": cids[0] if len(cids) == 1 else None,
-        "quorum": True if connected else None if view.having(MemberState.UNKNOWN) else False,
+        "quorum": True if connected else None if view.members_in(MemberState.UNKNOWN) else False,
         "members": [_member(member) for member in view.members],
     }
 
@@ -151,8 +151,8 @@ def _chassis(snapshot: Snapshot, health: Health, index: int) -> dict[str, Any]:
 def _routers(snapshot: Snapshot, health: Health) -> list[dict[str, Any]] | None:
     if snapshot.routers is None:
         return None
-    live = lives(snapshot)
-    fit = {name: gateway_is_fit(snapshot, name) for name in live}
+    live = gateway_liveness(snapshot)
+    fit = {name: is_gateway_healthy(snapshot, name) for name in live}
     return [_router(snapshot, health, each, live, fit) for each in snapshot.routers]
 
 
@@ -174,7 +174,7 @@ def _router(
                 "chassis": name,
                 "priority": priority,
                 "alive": live[name],
-                "unfit": unfit(snapshot, router, name),
+                "unfit": why_unhealthy(snapshot, router, name),
                 "fit": fit[name],
             }
             for name, priority in router.gateways

@@ -13,13 +13,13 @@ from ovenbird.controller.declared.store import Store
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import OvenbirdError, Problem, Refused, UserError
-from ovenbird.model.objects import OF_HOSTS
+from ovenbird.model.objects import CLUSTER_KINDS
 
 TABLES = frozenset({"Object", "Batch", "Attachment"})
-_OF_HOSTS = frozenset(kind.__name__ for kind in OF_HOSTS)
+_HOST_KINDS = frozenset(kind.__name__ for kind in CLUSTER_KINDS)
 
 
-def stored(rows: Mapping[str, Sequence[Mapping[str, Any]]]) -> DeclaredState:
+def state_from_rows(rows: Mapping[str, Sequence[Mapping[str, Any]]]) -> DeclaredState:
     """Return the state that rows of the Ovenbird database hold. Raises UserError with those that cannot be read."""
     state = DeclaredState()
     try:
@@ -36,7 +36,7 @@ def stored(rows: Mapping[str, Sequence[Mapping[str, Any]]]) -> DeclaredState:
 def check_cluster(store: Store, whose: str) -> None:
     """Raise Refused where the backup is another cluster's, and this one has networks of its own."""
     own = store.cluster.name
-    if whose in ("", own) or all(declared.kind in _OF_HOSTS for declared in store.inventory):
+    if whose in ("", own) or all(declared.kind in _HOST_KINDS for declared in store.inventory):
         return
     raise Refused(
         f"the backup is of cluster {whose}, and {own} has networks of its own: nothing was changed",
@@ -52,7 +52,7 @@ async def restore(service: ControllerService, then: DeclaredState, *, dry_run: b
     documents = [
         Document(declared.kind, declared.name, declared.spec, was=declared)
         for declared in then.inventory
-        if declared.kind not in _OF_HOSTS
+        if declared.kind not in _HOST_KINDS
     ]
     outcome = await guarded(service, lambda guard: store.apply(documents, dry_run=dry_run, guard=guard), force=force)
     left, guests = [], {each.port: each.host for each in service.running.now().workloads()}

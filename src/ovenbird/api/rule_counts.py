@@ -16,26 +16,26 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api.asking import Asking, ask_hosts
+from ovenbird.api.asking import RequestKind, request_from_hosts
 from ovenbird.api.boundary import NOT_FOUND
-from ovenbird.api.objects import near
-from ovenbird.controller.declared.journal import asker
+from ovenbird.api.objects import similar_name_hint
+from ovenbird.controller.declared.journal import current_requester
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Unavailable, UserError
-from ovenbird.model.flow_counts import MARK, FlowCountOrder, FlowCountReport
-from ovenbird.model.host_orders import HostOrder, read_order
+from ovenbird.model.flow_counts import MARK, FlowCountReport, FlowCountRequest
+from ovenbird.model.host_orders import HostRequest, read_request
 from ovenbird.model.objects import Key, SecurityGroup
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.northbound.security_group import rules_by_acl
-from ovenbird.plan.packet.rules import rules_in_words
+from ovenbird.plan.packet.rules import describe_rules
 
 READY_S = 4.0
 READ_S = 3.0
-ANSWER_S = 4.0
+RESPONSE_TIMEOUT_S = 4.0
 """How long hosts have; they need half a second."""
-TURN_S = 2 * ANSWER_S
+QUEUE_TIMEOUT_S = 2 * RESPONSE_TIMEOUT_S
 """How long somebody waits for those who asked before."""
-CALL_S = READY_S + READ_S + TURN_S + ANSWER_S + 10
+CALL_S = READY_S + READ_S + QUEUE_TIMEOUT_S + RESPONSE_TIMEOUT_S + 10
 STAGES = ("ls_in_acl", "ls_out_acl", "ls_in_acl_eval", "ls_out_acl_eval")
 """Tables of SB that have the rules, as OVN 23.03 calls them and as newer versions do."""
 
@@ -45,7 +45,7 @@ class RuleCounts:
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def counts(self, request: Request) -> Any:
         """Tell what the rules of a security group have let pass and dropped since their flows were made."""
@@ -54,20 +54,20 @@ class RuleCounts:
         await store.ready(READY_S)
         declared = store.inventory.get(key)
         if declared is None or not isinstance(declared.spec, SecurityGroup):
-            hint = near(store.inventory.of_kind(key.kind), key)
+            hint = similar_name_hint(store.inventory.of_kind(key.kind), key)
             raise UserError(f"{key} does not exist", code=NOT_FOUND, subject=str(key), hint=hint)
         cookies = await self._cookies(rules_by_acl(declared, declared.spec))
-        asker.set(None)  # who only looks has done nothing that others should hear of
-        away = self._service.gateways.away()
+        current_requester.set(None)  # who only looks has done nothing that others should hear of
+        away = self._service.gateways.unreachable()
         hosts = sorted(self._service.sb.chassis().keys() - away.keys())
-        async with self._turn:
-            reports = await self._counted(cookies, hosts) if cookies else {}
+        async with self._lock:
+            reports = await self._collect_counts(cookies, hosts) if cookies else {}
         silent = {host: (each.trouble if each else "did not answer") for host, each in reports.items()}
         totals = _totals(reports)
         return {
             "rules": [
                 {"rule": rule, "text": text, "packets": totals[rule][0], "bytes": totals[rule][1]}
-                for rule, text in rules_in_words(declared.spec)
+                for rule, text in describe_rules(declared.spec)
             ],
             "not_counted": {host: why for host, why in sorted({**away, **silent}.items()) if why},
         }
@@ -90,27 +90,29 @@ class RuleCounts:
                     found[rule].append(int(row.uuid[:8], 16))
         return {rule: tuple(sorted(cookies)) for rule, cookies in found.items()}
 
-    async def _counted(
+    async def _collect_counts(
         self, cookies: Mapping[str, tuple[int, ...]], hosts: list[str]
     ) -> Mapping[str, FlowCountReport | None]:
         """Have hosts count; whoever asks through another central host comes first, if only for a moment."""
         store = self._service.store
 
         def is_free() -> bool:
-            there = read_order(HostOrder, store.state.marks.get(MARK, ""))
+            there = read_request(HostRequest, store.state.marks.get(MARK, ""))
             return there is None or there.until_s <= time.time()
 
         with suppress(TimeoutError):
-            await store.wait_for(is_free, timeout_s=TURN_S)
-        order = partial(FlowCountOrder, cookies=cookies)
-        return await ask_hosts(store, ASKING, order, hosts, lambda facts: facts.flow_counts, timeout_s=ANSWER_S)
+            await store.wait_for(is_free, timeout_s=QUEUE_TIMEOUT_S)
+        order = partial(FlowCountRequest, cookies=cookies)
+        return await request_from_hosts(
+            store, COUNT_REQUEST, order, hosts, lambda facts: facts.flow_counts, timeout_s=RESPONSE_TIMEOUT_S
+        )
 
 
-ASKING = Asking(
+COUNT_REQUEST = RequestKind(
     mark=MARK,
-    does="had hosts count the packets of rules",
-    is_over="packets of rules are counted",
-    busy="somebody else has rules counted just now",
+    started_text="had hosts count the packets of rules",
+    finished_text="packets of rules are counted",
+    busy_message="somebody else has rules counted just now",
 )
 
 

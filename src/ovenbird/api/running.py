@@ -14,9 +14,9 @@ from ovenbird.model.errors import Refused
 from ovenbird.model.objects import Port
 from ovenbird.plan.declared.change import Admission
 from ovenbird.plan.health.health import HEARTBEAT_STALE_S
-from ovenbird.plan.workloads.cutting_off import Threats, attach_refusal, change_refusal
-from ovenbird.plan.workloads.running import Running
-from ovenbird.plan.workloads.threats import threats_of
+from ovenbird.plan.workloads.cutting_off import Disruptions, attach_refusal, change_refusal
+from ovenbird.plan.workloads.running import WorkloadInventory
+from ovenbird.plan.workloads.threats import disruptions_of
 
 T = TypeVar("T")
 SETTLE_S = 3.0
@@ -25,11 +25,11 @@ POLL_S = 0.2
 
 
 class _Threatened(Exception):
-    def __init__(self, threats: Threats) -> None:
+    def __init__(self, threats: Disruptions) -> None:
         self.threats = threats
 
 
-async def require_safe(service: ControllerService, refusal: Callable[[Running], Refused | None]) -> None:
+async def require_safe(service: ControllerService, refusal: Callable[[WorkloadInventory], Refused | None]) -> None:
     """Raise what `refusal` finds in the inventory, unless that is gone within `SETTLE_S`."""
     deadline_s = time.monotonic() + SETTLE_S
     while (found := refusal(service.running.now())) is not None:
@@ -44,7 +44,7 @@ async def guarded(service: ControllerService, change: Callable[[Guard | None], A
 
     def guard(admission: Admission) -> None:
         namespaces = {port for port, each in state.attachments.items() if not is_machine(each)}
-        threats = threats_of(admission, state.inventory, cluster, namespaces)
+        threats = disruptions_of(admission, state.inventory, cluster, namespaces)
         if (threats.ports or threats.hosts) and change_refusal(threats, service.running.now(), cluster):
             raise _Threatened(threats)
 

@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from ovenbird.model.cluster import DOOR_PORT, KEY_FILES, Host
+from ovenbird.model.cluster import JOIN_PORT, KEY_FILES, Host
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb.remotes import load_pair
@@ -69,7 +69,7 @@ async def serve(
         remove(socket_path)
 
 
-async def serve_door(service: ControllerService, host: Host, layout: Layout, calls: Sequence[Call]) -> None:
+async def serve_network(service: ControllerService, host: Host, layout: Layout, calls: Sequence[Call]) -> None:
     """Serve people and monitors elsewhere, and hosts that join or leave, over TLS at this host's address.
 
     It ends when it is cancelled.
@@ -94,7 +94,7 @@ async def serve_tls(app: Any, address: str, keys: Path) -> None:
     """
     uvicorn = await asyncio.to_thread(importlib.import_module, "uvicorn")
     connections = await asyncio.to_thread(importlib.import_module, "ovenbird.api.connections")
-    with socket.create_server((address, DOOR_PORT), family=_family(address), backlog=BACKLOG) as listener:
+    with socket.create_server((address, JOIN_PORT), family=_family(address), backlog=BACKLOG) as listener:
         await _run(uvicorn, app, listener, tls=server_context(keys), http=connections.Connection)
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any
 
-from ovenbird.controller.declared.sb_watch import CARRIERS
+from ovenbird.controller.declared.sb_watch import GATEWAY_BINDING_TYPES
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, NotConnected, Row, Transaction
 from ovenbird.plan.declared.rows import VACANT
@@ -65,12 +65,14 @@ async def _read(client: Client) -> Southbound:
     txn.select("Chassis_Private", columns=["name", "nb_cfg"])
     txn.select("HA_Chassis_Group", columns=["ha_chassis", "ref_chassis"])
     txn.select("HA_Chassis", columns=["chassis", "priority", "external_ids"])
-    for kind in CARRIERS:
+    for kind in GATEWAY_BINDING_TYPES:
         txn.select(
             "Port_Binding", where=[("type", "==", kind)], columns=["logical_port", "chassis", "ha_chassis_group"]
         )
     result = await client.transact(txn, timeout_s=READ_TIMEOUT_S)
-    chassis, private, groups, members, *bindings = (result.rows(index) for index in range(4 + len(CARRIERS)))
+    chassis, private, groups, members, *bindings = (
+        result.rows(index) for index in range(4 + len(GATEWAY_BINDING_TYPES))
+    )
     return southbound(chassis, private, chain.from_iterable(bindings), groups, members)
 
 

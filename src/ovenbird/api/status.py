@@ -12,46 +12,46 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, replace
 from typing import Any
 
-from ovenbird.api.hosts.certificates import told_certificates
+from ovenbird.api.hosts.certificates import reported_certificates
 from ovenbird.api.hosts.contact import contact_hosts
-from ovenbird.api.hosts.copies import with_copies
+from ovenbird.api.hosts.copies import with_replicas
 from ovenbird.api.hosts.members import (
     CONTROL_TIMEOUT_S,
-    ask_again,
-    ask_members,
-    ask_own,
-    counts,
+    local_raft_statuses,
+    probe_members,
+    quorum_json,
+    reprobe_slow_members,
     with_inconsistent,
-    with_lists,
+    with_raft_membership,
     with_terms,
 )
 from ovenbird.api.northd_progress import NorthdProgress
-from ovenbird.api.pausing import pause_json, pause_of
-from ovenbird.api.render import matters, rendered
+from ovenbird.api.pausing import cluster_pause, pause_json
+from ovenbird.api.render import render_diagnoses, render_status
 from ovenbird.api.southbound import Binding, Southbound, read_southbound
 from ovenbird.api.targets import load_balancer_views
 from ovenbird.central.backups import Backups
 from ovenbird.controller.declared.nb_watch import NbChange
 from ovenbird.controller.declared.records import NodeRecord as Node
 from ovenbird.controller.events import DRIFT_REPAIRED
-from ovenbird.controller.gateways.fitness import sights
-from ovenbird.controller.gateways.latest import latest_changes, since
-from ovenbird.controller.gateways.partition_groups import apart_in_nb
+from ovenbird.controller.gateways.fitness import gateway_measurements
+from ovenbird.controller.gateways.latest import active_since, latest_changes
+from ovenbird.controller.gateways.partition_groups import partitions_in_nb
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database, Role
-from ovenbird.model.facts import NORTHD, ActingReport, Learnt, NorthdState, State, parse_northd
+from ovenbird.model.facts import NORTHD, ActiveControllerReport, ClaimState, NorthdState, State, parse_northd
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import ExternalNetwork, Router
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, unixctl
-from ovenbird.pacemaker.look import Glances
-from ovenbird.plan.capabilities import who_does
+from ovenbird.pacemaker.look import StatusCache
+from ovenbird.plan.capabilities import feature_support
 from ovenbird.plan.declared.address_owners import address_owners
-from ovenbird.plan.declared.legs import Leg, legs_of
+from ovenbird.plan.declared.legs import GatewayPort, gateway_ports_of
 from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
 from ovenbird.plan.gateways.fitness import FRESH_S
 from ovenbird.plan.health.clocks import clock_warnings
 from ovenbird.plan.health.distributed import cut_off_floating_ips
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S, Health, judge
+from ovenbird.plan.health.health import HEARTBEAT_STALE_S, Health, evaluate_health
 from ovenbird.plan.health.observation import (
     Autonomy,
     BadDisk,
@@ -61,25 +61,25 @@ from ovenbird.plan.health.observation import (
     Controller,
     DatabaseView,
     Drift,
-    GatewayFitness,
+    GatewayHealthView,
     MemberState,
     Northd,
-    NotLearnt,
     Problem,
     Report,
     RouterView,
     Snapshot,
+    UnlearnedAddress,
 )
 from ovenbird.plan.health.rules.load_balancers import target_warnings
 from ovenbird.plan.health.rules.workloads import workload_warnings
 from ovenbird.plan.health.state_changes import LEADER_CHANGED
-from ovenbird.plan.health.unrest import TROUBLE, unrest
-from ovenbird.plan.operations.database_model import reminders
+from ovenbird.plan.health.unrest import FAILURE_CAUSES, flapping_warnings
+from ovenbird.plan.operations.database_model import conversion_warnings
 from ovenbird.plan.raft.long_logs import log_warnings
 
-DRIFT_SHOWN = 5
-GLANCE_S = 1.0
-NOWHERE = Binding()
+MAX_DRIFT_SHOWN = 5
+CACHE_S = 1.0
+NO_BINDING = Binding()
 
 
 class StatusReporter:
@@ -88,37 +88,39 @@ class StatusReporter:
     def __init__(self, service: ControllerService, layout: Layout) -> None:
         self._service = service
         self.layout = layout
-        self._moved_s = time.monotonic()
+        self._confirmed_s = time.monotonic()
         """Or when this began to look."""
         self._northd = NorthdProgress(service)
-        self._pacemaker = Glances()
-        self._glancing = asyncio.Lock()
-        self._glance: tuple[float, Snapshot, Health] | None = None
-        service.nb.subscribe(self._note)
+        self._pacemaker = StatusCache()
+        self._cache_lock = asyncio.Lock()
+        self._cache: tuple[float, Snapshot, Health] | None = None
+        service.nb.subscribe(self._on_nb_change)
 
-    def _note(self, change: NbChange) -> None:
+    def _on_nb_change(self, change: NbChange) -> None:
         # What a reconnect brings was written at an unknown time: only single transactions are timed.
         if change.control is not None and change.is_one:
-            self._moved_s = time.monotonic()
-        self._northd.note(change)
+            self._confirmed_s = time.monotonic()
+        self._northd.on_nb_change(change)
 
     async def report(self) -> dict[str, Any]:
         """Return the answer of `GET /v1/status`."""
-        snapshot = await self.look()
-        health = judge(snapshot)
-        answer = rendered(snapshot, health)
-        answer["matters"] = matters(snapshot, health, {each.name: each.address for each in self._service.cluster.hosts})
+        snapshot = await self.take_snapshot()
+        health = evaluate_health(snapshot)
+        answer = render_status(snapshot, health)
+        answer["matters"] = render_diagnoses(
+            snapshot, health, {each.name: each.address for each in self._service.cluster.hosts}
+        )
         latest = latest_changes(self._service.store.state.gateway_changes)
         for router in answer["routers"] or ():
-            router.update(since(latest, router["name"], router["active"]))
+            router.update(active_since(latest, router["name"], router["active"]))
         answer["tasks"] = [
             {"what": each.what, "by": each.by.value, "why": each.why}
-            for each in who_does(self._service.nb.capabilities)
+            for each in feature_support(self._service.nb.capabilities)
         ]
-        answer["pause"] = pause_json(pause_of(self._service))
+        answer["pause"] = pause_json(cluster_pause(self._service))
         answer["backup"] = self.newest_backup()
         for view in snapshot.databases:
-            answer["databases"][view.name] |= counts(view)
+            answer["databases"][view.name] |= quorum_json(view)
         return answer
 
     def newest_backup(self) -> dict[str, Any]:
@@ -126,33 +128,33 @@ class StatusReporter:
         backups = Backups(self._service.cluster.name, self._service.node, self.layout)
         return {"host": self._service.node, "made_s": max(backups.times(), default=None)}
 
-    async def glance(self) -> tuple[Snapshot, Health]:
+    async def cached_status(self) -> tuple[Snapshot, Health]:
         """Return what was to be seen within the last `GLANCE_S`: those who ask at the same time share a look."""
-        async with self._glancing:
-            if self._glance is None or time.monotonic() - self._glance[0] > GLANCE_S:
-                snapshot = await self.look()
-                self._glance = time.monotonic(), snapshot, judge(snapshot)
-            return self._glance[1:]
+        async with self._cache_lock:
+            if self._cache is None or time.monotonic() - self._cache[0] > CACHE_S:
+                snapshot = await self.take_snapshot()
+                self._cache = time.monotonic(), snapshot, evaluate_health(snapshot)
+            return self._cache[1:]
 
-    async def look(self) -> Snapshot:
+    async def take_snapshot(self) -> Snapshot:
         """Return what is to be seen now; takes 4.5 s at most, when half of what is asked hangs."""
         service = self._service
         views, own, local_northd, contacts = await asyncio.gather(
-            ask_members(service.cluster), ask_own(self.layout), self.own_northd(), self._contacts()
+            probe_members(service.cluster), local_raft_statuses(self.layout), self.local_northd(), self._contacts()
         )
         alive = {service.node, *(node.name for node in service.store.nodes() if node.age_s(time.time()) <= FRESH_S)}
-        views = await ask_again(views, service.cluster, alive)
-        views = await with_lists(views, service.cluster, own)
+        views = await reprobe_slow_members(views, service.cluster, alive)
+        views = await with_raft_membership(views, service.cluster, own)
         seen, why = await self._southbound(views)
         running = service.running.now()
         now_s = time.time()
         nodes = {node.name: node for node in service.store.nodes()}
-        heard = self._heard(now_s)
+        heard = self._fresh_nodes(now_s)
         centrals = [nodes[host.name].facts for host in service.cluster.centrals if host.name in nodes]
         views = with_inconsistent(views, centrals, self.layout)
         pacemaker = None
-        if service.cluster.has_backups:
-            views = with_copies(views, nodes.values(), self.layout, now_s)
+        if service.cluster.is_active_backup:
+            views = with_replicas(views, nodes.values(), self.layout, now_s)
             pacemaker = await self._pacemaker.report()
         terms = {
             (node.name, database): (term, node.age_s(now_s))
@@ -160,8 +162,8 @@ class StatusReporter:
             for database, term in node.facts.terms.items()
         } | {(service.node, database): (one.term, 0.0) for database, one in own.items() if one.term}
         sb_cfg, sb_cfg_age_s = self._sb_cfg()
-        sb_has, silent_s = self._northd.look()
-        told = service.told()
+        sb_has, silent_s = self._northd.progress()
+        told = service.active_report()
         reports = {
             name: Report(facts=node.facts, host_now_s=node.heartbeat_s + node.age_s(now_s))
             for name, node in heard.items()
@@ -180,14 +182,14 @@ class StatusReporter:
             address_owners=address_owners(service.store.inventory, (node.facts for node in nodes.values())),
             databases=with_terms(views, terms),
             pacemaker=pacemaker,
-            pacemaker_answers=pacemaker is not None or not service.cluster.has_backups,
+            pacemaker_answers=pacemaker is not None or not service.cluster.is_active_backup,
             log_entries={database.short: one.log_entries for database, one in own.items()},
             northds=tuple(self._northds(nodes, local_northd, now_s)),
             controller=self._controller(),
             nb_cfg=self._northd.nb_cfg,
             sb_has=sb_has,
             northd_silent_s=silent_s,
-            northd_patience_s=self._northd.patience_s,
+            northd_timeout_s=self._northd.timeout_s,
             sb_cfg=sb_cfg,
             sb_cfg_age_s=sb_cfg_age_s,
             sb_cfg_due=self._northd.due,
@@ -196,25 +198,25 @@ class StatusReporter:
                 for node in heard.values()
                 for directory, trouble in node.facts.disks.items()
             ),
-            certificates=told_certificates(service),
-            own_keys="" if service.cluster.declared else service.cluster.tls,
+            certificates=reported_certificates(service),
+            manual_tls_dir="" if service.cluster.declared else service.cluster.tls,
             chassis=tuple(self._chassis(nodes, seen, why, now_s)),
             bfd=tuple(self._bfd(nodes, now_s)),
-            bfd_detect_ms=bfd_timers(service.cluster, service.gateways.strains(), now_s).detect_ms,
+            bfd_detect_ms=bfd_timers(service.cluster, service.gateways.cpu_pressure(), now_s).detect_ms,
             routers=self._routers(seen, why),
             routers_why=why,
-            fitness=tuple(self._fitness(nodes, now_s, told)),
+            fitness=tuple(self._gateway_health(nodes, now_s, told)),
             autonomy=tuple(self._autonomy(heard)),
-            not_learnt=tuple(self._not_learnt(heard)),
+            unlearned=tuple(self._unlearned_addresses(heard)),
             clock_ahead_s=service.realisation.clock_ahead_s,
             drained=frozenset(service.store.state.drained),
-            apart=apart_in_nb(service.store.inventory, service.nb.index) if service.nb.synced else frozenset(),
+            apart=partitions_in_nb(service.store.inventory, service.nb.index) if service.nb.synced else frozenset(),
             problems=self._problems() if told else None,
             warnings=(
-                *warnings(service.cluster, service.gateways.strains(), now_s),
-                *reminders(service.store.state.marks),
+                *warnings(service.cluster, service.gateways.cpu_pressure(), now_s),
+                *conversion_warnings(service.store.state.marks),
                 *workload_warnings(running),
-                *self._unrest(now_s),
+                *self._flapping(now_s),
                 *log_warnings({name: node.facts.databases for name, node in nodes.items()}),
                 *clock_warnings(service.realisation.clock_ahead_s, service.node),
             ),
@@ -222,12 +224,12 @@ class StatusReporter:
         )
         return replace(snapshot, warnings=(*snapshot.warnings, *target_warnings(snapshot)))
 
-    def _heard(self, now_s: float) -> dict[str, Node]:
+    def _fresh_nodes(self, now_s: float) -> dict[str, Node]:
         """Return the hosts whose last heartbeat is recent."""
         return {node.name: node for node in self._service.store.nodes() if node.age_s(now_s) <= HEARTBEAT_STALE_S}
 
     async def _contacts(self) -> dict[str, Contact]:
-        service, heard = self._service, self._heard(time.time())
+        service, heard = self._service, self._fresh_nodes(time.time())
         silent = [host for host in service.cluster.hosts if host.name not in heard and host.name != service.node]
         return await contact_hosts(service.cluster, sorted(silent, key=lambda host: not host.is_central))
 
@@ -235,22 +237,22 @@ class StatusReporter:
         found = self._service.problems
         return tuple(Problem(str(key), trouble.detail) for key, troubles in found.items() for trouble in troubles)
 
-    def _unrest(self, now_s: float) -> Iterable[str]:
+    def _flapping(self, now_s: float) -> Iterable[str]:
         state = self._service.store.state
         elections = ((each.at_ms, each.subject) for each in state.events if each.kind == LEADER_CHANGED)
-        losses = ((each.at_ms, each.router) for each in state.gateway_changes.values() if each.cause in TROUBLE)
-        return unrest(elections, losses, now_s)
+        losses = ((each.at_ms, each.router) for each in state.gateway_changes.values() if each.cause in FAILURE_CAUSES)
+        return flapping_warnings(elections, losses, now_s)
 
     def _drift(self) -> tuple[Drift, ...]:
-        latest = self._service.events.named(DRIFT_REPAIRED)[-DRIFT_SHOWN:]
+        latest = self._service.events.named(DRIFT_REPAIRED)[-MAX_DRIFT_SHOWN:]
         return tuple(
             Drift(event.at_s, f"{event.fields['count']} rows of {', '.join(event.fields['objects'])}")
             for event in latest
         )
 
-    async def own_northd(self) -> Northd:
+    async def local_northd(self) -> Northd:
         """Return what this host's ovn-northd is."""
-        if self._service.cluster.has_backups and not self.layout.databases_active.exists():
+        if self._service.cluster.is_active_backup and not self.layout.databases_active.exists():
             return Northd(host=self._service.node, state=NorthdState.STANDBY)
         control = self.layout.ovn_run / "ovn-northd.ctl"
         if not control.exists():
@@ -265,7 +267,7 @@ class StatusReporter:
 
     async def _southbound(self, views: Iterable[DatabaseView]) -> tuple[Southbound | None, str]:
         members = next(view for view in views if view.name == Database.SB.short)
-        answering = [one.remote for one in members.having(MemberState.LEADER, MemberState.FOLLOWER)]
+        answering = [one.remote for one in members.members_in(MemberState.LEADER, MemberState.FOLLOWER)]
         try:
             return await read_southbound(self._service.sb.client, answering), ""
         except OvsdbError as error:
@@ -302,7 +304,7 @@ class StatusReporter:
             nb_epoch=control.epoch if control else None,
             declared_revision=service.store.revision,
             nb_revision=control.revision if control else None,
-            confirmed_age_s=time.monotonic() - self._moved_s,
+            confirmed_age_s=time.monotonic() - self._confirmed_s,
             taken=pulse.taken if pulse and record and pulse.epoch == record.epoch else "",
             why=self._why_idle() if control else "NB cannot be reached",
         )
@@ -345,14 +347,16 @@ class StatusReporter:
             for peer, is_up in node.facts.bfd_up.items():
                 yield Bfd(host=node.name, peer=peer, up=is_up, age_s=node.age_s(now_s))
 
-    def _fitness(self, nodes: dict[str, Node], now_s: float, told: ActingReport | None) -> Iterable[GatewayFitness]:
-        for sight in sights(self._service.cluster, nodes, now_s):
+    def _gateway_health(
+        self, nodes: dict[str, Node], now_s: float, told: ActiveControllerReport | None
+    ) -> Iterable[GatewayHealthView]:
+        for sight in gateway_measurements(self._service.cluster, nodes, now_s):
             for physnet, findings in sight.physnets.items():
                 bad = [f"{what}: {each.evidence}" for what, each in findings.items() if each.state is State.BAD]
                 unfit = told.unfit.get(sight.name, {}).get(physnet, "") if told else None
                 if (sight.is_fresh and bad) or unfit:
                     heard = tuple(bad) if sight.is_fresh else ()
-                    yield GatewayFitness(name=sight.name, physnet=physnet, bad=heard, unfit=unfit)
+                    yield GatewayHealthView(name=sight.name, physnet=physnet, bad=heard, unfit=unfit)
 
     def _autonomy(self, heard: dict[str, Node]) -> Iterable[Autonomy]:
         for host in self._service.cluster.hosts:
@@ -364,27 +368,29 @@ class StatusReporter:
                 else:
                     yield Autonomy(name=host.name, **asdict(told))
 
-    def _not_learnt(self, heard: dict[str, Node]) -> Iterable[NotLearnt]:
+    def _unlearned_addresses(self, heard: dict[str, Node]) -> Iterable[UnlearnedAddress]:
         for node in heard.values():
             for mac, claim in node.facts.outside.claims.items():
-                if claim.state is Learnt.SILENT:
-                    yield NotLearnt(gateway=node.name, address=claim.address, mac=mac, next_hop=claim.next_hop)
+                if claim.state is ClaimState.SILENT:
+                    yield UnlearnedAddress(gateway=node.name, address=claim.address, mac=mac, next_hop=claim.next_hop)
 
     def _routers(self, seen: Southbound | None, why: str) -> tuple[RouterView, ...] | None:
         """Return the routers with an external leg; None when what is declared is not known."""
         if not self._service.store.synced and not self._service.store.revision:
             return None
         inventory = self._service.store.inventory
-        legs = [leg for _, declared in sorted(inventory.of_kind("Router").items()) for leg in legs_of(declared)]
+        legs = [
+            leg for _, declared in sorted(inventory.of_kind("Router").items()) for leg in gateway_ports_of(declared)
+        ]
         lacking = self._service.lacking()
         return tuple(self._router(leg, seen, why, lacking.get(leg.name, {})) for leg in legs)
 
-    def _router(self, leg: Leg, seen: Southbound | None, why: str, lacking: Mapping[str, str]) -> RouterView:
+    def _router(self, leg: GatewayPort, seen: Southbound | None, why: str, lacking: Mapping[str, str]) -> RouterView:
         inventory = self._service.store.inventory
         spec, external = inventory.spec(Router, leg.router), inventory.spec(ExternalNetwork, leg.network)
         bindings = seen.bindings if seen is not None else {}
-        binding, group = bindings.get(leg.binding, NOWHERE), bindings.get(leg.group_binding, NOWHERE)
-        need = self._service.fitness.needs_of(self._service.store.state).get(leg.name)
+        binding, group = bindings.get(leg.binding, NO_BINDING), bindings.get(leg.group_binding, NO_BINDING)
+        need = self._service.fitness.requirements(self._service.store.state).get(leg.name)
         return RouterView(
             name=leg.name,
             mode=spec.gateways.mode if spec is not None else "",

@@ -18,21 +18,21 @@ from ovenbird.api.ports import attachment_json
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Timeout, Unavailable, UserError
 from ovenbird.ovsdb import OvsdbError, Transaction
-from ovenbird.plan.declared.legs import legs_of
-from ovenbird.plan.packet.ends import End, outside_address, source_of, target_of
-from ovenbird.plan.packet.flow import Flow, Protocol, Stop, external_of, flow_of
-from ovenbird.plan.packet.output import steps_of
-from ovenbird.plan.packet.way import Hop, Places, Verdict, Way, bindings_of, way_of
+from ovenbird.plan.declared.legs import gateway_ports_of
+from ovenbird.plan.packet.ends import Endpoint, outside_address, resolve_source, resolve_target
+from ovenbird.plan.packet.flow import DropReason, Flow, Protocol, external_of, flow_of
+from ovenbird.plan.packet.output import parse_trace
+from ovenbird.plan.packet.way import Bindings, Hop, PacketPath, TraceResult, bindings_of, packet_path
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.keys import tls_options
 
 TOOL_S = 20.0
-TURN_S = 10.0
+QUEUE_TIMEOUT_S = 10.0
 """How long somebody waits for those who asked before."""
-CALL_S = 2 * TOOL_S + TURN_S + 5
+CALL_S = 2 * TOOL_S + QUEUE_TIMEOUT_S + 5
 READY_S = 4.0
 READ_S = 3.0
-MOST_BYTES = 256 * 1024
+MAX_OUTPUT_BYTES = 256 * 1024
 """What the tracer may write. A packet's own way is much shorter; a question that goes to everybody may be endless."""
 NEW = ("--ct=new",) * 12
 """Every connection tracker on the way sees a new connection."""
@@ -43,7 +43,7 @@ class Tracer:
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def trace(self, request: Request) -> Any:
         """Tell the way of a packet, and where and by what it is dropped."""
@@ -51,27 +51,29 @@ class Tracer:
         protocol = _protocol(query.get("protocol", "icmp"), query.get("port", ""))
         await self._service.store.ready(READY_S)
         view = self._service.store.inventory
-        source = source_of(_given(query.get("from")), view)
-        target = target_of(_given(query.get("to")), source, view)
+        source = resolve_source(_required(query.get("from")), view)
+        target = resolve_target(_required(query.get("to")), source, view)
         if source.key is not None and source.key == target.key:
             raise UserError(f"both ends are {source.key}", code="same_end", subject=str(source.key))
         return await self.follow(source, target, protocol, is_raw=query.get("raw") == "1")
 
-    async def follow(self, source: End, target: End, protocol: Protocol, *, is_raw: bool = False) -> dict[str, Any]:
+    async def follow(
+        self, source: Endpoint, target: Endpoint, protocol: Protocol, *, is_raw: bool = False
+    ) -> dict[str, Any]:
         """Return the answer for two known ends."""
         if not target.address:
             raise UserError(f"{target.key} has no address of that family", code="no_address", subject=str(target.key))
-        way, raw = await self._way(source, target, protocol)
+        way, raw = await self._path(source, target, protocol)
         external = external_of(target.address, self._service.store.inventory)
-        if way.verdict is Verdict.UNKNOWN and source.key and target.key and external:
+        if way.verdict is TraceResult.UNKNOWN and source.key and target.key and external:
             # Another router has that address: what comes from outside finds it without asking.
             seen_as = outside_address(source.key, external, self._service.store.inventory)
             if seen_as:
-                onward, more = await self._way(End(None, seen_as), target, protocol)
+                onward, more = await self._path(Endpoint(None, seen_as), target, protocol)
                 way, raw = replace(onward, hops=(*way.hops, *onward.hops)), f"{raw}\n{more}"
-        if way.verdict is Verdict.LEAVES and target.key:
+        if way.verdict is TraceResult.LEAVES and target.key:
             message = f"{target} is elsewhere in this cluster: routers outside must lead to it"
-            way = replace(way, why=Stop("by_way_of_outside", message))
+            way = replace(way, why=DropReason("by_way_of_outside", message))
         return {
             "from": str(source),
             "to": str(target),
@@ -83,37 +85,37 @@ class Tracer:
             **({"raw": raw.splitlines()} if is_raw else {}),
         }
 
-    async def _way(self, source: End, target: End, protocol: Protocol) -> tuple[Way, str]:
+    async def _path(self, source: Endpoint, target: Endpoint, protocol: Protocol) -> tuple[PacketPath, str]:
         flow = flow_of(source, target, protocol, self._service.store.inventory)
-        if isinstance(flow, Stop):
+        if isinstance(flow, DropReason):
             hops = (Hop(name=str(source.key)),) if source.key else ()
-            return Way(hops, Verdict.DROPPED, flow), ""
-        raw = await self._traced(flow)
-        steps = steps_of(raw)
-        places = Places(await self._chassis(bindings_of(steps)), self._service.gateways.away())
-        return way_of(steps, flow, places, self._service.store.inventory), raw
+            return PacketPath(hops, TraceResult.DROPPED, flow), ""
+        raw = await self._run_ovn_trace(flow)
+        steps = parse_trace(raw)
+        places = Bindings(await self._chassis(bindings_of(steps)), self._service.gateways.unreachable())
+        return packet_path(steps, flow, places, self._service.store.inventory), raw
 
-    async def _traced(self, flow: Flow) -> str:
+    async def _run_ovn_trace(self, flow: Flow) -> str:
         """Return what OVN's tracer says."""
         remote = self._service.sb.client.remote
         if not remote:
             raise Unavailable("no member of SB can be asked", code="no_southbound", hint="see `ovenbird status`")
         try:
-            async with asyncio.timeout(TURN_S):
-                await self._turn.acquire()
+            async with asyncio.timeout(QUEUE_TIMEOUT_S):
+                await self._lock.acquire()
         except TimeoutError:
             message = f"{self._service.node} follows other packets, one at a time"
             raise Unavailable(message, code="too_many_requests", hint="ask again") from None
         argv = ("ovn-trace", f"--db={remote}", "--no-leader-only", *tls_options(self._service.cluster), *NEW)
         try:
-            found = await run(*argv, flow.microflow(), timeout_s=TOOL_S, most_bytes=MOST_BYTES)
+            found = await run(*argv, flow.microflow(), timeout_s=TOOL_S, most_bytes=MAX_OUTPUT_BYTES)
         except Timeout:
             hint = "SB is very great or busy: see `ovenbird status`"
             raise Timeout(f"OVN's tracer was not done in {TOOL_S:g} s", code="tracer_slow", hint=hint) from None
         except CommandFailed as error:
             raise Unavailable("OVN's tracer failed", code="tracer_failed", evidence=error.evidence) from None
         finally:
-            self._turn.release()
+            self._lock.release()
         if found.startswith("unknown port"):
             hint = "`ovenbird wait` says when every host has what is declared"
             raise Unavailable(f"SB does not have port {flow.inport} yet", code="not_realised", hint=hint)
@@ -136,10 +138,10 @@ class Tracer:
     def _warnings(self, hops: Iterable[Hop]) -> Iterator[str]:
         """Yield what may make real packets fare otherwise than OVN's tables say."""
         service = self._service
-        lacking, away = service.lacking(), service.gateways.away()
+        lacking, away = service.lacking(), service.gateways.unreachable()
         hops = [hop for hop in hops if hop.host not in away]
         for router in service.store.inventory.of_kind("Router").values():
-            for leg in legs_of(router):
+            for leg in gateway_ports_of(router):
                 if any(hop.binding == leg.binding and hop.host in lacking.get(leg.name, {}) for hop in hops):
                     host = next(hop.host for hop in hops if hop.binding == leg.binding)
                     yield f"{host} carries Router/{router.name} though it is unfit: {lacking[leg.name][host]}"
@@ -154,7 +156,7 @@ class Tracer:
                 yield f"{host} has not done the latest changes yet; `ovenbird wait` says when it has"
 
 
-def _given(text: str | None) -> str:
+def _required(text: str | None) -> str:
     if not text:
         raise UserError('the request lacks "from" or "to"', code=BAD_REQUEST)
     return text

@@ -10,7 +10,7 @@ from pathlib import Path
 
 _CREDENTIALS = struct.Struct("3i")
 """Process, user and group (unix(7))."""
-_NOBODY = 2**32 - 1
+_UNSET_LOGINUID = 2**32 - 1
 """In /proc/PID/loginuid: nobody has logged in to start it (proc(5))."""
 
 
@@ -23,15 +23,15 @@ class User:
 
     def name(self, proc: Path = Path("/proc")) -> str:
         """Return who it is; with sudo(8), who has logged in before. It may ask the network: call it in a thread."""
-        own = _name_of(self.number)
+        own = _user_name(self.number)
         try:
             login = int((proc / str(self.process) / "loginuid").read_text("ascii"))
         except (OSError, ValueError):  # it has ended, or this kernel notes no logins
-            login = _NOBODY
-        return own if login in (_NOBODY, self.number) else f"{_name_of(login)} as {own}"
+            login = _UNSET_LOGINUID
+        return own if login in (_UNSET_LOGINUID, self.number) else f"{_user_name(login)} as {own}"
 
 
-def user_of(there: socket.socket | None) -> User | None:
+def peer_user(there: socket.socket | None) -> User | None:
     """Return the user at the other end; None where that is no unix socket."""
     if there is None or there.family != socket.AF_UNIX:
         return None
@@ -39,7 +39,7 @@ def user_of(there: socket.socket | None) -> User | None:
     return User(process, number)
 
 
-def _name_of(number: int) -> str:
+def _user_name(number: int) -> str:
     try:
         return pwd.getpwuid(number).pw_name
     except KeyError:

@@ -13,15 +13,15 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from ovenbird.central.copy_lag import CopyLag
+from ovenbird.central.copy_lag import ReplicationLag
 from ovenbird.central.disks import Disks
 from ovenbird.central.inspect import read_file
 from ovenbird.central.member import DATABASE_CREATED, DATABASE_READY
 from ovenbird.central.northd import northd_spec, older_schema
 from ovenbird.central.port_filter import PortFilter
 from ovenbird.central.server import make_file, server_spec
-from ovenbird.central.succession import Peers, Succession
-from ovenbird.central.tier import OVNS, PERMISSION_USED
+from ovenbird.central.succession import PeerAttributes, Promotion
+from ovenbird.central.tier import OVN_DATABASES, PERMISSION_USED
 from ovenbird.install.system_part import OCF_AGENT
 from ovenbird.model.cluster import Cluster, Database, Host, bracketed
 from ovenbird.model.errors import OvenbirdError, Refused
@@ -36,7 +36,7 @@ from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.keys import tls_options
 from ovenbird.process.schemas import SCHEMAS
-from ovenbird.process.supervisor import Kept
+from ovenbird.process.supervisor import DaemonSupervisor
 
 NOT_IN_SYNC = "not in sync"
 SCHEMA_TAKEN = "database.schema_taken"
@@ -44,22 +44,22 @@ SCHEMA_S = 2.0
 PROBE_MS = 5000
 """How soon a follower notices that it hears nothing any more: later than Corosync that the active host is gone."""
 POLL_S = 0.2
-CALM_POLL_S = 1.0
+IDLE_POLL_S = 1.0
 
 _log = logging.getLogger(__name__)
 
 
-def nobody(layout: Layout) -> str:
+def placeholder_remote(layout: Layout) -> str:
     """Return the remote of which a server asks that has not been told whom to follow; nobody answers there."""
     return f"unix:{layout.api_socket.with_name('nobody.sock')}"
 
 
-def follower_spec(cluster: Cluster, host: Host, database: Database, layout: Layout) -> DaemonSpec:
+def standby_spec(cluster: Cluster, host: Host, database: Database, layout: Layout) -> DaemonSpec:
     """Return the server of one database. It follows nobody until it is told whom: nobody can write to it."""
     argv = (
         "ovsdb-server",
         f"--remote=punix:{layout.database_run(database)}.sock",
-        f"--sync-from={nobody(layout)}",
+        f"--sync-from={placeholder_remote(layout)}",
         *tls_options(cluster),
         str(layout.database_file(database)),
     )
@@ -86,7 +86,7 @@ class Server:
 
     def __init__(self, cluster: Cluster, host: Host, database: Database, layout: Layout) -> None:
         self.database = database
-        self.spec = follower_spec(cluster, host, database, layout)
+        self.spec = standby_spec(cluster, host, database, layout)
         self.file = layout.database_file(database)
         self.followed = 0
         addresses = (host.address,) if cluster.load_balancer else (host.address, cluster.address)
@@ -96,11 +96,11 @@ class Server:
         # Not by the common address: that leaves a host before the databases do, with the last changes on their way.
         self._sources = {one.name: cluster.remote(one.address, database) for one in cluster.centrals}
         self._source = self._sources[host.name]
-        self._nobody = nobody(layout)
+        self._nobody = placeholder_remote(layout)
         self._keys = tls_options(cluster)
         self._wanted_schema = ""
         self._layout = layout
-        self._kept = Kept(self.spec, before_start=self._convert, on_up=self._tune)
+        self._kept = DaemonSupervisor(self.spec, before_start=self._convert, on_up=self._apply_runtime_settings)
 
     async def run(self) -> None:
         """Get the file, then keep the server, until cancelled. Raises `Refused` when a person must decide."""
@@ -118,7 +118,7 @@ class Server:
 
     async def status(self) -> RaftStatus:
         """Return the state in the words of a RAFT member. Raises `OvsdbError` or `OSError` when it cannot be asked."""
-        said = await daemon.ask(self.spec, "ovsdb-server/sync-status")
+        said = await daemon.appctl(self.spec, "ovsdb-server/sync-status")
         leads = "state: active" in said
         if self._nobody in said:  # the OCF agent has stopped it
             self.followed = 0
@@ -140,22 +140,22 @@ class Server:
         status = await self.status()
         if status.is_leader and self.followed and not self._layout.databases_active.exists():
             with suppress(OvenbirdError):  # nobody answers while this host becomes the active one
-                await self._take_schema()
+                await self._adopt_schema()
         return status.is_serving and not status.is_leader
 
     async def follow(self, number: int, host: str) -> None:
         """Have it copy the active one of a term, which that host has. Raises `OvsdbError` or `OSError`."""
         self.followed, self._source = 0, self._sources[host]
-        await daemon.ask(self.spec, "ovsdb-server/set-active-ovsdb-server", self._source)
-        await daemon.ask(self.spec, "ovsdb-server/set-active-ovsdb-server-probe-interval", str(PROBE_MS))
-        await daemon.ask(self.spec, "ovsdb-server/connect-active-ovsdb-server")
+        await daemon.appctl(self.spec, "ovsdb-server/set-active-ovsdb-server", self._source)
+        await daemon.appctl(self.spec, "ovsdb-server/set-active-ovsdb-server-probe-interval", str(PROBE_MS))
+        await daemon.appctl(self.spec, "ovsdb-server/connect-active-ovsdb-server")
         self.followed = number
 
     async def _create(self) -> None:
         await make_file(self.file, "create", "{file}", str(SCHEMAS[self.database]))
         _log.warning(DATABASE_CREATED, extra={"database": self.database.value, "file": str(self.file)})
 
-    async def _take_schema(self) -> None:
+    async def _adopt_schema(self) -> None:
         """Have the server start again with the schema of the active one, if it has another: else it copies nothing."""
         own = await self._schema(f"unix:{self._layout.database_run(self.database)}.sock")
         wanted = await self._schema(self._source)
@@ -176,35 +176,35 @@ class Server:
             _log.info(SCHEMA_TAKEN, extra={"database": self.database.value})
             self._wanted_schema = ""
 
-    async def _tune(self) -> None:
+    async def _apply_runtime_settings(self) -> None:
         """Apply what a server forgets with each start, its host's role with it."""
         self.followed = 0
         with suppress(OvsdbError, OSError):
-            await daemon.ask(self.spec, "ovsdb-server/memory-trim-on-compaction", "on")
+            await daemon.appctl(self.spec, "ovsdb-server/memory-trim-on-compaction", "on")
             if self._layout.databases_active.exists():
-                await daemon.ask(self.spec, "ovsdb-server/disconnect-active-ovsdb-server")
-                there = (await daemon.ask(self.spec, "ovsdb-server/list-remotes")).split()
+                await daemon.appctl(self.spec, "ovsdb-server/disconnect-active-ovsdb-server")
+                there = (await daemon.appctl(self.spec, "ovsdb-server/list-remotes")).split()
                 for remote in self.remotes:
                     if remote not in there:
-                        await daemon.ask(self.spec, "ovsdb-server/add-remote", remote)
+                        await daemon.appctl(self.spec, "ovsdb-server/add-remote", remote)
 
 
-class BackupTier:
+class ActiveBackupTier:
     """One host's servers and ovn-northd, which acts where the databases are active."""
 
     def __init__(
-        self, cluster: Cluster, host: Host, layout: Layout, peers: Peers | None = None, agent: Path = OCF_AGENT
+        self, cluster: Cluster, host: Host, layout: Layout, peers: PeerAttributes | None = None, agent: Path = OCF_AGENT
     ) -> None:
         self._layout = layout
         self._name = host.name
         self.members = {database: Server(cluster, host, database, layout) for database in Database}
         self.disks = Disks([layout.database_file(database) for database in Database])
-        self.northd = Kept(northd_spec(cluster, layout))
+        self.northd = DaemonSupervisor(northd_spec(cluster, layout))
         self._lacks_schema = False
         self.port_filter = PortFilter(cluster, {})
-        self.succession = Succession(host.name, tuple(self.members.values()), layout, peers)
-        self.lag = CopyLag(cluster, layout)
-        self.guard = Kept(guard_spec(layout, agent))
+        self.succession = Promotion(host.name, tuple(self.members.values()), layout, peers)
+        self.lag = ReplicationLag(cluster, layout)
+        self.guard = DaemonSupervisor(guard_spec(layout, agent))
 
     @property
     def northd_is_wanted(self) -> bool:
@@ -214,8 +214,8 @@ class BackupTier:
     async def run_northd(self) -> None:
         """Keep ovn-northd while this host has the active databases."""
         while True:
-            while not await self._may_begin():
-                await asyncio.sleep(CALM_POLL_S if self._lacks_schema else POLL_S)
+            while not await self._northd_may_start():
+                await asyncio.sleep(IDLE_POLL_S if self._lacks_schema else POLL_S)
             keeping = asyncio.create_task(self.northd.run())
             try:
                 while self.northd_is_wanted and not keeping.done():
@@ -225,22 +225,22 @@ class BackupTier:
             with suppress(OvenbirdError):
                 await daemon.stop(self.northd.spec)
 
-    async def _may_begin(self) -> bool:
+    async def _northd_may_start(self) -> bool:
         """Whether ovn-northd may run; one that runs is of the older OVN, and goes on."""
         if self._layout.databases_active.exists():
             with suppress(OvenbirdError):
-                older = [await older_schema(self._layout, database) for database in OVNS]
+                older = [await older_schema(self._layout, database) for database in OVN_DATABASES]
                 self._lacks_schema = any(older) and daemon.find(self.northd.spec) is None
         return self.northd_is_wanted
 
-    async def lead_no_more(self) -> None:
+    async def transfer_all_leadership(self) -> None:
         """Pacemaker moves the databases when the host stops it."""
 
     async def run_upkeep(self) -> None:
         """Tell the OCF agent what to listen on, and have the copies follow."""
         lines = [f"{server.spec.control} {' '.join(server.remotes)}\n" for server in self.members.values()]
         write_public(self._layout.databases_listen, "".join(lines))
-        self._begin()
+        self._use_bootstrap_permission()
         async with asyncio.TaskGroup() as group:
             group.create_task(self.disks.run())
             group.create_task(self._watch_ready())
@@ -248,12 +248,12 @@ class BackupTier:
             group.create_task(self.lag.run())
             group.create_task(self.guard.run())
 
-    def _begin(self) -> None:
+    def _use_bootstrap_permission(self) -> None:
         """Use the permission to create databases: this host may be the first to have the active ones."""
-        permission, record = self._layout.permission, self._layout.term_file
+        permission, record = self._layout.bootstrap_flag, self._layout.term_file
         if permission.exists():
             if not record.exists():
-                first = Term(number=1, active=self._name, heirs=frozenset({self._name}))
+                first = Term(number=1, active=self._name, successors=frozenset({self._name}))
                 write_public(record, f"{first}\n")
             permission.rename(permission.with_name("bootstrap.done"))
             _log.info(PERMISSION_USED, extra={"file": str(permission)})
@@ -266,4 +266,4 @@ class BackupTier:
                     if status.is_serving and not server.ready.is_set():
                         server.ready.set()
                         _log.info(DATABASE_READY, extra={"database": server.database.value, "role": status.role})
-            await asyncio.sleep(CALM_POLL_S)
+            await asyncio.sleep(IDLE_POLL_S)

@@ -25,7 +25,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import NotConnected, OvsdbError, probe_server
-from ovenbird.plan.operations.backups import superfluous
+from ovenbird.plan.operations.backups import expired_backups
 from ovenbird.process.archive import MIB, BadArchive, Member, members
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.snapshot import write_snapshot
@@ -35,13 +35,13 @@ BACKUP_FAILED = "backup.failed"
 EVERY_S = 3600.0
 FIRST_S = 300.0
 """After the agent's start, unless one was made within the last hour."""
-LOOK_S = 60.0
+CHECK_INTERVAL_S = 60.0
 TOOL_S = 300.0
-ASK_S = 10.0
+PROBE_S = 10.0
 FORMAT = 1
 SUFFIX = ".ovenbird-backup.tar.gz"
-ABOUT = "about.json"
-_CONTENT = (ABOUT, *(f"{database.short}.db" for database in Database))
+METADATA_FILE = "about.json"
+_CONTENT = (METADATA_FILE, *(f"{database.short}.db" for database in Database))
 _NAME_TIME = "%Y-%m-%dT%H%M%SZ"
 DECLARED_TABLES = {
     "Object": ("kind", "name", "spec", "assigned", "revision"),
@@ -53,7 +53,7 @@ _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class About:
+class BackupMetadata:
     """What a backup says of itself."""
 
     cluster: str
@@ -77,23 +77,23 @@ class Backups:
         self._cluster = cluster
         self._host = host
         self._layout = layout
-        self._told = ""
+        self._last_error = ""
 
     async def run(self) -> None:
         """Make one every hour."""
         began_s = time.monotonic()
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(CHECK_INTERVAL_S)
             newest_s = max(self.times(), default=0)
             if time.monotonic() - began_s < FIRST_S or time.time() - newest_s < EVERY_S:
                 continue
             try:
                 await self.make()
-                self._told = ""
+                self._last_error = ""
             except (OvenbirdError, OSError) as error:
-                if str(error) != self._told:
+                if str(error) != self._last_error:
                     _log.error(BACKUP_FAILED, extra={"error": str(error)})
-                    self._told = str(error)
+                    self._last_error = str(error)
                 await asyncio.sleep(FIRST_S)
 
     def times(self) -> dict[int, Path]:
@@ -108,13 +108,13 @@ class Backups:
         return dict(sorted(found.items()))
 
     @contextmanager
-    def room(self) -> Iterator[Path]:
+    def scratch_directory(self) -> Iterator[Path]:
         """Give a directory on the disk of the backups, for as long as it is needed."""
         self._layout.backups.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=self._layout.backups, prefix=".making-") as directory:
             yield Path(directory)
 
-    async def make(self, to: Path | None = None) -> tuple[Path, About]:
+    async def make(self, to: Path | None = None) -> tuple[Path, BackupMetadata]:
         """Back up this host's members, and open what was written. With `to` none of the others is taken away.
 
         Raises OvenbirdError or OSError when it cannot be done; then nothing of it is left.
@@ -123,12 +123,12 @@ class Backups:
         name = f"{self._cluster}_{self._host}_{datetime.fromtimestamp(made_s, UTC).strftime(_NAME_TIME)}{SUFFIX}"
         file = to or self._layout.backups / name
         file.parent.mkdir(parents=True, exist_ok=True)
-        self._need_room(file.parent)
+        self._check_disk_space(file.parent)
         with tempfile.TemporaryDirectory(dir=file.parent, prefix=".making-") as directory:
             for database in Database:  # what is declared comes first: the others follow from it
                 await self._copy(database, Path(directory, f"{database.short}.db"))
-            about = await _look(Path(directory), self._cluster, self._host, made_s)
-            Path(directory, ABOUT).write_text(json.dumps(asdict(about)), encoding="utf-8")
+            about = await _read_metadata(Path(directory), self._cluster, self._host, made_s)
+            Path(directory, METADATA_FILE).write_text(json.dumps(asdict(about)), encoding="utf-8")
             whole = Path(directory, "whole")
             await asyncio.to_thread(_pack, Path(directory), whole)
             # No limit of size may keep a cluster from making its own backups.
@@ -137,14 +137,14 @@ class Backups:
         _log.info(BACKUP_MADE, extra={"file": str(file), "revision": about.revision, "bytes": file.stat().st_size})
         if to is None:
             times = self.times()
-            for at_s in superfluous(times, made_s):
+            for at_s in expired_backups(times, made_s):
                 times[at_s].unlink(missing_ok=True)
         return file, about
 
     async def _copy(self, database: Database, file: Path) -> None:
         remote = f"unix:{self._layout.database_run(database)}.sock"
         try:
-            served = {one.name: one for one in await probe_server(remote, timeout_s=ASK_S)}
+            served = {one.name: one for one in await probe_server(remote, timeout_s=PROBE_S)}
             if database.value not in served or not served[database.value].connected:
                 raise NotConnected("its server is in contact with no majority")  # ovsdb-client would wait for one
             if is_inconsistent(self._layout, database, served[database.value].sid or ""):
@@ -159,7 +159,7 @@ class Backups:
                 hint="a backup needs this host's database servers, with a majority: see `ovenbird status`",
             ) from error
 
-    def _need_room(self, directory: Path) -> None:
+    def _check_disk_space(self, directory: Path) -> None:
         files = [self._layout.database_file(database) for database in Database]
         needed = 2 * sum(file.stat().st_size for file in files if file.exists())
         free = shutil.disk_usage(directory).free
@@ -179,44 +179,44 @@ def _pack(directory: Path, whole: Path) -> None:
     whole.chmod(0o600)
 
 
-async def verify(file: Path, *, limit_mib: int | None = None) -> About:
+async def verify(file: Path, *, limit_mib: int | None = None) -> BackupMetadata:
     """Open every database of a backup, count, and return what it says of itself. Raises UserError: it is not whole."""
     with tempfile.TemporaryDirectory(prefix="ovenbird-backup-") as directory:
-        about = await _opened(file, Path(directory), limit_mib)
-        found = await _look(Path(directory), about.cluster, about.host, about.made_s)
+        about = await _extract(file, Path(directory), limit_mib)
+        found = await _read_metadata(Path(directory), about.cluster, about.host, about.made_s)
         if found != about:
-            raise _not_whole(file, f"it says {about}, and holds {found}")
+            raise _bad_backup_error(file, f"it says {about}, and holds {found}")
         return about
 
 
-async def declared(file: Path) -> tuple[About, dict[str, list[dict[str, Any]]]]:
+async def read_desired_state(file: Path) -> tuple[BackupMetadata, dict[str, list[dict[str, Any]]]]:
     """Return what was declared when a backup was made: rows of the Ovenbird database, by table."""
     with tempfile.TemporaryDirectory(prefix="ovenbird-backup-") as directory:
-        about = await _opened(file, Path(directory))
+        about = await _extract(file, Path(directory))
         content = Path(directory, f"{Database.OVENBIRD.short}.db")
         return about, {table: await _select(content, table, names) for table, names in DECLARED_TABLES.items()}
 
 
-async def unpacked(file: Path, directory: Path, database: Database) -> Path:
+async def extract_database(file: Path, directory: Path, database: Database) -> Path:
     """Unpack a backup, and return its copy of a database. Raises UserError: it is not whole."""
-    await _opened(file, directory)
+    await _extract(file, directory)
     return directory / f"{database.short}.db"
 
 
-async def _opened(file: Path, directory: Path, limit_mib: int | None = None) -> About:
+async def _extract(file: Path, directory: Path, limit_mib: int | None = None) -> BackupMetadata:
     if not file.exists():
         raise UserError(f"{file} does not exist", subject=str(file), hint="`ovenbird backup list`")
     try:
-        return About(**json.loads(await asyncio.to_thread(_unpack, file, directory, limit_mib)))
+        return BackupMetadata(**json.loads(await asyncio.to_thread(_unpack, file, directory, limit_mib)))
     except (BadArchive, ValueError, TypeError, RecursionError) as error:
-        raise _not_whole(file, str(error)) from error
+        raise _bad_backup_error(file, str(error)) from error
 
 
 def _unpack(file: Path, directory: Path, limit_mib: int | None) -> bytes:
     """Write the databases of a backup into a directory, and return its `about.json`."""
     about, missing = b"", set(_CONTENT)
     for member in members(file, limit_mib):
-        if member.name == ABOUT:
+        if member.name == METADATA_FILE:
             about = member.read(MIB)
         elif member.name in _CONTENT:  # nothing else, wherever it would go
             _write(member, directory)
@@ -242,11 +242,11 @@ def _write(member: Member, directory: Path) -> None:
         ) from error
 
 
-def _not_whole(file: Path, why: str) -> UserError:
+def _bad_backup_error(file: Path, why: str) -> UserError:
     return UserError(f"{file} is not a whole backup", code="bad_backup", subject=str(file), evidence=why)
 
 
-async def _look(directory: Path, cluster: str, host: str, made_s: int) -> About:
+async def _read_metadata(directory: Path, cluster: str, host: str, made_s: int) -> BackupMetadata:
     """Return what the databases in a directory hold."""
     files = {database: directory / f"{database.short}.db" for database in Database}
     state = await _select(files[Database.OVENBIRD], "Cluster", ("revision",))
@@ -254,7 +254,7 @@ async def _look(directory: Path, cluster: str, host: str, made_s: int) -> About:
         database.short: len(await _select(files[database], table, ("_uuid",))) for database, table in COUNTED.items()
     }
     revision = int(state[0]["revision"]) if state else 0
-    return About(cluster=cluster, host=host, made_s=made_s, revision=revision, rows=rows)
+    return BackupMetadata(cluster=cluster, host=host, made_s=made_s, revision=revision, rows=rows)
 
 
 async def _select(file: Path, table: str, columns: Sequence[str]) -> list[dict[str, Any]]:
@@ -264,5 +264,5 @@ async def _select(file: Path, table: str, columns: Sequence[str]) -> list[dict[s
         answer = json.loads(await run("ovsdb-tool", "query", str(file), json.dumps(query), timeout_s=TOOL_S))
         rows: list[dict[str, Any]] = answer[0]["rows"]
     except (CommandFailed, ValueError, KeyError) as error:
-        raise _not_whole(file, str(error)) from error
+        raise _bad_backup_error(file, str(error)) from error
     return rows

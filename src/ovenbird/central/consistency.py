@@ -16,15 +16,15 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.raft.consistency import INCONSISTENT, may_join_anew
+from ovenbird.plan.raft.consistency import INCONSISTENT, may_rejoin
 from ovenbird.plan.raft.hearsay import FRESH_S, Reports
 from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec
-from ovenbird.process.hands_off import hands_off
+from ovenbird.process.hands_off import repair_pause
 
 DATABASE_INCONSISTENT = "database.inconsistent"
-LOOK_S = 2.0
-PASS_S = 10.0
+CHECK_INTERVAL_S = 2.0
+TRANSFER_INTERVAL_S = 10.0
 """Between two times that a member passes the lead on: where all are inconsistent, it only goes round."""
 
 _log = logging.getLogger(__name__)
@@ -56,29 +56,29 @@ class ConsistencyWatch:
 
     async def run(self) -> None:
         """Look until cancelled. Raises `Inconsistent`."""
-        while not await self._is_found():
-            await asyncio.sleep(LOOK_S)
+        while not await self._detect():
+            await asyncio.sleep(CHECK_INTERVAL_S)
         _log.error(DATABASE_INCONSISTENT, extra={"database": self.database.value})
         needed_s = pass_from_s = time.monotonic()
         # The others may have skipped the same change: what they told before that has to expire.
-        while time.monotonic() - needed_s <= FRESH_S + 2 * LOOK_S:
+        while time.monotonic() - needed_s <= FRESH_S + 2 * CHECK_INTERVAL_S:
             may_go = False
-            if not hands_off.is_on:
+            if not repair_pause.is_active:
                 with suppress(OvsdbError, OSError):
                     if time.monotonic() >= pass_from_s and await self.pass_on():
-                        pass_from_s = time.monotonic() + PASS_S
-                    may_go = may_join_anew(self.host, await self.status(), await self.ask_hosts())
+                        pass_from_s = time.monotonic() + TRANSFER_INTERVAL_S
+                    may_go = may_rejoin(self.host, await self.status(), await self.ask_hosts())
             if not may_go:
                 needed_s = time.monotonic()
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(CHECK_INTERVAL_S)
         raise Inconsistent
 
-    async def _is_found(self) -> bool:
+    async def _detect(self) -> bool:
         mark = self.layout.inconsistent_member(self.database)
         with suppress(OvsdbError, OSError):
             if mark.exists() and is_inconsistent(self.layout, self.database, (await self.status()).sid):
                 return True
-            said = await daemon.ask(self.server, "ovsdb-server/get-db-storage-status", self.database.value)
+            said = await daemon.appctl(self.server, "ovsdb-server/get-db-storage-status", self.database.value)
             if INCONSISTENT in said:
                 mark.write_text(f"{(await self.status()).sid}\n", encoding="ascii")
                 return True

@@ -19,7 +19,7 @@ from ovenbird.process.keys import tls_of
 EVERY_S = 1.0
 POLL_S = 0.05
 ANSWER_S = 2.0
-_GROWING = {
+_COUNTERS = {
     Database.NB: ("NB_Global", "nb_cfg"),
     Database.SB: ("SB_Global", "nb_cfg"),
     Database.OVENBIRD: ("Node", "heartbeat_s"),
@@ -27,7 +27,7 @@ _GROWING = {
 """Table and column of a number that never falls; of several rows, their sum."""
 
 
-class CopyLag:
+class ReplicationLag:
     """One host's; `run` until cancelled."""
 
     def __init__(self, cluster: Cluster, layout: Layout) -> None:
@@ -58,20 +58,20 @@ class CopyLag:
                 await asyncio.sleep(EVERY_S)
 
     async def _measure(self, database: Database, active: Client, copy: Client) -> None:
-        wanted, began_s = await _grown(database, active), time.monotonic()
-        while await _grown(database, copy) < wanted:
+        wanted, began_s = await _read_counter(database, active), time.monotonic()
+        while await _read_counter(database, copy) < wanted:
             if self._layout.databases_active.exists():
                 return
-            self._tell(database, time.monotonic() - began_s)
+            self._record(database, time.monotonic() - began_s)
             await asyncio.sleep(POLL_S)
-        self._tell(database, time.monotonic() - began_s)
+        self._record(database, time.monotonic() - began_s)
 
-    def _tell(self, database: Database, seconds: float) -> None:
+    def _record(self, database: Database, seconds: float) -> None:
         self.behind_s = {**self.behind_s, database: 1 << int(seconds).bit_length() - 1 if seconds >= 1 else 0}
 
 
-async def _grown(database: Database, client: Client) -> int:
-    table, column = _GROWING[database]
+async def _read_counter(database: Database, client: Client) -> int:
+    table, column = _COUNTERS[database]
     txn = Transaction()
     txn.select(table, where=(), columns=[column])
     return sum(int(row[column]) for row in (await client.transact(txn, timeout_s=ANSWER_S)).rows(0))

@@ -19,8 +19,8 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError
 from ovenbird.plan.raft.raft_timer import (
-    LEAST_COMING_BYTES,
     MEMORY_S,
+    MIN_UPSTREAM_BYTES,
     UPSTREAM,
     Sample,
     needed_ms,
@@ -30,12 +30,12 @@ from ovenbird.plan.raft.raft_timer import (
 from ovenbird.process import daemon
 
 ELECTION_TIMER_CHANGED = "election_timer.changed"
-LOOK_S = 0.5
+CHECK_INTERVAL_S = 0.5
 """Files are looked at this often: what they announce comes within a second or two."""
-ASK_S = 5.0
+QUERY_INTERVAL_S = 5.0
 STEP_S = 0.02
-LONGEST_STEP_S = 10.0
-MOST_BYTES = 256 * 1024
+STEP_TIMEOUT_S = 10.0
+MAX_LOG_BYTES = 256 * 1024
 _BUSY = re.compile(rb"Unreasonably long (\d+)ms poll interval")
 """ovsdb-server's own word for having done one thing for a second or more."""
 _CELLS = re.compile(r"\bcells:(\d+)")
@@ -60,15 +60,15 @@ class ElectionTimer:
         await self._member.ready.wait()
         asked_s = 0.0
         while True:
-            if self._has_news() or time.monotonic() - asked_s >= ASK_S:
+            if self._sample_load() or time.monotonic() - asked_s >= QUERY_INTERVAL_S:
                 try:
-                    await self._tend()
+                    await self._adjust()
                     asked_s = time.monotonic()
                 except (OvsdbError, OSError):
                     pass  # it is busy, or gone, of which others tell: the next look tries again
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(CHECK_INTERVAL_S)
 
-    def _has_news(self) -> bool:
+    def _sample_load(self) -> bool:
         """Look at the files; whether they tell of work."""
         now_s = time.monotonic()
         while self._samples and self._samples[0].at_s < now_s - MEMORY_S:
@@ -77,9 +77,9 @@ class ElectionTimer:
         grown = max((now - before for now, before in zip(sizes, self._sizes, strict=True)), default=0)
         self._sizes = sizes
         busy_ms = self._busy_ms()
-        if not busy_ms and grown < LEAST_COMING_BYTES:
+        if not busy_ms and grown < MIN_UPSTREAM_BYTES:
             return False
-        self._samples.append(Sample(at_s=now_s, busy_ms=busy_ms, coming_bytes=grown))
+        self._samples.append(Sample(at_s=now_s, busy_ms=busy_ms, upstream_bytes=grown))
         return True
 
     def _busy_ms(self) -> int:
@@ -90,15 +90,15 @@ class ElectionTimer:
         start = self._read_to if size > self._read_to else 0  # a new file
         self._read_to = size
         with self._member.spec.log.open("rb") as file:
-            file.seek(max(start, size - MOST_BYTES))
-            return max(map(int, _BUSY.findall(file.read(MOST_BYTES))), default=0)
+            file.seek(max(start, size - MAX_LOG_BYTES))
+            return max(map(int, _BUSY.findall(file.read(MAX_LOG_BYTES))), default=0)
 
-    async def _tend(self) -> None:
+    async def _adjust(self) -> None:
         """Go to the timer that is needed, if this member leads: step by step, each when the one before is in force."""
         status = await self._member.status()
         if not status.is_leader:
             return
-        cells = _CELLS.search(await daemon.ask(self._member.spec, "memory/show"))
+        cells = _CELLS.search(await daemon.appctl(self._member.spec, "memory/show"))
         needed = needed_ms(int(cells[1]) if cells else 0, self._samples)
         before_ms = status.election_timer_ms
         wanted_ms = wanted_timer_ms(needed, before_ms, self._least_ms)
@@ -111,8 +111,8 @@ class ElectionTimer:
     async def _step(self, to_ms: int) -> RaftStatus:
         """Take one step; return the status when it is done, or this member leads no more. Raises OvsdbError."""
         spec, database = self._member.spec, self._member.database.value
-        await daemon.ask(spec, "cluster/change-election-timer", database, str(to_ms))
-        until_s = time.monotonic() + LONGEST_STEP_S
+        await daemon.appctl(spec, "cluster/change-election-timer", database, str(to_ms))
+        until_s = time.monotonic() + STEP_TIMEOUT_S
         while (status := await self._member.status()).is_leader and status.election_timer_ms != to_ms:
             if time.monotonic() > until_s:
                 raise DeadlineExceeded(f"{database}: election timer {to_ms} ms was not confirmed")

@@ -20,11 +20,11 @@ from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.raft.hearsay import FRESH_S, Reports
 from ovenbird.process import daemon
 from ovenbird.process.command import CommandFailed, run
-from ovenbird.process.supervisor import Kept
+from ovenbird.process.supervisor import DaemonSupervisor
 
 DATABASE_FILE_MISSING = "database.file_missing"
 DATABASE_FILE_DAMAGED = "database.file_damaged"
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 CONFIRMATIONS = 2
 """Looks in a row at which a file must be missing: the member may just be about to end."""
 WRITE_S = 300.0
@@ -40,7 +40,12 @@ class FileWatch:
     """The file of one host's member of one database."""
 
     def __init__(
-        self, host: Host, database: Database, file: Path, kept: Kept, ask_hosts: Callable[[], Awaitable[Reports]]
+        self,
+        host: Host,
+        database: Database,
+        file: Path,
+        kept: DaemonSupervisor,
+        ask_hosts: Callable[[], Awaitable[Reports]],
     ) -> None:
         self._host = host
         self._database = database
@@ -54,20 +59,20 @@ class FileWatch:
         """Look until cancelled. Raises `Damaged`."""
         missing, whole_s = 0, time.monotonic()
         while time.monotonic() - whole_s < FRESH_S:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(CHECK_INTERVAL_S)
             missing = missing + 1 if self._kept.up.is_set() and not self._file.exists() else 0
             if missing >= CONFIRMATIONS:
-                await self._write_anew()
-            if not (self._kept.failure and await self._is_damaged() and await self._is_led()):
+                await self._rewrite()
+            if not (self._kept.failure and await self._is_damaged() and await self._has_other_leader()):
                 whole_s = time.monotonic()
         _log.error(DATABASE_FILE_DAMAGED, extra={"database": self._database.value, "error": self._kept.failure})
         raise Damaged
 
-    async def _write_anew(self) -> None:
+    async def _rewrite(self) -> None:
         """Have the server compact its log: that makes a whole new file."""
         _log.warning(DATABASE_FILE_MISSING, extra={"database": self._database.value, "file": str(self._file)})
         with suppress(OvsdbError, OSError):
-            await daemon.ask(self._kept.spec, "ovsdb-server/compact", self._database.value, timeout_s=WRITE_S)
+            await daemon.appctl(self._kept.spec, "ovsdb-server/compact", self._database.value, timeout_s=WRITE_S)
 
     async def _is_damaged(self) -> bool:
         """Whether it is the file that keeps the server from starting; a file is read once, great ones take long."""
@@ -86,6 +91,6 @@ class FileWatch:
                 return False
         return self._checked[1]
 
-    async def _is_led(self) -> bool:
+    async def _has_other_leader(self) -> bool:
         """Whether another host's member leads the database, and so has everything that was ever acknowledged."""
-        return any(one.leads for host, one in (await self._ask_hosts()).items() if host != self._host.name)
+        return any(one.is_leader for host, one in (await self._ask_hosts()).items() if host != self._host.name)

@@ -6,39 +6,39 @@ import time
 
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Row, Transaction
-from ovenbird.plan.raft.hearsay import Reports, heard, may_be_listed, replaced_by
+from ovenbird.plan.raft.hearsay import Reports, fresh_reports, may_be_listed, replaced_cluster_ids
 from ovenbird.process.keys import tls_of
 
 CONNECT_TIMEOUT_S = 2.0
 READ_TIMEOUT_S = 2.0
-SOON = Backoff(first_ms=10, cap_ms=200)
+FAST_BACKOFF = Backoff(first_ms=10, cap_ms=200)
 """A host that is off refuses at once, and the next one is asked right away."""
 
 
-async def ask_hosts(cluster: Cluster, database: Database) -> Reports:
+async def read_peer_reports(cluster: Cluster, database: Database) -> Reports:
     """Return what hosts that were heard lately tell; nothing where the Ovenbird database cannot be asked."""
-    return heard(_told(await _reports(cluster, _leader(cluster)) or ()), database, time.time())
+    return fresh_reports(_report_tuples(await _reports(cluster, _leader_client(cluster)) or ()), database, time.time())
 
 
-async def may_count(cluster: Cluster, database: Database, cid: str, address: str) -> bool:
+async def may_have_member(cluster: Cluster, database: Database, cid: str, address: str) -> bool:
     """Whether a database's cluster may still count a member of that address, by what hosts tell."""
-    rows = await _reports(cluster, _leader(cluster))
-    return rows is None or may_be_listed(_told(rows), database, cid, address, time.time())
+    rows = await _reports(cluster, _leader_client(cluster))
+    return rows is None or may_be_listed(_report_tuples(rows), database, cid, address, time.time())
 
 
 async def replaced_clusters(cluster: Cluster, host: Host, database: Database) -> frozenset[str]:
     """Return the ids of the clusters of a database that were given up, as one host's Ovenbird database has it."""
     remote = cluster.remote(host.address, Database.OVENBIRD)
     rows = await _reports(cluster, Client(Database.OVENBIRD.value, [remote], tls=tls_of(cluster), leader_only=False))
-    return replaced_by((row["facts"] for row in rows or ()), database)
+    return replaced_cluster_ids((row["facts"] for row in rows or ()), database)
 
 
-def _leader(cluster: Cluster) -> Client:
+def _leader_client(cluster: Cluster) -> Client:
     remotes = cluster.remotes(Database.OVENBIRD)
-    return Client(Database.OVENBIRD.value, remotes, tls=tls_of(cluster), backoff=SOON)
+    return Client(Database.OVENBIRD.value, remotes, tls=tls_of(cluster), backoff=FAST_BACKOFF)
 
 
-def _told(rows: tuple[Row, ...]) -> list[tuple[str, int, str]]:
+def _report_tuples(rows: tuple[Row, ...]) -> list[tuple[str, int, str]]:
     return [(row["name"], row["heartbeat_s"], row["facts"]) for row in rows]
 
 
@@ -55,6 +55,6 @@ async def _reports(cluster: Cluster, asked: Client) -> tuple[Row, ...] | None:
             txn.select("Node", where=where, columns=["name", "heartbeat_s", "facts"])
             rows = (await client.transact(txn, timeout_s=READ_TIMEOUT_S)).rows(0)
             centrals = {host.name for host in cluster.centrals}
-            return tuple(row for row in rows if row["name"] in centrals or not cluster.names_hosts)
+            return tuple(row for row in rows if row["name"] in centrals or not cluster.has_host_identities)
     except (OvsdbError, OSError):
         return None

@@ -8,7 +8,7 @@ from pathlib import Path
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import OvsdbError, probe_server
-from ovenbird.plan.raft.bootstrap import DatabaseFile, Peer, PeerAnswer
+from ovenbird.plan.raft.bootstrap import DatabaseFile, Peer, PeerResponse
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.keys import tls_of
 
@@ -29,20 +29,20 @@ async def read_file(path: Path) -> DatabaseFile | None:
     return DatabaseFile(path=str(path), name=name, clustered=True, raft_remote=remote)
 
 
-async def ask_peer(cluster: Cluster, host: Host, database: Database) -> Peer:
+async def probe_peer(cluster: Cluster, host: Host, database: Database) -> Peer:
     """Ask another central host which cluster its member belongs to."""
-    answer, cid, detail = PeerAnswer.UNKNOWN, "", "no answer"
+    answer, cid, detail = PeerResponse.UNKNOWN, "", "no answer"
     try:
         remote = cluster.remote(host.address, database)
         rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PEER_TIMEOUT_S)
         row = next((row for row in rows if row.name == database.value), None)
         if row is not None and row.cid:
-            answer, cid, detail = PeerAnswer.CLUSTER, row.cid, ""
+            answer, cid, detail = PeerResponse.CLUSTER, row.cid, ""
         else:
             detail = "its server does not know its cluster yet"
     except (OvsdbError, OvenbirdError, OSError) as error:
         if _is_refused(error):
-            answer = PeerAnswer.NO_SERVER
+            answer = PeerResponse.NO_SERVER
         detail = str(error) or type(error).__name__
     raft_remote = cluster.raft_remote(host, database)
     return Peer(name=host.name, raft_remote=raft_remote, answer=answer, cid=cid, detail=detail)

@@ -20,9 +20,9 @@ from typing import Any
 from ovenbird.model.cluster import Access, Cluster, Database, Host, bracketed
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.capabilities import dscp_of_listeners
+from ovenbird.plan.capabilities import listener_dscp
 from ovenbird.plan.declared.host_rights import ROLE
-from ovenbird.plan.raft.raft_timer import LEAST_SILENCE_MS
+from ovenbird.plan.raft.raft_timer import MIN_INACTIVITY_MS
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 
@@ -54,7 +54,7 @@ def listeners(cluster: Cluster, host: Host, database: Database) -> tuple[Listene
     def at(port: int, role: str = "") -> Listener:
         return Listener(f"{'pssl' if cluster.is_encrypted(host) else 'ptcp'}:{port}:{bracketed(host.address)}", role)
 
-    if not cluster.names_hosts or database.central_port == database.client_port:
+    if not cluster.has_host_identities or database.central_port == database.client_port:
         return (at(database.client_port),)
     role = ROLES[database] if cluster.access is Access.BY_ROLE else ""
     return (at(database.client_port, role), at(database.central_port))
@@ -67,7 +67,7 @@ class Listening:
         self._server = server
         self._stem = stem
         self._wanted = tuple(wanted)
-        self._silence_ms = LEAST_SILENCE_MS
+        self._silence_ms = MIN_INACTIVITY_MS
         self._last: tuple[daemon.Running, int] | None = None
         self.trouble = ""
         """Why the server may not listen as wanted; "" while it does."""
@@ -80,11 +80,11 @@ class Listening:
         file = listening_file(self._stem)
         new = file.with_suffix(".new")
         await _create(new)
-        rows = self._rows(await run("ovsdb-server", "--version"))
+        rows = self._listener_transaction(await run("ovsdb-server", "--version"))
         _check(await run("ovsdb-tool", "transact", str(new), rows))
         new.replace(file)
 
-    async def keep(self, silence_ms: int = LEAST_SILENCE_MS) -> None:
+    async def keep(self, silence_ms: int = MIN_INACTIVITY_MS) -> None:
         """Have the server that runs now listen as wanted, and clients dropped after so long.
 
         Raises `OvsdbError`, `OSError` or `OvenbirdError`.
@@ -101,38 +101,38 @@ class Listening:
         running = daemon.find(self._server)
         if running is None or self._last == (running, silence_ms):
             return
-        is_known = await self._is_known()
-        if is_known or silence_ms != LEAST_SILENCE_MS or len(self._wanted) > 1:
+        is_known = await self._has_database()
+        if is_known or silence_ms != MIN_INACTIVITY_MS or len(self._wanted) > 1:
             if not is_known:
                 await _create(listening_file(self._stem))
-                await daemon.ask(self._server, "ovsdb-server/add-db", str(listening_file(self._stem)))
-            rows = self._rows(await daemon.ask(self._server, "version"))
+                await daemon.appctl(self._server, "ovsdb-server/add-db", str(listening_file(self._stem)))
+            rows = self._listener_transaction(await daemon.appctl(self._server, "version"))
             _check(await run("ovsdb-client", "transact", f"unix:{self._stem}.sock", rows, timeout_s=DEADLINE_S))
-            if REMOTES not in (await daemon.ask(self._server, "ovsdb-server/list-remotes")).split():
-                await daemon.ask(self._server, "ovsdb-server/add-remote", REMOTES)
-            if silence_ms != (self._last[1] if self._last is not None else LEAST_SILENCE_MS):
+            if REMOTES not in (await daemon.appctl(self._server, "ovsdb-server/list-remotes")).split():
+                await daemon.appctl(self._server, "ovsdb-server/add-remote", REMOTES)
+            if silence_ms != (self._last[1] if self._last is not None else MIN_INACTIVITY_MS):
                 _log.info(SILENCE_CHANGED, extra={"server": self._server.name, "silence_ms": silence_ms})
         self._last = running, silence_ms
 
-    async def _is_known(self) -> bool:
+    async def _has_database(self) -> bool:
         """Whether the server has the database; one of an older version, which knew no roles, is taken away."""
-        if NAME not in (await daemon.ask(self._server, "ovsdb-server/list-dbs")).split():
+        if NAME not in (await daemon.appctl(self._server, "ovsdb-server/list-dbs")).split():
             return False
         words = ("get-schema-version", f"unix:{self._stem}.sock", NAME)
         if (await run("ovsdb-client", *words, timeout_s=DEADLINE_S)).strip() == _schema_version():
             return True
-        await daemon.ask(self._server, "ovsdb-server/remove-remote", REMOTES)
-        await daemon.ask(self._server, "ovsdb-server/remove-db", NAME)
+        await daemon.appctl(self._server, "ovsdb-server/remove-remote", REMOTES)
+        await daemon.appctl(self._server, "ovsdb-server/remove-db", NAME)
         return False
 
-    def _rows(self, version: str) -> str:
+    def _listener_transaction(self, version: str) -> str:
         """Return the transaction that leaves nothing but the listeners, for a server of that version."""
         operations: list[Any] = [NAME, {"op": "delete", "table": "Server", "where": []}]
         remotes = [["named-uuid", f"remote{number}"] for number in range(len(self._wanted))]
         operations.append({"op": "insert", "table": "Server", "row": {"remotes": ["set", remotes]}})
         for (_, name), wanted in zip(remotes, self._wanted, strict=True):
             row: dict[str, Any] = {"target": wanted.target, "other_config": ["map", [["dscp", _dscp(version, wanted)]]]}
-            if self._silence_ms != LEAST_SILENCE_MS:
+            if self._silence_ms != MIN_INACTIVITY_MS:
                 row["inactivity_probe"] = self._silence_ms // 2  # the server asks after half of that time
             if wanted.role:
                 row["role"] = wanted.role
@@ -158,7 +158,7 @@ def _dscp(version: str, listener: Listener) -> str:
     another DSCP.
     """
     found = _VERSION.search(version)
-    there = dscp_of_listeners(found[0] if found else "")
+    there = listener_dscp(found[0] if found else "")
     return str(ANOTHER_DSCP[there] if listener.role else there)
 
 

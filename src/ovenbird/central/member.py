@@ -14,13 +14,13 @@ from pathlib import Path
 
 from ovenbird.central.consistency import ConsistencyWatch, Inconsistent, is_inconsistent
 from ovenbird.central.file_watch import Damaged, FileWatch
-from ovenbird.central.hearsay import ask_hosts, may_count
-from ovenbird.central.inspect import ask_peer, read_file
+from ovenbird.central.hearsay import may_have_member, read_peer_reports
+from ovenbird.central.inspect import probe_peer, read_file
 from ovenbird.central.listening import Listening, listeners
-from ovenbird.central.recovery import Ordered, Recovery
+from ovenbird.central.recovery import Recovery, RecoveryRequested
 from ovenbird.central.removal import Removal
 from ovenbird.central.reserve import Reserve
-from ovenbird.central.room import is_nearly_full, takes_data
+from ovenbird.central.room import is_nearly_full, is_writable
 from ovenbird.central.server import make_file, server_spec, standalone_copy
 from ovenbird.model.cluster import Access, Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
@@ -35,19 +35,19 @@ from ovenbird.plan.raft.bootstrap import (
     Move,
     Observation,
     Peer,
-    PeerAnswer,
+    PeerResponse,
     Refuse,
     Serve,
     Wait,
     decide,
 )
-from ovenbird.plan.raft.hearsay import NO_FILE, Reports, is_listed, report
+from ovenbird.plan.raft.hearsay import NO_FILE, Reports, is_listed, member_report
 from ovenbird.process import daemon
 from ovenbird.process.command import CommandFailed, run
-from ovenbird.process.hands_off import hands_off
+from ovenbird.process.hands_off import repair_pause
 from ovenbird.process.schemas import SCHEMAS
-from ovenbird.process.supervisor import Kept
-from ovenbird.process.tasks import together
+from ovenbird.process.supervisor import DaemonSupervisor
+from ovenbird.process.tasks import run_together
 
 DATABASE_CREATED = "database.created"
 DATABASE_JOINING = "database.joining"
@@ -62,13 +62,13 @@ DATABASE_ELECTION_FORCED = "database.election_forced"
 
 POLL_S = 0.1
 PEER_POLL_S = 0.15
-LONGEST_PEER_POLL_S = 1.0
+MAX_PEER_POLL_S = 1.0
 JOIN_DEADLINE_S = 15.0
 """A join that took longer is started again: OVS 3.1.0 can hang in it for ever (fixed by af5a99737 in 3.1.5).
 
 Each next one may take twice as long: a great database needs its time.
 """
-FORMER_PATIENCE_S = 30.0
+FORMER_MEMBER_TIMEOUT_S = 30.0
 """A host joins beside its former member after all, if nobody removes that for so long."""
 REMOVED_POLL_S = 5.0
 REMOVED_CONFIRMATIONS = 3
@@ -76,7 +76,7 @@ REMOVED_CONFIRMATIONS = 3
 AFTER_START_S = 60.0
 """For so long a member that starts asks whether its cluster was given up meanwhile; later only without a majority."""
 LEAVE_POLL_S = 0.3
-PASSES = 2
+MAX_TRANSFERS = 2
 """So often a member that leaves passes the lead on; if it leads once more, its server is killed, and started again."""
 DISK_POLL_S = 0.2
 FAILURE_POLL_S = 1.0
@@ -85,11 +85,11 @@ FAILURE_POLL_S = 1.0
 _log = logging.getLogger(__name__)
 
 
-class _Anew(Exception):
+class _Rejoin(Exception):
     """The host needs a new member: its file is lost, or the cluster has removed it while it was away."""
 
 
-class _Alone(Exception):
+class _SoleMember(Exception):
     """A member that is to have another address is its whole cluster: nobody keeps the data while it joins again."""
 
 
@@ -108,19 +108,21 @@ class Member:
         self._file = layout.database_file(database)
         self._reserve = Reserve(self._file)
         self.listening = Listening(self.spec, layout.database_run(database), listeners(cluster, host, database))
-        self._kept = Kept(self.spec, before_start=self._need_room, on_up=self._tune)
+        self._kept = DaemonSupervisor(self.spec, before_start=self._before_start, on_up=self._apply_runtime_settings)
         self._recovery = Recovery(cluster, host, database, layout)
         self._hosts = {cluster.raft_remote(each, database): each.name for each in cluster.centrals}
-        self._removal = Removal(database, self.spec, self._hosts, self.status, self._hearsay, declared=cluster.declared)
-        self._file_watch = FileWatch(host, database, self._file, self._kept, self._hearsay)
+        self._removal = Removal(
+            database, self.spec, self._hosts, self.status, self._peer_reports, declared=cluster.declared
+        )
+        self._file_watch = FileWatch(host, database, self._file, self._kept, self._peer_reports)
         self._consistency = ConsistencyWatch(
             host=host.name,
             database=database,
             layout=layout,
             server=self.spec,
             status=self.status,
-            pass_on=self.pass_on,
-            ask_hosts=self._hearsay,
+            pass_on=self.transfer_leadership,
+            ask_hosts=self._peer_reports,
         )
 
     async def run(self) -> None:
@@ -128,7 +130,7 @@ class Member:
         while True:
             await self._obtain_file()
             try:
-                await together(
+                await run_together(
                     self._kept.run,
                     self._watch_join,
                     self._watch_failure,
@@ -136,11 +138,11 @@ class Member:
                     self._consistency.run,
                     self._watch_removed,
                     self._removal.run,
-                    self._recovery.watch_order,
+                    self._recovery.watch_request,
                 )
-            except* (_Anew, Damaged, Inconsistent):
+            except* (_Rejoin, Damaged, Inconsistent):
                 await self._archive()
-            except* Ordered:
+            except* RecoveryRequested:
                 await self._recover()
 
     async def leave(self) -> None:
@@ -153,29 +155,31 @@ class Member:
         is_alone = False
         while self._file.exists() and not is_alone:
             try:
-                await together(self._kept.run, self._watch_let_go, self._check_given_up, self._watch_removed)
-            except* _Anew:
+                await run_together(
+                    self._kept.run, self._watch_leaving, self._check_cluster_replaced, self._watch_removed
+                )
+            except* _Rejoin:
                 await self._archive()
-            except* _Alone:
-                await self._begin_anew((await self.status()).cid)
+            except* _SoleMember:
+                await self._recreate_cluster((await self.status()).cid)
                 is_alone = True
 
     def report(self, status: RaftStatus) -> MemberReport:
         """Return what this host tells of its member."""
-        told = report(status, self._hosts, self._recovery.replaced)
+        told = member_report(status, self._hosts, self._recovery.replaced)
         return replace(told, is_consistent=not self._is_inconsistent(status)) if status.sid else told
 
     def _is_inconsistent(self, status: RaftStatus) -> bool:
         return is_inconsistent(self._layout, self.database, status.sid)
 
-    async def _hearsay(self) -> Reports:
-        return await ask_hosts(self._cluster, self.database)
+    async def _peer_reports(self) -> Reports:
+        return await read_peer_reports(self._cluster, self.database)
 
     async def status(self) -> RaftStatus:
         """Ask the server. Raises `OvsdbError` or `OSError` when it cannot be asked."""
         if not self._file.exists() and daemon.find(self.spec) is None:
             return RaftStatus(status=NO_FILE)
-        status = parse_raft_status(await daemon.ask(self.spec, "cluster/status", self.database.value))
+        status = parse_raft_status(await daemon.appctl(self.spec, "cluster/status", self.database.value))
         self.counted = frozenset(one.address for one in status.members)
         return status
 
@@ -188,18 +192,18 @@ class Member:
                 file = await read_file(self._file)
             except CommandFailed:
                 return  # the server's own start tells what is wrong with it, and `FileWatch` what comes of that
-            answers = () if file is not None else await self._ask_peers()
-            alike = alike + 1 if _gist(answers) == _gist(peers) else 1
+            answers = () if file is not None else await self._probe_peers()
+            alike = alike + 1 if _summarize(answers) == _summarize(peers) else 1
             peers = answers
             decision = decide(
                 Observation(
                     database=self.database,
                     raft_remote=here,
                     file=file,
-                    permitted=self._layout.permission.exists(),
+                    permitted=self._layout.bootstrap_flag.exists(),
                     peers=peers,
-                    seen_alike=alike,
-                    former_is_listed=time.monotonic() - began < FORMER_PATIENCE_S
+                    confirmations=alike,
+                    former_is_listed=time.monotonic() - began < FORMER_MEMBER_TIMEOUT_S
                     and await self._former_may_be_listed(answers),
                     may_move=self._cluster.declared,
                     others=frozenset(self._hosts) - {here},
@@ -224,17 +228,17 @@ class Member:
                     _log.info(DATABASE_WAITING, extra={"database": self.database.value, "reason": reason})
                     waiting = reason
             await asyncio.sleep(pause_s)
-            pause_s = min(LONGEST_PEER_POLL_S, pause_s * 1.2)
+            pause_s = min(MAX_PEER_POLL_S, pause_s * 1.2)
 
     async def _former_may_be_listed(self, peers: tuple[Peer, ...]) -> bool:
         """Whether the cluster that this host would join may still count a member of its address."""
-        cid = next((peer.cid for peer in peers if peer.answer is PeerAnswer.CLUSTER), "")
+        cid = next((peer.cid for peer in peers if peer.answer is PeerResponse.CLUSTER), "")
         address = self._cluster.raft_remote(self._host, self.database)
-        return bool(cid) and await may_count(self._cluster, self.database, cid, address)
+        return bool(cid) and await may_have_member(self._cluster, self.database, cid, address)
 
-    async def _ask_peers(self) -> tuple[Peer, ...]:
+    async def _probe_peers(self) -> tuple[Peer, ...]:
         others = [host for host in self._cluster.centrals if host.name != self._host.name]
-        return tuple(await asyncio.gather(*(ask_peer(self._cluster, peer, self.database) for peer in others)))
+        return tuple(await asyncio.gather(*(probe_peer(self._cluster, peer, self.database) for peer in others)))
 
     async def create(self, content: Path | None = None) -> None:
         """Make a cluster with this member alone, empty or with the content of a standalone database."""
@@ -249,20 +253,20 @@ class Member:
         await make_file(self._file, f"--cid={cid}", "join-cluster", "{file}", self.database.value, here, *remotes)
         _log.info(DATABASE_JOINING, extra={"database": self.database.value, "cid": cid, "through": remotes})
 
-    async def _need_room(self) -> None:
+    async def _before_start(self) -> None:
         """Raise `Unavailable` while the disk takes no data: a log that cannot grow is not to be opened."""
         if not self._file.exists():
-            raise _Anew
-        if not await asyncio.to_thread(takes_data, self._file.parent):
+            raise _Rejoin
+        if not await asyncio.to_thread(is_writable, self._file.parent):
             raise Unavailable(f"{self._file.parent} takes no data", code="no_room", subject=self.database.value)
-        await self._reserve.keep()
+        await self._reserve.refill()
         if self._cluster.access is Access.BY_ROLE:
             await self.listening.prepare()
 
-    async def _tune(self) -> None:
+    async def _apply_runtime_settings(self) -> None:
         """Apply what the server forgets with each start (ovsdb-server(8))."""
         with suppress(OvsdbError, OSError):
-            await daemon.ask(self.spec, "ovsdb-server/memory-trim-on-compaction", "on")
+            await daemon.appctl(self.spec, "ovsdb-server/memory-trim-on-compaction", "on")
 
     async def _watch_join(self) -> None:
         """Set `ready`; restart a server whose join makes no progress (same file, same server id)."""
@@ -290,18 +294,18 @@ class Member:
         times, began_s = 0, time.monotonic()
         while times < REMOVED_CONFIRMATIONS:
             await asyncio.sleep(REMOVED_POLL_S)
-            if await self._is_given_up(is_new=time.monotonic() < began_s + AFTER_START_S):
+            if await self._is_cluster_replaced(is_new=time.monotonic() < began_s + AFTER_START_S):
                 break
-            times = times + 1 if await self._is_outside() and await self._is_removed() else 0
-        raise _Anew
+            times = times + 1 if await self._is_out_of_cluster() and await self._is_removed() else 0
+        raise _Rejoin
 
-    async def _check_given_up(self) -> None:
+    async def _check_cluster_replaced(self) -> None:
         """Raise `_Anew` if the cluster was given up. Asks at once: the others soon block a removed host's address."""
         await self._kept.up.wait()
-        if await self._is_given_up(is_new=True):
-            raise _Anew
+        if await self._is_cluster_replaced(is_new=True):
+            raise _Rejoin
 
-    async def _watch_let_go(self) -> None:
+    async def _watch_leaving(self) -> None:
         """Raise `_Anew` once the cluster has removed this member; until then, have others lead.
 
         OVS 3.1.0 passes the lead to the first other member of its table, also when a server ends in order: two that
@@ -311,30 +315,30 @@ class Member:
         while True:
             await self._kept.up.wait()
             with suppress(OvsdbError, OSError):
-                if self.database.value not in (await daemon.ask(self.spec, "ovsdb-server/list-dbs")).split():
-                    raise _Anew
+                if self.database.value not in (await daemon.appctl(self.spec, "ovsdb-server/list-dbs")).split():
+                    raise _Rejoin
                 status = await self.status()
                 if len(status.members) == 1:
                     if self._cluster.centrals == (self._host,):
-                        raise _Alone
-                elif status.is_leader and passed >= PASSES and not hands_off.is_on:
+                        raise _SoleMember
+                elif status.is_leader and passed >= MAX_TRANSFERS and not repair_pause.is_active:
                     _log.warning(DATABASE_ELECTION_FORCED, extra={"database": self.database.value})
                     await daemon.kill(self.spec)
                 elif status.is_leader:
-                    passed += await self.pass_on()
+                    passed += await self.transfer_leadership()
             await asyncio.sleep(LEAVE_POLL_S)
 
-    async def pass_on(self) -> bool:
+    async def transfer_leadership(self) -> bool:
         """Have another member lead, if this one does and there is another; whether it led.
 
         Raises `OvsdbError` or `OSError` when the server cannot be asked.
         """
         status = await self.status()
         if leads := status.is_leader and len(status.members) > 1:
-            await daemon.ask(self.spec, "cluster/failure-test", "transfer-leadership")
+            await daemon.appctl(self.spec, "cluster/failure-test", "transfer-leadership")
         return leads
 
-    async def _is_given_up(self, *, is_new: bool) -> bool:
+    async def _is_cluster_replaced(self, *, is_new: bool) -> bool:
         """Whether a person has replaced this member's cluster. One in good order asks only when it has just begun."""
         with suppress(OvsdbError, OSError):
             status = await self.status()
@@ -342,7 +346,7 @@ class Member:
                 return await self._recovery.is_replaced(status.cid)
         return False
 
-    async def _is_outside(self) -> bool:
+    async def _is_out_of_cluster(self) -> bool:
         """Whether this member has no cluster, or its server cannot even start; one that still joins may take long."""
         try:
             status = await self.status()
@@ -357,7 +361,7 @@ class Member:
             sid = (await run("ovsdb-tool", "db-sid", str(self._file))).strip()
         except OvenbirdError:
             return False
-        return is_listed(await self._hearsay(), cid, sid=sid) is False
+        return is_listed(await self._peer_reports(), cid, sid=sid) is False
 
     async def _archive(self) -> None:
         """Put the file of a removed member aside: its cluster has all that it held, and counts it no more."""
@@ -372,14 +376,14 @@ class Member:
     async def _recover(self) -> None:
         """Make a new cluster of what this member has, unless its own has found its majority again."""
         status = await self.status()
-        if not status.is_serving or self._recovery.is_ordered_despite_majority(status.sid):
-            await self._begin_anew(status.cid)
-        self._recovery.order.unlink()
+        if not status.is_serving or self._recovery.is_requested_despite_quorum(status.sid):
+            await self._recreate_cluster(status.cid)
+        self._recovery.request_file.unlink()
 
-    async def _begin_anew(self, cid: str) -> None:
+    async def _recreate_cluster(self, cid: str) -> None:
         """Make a new cluster, with this member alone, of what it has of cluster `cid`."""
         copy = await standalone_copy(self.spec, self.database, self._file)
-        self._recovery.give_up(cid)
+        self._recovery.record_replaced(cid)
         aside = self._file.with_name(f"{self._file.name}.replaced-{time.strftime('%Y%m%d-%H%M%S')}")
         aside.hardlink_to(self._file)
         await self.create(copy)
@@ -400,7 +404,7 @@ class Member:
             await asyncio.sleep(DISK_POLL_S)
             why = "the disk is nearly full" if is_nearly_full(self._file.parent) else ""
             if not why:
-                await self._reserve.keep()
+                await self._reserve.refill()
             if not why and time.monotonic() - asked_s >= FAILURE_POLL_S:
                 asked_s = time.monotonic()
                 with suppress(OvsdbError, OSError):
@@ -411,5 +415,5 @@ class Member:
                 await daemon.kill(self.spec)
 
 
-def _gist(peers: tuple[Peer, ...]) -> list[tuple[str, PeerAnswer, str]]:
+def _summarize(peers: tuple[Peer, ...]) -> list[tuple[str, PeerResponse, str]]:
     return [(peer.name, peer.answer, peer.cid) for peer in peers]

@@ -17,11 +17,11 @@ from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.keys import tls_options
 from ovenbird.process.schemas import packaged_version
-from ovenbird.process.working import Working
+from ovenbird.process.working import HangDetector
 
 NORTHD_ENDED = "northd.hung_ended"
-LOOK_S = 1.0
-DOUBT_S = 0.2
+CHECK_INTERVAL_S = 1.0
+RECHECK_INTERVAL_S = 0.2
 """From one look to the next while it does not answer: it hangs after the third, within 3 s."""
 
 _log = logging.getLogger(__name__)
@@ -40,7 +40,9 @@ async def older_schema(layout: Layout, database: Database) -> str:
 def northd_spec(cluster: Cluster, layout: Layout) -> DaemonSpec:
     """Return the daemon. It gets every member of both databases: with one alone it would hang after a leader change."""
     nb, sb = (
-        (f"unix:{layout.database_run(database)}.sock",) if cluster.has_backups else cluster.central_remotes(database)
+        (f"unix:{layout.database_run(database)}.sock",)
+        if cluster.is_active_backup
+        else cluster.central_remotes(database)
         for database in (Database.NB, Database.SB)
     )
     return DaemonSpec(
@@ -55,18 +57,18 @@ def northd_spec(cluster: Cluster, layout: Layout) -> DaemonSpec:
         control=str(layout.ovn_run / "ovn-northd.ctl"),
         log=layout.ovn_log / "ovn-northd.log",
         env=allocator.environment(),
-        follows_command=True,
+        restart_on_change=True,
     )
 
 
-async def end_hung(northd: DaemonSpec) -> None:
+async def kill_hung_northd(northd: DaemonSpec) -> None:
     """End an ovn-northd that hangs, until cancelled; its supervisor starts another.
 
     It would keep SB's lock until the server misses it, which is 10 s and more. One that computes is left alone.
     """
-    working = Working(northd)
+    working = HangDetector(northd)
     while True:
-        finding = await working.look()
-        if finding.state is State.BAD and working.end_hung():
+        finding = await working.check()
+        if finding.state is State.BAD and working.kill_if_hung():
             _log.warning(NORTHD_ENDED, extra={"evidence": finding.evidence})
-        await asyncio.sleep(DOUBT_S if finding.state is State.UNKNOWN else LOOK_S)
+        await asyncio.sleep(RECHECK_INTERVAL_S if finding.state is State.UNKNOWN else CHECK_INTERVAL_S)

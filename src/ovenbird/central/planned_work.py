@@ -18,37 +18,37 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process import daemon
 
-HAND_ON_S = 10.0
+TRANSFER_TIMEOUT_S = 10.0
 STOP_S = 30.0
-BACK_S = 120.0
+RESTART_TIMEOUT_S = 120.0
 """A server reads its whole file before it takes part."""
-HAND_ON_POLL_S = 0.2
+TRANSFER_POLL_S = 0.2
 """The member that was asked to lead stands for election meanwhile."""
 POLL_S = 0.05
 
 
-class PlannedWork:
+class DatabaseMaintenance:
     """The databases of one central host."""
 
     def __init__(self, cluster: Cluster, host: Host, layout: Layout) -> None:
         self._members = {database: Member(cluster, host, database, layout) for database in Database}
         self._northd = northd_spec(cluster, layout)
 
-    async def hand_on(self, database: Database) -> str:
+    async def transfer_leadership(self, database: Database) -> str:
         """Have another member lead a database; return its address. OVSDB chooses it. Raises `Timeout`."""
         member = self._members[database]
-        deadline_s = time.monotonic() + HAND_ON_S
+        deadline_s = time.monotonic() + TRANSFER_TIMEOUT_S
         while time.monotonic() < deadline_s:
             with suppress(OvsdbError, OSError):
-                if await member.pass_on():
-                    await asyncio.sleep(HAND_ON_POLL_S)
+                if await member.transfer_leadership():
+                    await asyncio.sleep(TRANSFER_POLL_S)
                     continue
                 status = await member.status()
                 if status.is_serving and not status.is_leader:
                     return status.leader_address
             await asyncio.sleep(POLL_S)
         raise Timeout(
-            f"no other member has taken the lead of {database.short} within {HAND_ON_S:g} s",
+            f"no other member has taken the lead of {database.short} within {TRANSFER_TIMEOUT_S:g} s",
             subject=database.short,
             hint="see `ovenbird status`; the same command goes on from here",
         )
@@ -58,14 +58,14 @@ class PlannedWork:
         member = self._members[database]
         before = daemon.find(member.spec)
         await daemon.stop(member.spec, timeout_s=STOP_S)
-        deadline_s = time.monotonic() + BACK_S
+        deadline_s = time.monotonic() + RESTART_TIMEOUT_S
         while time.monotonic() < deadline_s:
             with suppress(OvsdbError, OSError):
                 if (await member.status()).is_serving and daemon.find(member.spec) != before:
                     return
             await asyncio.sleep(POLL_S)
         raise Timeout(
-            f"{database.short} has not come back within {BACK_S:g} s",
+            f"{database.short} has not come back within {RESTART_TIMEOUT_S:g} s",
             subject=database.short,
             hint="the agent's log on that host says why: `journalctl -u ovenbird`",
         )

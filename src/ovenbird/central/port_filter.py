@@ -21,12 +21,12 @@ from ipaddress import ip_address
 from ovenbird.central.member import Member
 from ovenbird.model.cluster import Access, Cluster, Database
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.model.removed_hosts import shut_out
-from ovenbird.process.ruleset import KeptTable, RulesetNews
+from ovenbird.model.removed_hosts import blocked_addresses
+from ovenbird.process.ruleset import ManagedTable, RulesetMonitor
 
 PORTS_CLOSED = "central_ports.closed"
 PORTS_OPEN = "central_ports.open"
-LOOK_S = 2.0
+CHECK_INTERVAL_S = 2.0
 OPEN_TO_ALL = frozenset({Database.SB.client_port, Database.OVENBIRD.client_port})
 CLOSED = frozenset(port for database in Database for port in database.ports) - OPEN_TO_ALL
 TABLE = ("inet", "ovenbird_central")
@@ -38,7 +38,7 @@ _log = logging.getLogger(__name__)
 async def open_ports() -> None:
     """Leave the ports to whoever uses them after us."""
     with suppress(OvenbirdError):
-        await KeptTable(*TABLE).drop()
+        await ManagedTable(*TABLE).drop()
 
 
 class PortFilter:
@@ -50,34 +50,34 @@ class PortFilter:
         self.marks: Mapping[str, str] = {}
         """What the cluster is told, removed hosts among it."""
         self._closes = cluster.access is Access.BY_ROLE
-        self._is_for_all = cluster.has_backups
+        self._is_for_all = cluster.is_active_backup
         self._centrals = frozenset(host.address for host in cluster.centrals)
         self._hosts = frozenset(host.address for host in cluster.hosts)
         self._members = members
-        self._table = KeptTable(*TABLE)
+        self._table = ManagedTable(*TABLE)
         self._kept: tuple[frozenset[str], frozenset[str]] | None = None
 
     async def close(self) -> None:
         """Close the ports before anybody listens there; with active-backup databases all hosts need them."""
         if self._is_for_all:
             await open_ports()  # they may be closed from before `ovenbird databases`
-        await self._keep(self._centrals, frozenset())
+        await self._apply(self._centrals, frozenset())
 
     async def run(self) -> None:
         """Keep them closed, whoever reloads the packet filter, until cancelled."""
-        with RulesetNews() as news:
+        with RulesetMonitor() as news:
             while True:
-                centrals = self._centrals | self._counted()
-                wanted = (centrals, shut_out(self.marks, time.time()) - self._hosts - centrals)
-                if news.heard() or wanted != self._kept or self.trouble:
-                    await self._keep(*wanted)
-                await asyncio.sleep(LOOK_S)
+                centrals = self._centrals | self._member_addresses()
+                wanted = (centrals, blocked_addresses(self.marks, time.time()) - self._hosts - centrals)
+                if news.has_changed() or wanted != self._kept or self.trouble:
+                    await self._apply(*wanted)
+                await asyncio.sleep(CHECK_INTERVAL_S)
 
-    async def _keep(self, centrals: frozenset[str], removed: frozenset[str]) -> None:
+    async def _apply(self, centrals: frozenset[str], removed: frozenset[str]) -> None:
         if not (self._closes or removed or self._kept):
             return
         try:
-            if await self._table.keep(_chains(centrals if self._closes else None, removed)):
+            if await self._table.ensure(_chains(centrals if self._closes else None, removed)):
                 _log.info(PORTS_CLOSED, extra={"to_all_but": sorted(centrals), "removed": sorted(removed)})
             self._kept, self.trouble = (centrals, removed), ""
         except OvenbirdError as error:
@@ -85,7 +85,7 @@ class PortFilter:
                 _log.error(PORTS_OPEN, extra={"error": str(error)})
             self.trouble = str(error)
 
-    def _counted(self) -> frozenset[str]:
+    def _member_addresses(self) -> frozenset[str]:
         """Return the addresses of all members that this host's own ones count."""
         remotes = (_REMOTE.fullmatch(one) for member in self._members.values() for one in member.counted)
         return frozenset(remote[1] for remote in remotes if remote)

@@ -12,57 +12,59 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ovenbird.central.consistency import is_inconsistent
-from ovenbird.central.hearsay import ask_hosts, replaced_clusters
-from ovenbird.central.inspect import ask_peer
+from ovenbird.central.hearsay import read_peer_reports, replaced_clusters
+from ovenbird.central.inspect import probe_peer
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.facts import MemberReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, DeadlineExceeded, OvsdbError, Transaction, TransactionError, probe_server
-from ovenbird.plan.raft.bootstrap import PeerAnswer
+from ovenbird.plan.raft.bootstrap import PeerResponse
 from ovenbird.plan.raft.consistency import INCONSISTENT
-from ovenbird.plan.raft.recovery import Copies, Copy
+from ovenbird.plan.raft.recovery import DatabaseCopies, MemberCopy
 from ovenbird.process.keys import tls_of
 
 PROBE_S = 2.0
 WRITE_S = 5.0
 PROBED = "probed"
 """A mark of the cluster that nobody reads."""
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 
 
-class Ordered(Exception):
+class RecoveryRequested(Exception):
     """A person has ordered that this host's copy becomes a new cluster."""
 
 
-async def survey(cluster: Cluster) -> tuple[Copies, ...]:
+async def survey(cluster: Cluster) -> tuple[DatabaseCopies, ...]:
     """Return what the members of all databases answer."""
 
-    async def ask(database: Database, host: Host) -> Copy:
+    async def ask(database: Database, host: Host) -> MemberCopy:
         try:
             remote = cluster.remote(host.address, database)
             rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PROBE_S)
         except (OvsdbError, OSError):
-            return Copy(host=host.name)
+            return MemberCopy(host=host.name)
         row = next((row for row in rows if row.name == database.value and row.has_schema), None)
         if row is None:
-            return Copy(host=host.name)
-        return Copy(host=host.name, answers=True, has_majority=row.connected, sid=row.sid or "", index=row.index or 0)
+            return MemberCopy(host=host.name)
+        return MemberCopy(
+            host=host.name, answers=True, has_majority=row.connected, sid=row.sid or "", index=row.index or 0
+        )
 
     found = []
     for database in Database:
         members = await asyncio.gather(*(ask(database, host) for host in cluster.centrals))
-        found.append(Copies(database, tuple(members)))
+        found.append(DatabaseCopies(database, tuple(members)))
     return tuple(found)
 
 
-async def with_consistency(cluster: Cluster, layout: Layout, copies: Copies) -> Copies:
+async def with_consistency(cluster: Cluster, layout: Layout, copies: DatabaseCopies) -> DatabaseCopies:
     """Return a database that has a majority with the members marked that are known to be inconsistent."""
     if copies.is_lost:
         return copies
-    said = await ask_hosts(cluster, copies.database)
+    said = await read_peer_reports(cluster, copies.database)
     own = [copy for copy in copies.members if is_inconsistent(layout, copies.database, copy.sid)]
 
-    async def marked(host: Host, copy: Copy) -> Copy:
+    async def marked(host: Host, copy: MemberCopy) -> MemberCopy:
         told = said.get(host.name, MemberReport())
         found = copy in own or (told.sid == copy.sid and told.is_consistent is False)
         # Hosts tell through the Ovenbird database, and so nothing while that takes no writes.
@@ -93,11 +95,11 @@ async def _refuses_writes(cluster: Cluster, host: Host, *, silence_counts: bool)
         return isinstance(error, TransactionError) and INCONSISTENT in error.details
 
 
-def order(layout: Layout, copies: Copies, host: str) -> None:
+def request_recovery(layout: Layout, copies: DatabaseCopies, host: str) -> None:
     """Have this host's agent make a new cluster of its copy. The order names a member that goes despite a majority."""
-    file = layout.recovery_order(copies.database)
+    file = layout.recovery_request(copies.database)
     half = file.with_suffix(".new")
-    half.write_text("" if copies.is_lost else copies.of(host).sid, encoding="ascii")
+    half.write_text("" if copies.is_lost else copies.member_on(host).sid, encoding="ascii")
     half.rename(file)
 
 
@@ -108,7 +110,7 @@ class Recovery:
         self._cluster = cluster
         self._host = host
         self._database = database
-        self.order = layout.recovery_order(database)
+        self.request_file = layout.recovery_request(database)
         self._replaced = layout.replaced_clusters(database)
 
     @property
@@ -116,17 +118,17 @@ class Recovery:
         """Ids of the clusters in whose place this host has made another one."""
         return tuple(self._replaced.read_text(encoding="ascii").split()) if self._replaced.exists() else ()
 
-    async def watch_order(self) -> None:
+    async def watch_request(self) -> None:
         """Raise `Ordered` once there is an order."""
-        while not self.order.exists():
-            await asyncio.sleep(LOOK_S)
-        raise Ordered
+        while not self.request_file.exists():
+            await asyncio.sleep(CHECK_INTERVAL_S)
+        raise RecoveryRequested
 
-    def is_ordered_despite_majority(self, sid: str) -> bool:
+    def is_requested_despite_quorum(self, sid: str) -> bool:
         """Whether the order holds though that member has a majority: too few of it are consistent."""
-        return self.order.read_text(encoding="ascii") == sid
+        return self.request_file.read_text(encoding="ascii") == sid
 
-    def give_up(self, cid: str) -> None:
+    def record_replaced(self, cid: str) -> None:
         """Remember that this host makes a new cluster in the place of that one."""
         self._replaced.write_text("".join(f"{each}\n" for each in {*self.replaced, cid}), encoding="ascii")
 
@@ -138,8 +140,8 @@ class Recovery:
         """
         for host in self._cluster.centrals:
             if host.name != self._host.name:
-                peer = await ask_peer(self._cluster, host, self._database)
-                may_be_other = peer.answer is not PeerAnswer.NO_SERVER and peer.cid != cid
+                peer = await probe_peer(self._cluster, host, self._database)
+                may_be_other = peer.answer is not PeerResponse.NO_SERVER and peer.cid != cid
                 if may_be_other and cid in await replaced_clusters(self._cluster, host, self._database):
                     return True
         return False

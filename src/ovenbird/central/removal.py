@@ -15,15 +15,15 @@ from contextlib import suppress
 from ovenbird.model.cluster import Database
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.raft.hearsay import Reports, gone, unwanted
-from ovenbird.plan.raft.quorum import Step, is_heard, next_removal, seats_seen_by_leader
+from ovenbird.plan.raft.hearsay import Reports, lost_members, retired_members
+from ovenbird.plan.raft.quorum import MemberRemoval, is_in_contact, next_removal, voters_seen_by_leader
 from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec
-from ovenbird.process.hands_off import hands_off
+from ovenbird.process.hands_off import repair_pause
 
 MEMBER_REMOVING = "database.member_removing"
 MEMBER_REMOVED = "database.member_removed"
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 CONFIRMATIONS = 3
 """Looks in a row, by the same leader in the same term, that must find the same member gone."""
 COMMIT_S = 10.0
@@ -57,41 +57,41 @@ class Removal:
         self._ask_hosts = ask_hosts
         self._declared = declared
         self._found: tuple[int, str] = (0, "")
-        self._alike = 0
+        self._confirmations = 0
 
     async def run(self) -> None:
         """Look until cancelled."""
         while True:
-            await hands_off.over()
+            await repair_pause.wait_until_over()
             with suppress(OvsdbError, OSError):
-                await self._look(await self._ask())
-            await asyncio.sleep(LOOK_S)
+                await self._check(await self._ask())
+            await asyncio.sleep(CHECK_INTERVAL_S)
 
-    async def _look(self, status: RaftStatus) -> None:
+    async def _check(self, status: RaftStatus) -> None:
         step = None
-        if status.is_leader and not status.is_changing and not self._is_as_described(status):
+        if status.is_leader and not status.is_changing and not self._matches_configuration(status):
             said = await self._ask_hosts()
-            lost = gone(status, self._hosts, said)
-            leaving = unwanted(status, self._hosts, said) if self._declared else {}
-            step = next_removal(seats_seen_by_leader(status, self._hosts, lost, leaving))
+            lost = lost_members(status, self._hosts, said)
+            leaving = retired_members(status, self._hosts, said) if self._declared else {}
+            step = next_removal(voters_seen_by_leader(status, self._hosts, lost, leaving))
         if step is None:
-            self._alike = 0
+            self._confirmations = 0
             return
         found = (status.term, step.leaving.sid)
-        self._alike = self._alike + 1 if found == self._found else 1
+        self._confirmations = self._confirmations + 1 if found == self._found else 1
         self._found = found
-        if self._alike >= CONFIRMATIONS:
-            self._alike = 0
+        if self._confirmations >= CONFIRMATIONS:
+            self._confirmations = 0
             await self._remove(step)
 
-    def _is_as_described(self, status: RaftStatus) -> bool:
+    def _matches_configuration(self, status: RaftStatus) -> bool:
         """Whether every member is heard, and has a central host for itself."""
         addresses = {one.address for one in status.members}
         return len(addresses) == len(status.members) and all(
-            is_heard(status, one) and (one.address in self._hosts or not self._declared) for one in status.members
+            is_in_contact(status, one) and (one.address in self._hosts or not self._declared) for one in status.members
         )
 
-    async def _remove(self, step: Step) -> None:
+    async def _remove(self, step: MemberRemoval) -> None:
         """Remove a member, and wait until that is committed."""
         leaving = step.leaving
         about = {
@@ -100,8 +100,8 @@ class Removal:
             "address": leaving.address,
             "host": leaving.host,
         }
-        _log.warning(MEMBER_REMOVING, extra=about | {"why": leaving.why, "arithmetic": step.arithmetic})
-        await daemon.ask(self._spec, "cluster/kick", self._database.value, leaving.sid)
+        _log.warning(MEMBER_REMOVING, extra=about | {"why": leaving.why, "arithmetic": step.quorum_check})
+        await daemon.appctl(self._spec, "cluster/kick", self._database.value, leaving.sid)
         deadline_s = time.monotonic() + COMMIT_S
         while time.monotonic() < deadline_s:
             status = await self._ask()

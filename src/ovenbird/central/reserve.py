@@ -16,7 +16,7 @@ from ovenbird.process.command import run
 
 DATABASE_UNRESERVED = "database.unreserved"
 RESERVE_BYTES = 4 << 20
-LEAST_BYTES = 2 << 20
+MIN_BYTES = 2 << 20
 """With less than this left, the reserve is filled up again."""
 RETRY_S = 60.0
 BLOCK_BYTES = 512
@@ -31,20 +31,20 @@ class Reserve:
     def __init__(self, file: Path) -> None:
         self._file = file
         self._not_before_s = 0.0
-        self._told = False
+        self._warned = False
 
-    async def keep(self) -> None:
+    async def refill(self) -> None:
         """Fill up the reserve if little is left; where the file system cannot, say so once and go on without."""
         if time.monotonic() < self._not_before_s:
             return
         try:
             seen = self._file.stat()
-            if seen.st_blocks * BLOCK_BYTES - seen.st_size >= LEAST_BYTES:
+            if seen.st_blocks * BLOCK_BYTES - seen.st_size >= MIN_BYTES:
                 return
             place = ("--offset", str(seen.st_size), "--length", str(RESERVE_BYTES))
             await run("fallocate", "--keep-size", *place, str(self._file))
         except (OSError, OvenbirdError) as error:
             self._not_before_s = time.monotonic() + RETRY_S
-            if not self._told:
+            if not self._warned:
                 _log.warning(DATABASE_UNRESERVED, extra={"file": str(self._file), "why": str(error)})
-            self._told = True
+            self._warned = True

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping
 
-from ovenbird.central.backup_tier import follower_spec, guard_spec
+from ovenbird.central.backup_tier import guard_spec, standby_spec
 from ovenbird.central.member import Member
 from ovenbird.central.northd import northd_spec
 from ovenbird.model.cluster import Cluster, Database, Host
@@ -14,7 +14,7 @@ from ovenbird.pacemaker import host as pacemaker
 from ovenbird.process import daemon
 
 
-def retiring(cluster: Cluster, host: Host, layout: Layout) -> Mapping[str, Callable[[], Awaitable[None]]]:
+def retirement_tasks(cluster: Cluster, host: Host, layout: Layout) -> Mapping[str, Callable[[], Awaitable[None]]]:
     """Return the parts that end this host's databases and ovn-northd, by name; nothing where there are none.
 
     NB and SB of a host that never had Ovenbird's own database are somebody else's.
@@ -23,19 +23,19 @@ def retiring(cluster: Cluster, host: Host, layout: Layout) -> Mapping[str, Calla
     there = [database for database in Database if layout.database_file(database).exists()]
     if not there or not any(ours.parent.glob(f"{ours.name}*")):  # put aside, it has a longer name
         return {}
-    if cluster.has_backups:
-        return {"leaving-databases": lambda: _give_up(cluster, host, there, layout)}
+    if cluster.is_active_backup:
+        return {"leaving-databases": lambda: _retire_replicas(cluster, host, there, layout)}
     parts = {f"leaving-{database.short}": Member(cluster, host, database, layout).leave for database in there}
     return {"leaving-northd": lambda: daemon.stop(northd_spec(cluster, layout)), **parts}
 
 
-async def _give_up(cluster: Cluster, host: Host, there: Collection[Database], layout: Layout) -> None:
+async def _retire_replicas(cluster: Cluster, host: Host, there: Collection[Database], layout: Layout) -> None:
     """End the copies of active-backup databases, once Pacemaker has moved what was active here; their files stay."""
     await pacemaker.leave()
     for spec in (guard_spec(layout), northd_spec(cluster, layout)):
         await daemon.stop(spec)
     for database in there:
-        await daemon.stop(follower_spec(cluster, host, database, layout))
+        await daemon.stop(standby_spec(cluster, host, database, layout))
         file = layout.database_file(database)
         file.rename(file.with_name(f"{file.name}.removed-{time.strftime('%Y%m%d-%H%M%S')}"))
     layout.term_file.unlink(missing_ok=True)

@@ -20,7 +20,7 @@ def is_nearly_full(directory: Path) -> bool:
     return free_bytes(directory) < LOW_WATER_BYTES
 
 
-def takes_data(directory: Path) -> bool:
+def is_writable(directory: Path) -> bool:
     """Whether there is room here and a file can be written that reaches the disk."""
     if free_bytes(directory) < PROBE_BYTES:
         return False

@@ -56,7 +56,7 @@ async def make_file(file: Path, *words: str) -> None:
 async def standalone_copy(server: DaemonSpec, database: Database, file: Path) -> Path:
     """End the server of a RAFT database, and return what it had as a database that a server can serve alone."""
     # Without it, OVS 3.1.0 reads a log wrongly in which the schema has changed.
-    await daemon.ask(server, "ovsdb-server/compact", database.value, timeout_s=COPY_S)
+    await daemon.appctl(server, "ovsdb-server/compact", database.value, timeout_s=COPY_S)
     await daemon.stop(server)
     copy = file.with_suffix(".copy")
     copy.unlink(missing_ok=True)  # of an attempt that was cut short

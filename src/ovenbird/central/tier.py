@@ -16,28 +16,28 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.raft.raft_timer import client_silence_ms
+from ovenbird.plan.raft.raft_timer import client_inactivity_ms
 from ovenbird.process import daemon
-from ovenbird.process.supervisor import Kept
+from ovenbird.process.supervisor import DaemonSupervisor
 
 PERMISSION_USED = "bootstrap_permission.used"
 NORTHD_RESET = "northd.cluster_state_reset"
 NORTHD_WAITS = "northd.waits_for_schema"
-CALM_POLL_S = 5.0
+IDLE_POLL_S = 5.0
 BUSY_POLL_S = 0.2
-PASS_ON_S = 5.0
+TRANSFER_TIMEOUT_S = 5.0
 """Longest time for a database to find another leader; without a majority it finds none."""
-OVNS = (Database.NB, Database.SB)
+OVN_DATABASES = (Database.NB, Database.SB)
 """What ovn-northd and ovn-controller work with."""
 
 _log = logging.getLogger(__name__)
 
 
-async def _follow(member: Member) -> None:
+async def _step_down(member: Member) -> None:
     """Pass a member's leadership on; it may come back, to a member that was ahead of all others."""
     with suppress(OvsdbError, OSError, TimeoutError):
-        async with asyncio.timeout(PASS_ON_S):
-            while await member.pass_on():
+        async with asyncio.timeout(TRANSFER_TIMEOUT_S):
+            while await member.transfer_leadership():
                 await asyncio.sleep(BUSY_POLL_S)
 
 
@@ -51,7 +51,7 @@ class CentralTier:
         files = {database: layout.database_file(database) for database in Database}
         self.disks = Disks(files.values())
         self._timers = [ElectionTimer(member, files, cluster.election_timer_ms) for member in self.members.values()]
-        self.northd = Kept(northd_spec(cluster, layout))
+        self.northd = DaemonSupervisor(northd_spec(cluster, layout))
         self.port_filter = PortFilter(cluster, self.members)
         self.northd_is_wanted = True
         """Whether ovn-northd should run here: not before the databases have what it writes."""
@@ -69,7 +69,7 @@ class CentralTier:
 
     async def run_northd(self) -> None:
         """Keep ovn-northd, from the moment that there are databases to work with."""
-        for database in OVNS:
+        for database in OVN_DATABASES:
             await self.members[database].ready.wait()
             await self._await_schema(database)
         self.northd_is_wanted = True
@@ -87,13 +87,13 @@ class CentralTier:
                     _log.warning(NORTHD_WAITS, extra={"database": database.value, "has": there})
                     said = True
                 self.northd_is_wanted = daemon.find(self.northd.spec) is not None
-            await asyncio.sleep(CALM_POLL_S)
+            await asyncio.sleep(IDLE_POLL_S)
 
-    async def lead_no_more(self) -> None:
+    async def transfer_all_leadership(self) -> None:
         """Have other hosts' members lead, and another ovn-northd act, where there are any."""
         async with asyncio.TaskGroup() as group:
             for member in self.members.values():
-                group.create_task(_follow(member))
+                group.create_task(_step_down(member))
         if self.northd.up.is_set():
             with suppress(OvenbirdError):
                 await daemon.stop(self.northd.spec)  # gives its lock up; started again, it queues behind the others
@@ -103,44 +103,44 @@ class CentralTier:
         async with asyncio.TaskGroup() as group:
             for timer in self._timers:
                 group.create_task(timer.run())
-            group.create_task(self._look_after())
+            group.create_task(self._maintain())
             group.create_task(self.disks.run())
 
-    async def _look_after(self) -> None:
+    async def _maintain(self) -> None:
         while True:
-            permission = self._layout.permission
+            permission = self._layout.bootstrap_flag
             if permission.exists() and all(self._layout.database_file(database).exists() for database in Database):
                 permission.rename(permission.with_name("bootstrap.done"))
                 _log.info(PERMISSION_USED, extra={"file": str(permission)})
-            await self._tend_clients()
+            await self._maintain_clients()
             begins = permission.exists() or not all(member.ready.is_set() for member in self.members.values())
-            await asyncio.sleep(BUSY_POLL_S if begins else CALM_POLL_S)
+            await asyncio.sleep(BUSY_POLL_S if begins else IDLE_POLL_S)
 
-    async def _tend_clients(self) -> None:
+    async def _maintain_clients(self) -> None:
         """Have OVN's daemons find the databases again that were built anew, and time for what is in them."""
         if self.members[Database.OVENBIRD].ready.is_set():
             with suppress(OvsdbError, OSError, OvenbirdError):
                 await self.members[Database.OVENBIRD].listening.keep()
         statuses: dict[Database, RaftStatus] = {}
-        for database in OVNS:
+        for database in OVN_DATABASES:
             if self.members[database].ready.is_set():
                 with suppress(OvsdbError, OSError):
                     statuses[database] = await self.members[database].status()
-                    await self._tend_northd(database, statuses[database].cid)
-        if len(statuses) < len(OVNS):
+                    await self._reset_northd_if_recreated(database, statuses[database].cid)
+        if len(statuses) < len(OVN_DATABASES):
             return
-        silence_ms = client_silence_ms(status.election_timer_ms for status in statuses.values())
+        silence_ms = client_inactivity_ms(status.election_timer_ms for status in statuses.values())
         for database in statuses:
             with suppress(OvsdbError, OSError, OvenbirdError):  # the next look tries again
                 await self.members[database].listening.keep(silence_ms)
 
-    async def _tend_northd(self, database: Database, cid: str) -> None:
+    async def _reset_northd_if_recreated(self, database: Database, cid: str) -> None:
         """Have ovn-northd forget the indexes of a database that was built anew: it refuses it as stale otherwise."""
         file = self._layout.northd_cluster(database)
         known = file.read_text(encoding="ascii").strip() if file.exists() else ""
         if not cid or known == cid:
             return
         if known:
-            await daemon.ask(self.northd.spec, f"{database.short}-cluster-state-reset")
+            await daemon.appctl(self.northd.spec, f"{database.short}-cluster-state-reset")
             _log.warning(NORTHD_RESET, extra={"database": database.value, "was": known, "cid": cid})
         file.write_text(f"{cid}\n", encoding="ascii")

@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from ovenbird.central.backups import unpacked
+from ovenbird.central.backups import extract_database
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout, Unavailable, UserError
 from ovenbird.model.layout import Layout
@@ -28,7 +28,7 @@ from ovenbird.ovsdb import (
     ReferentialIntegrityViolation,
 )
 from ovenbird.ovsdb.transaction import read_answers
-from ovenbird.plan.transfer.takeover import Content, Takeover
+from ovenbird.plan.transfer.takeover import Content, ImportPlan
 from ovenbird.process.archive import is_archive
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.keys import tls_of
@@ -49,7 +49,7 @@ async def read(source: str) -> Content:
     with tempfile.TemporaryDirectory(prefix="ovenbird-import-") as text:
         directory = Path(text)
         try:
-            file = await _fetched(source, directory)
+            file = await _fetch(source, directory)
             if await _is_clustered(file):
                 file = await _standalone(source, file)
             plain = directory / "plain.db"
@@ -77,7 +77,7 @@ async def read_own(layout: Layout) -> Content:
         ) from error
 
 
-async def commit(cluster: Cluster, layout: Layout, takeover: Takeover) -> None:
+async def commit(cluster: Cluster, layout: Layout, takeover: ImportPlan) -> None:
     """Write all of it in one transaction. Raises `Refused` or `Unavailable`: nothing was; `Timeout`: unknown."""
     operations = [*takeover.operations, {"op": "comment", "comment": "ovenbird import"}]
     # The server is silent while it works on a great transaction: that is no reason to leave it.
@@ -90,10 +90,10 @@ async def commit(cluster: Cluster, layout: Layout, takeover: Takeover) -> None:
             answers = await nb.call("transact", [Database.NB.value, *operations], timeout_s=COMMIT_S)
             read_answers([json.dumps(one) for one in operations], answers)
         except OvsdbError as error:
-            await _look_again(layout, takeover, error)
+            await _check_outcome(layout, takeover, error)
 
 
-async def _look_again(layout: Layout, takeover: Takeover, error: OvsdbError) -> None:
+async def _check_outcome(layout: Layout, takeover: ImportPlan, error: OvsdbError) -> None:
     """Return if it was committed after all: a server that loses its leadership runs a transaction a second time."""
     with suppress(Unavailable):
         ours = await read_own(layout)
@@ -126,7 +126,7 @@ async def export(layout: Layout, directory: Path) -> dict[Database, Path]:
     return files
 
 
-async def _fetched(source: str, directory: Path) -> Path:
+async def _fetch(source: str, directory: Path) -> Path:
     """Return a copy of a source, in whatever format it has."""
     copy = directory / "copy.db"
     if source.startswith("ssl:"):
@@ -137,7 +137,7 @@ async def _fetched(source: str, directory: Path) -> Path:
     if source.startswith(("tcp:", "unix:")):
         await write_snapshot(source, Database.NB.value, copy, timeout_s=TOOL_S)
     elif await asyncio.to_thread(is_archive, Path(source)):
-        return await unpacked(Path(source), directory, Database.NB)
+        return await extract_database(Path(source), directory, Database.NB)
     else:
         await asyncio.to_thread(shutil.copyfile, source, copy)
     return copy

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-NOT_FOR_OTHERS = 0o022
+UMASK = 0o022
 """Nobody but root writes to files of the agent and of its daemons, wherever it was started from."""
 
 
@@ -32,35 +32,35 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     import logging
     import os
 
-    from ovenbird.agent.alive import watched
-    from ovenbird.agent.description import leave, read_description
+    from ovenbird.agent.alive import run_with_watchdog
+    from ovenbird.agent.description import leave, read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
     from ovenbird.agent.logs import start_logging
-    from ovenbird.agent.main import Agent, Ending
-    from ovenbird.agent.single import only_agent
+    from ovenbird.agent.main import Agent, ExitReason
+    from ovenbird.agent.single import agent_lock
     from ovenbird.model.layout import Layout
     from ovenbird.process.own_secrets import restrict_old_files
     from ovenbird.process.pidfd import require_pidfd
 
     require_pidfd()
     faulthandler.enable()  # where it stood when systemd ended it because it stood still
-    os.umask(os.umask(NOT_FOR_OTHERS) | NOT_FOR_OTHERS)
+    os.umask(os.umask(UMASK) | UMASK)
     layout = Layout(root)
     restrict_old_files(layout)
-    described = read_description(layout, cluster_file)
+    described = read_cluster_config(layout, cluster_file)
     name = node_name(layout, node)
     find_host(described.cluster, name)
     start_logging(name, verbose=verbose)
     for warning in described.warnings:
         logging.getLogger(__name__).warning("cluster_file.warning", extra={"problem": warning.render()})
-    with only_agent(layout.agent_pidfile):
+    with agent_lock(layout.agent_pidfile):
         while True:
             cluster, host = described.cluster, find_host(described.cluster, name)
-            match asyncio.run(watched(Agent(cluster, host, layout).run())):
-                case Ending.ASKED:
+            match asyncio.run(run_with_watchdog(Agent(cluster, host, layout).run())):
+                case ExitReason.REQUESTED:
                     break
-                case Ending.CHANGED:
-                    described = read_description(layout, cluster_file)
-                case Ending.LET_GO:
-                    asyncio.run(watched(leave(cluster, host, layout)))
+                case ExitReason.CONFIG_CHANGED:
+                    described = read_cluster_config(layout, cluster_file)
+                case ExitReason.HOST_REMOVED:
+                    asyncio.run(run_with_watchdog(leave(cluster, host, layout)))
                     break

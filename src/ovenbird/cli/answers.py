@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from ovenbird.cli.output import for_people
+from ovenbird.cli.output import escape_response
 from ovenbird.client.client import Client, Server
 
 
-class ShownClient(Client):
+class EscapingClient(Client):
     """A client whose answers are for printing; what is printed as JSON or YAML stays as it came."""
 
-    def ask_one(self, server: Server, method: str, path: str, body: Any, *, timeout_s: float) -> dict[str, Any]:
+    def request_one(self, server: Server, method: str, path: str, body: Any, *, timeout_s: float) -> dict[str, Any]:
         """Ask one server."""
-        answer: dict[str, Any] = for_people(super().ask_one(server, method, path, body, timeout_s=timeout_s))
+        answer: dict[str, Any] = escape_response(super().request_one(server, method, path, body, timeout_s=timeout_s))
         return answer

@@ -10,7 +10,7 @@ import click
 from ovenbird.model.errors import UserError
 
 
-def authority_options(function: Any) -> Any:
+def ca_options(function: Any) -> Any:
     """Give a verb the options."""
     kind = click.Path(path_type=Path, dir_okay=False)
     for option in (
@@ -23,13 +23,13 @@ def authority_options(function: Any) -> Any:
     return function
 
 
-def given_authority(ca_cert: Path | None, ca_key: Path | None) -> dict[str, str]:
+def read_ca_options(ca_cert: Path | None, ca_key: Path | None) -> dict[str, str]:
     """Return certificate and key as the API takes them; nothing where none was given. Raises UserError."""
     if ca_cert is None and ca_key is None:
         return {}
     if ca_cert is None or ca_key is None:
         raise UserError("an own authority is a certificate and its key", hint="give both --ca-cert and --ca-key")
-    from ovenbird.pki.own_authority import read_own
+    from ovenbird.pki.own_authority import read_ca_files
 
-    certificate, key = read_own(ca_cert, ca_key)
+    certificate, key = read_ca_files(ca_cert, ca_key)
     return {"certificate": certificate, "key": key}

@@ -14,7 +14,7 @@ from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.servers import Servers
 
 if TYPE_CHECKING:
-    from ovenbird.central.backups import About, Backups
+    from ovenbird.central.backups import BackupMetadata, Backups
     from ovenbird.model.cluster import Cluster, Host
     from ovenbird.model.layout import Layout
 
@@ -43,11 +43,11 @@ def create(file: Path | None, root: Path, node: str, output: str) -> None:
     """Make a backup now, into FILE if one is given; - is stdout, for a copy on another machine."""
     import asyncio
 
-    backups = _own(root, node)
+    backups = _local_backups(root, node)
     if file == STDOUT:
         return _send(backups)
     made, about = asyncio.run(backups.make(file.absolute() if file else None))
-    emit({"file": str(made), **_told(about)}, output, lambda: str(made))
+    emit({"file": str(made), **_as_json(about)}, output, lambda: str(made))
 
 
 def _send(backups: Backups) -> None:
@@ -60,7 +60,7 @@ def _send(backups: Backups) -> None:
 
     if sys.stdout.isatty():
         raise UserError("a backup is not for a terminal", hint="ssh c1 ovenbird backup create - > FILE")
-    with backups.room() as directory:
+    with backups.scratch_directory() as directory:
         made, about = asyncio.run(backups.make(directory / "made"))
         with made.open("rb") as content:
             shutil.copyfileobj(content, sys.stdout.buffer)
@@ -72,9 +72,10 @@ def _send(backups: Backups) -> None:
 def list_(output: str) -> None:
     """List the backups that this host keeps."""
     found: list[dict[str, Any]] = [
-        {"file": str(file), "made_s": made_s, "bytes": file.stat().st_size} for made_s, file in _own().times().items()
+        {"file": str(file), "made_s": made_s, "bytes": file.stat().st_size}
+        for made_s, file in _local_backups().times().items()
     ]
-    rows = [[_when(one["made_s"]), f"{one['bytes'] / 1e6:.1f} MB", one["file"]] for one in found]
+    rows = [[_format_time(one["made_s"]), f"{one['bytes'] / 1e6:.1f} MB", one["file"]] for one in found]
     emit({"backups": found}, output, lambda: table(["made", "size", "file"], rows))
 
 
@@ -88,7 +89,7 @@ def verify(file: Path, output: str) -> None:
     from ovenbird.central import backups
 
     about = asyncio.run(backups.verify(file))
-    emit(_told(about), output, lambda: as_text(about))
+    emit(_as_json(about), output, lambda: as_text(about))
 
 
 @backup.command(epilog="Example: ovenbird backup restore FILE --dry-run")
@@ -108,31 +109,31 @@ def restore(servers: Servers, file: Path, dry_run: bool, is_others: bool, force:
 
     from ovenbird.central import backups
 
-    about, rows = asyncio.run(backups.declared(file))
+    about, rows = asyncio.run(backups.read_desired_state(file))
     body = {"rows": rows, "dry_run": dry_run, "force": force, "cluster": "" if is_others else about.cluster}
     answer = servers.client().post("/v1/restore", body, timeout_s=RESTORE_TIMEOUT_S)
     changes = answer["changes"]
     warn(answer)
     emit(answer, output, lambda: as_lines(changes, dry_run=dry_run))
-    say(f"{summary(changes, planned=dry_run)} (as cluster {about.cluster} was on {_when(about.made_s)})")
+    say(f"{summary(changes, planned=dry_run)} (as cluster {about.cluster} was on {_format_time(about.made_s)})")
 
 
-def _own(root: Path = Path("/"), node: str = "") -> Backups:
+def _local_backups(root: Path = Path("/"), node: str = "") -> Backups:
     from ovenbird.central.backups import Backups
     from ovenbird.model.layout import Layout
 
     layout = Layout(root)
-    cluster, host = own_central(layout, node)
+    cluster, host = local_central(layout, node)
     return Backups(cluster.name, host.name, layout)
 
 
-def own_central(layout: Layout, node: str = "") -> tuple[Cluster, Host]:
+def local_central(layout: Layout, node: str = "") -> tuple[Cluster, Host]:
     """Return the cluster and this host. Raises UserError where there are no databases."""
-    from ovenbird.agent.description import read_description
+    from ovenbird.agent.description import read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
     from ovenbird.model.errors import UserError
 
-    cluster = read_description(layout).cluster
+    cluster = read_cluster_config(layout).cluster
     host = find_host(cluster, node_name(layout, node))
     if not host.is_central:
         hint = f"type it on {cluster.centrals[0].name}"
@@ -140,19 +141,17 @@ def own_central(layout: Layout, node: str = "") -> tuple[Cluster, Host]:
     return cluster, host
 
 
-def _told(about: About) -> dict[str, Any]:
+def _as_json(about: BackupMetadata) -> dict[str, Any]:
     from dataclasses import asdict
 
     return asdict(about)
 
 
-def as_text(about: About) -> str:
+def as_text(about: BackupMetadata) -> str:
     """Return what a backup holds."""
     counts = f"{about.rows['ovenbird']} declared objects, {about.rows['nb']} ports in NB, {about.rows['sb']} in SB"
-    return (
-        f"whole: {about.cluster} as {about.host} had it on {_when(about.made_s)}, revision {about.revision}: {counts}"
-    )
+    return f"whole: {about.cluster} as {about.host} had it on {_format_time(about.made_s)}, revision {about.revision}: {counts}"
 
 
-def _when(at_s: int) -> str:
+def _format_time(at_s: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at_s))

@@ -15,7 +15,7 @@ import click
 from ovenbird.cli.output import emit, output_option, say
 
 if TYPE_CHECKING:
-    from ovenbird.cli.bundle_contents import Got
+    from ovenbird.cli.bundle_contents import CollectedPart
     from ovenbird.model.layout import Layout
 
 FORMAT = 1
@@ -37,7 +37,7 @@ def bundle(file: Path | None, root: Path, output: str) -> None:
 
     from ovenbird import __version__
     from ovenbird.agent.identity import node_name
-    from ovenbird.cli.bundle_contents import gathered
+    from ovenbird.cli.bundle_contents import collect_parts
     from ovenbird.model.errors import UserError
     from ovenbird.model.layout import Layout
     from ovenbird.model.redaction import redacted
@@ -48,8 +48,8 @@ def bundle(file: Path | None, root: Path, output: str) -> None:
     host = node_name(layout)
     name = f"ovenbird-{host}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
     target = (file or Path(f"{name}.tar.gz")).absolute()
-    parts = asyncio.run(gathered(layout))
-    known = set(secrets_of(layout, parts))
+    parts = asyncio.run(collect_parts(layout))
+    known = set(known_secrets(layout, parts))
     texts = {part.name: redacted(part.text, known) for part in parts if not part.error}
     manifest: dict[str, Any] = {
         "format": FORMAT,
@@ -74,15 +74,15 @@ def bundle(file: Path | None, root: Path, output: str) -> None:
     )
 
 
-def secrets_of(layout: Layout, parts: Iterable[Got]) -> Iterator[str]:
+def known_secrets(layout: Layout, parts: Iterable[CollectedPart]) -> Iterator[str]:
     """Yield the secrets that are known on this host, to find them wherever they were written."""
     from ovenbird.model.redaction import secrets_in
-    from ovenbird.process.own_secrets import own_secrets
+    from ovenbird.process.own_secrets import local_secrets
 
     for part in parts:
         if part.name.endswith(".json") and part.text:
             yield from secrets_in(json.loads(part.text))
-    yield from own_secrets(layout)
+    yield from local_secrets(layout)
 
 
 def _write(target: Path, name: str, texts: dict[str, str]) -> None:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ovenbird.agent.description import read_description
+from ovenbird.agent.description import read_cluster_config
 from ovenbird.cli import check, status
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.cluster import Database
@@ -22,16 +22,16 @@ from ovenbird.ovsdb import Client as DatabaseClient
 from ovenbird.ovsdb import OvsdbError, Transaction, unixctl
 from ovenbird.process.command import run
 from ovenbird.process.keys import tls_of
-from ovenbird.process.log_files import SYSTEMD, end_of, journal, log_files
+from ovenbird.process.log_files import SYSTEMD, journalctl_command, log_files, read_tail
 
-ASK_S = 15.0
+REQUEST_TIMEOUT_S = 15.0
 LOG_BYTES = 2 * 1024 * 1024
 """Of each log, the end."""
-MOST_BYTES = 16 * 1024 * 1024
+MAX_PART_BYTES = 16 * 1024 * 1024
 """Of anything else, the beginning; an answer that is greater is left out, as half of it could not be read."""
-AT_ONCE = 4
+MAX_CONCURRENT = 4
 JOURNAL_LINES = 20000
-ELSEWHERE_S = 300.0
+REMOTE_LOGS_TIMEOUT_S = 300.0
 """Hosts that do not answer are waited for."""
 
 
@@ -46,7 +46,7 @@ class Part:
 
 
 @dataclass(frozen=True, slots=True)
-class Got:
+class CollectedPart:
     """A part as it was got."""
 
     name: str
@@ -55,31 +55,31 @@ class Got:
     error: str = ""
 
 
-async def gathered(layout: Layout) -> list[Got]:
+async def collect_parts(layout: Layout) -> list[CollectedPart]:
     """Return every part."""
-    turns = asyncio.Semaphore(AT_ONCE)
+    turns = asyncio.Semaphore(MAX_CONCURRENT)
 
-    async def got(part: Part) -> Got:
+    async def got(part: Part) -> CollectedPart:
         async with turns:
             try:
-                async with asyncio.timeout(2 * ASK_S):
+                async with asyncio.timeout(2 * REQUEST_TIMEOUT_S):
                     text = await part.get()
             except (OvenbirdError, OvsdbError, OSError, TimeoutError) as error:
-                return Got(part.name, part.source, error=str(error) or type(error).__name__)
-        if len(text) > MOST_BYTES:
-            return Got(part.name, part.source, error=f"left out: it has {len(text)} characters")
-        return Got(part.name, part.source, text)
+                return CollectedPart(part.name, part.source, error=str(error) or type(error).__name__)
+        if len(text) > MAX_PART_BYTES:
+            return CollectedPart(part.name, part.source, error=f"left out: it has {len(text)} characters")
+        return CollectedPart(part.name, part.source, text)
 
-    parts = (*_answers(layout), *_databases(layout), *_files(layout), *_commands())
-    return [*await asyncio.gather(*map(got, parts)), *await _elsewhere(layout)]
+    parts = (*_api_parts(layout), *_databases(layout), *_files(layout), *_commands())
+    return [*await asyncio.gather(*map(got, parts)), *await _remote_logs(layout)]
 
 
-def _answers(layout: Layout) -> Iterator[Part]:
+def _api_parts(layout: Layout) -> Iterator[Part]:
     """Yield what this host's API knows of the whole cluster."""
     client = Client((layout.api_socket,))
 
     def ask(path: str, show: Callable[[Any], str], **query: str) -> Callable[[], Awaitable[str]]:
-        return lambda: asyncio.to_thread(lambda: show(client.get(path, query=query, timeout_s=ASK_S)))
+        return lambda: asyncio.to_thread(lambda: show(client.get(path, query=query, timeout_s=REQUEST_TIMEOUT_S)))
 
     def as_json(answer: Any) -> str:
         return json.dumps(answer, indent=1, ensure_ascii=False)
@@ -97,13 +97,13 @@ def _answers(layout: Layout) -> Iterator[Part]:
 
 async def _facts(layout: Layout) -> str:
     """Return what all agents report, from any member of the Ovenbird database: every host may ask."""
-    cluster = read_description(layout).cluster
+    cluster = read_cluster_config(layout).cluster
     remotes, tls = cluster.remotes(Database.OVENBIRD), tls_of(cluster)
     txn = Transaction()
     txn.select("Node", columns=["name", "address", "boot_id", "heartbeat_s", "facts"])
     async with DatabaseClient(Database.OVENBIRD.value, remotes, tls=tls, leader_only=False) as client:
-        await client.wait_connected(timeout_s=ASK_S)
-        rows = (await client.transact(txn, timeout_s=ASK_S)).rows(0)
+        await client.wait_connected(timeout_s=REQUEST_TIMEOUT_S)
+        rows = (await client.transact(txn, timeout_s=REQUEST_TIMEOUT_S)).rows(0)
     told = {row["name"]: {key: row[key] for key in ("address", "boot_id", "heartbeat_s")} for row in rows}
     for row in rows:
         told[row["name"]]["facts"] = json.loads(row["facts"] or "{}")
@@ -117,7 +117,7 @@ def _databases(layout: Layout) -> Iterator[Part]:
         for command, *words in (("cluster/status", database.value), ("memory/show",)):
 
             async def asked(control: Path = control, command: str = command, words: list[str] = words) -> str:
-                return await unixctl(control, command, *words, timeout_s=ASK_S)
+                return await unixctl(control, command, *words, timeout_s=REQUEST_TIMEOUT_S)
 
             name = f"databases/{database.short}-{command.replace('/', '-')}.txt"
             yield Part(name, f"ovs-appctl -t {control} {' '.join((command, *words))}", asked)
@@ -125,28 +125,28 @@ def _databases(layout: Layout) -> Iterator[Part]:
 
 def _files(layout: Layout) -> Iterator[Part]:
     """Yield logs and the description of the cluster; keys and tokens are never opened."""
-    for path in (layout.cluster_file, layout.known_cluster, layout.term_file):
+    for path in (layout.cluster_file, layout.cached_cluster_file, layout.term_file):
         if path.exists():
-            yield Part(f"host/{path.parent.name}-{path.name}", str(path), lambda path=path: _end_of(path))  # type: ignore[misc]
+            yield Part(f"host/{path.parent.name}-{path.name}", str(path), lambda path=path: _tail(path))  # type: ignore[misc]
     for path in log_files(layout):
-        yield Part(f"logs/{path.name}", str(path), lambda path=path: _end_of(path))  # type: ignore[misc]
+        yield Part(f"logs/{path.name}", str(path), lambda path=path: _tail(path))  # type: ignore[misc]
 
 
-async def _end_of(path: Path) -> str:
-    return await asyncio.to_thread(end_of, path, LOG_BYTES)
+async def _tail(path: Path) -> str:
+    return await asyncio.to_thread(read_tail, path, LOG_BYTES)
 
 
-async def _elsewhere(layout: Layout) -> list[Got]:
+async def _remote_logs(layout: Layout) -> list[CollectedPart]:
     """Return the ends of all other hosts' logs."""
     source, client = "POST /v1/hosts/logs", Client((layout.api_socket,))
     try:
-        answer = await asyncio.to_thread(client.post, "/v1/hosts/logs", {}, timeout_s=ELSEWHERE_S)
+        answer = await asyncio.to_thread(client.post, "/v1/hosts/logs", {}, timeout_s=REMOTE_LOGS_TIMEOUT_S)
     except OvenbirdError as error:
-        return [Got("hosts", source, error=str(error))]
+        return [CollectedPart("hosts", source, error=str(error))]
     found = []
     for host, told in sorted(answer["hosts"].items()):
-        found += [Got(f"hosts/{host}/{Path(name).name}", source, text) for name, text in told["logs"].items()]
-        found += [Got(f"hosts/{host}", source, error=told["why"])] if told["why"] else []
+        found += [CollectedPart(f"hosts/{host}/{Path(name).name}", source, text) for name, text in told["logs"].items()]
+        found += [CollectedPart(f"hosts/{host}", source, error=told["why"])] if told["why"] else []
     return found
 
 
@@ -161,19 +161,19 @@ def _commands() -> Iterator[Part]:
     }
     if SYSTEMD.exists():
         wanted |= {
-            "logs/journal.txt": (" ".join(journal(JOURNAL_LINES)),),
+            "logs/journal.txt": (" ".join(journalctl_command(JOURNAL_LINES)),),
             "host/units.txt": ("systemctl --no-pager --all list-units ovenbird*",),
         }
     for name, commands in wanted.items():
-        yield Part(name, "; ".join(commands), lambda commands=commands: _said(commands))  # type: ignore[misc]
+        yield Part(name, "; ".join(commands), lambda commands=commands: _command_output(commands))  # type: ignore[misc]
 
 
-async def _said(commands: tuple[str, ...]) -> str:
+async def _command_output(commands: tuple[str, ...]) -> str:
     """Return what commands print, each below its own line; one that fails says so there."""
     found = []
     for command in commands:
         try:
-            text = await run(*command.split(), timeout_s=ASK_S / 3, most_bytes=MOST_BYTES // 4)
+            text = await run(*command.split(), timeout_s=REQUEST_TIMEOUT_S / 3, most_bytes=MAX_PART_BYTES // 4)
         except OvenbirdError as error:
             text = f"{error}\n"
         found.append(f"$ {command}\n{text}")

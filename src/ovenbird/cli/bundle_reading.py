@@ -17,7 +17,7 @@ from ovenbird.process.archive import MIB, BadArchive, members
 
 COMMANDS = frozenset({"status", "check", "events", "get", "graph", "gateway", "host"})
 """Those that may be asked of it."""
-MOST_ANSWER_BYTES = 64 * MIB
+MAX_RESPONSE_BYTES = 64 * MIB
 """`ovenbird bundle` leaves out answers of more than 16 Mi characters."""
 _MANIFEST = "manifest.json"
 
@@ -29,7 +29,7 @@ class BundleClient(Client):
         super().__init__(())
         self._file = file
 
-    def answers(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
+    def responses(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
         """Yield what the bundle has; it can only be read."""
         asked = urlsplit(path)
         if method != "GET":
@@ -62,7 +62,7 @@ class BundleClient(Client):
             text = b""
             for member in members(self._file):
                 if member.name.partition("/")[2] == name:
-                    text = member.read(MOST_ANSWER_BYTES)
+                    text = member.read(MAX_RESPONSE_BYTES)
             found = json.loads(text or "null")
         except (BadArchive, ValueError, RecursionError, MemoryError) as error:
             raise self._unreadable(str(error) or f"{name} does not fit into memory") from None

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.authority import authority_options, given_authority
+from ovenbird.cli.authority import ca_options, read_ca_options
 from ovenbird.cli.completion import complete_kind
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.servers import Servers
@@ -52,7 +52,7 @@ def renew(servers: Servers, host: str, output: str) -> None:
 
 
 @cert.command("rotate-ca", epilog="Example: ovenbird cert rotate-ca")
-@authority_options
+@ca_options
 @output_option
 @click.pass_obj
 def rotate(servers: Servers, ca_cert: Path | None, ca_key: Path | None, output: str) -> None:
@@ -62,7 +62,7 @@ def rotate(servers: Servers, ca_cert: Path | None, ca_key: Path | None, output: 
     authority counts no more. All hosts have to be on. If it is interrupted, the same command goes on from there.
     Invitations that were not used yet are void afterwards.
     """
-    own = given_authority(ca_cert, ca_key)
+    own = read_ca_options(ca_cert, ca_key)
     path = f"/v1/certificates/{'own-authority' if own else 'rotate-authority'}"
     answer = servers.client().post(path, own, timeout_s=ROTATE_TIMEOUT_S)
     emit(answer, output, lambda: as_text(answer))

@@ -23,7 +23,7 @@ def subject(change: Mapping[str, Any]) -> str:
     return f"{change['kind']}/{change['name']}"
 
 
-def real(changes: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+def effective(changes: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
     """Return the changes that change something."""
     return [change for change in changes if change["action"] in SIGNS]
 
@@ -31,7 +31,7 @@ def real(changes: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
 def as_diff(changes: Sequence[Mapping[str, Any]]) -> str:
     """Return every change with its fields, old -> new."""
     lines = []
-    for change in real(changes):
+    for change in effective(changes):
         sign, colour = SIGNS[change["action"]]
         lines.append(click.style(f"{sign} {subject(change)}", fg=colour))
         lines += [f"    {line}" for line in _fields(change["action"], change.get("fields", {}))]
@@ -45,17 +45,17 @@ def _fields(action: str, fields: Mapping[str, Sequence[Any]]) -> Iterator[str]:
         if where == "assigned":
             asked = fields.get(name) or fields.get(f"external.{name}") or ()
             if new not in asked:
-                yield f"{name}: {_edge(action, old, new)} (assigned)"
+                yield f"{name}: {_transition(action, old, new)} (assigned)"
         elif action != "update" or name not in _CHOSEN or None not in (old, new):
-            yield f"{field}: {_edge(action, old, new)}"
+            yield f"{field}: {_transition(action, old, new)}"
         elif chosen := fields.get(f"assigned.{name}"):
             if new is not None:
-                yield f"{field}: {_edge(action, chosen[0], new)}"
+                yield f"{field}: {_transition(action, chosen[0], new)}"
         else:
             yield f"{field}: {scalar(old or new)} (stays, {'now' if old is None else 'no longer'} declared)"
 
 
-def _edge(action: str, old: Any, new: Any) -> str:
+def _transition(action: str, old: Any, new: Any) -> str:
     if action == "create":
         return scalar(new)
     if action == "delete":
@@ -66,7 +66,7 @@ def _edge(action: str, old: Any, new: Any) -> str:
 def as_lines(changes: Sequence[Mapping[str, Any]], *, dry_run: bool) -> str:
     """Return one line per changed object."""
     note = " (dry run)" if dry_run else ""
-    return "\n".join(f"{subject(change)} {PAST[change['action']]}{note}" for change in real(changes))
+    return "\n".join(f"{subject(change)} {PAST[change['action']]}{note}" for change in effective(changes))
 
 
 def summary(changes: Sequence[Mapping[str, Any]], *, planned: bool) -> str:

@@ -9,7 +9,7 @@ import click
 
 from ovenbird.cli.completion import complete_hosts
 from ovenbird.cli.connectivity import connectivity
-from ovenbird.cli.fitting import fitted
+from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
@@ -45,7 +45,7 @@ def check(ctx: click.Context, host: str, output: str) -> None:
     if host:
         lost = servers.client().get(path_to("hosts", host, "loss"), timeout_s=CHECK_TIMEOUT_S)
         rows = [[one["fate"], one["text"]] for one in lost["consequences"]]
-        emit(lost, output, lambda: fitted(["then", "what"], rows))
+        emit(lost, output, lambda: wrapped_table(["then", "what"], rows))
         ctx.exit(Degraded.exit_status if any(fate == "stops" for fate, _ in rows) else 0)
     seen = servers.client().get("/v1/check", timeout_s=CHECK_TIMEOUT_S)
     emit(seen, output, lambda: as_text(seen))

@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-PATIENCE_S = 1.0
+TIMEOUT_S = 1.0
 Complete = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
@@ -28,18 +28,18 @@ def quietly(find: Callable[[click.Context, str], Iterable[str]]) -> Complete:
     return complete
 
 
-def asked(ctx: click.Context, path: str, **query: str) -> dict[str, Any]:
+def api_get(ctx: click.Context, path: str, **query: str) -> dict[str, Any]:
     """Return an answer of the API that the line so far chooses."""
     from ovenbird.cli.servers import Servers
 
     given = ctx.find_root().params
     servers = Servers(given=given.get("servers") or (), lab=given.get("lab") or "", context=given.get("context") or "")
-    return servers.client().get(path, query=query, timeout_s=PATIENCE_S)
+    return servers.client().get(path, query=query, timeout_s=TIMEOUT_S)
 
 
 def names_of(ctx: click.Context, kind: str) -> list[str]:
     """Return the names of declared objects."""
-    return [one["name"] for one in asked(ctx, "/v1/objects", kind=kind)["objects"]]
+    return [one["name"] for one in api_get(ctx, "/v1/objects", kind=kind)["objects"]]
 
 
 def complete_kind(kind: str) -> Complete:
@@ -64,15 +64,15 @@ complete_objects = quietly(_objects)
 
 
 def _hosts(ctx: click.Context, _incomplete: str) -> list[str]:
-    return [one["name"] for one in asked(ctx, "/v1/status")["chassis"]]
+    return [one["name"] for one in api_get(ctx, "/v1/status")["chassis"]]
 
 
 complete_hosts = quietly(_hosts)
-complete_gateways = quietly(lambda ctx, _: [one["name"] for one in asked(ctx, "/v1/gateways")["gateways"]])
+complete_gateways = quietly(lambda ctx, _: [one["name"] for one in api_get(ctx, "/v1/gateways")["gateways"]])
 
 
 def _attached(ctx: click.Context, _incomplete: str) -> list[str]:
-    return [one["port"] for one in asked(ctx, "/v1/attachments")["attachments"]]
+    return [one["port"] for one in api_get(ctx, "/v1/attachments")["attachments"]]
 
 
 complete_attached = quietly(_attached)
@@ -97,10 +97,10 @@ complete_labs = quietly(_labs)
 
 
 def _lab_nodes(ctx: click.Context, _incomplete: str) -> list[str]:
-    from ovenbird_lab.cli.lab_name import chosen
+    from ovenbird_lab.cli.lab_name import resolve_lab_name
     from ovenbird_lab.lab.lab import Lab
 
-    lab = Lab.open(chosen(ctx.params.get("name") or ctx.find_root().params.get("lab")))
+    lab = Lab.open(resolve_lab_name(ctx.params.get("name") or ctx.find_root().params.get("lab")))
     return [*lab.nodes, lab.outside.name]
 
 

@@ -8,18 +8,18 @@ from typing import IO, Any
 import click
 
 from ovenbird.cli.completion import complete_attached
-from ovenbird.cli.fitting import fitted
+from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.kinds import port_name
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
-from ovenbird.cli.trace import L4_PORT, end_name
+from ovenbird.cli.trace import L4_PORT, endpoint_name
 from ovenbird.cli.words import WORD
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import Degraded, Unavailable
 
-ASK_TIMEOUT_S = 300.0
+REQUEST_TIMEOUT_S = 300.0
 FAILED = ("silent", "small")
-WORDS = {
+RESULT_TEXTS = {
     "answered": "ok",
     "arrived": "arrived; says nothing, as UDP may",
     "closed": "reached; nobody listens there",
@@ -67,10 +67,10 @@ def connectivity(
         "ports": list(ports),
         "tcp": tcp or 0,
         "udp": udp or 0,
-        "to": end_name(to) if to else "",
+        "to": endpoint_name(to) if to else "",
         "dry_run": is_list,
     }
-    answer = servers.client().post(path_to("connectivity"), asked, timeout_s=ASK_TIMEOUT_S)
+    answer = servers.client().post(path_to("connectivity"), asked, timeout_s=REQUEST_TIMEOUT_S)
     if junit is not None:
         junit.write(as_junit(answer))
     emit(answer, output, lambda: as_text(answer, is_sized=not (tcp or udp)))
@@ -96,7 +96,7 @@ def as_junit(answer: Mapping[str, Any]) -> str:
     suite = ElementTree.Element("testsuite", about)
     for ping in answer["pings"]:
         name = {"classname": ping["about"], "name": f"{ping['from']} to {ping['to']}"}
-        case, said = ElementTree.SubElement(suite, "testcase", name), WORDS[ping["state"]]
+        case, said = ElementTree.SubElement(suite, "testcase", name), RESULT_TEXTS[ping["state"]]
         if ping["state"] in FAILED:
             why = ping["why"] or {"message": "", "hint": ""}
             ElementTree.SubElement(case, "failure", message=said).text = f"{why['message']} {why['hint']}".strip()
@@ -110,8 +110,8 @@ def as_text(answer: Mapping[str, Any], *, is_sized: bool) -> str:
     if not answer["pings"]:
         return "no workload is attached that could ping anybody"
     columns = {"what": "about", "from": "from", "on": "host", "to": "to", **({"bytes": "bytes"} if is_sized else {})}
-    rows = [[*(ping[each] for each in columns.values()), WORDS[ping["state"]]] for ping in answer["pings"]]
-    lines = [fitted([*columns, "result"], rows)]
+    rows = [[*(ping[each] for each in columns.values()), RESULT_TEXTS[ping["state"]]] for ping in answer["pings"]]
+    lines = [wrapped_table([*columns, "result"], rows)]
     for ping in answer["pings"]:
         if ping["why"] and ping["state"] in FAILED:
             lines += ["", f"{ping['from']} to {ping['to']}: {ping['why']['message']}"]

@@ -15,13 +15,13 @@ from http.client import HTTPConnection, HTTPException, HTTPResponse
 from pathlib import Path
 from typing import Any
 
-from ovenbird.cli.answers import ShownClient
+from ovenbird.cli.answers import EscapingClient
 from ovenbird.cli.output import say
 from ovenbird.client.client import Server
-from ovenbird.client.elsewhere import MARK, Elsewhere
+from ovenbird.client.elsewhere import CONTEXT_HEADER, RemoteServer
 from ovenbird.model.errors import OvenbirdError, UserError
 
-SOON_S = 7 * 24 * 3600
+EXPIRY_WARNING_S = 7 * 24 * 3600
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,16 +40,16 @@ class Context:
     mark: str = ""
     """Of this state of the cluster; see `client.elsewhere.MARK`."""
 
-    def servers(self) -> tuple[Elsewhere, ...]:
+    def servers(self) -> tuple[RemoteServer, ...]:
         """Return whom to ask."""
         again = (
             f"`ovenbird access add {self.name} --role {self.role}` on a central host prints a new token for "
             "`ovenbird login`"
         )
         token = f"{self.name}:{self.secret}"
-        return tuple(Elsewhere(address, self.trusted, token, again) for address in self.doors)
+        return tuple(RemoteServer(address, self.trusted, token, again) for address in self.doors)
 
-    def heard(self, told: dict[str, Any], answered: str) -> Context:
+    def updated(self, told: dict[str, Any], answered: str) -> Context:
         """Return the context as the cluster tells it now."""
         doors = tuple(sorted(map(str, told["doors"]), key=lambda address: address != answered))
         trusted, mark = str(told["trusted"]), str(told["mark"])
@@ -103,29 +103,29 @@ def chosen() -> str:
     return ""
 
 
-class ContextClient(ShownClient):
+class ContextClient(EscapingClient):
     """A client of a context's cluster. It remembers who answered, so that a host that is off is waited for once."""
 
     def __init__(self, name: str) -> None:
         context = read(name)
         super().__init__(context.servers())
         self._name = name
-        if 0 < context.expires_s - time.time() < SOON_S:
+        if 0 < context.expires_s - time.time() < EXPIRY_WARNING_S:
             when = time.strftime("%Y-%m-%d %H:%M", time.localtime(context.expires_s))
             say(f"your access to cluster {context.cluster} ends at {when}: ask for a new token")
 
-    def heard(self, server: Server, connection: HTTPConnection, answer: HTTPResponse) -> None:
+    def on_response(self, server: Server, connection: HTTPConnection, answer: HTTPResponse) -> None:
         """Follow when central hosts or the authority change: a host that is believed already tells of them."""
         with suppress(OvenbirdError, OSError, HTTPException, ValueError, KeyError):  # there will be other answers
             context = read(self._name)
-            if not isinstance(server, Elsewhere) or answer.getheader(MARK, context.mark) == context.mark:
+            if not isinstance(server, RemoteServer) or answer.getheader(CONTEXT_HEADER, context.mark) == context.mark:
                 return
             connection.request("GET", "/v1/context", headers=server.headers)
-            context = context.heard(json.loads(connection.getresponse().read()), str(server))
+            context = context.updated(json.loads(connection.getresponse().read()), str(server))
             store(self._name, context)
             self.servers = context.servers()
 
-    def turned(self) -> None:
+    def on_server_changed(self) -> None:
         """Keep the order."""
         store(self._name, replace(read(self._name), doors=tuple(map(str, self.servers))))
 

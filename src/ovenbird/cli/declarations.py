@@ -11,7 +11,7 @@ import click
 
 from ovenbird.cli.output import say
 from ovenbird.cli.words import UNSET
-from ovenbird.client.client import MOST_BYTES
+from ovenbird.client.client import MAX_REQUEST_BYTES
 from ovenbird.model.decoding import decoded
 from ovenbird.model.errors import Problem, UserError
 
@@ -60,7 +60,7 @@ def documents(files: Sequence[str]) -> list[dict[str, str]]:
     """Return `[{"file": name, "text": text}]`; raises UserError that lists every file which cannot be read."""
     found: list[dict[str, str]] = []
     problems: list[Problem] = []
-    room = MOST_BYTES
+    room = MAX_REQUEST_BYTES
     for file in dict.fromkeys(files):
         shown = click.format_filename(file)
         try:
@@ -82,38 +82,38 @@ def _read(file: str, room: int) -> Iterator[tuple[str, bytes]]:
     if not file.strip():
         raise UserError(f"-f names no file, {UNSET}")
     if file == "-":
-        yield "<stdin>", _within(sys.stdin.buffer, room)
+        yield "<stdin>", _read_limited(sys.stdin.buffer, room)
         return
     path = Path(file)
-    inside = _declarations(path) if path.is_dir() else [path]
+    inside = _manifests_in(path) if path.is_dir() else [path]
     for entry in inside:
         with entry.open("rb") as opened:
-            data = _within(opened, room)
+            data = _read_limited(opened, room)
         room -= len(data)
         yield click.format_filename(entry), data
 
 
-def _within(source: BinaryIO, room: int) -> bytes:
+def _read_limited(source: BinaryIO, room: int) -> bytes:
     data = source.read(room + 1)
     if len(data) > room:
-        limit = f"{MOST_BYTES // 1024 // 1024} MiB"
+        limit = f"{MAX_REQUEST_BYTES // 1024 // 1024} MiB"
         raise UserError(f"the declarations are larger than {limit}, the most that one change can be", hint="split them")
     return data
 
 
-def _declarations(directory: Path) -> list[Path]:
+def _manifests_in(directory: Path) -> list[Path]:
     """Return the declarations of a directory; those further down are not read, which is said."""
     entries = sorted(directory.iterdir())
-    inside = [each for each in entries if _is_declaration(each)]
+    inside = [each for each in entries if _is_manifest(each)]
     if not inside:
         raise UserError(f"no {', '.join(f'*{suffix}' for suffix in SUFFIXES)} in this directory")
-    further = [each.name for each in entries if each.is_dir() and any(map(_is_declaration, _listed(each)))]
+    further = [each.name for each in entries if each.is_dir() and any(map(_is_manifest, _listed(each)))]
     if further:
         say(f"not read: {', '.join(further)} in {directory}; name these directories, too, if they are meant")
     return inside
 
 
-def _is_declaration(path: Path) -> bool:
+def _is_manifest(path: Path) -> bool:
     # macOS writes a file ._NAME beside each file that it copies, with attributes of its own.
     return path.suffix.lower() in SUFFIXES and not path.name.startswith("._") and path.is_file()
 

@@ -61,7 +61,7 @@ def delete(
     attached = _attached(client, body) if detach else []
     if attached and dry_run:
         say(f"to be detached first: {', '.join(attached)}")
-        answer = _foreseen(client, wanted)
+        answer = _simulated_response(client, wanted)
     else:
         for port in attached:
             client.delete(path_to("attachments", port))
@@ -87,7 +87,7 @@ def _existing(client: Client, wanted: Wanted) -> list[tuple[str, str]]:
     return [each for each in wanted if each in there]
 
 
-def _foreseen(client: Client, wanted: Wanted) -> dict[str, Any]:
+def _simulated_response(client: Client, wanted: Wanted) -> dict[str, Any]:
     """Return what the API would answer if the workloads were detached: all else has been checked."""
     revision = client.get(path_to("objects"), query={"kind": "Router"})["revision"]
     changes = [{"kind": kind, "name": name, "action": "delete", "fields": {}} for kind, name in wanted]

@@ -44,12 +44,12 @@ def describe(servers: Servers, words: tuple[str, ...], output: str) -> None:
     if not wanted:
         raise click.UsageError("Missing argument 'NAME'.")
     client = servers.client()
-    answers = [described(client, kind, name) for kind, name in wanted]
+    answers = [fetch_object(client, kind, name) for kind, name in wanted]
     data = answers[0] if len(answers) == 1 else {"objects": answers}
     emit(data, output, lambda: "\n\n".join(map(as_text, answers)))
 
 
-def described(client: Client, kind: str, name: str) -> dict[str, Any]:
+def fetch_object(client: Client, kind: str, name: str) -> dict[str, Any]:
     """Return everything that is known about an object."""
     answer = client.get(path_to("objects", kind, name))
     if kind == "SecurityGroup":

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from ovenbird.cli.fitting import fitted
+from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import UserError
 
@@ -62,4 +62,4 @@ def docs(page: str | None) -> None:
         click.echo(read(page).rstrip("\n"))
         return
     titles = {name: path.read_text(encoding="utf-8").partition("\n")[0].lstrip("# ") for name, path in pages().items()}
-    click.echo(fitted(["page", "title"], [[name, title] for name, title in titles.items()]))
+    click.echo(wrapped_table(["page", "title"], [[name, title] for name, title in titles.items()]))

@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.fitting import fitted
+from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.output import dumped, emit, output_option, say, visible
 from ovenbird.cli.servers import Servers
 from ovenbird.model.errors import UserError
@@ -18,7 +18,7 @@ from ovenbird.model.errors import UserError
 _SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 24 * 3600}
 
 
-class Span(click.ParamType):  # type: ignore[type-arg]  # generic only in newer versions of click
+class Duration(click.ParamType):  # type: ignore[type-arg]  # generic only in newer versions of click
     """A time like 90s, 10m, 2h or 3d, as seconds."""
 
     name = "time"
@@ -34,7 +34,7 @@ class Span(click.ParamType):  # type: ignore[type-arg]  # generic only in newer 
 
 
 @click.command(epilog="Example: ovenbird events --since 10m")
-@click.option("--since", "since_s", type=Span(), metavar="TIME", help="Only of the last 90s, 10m, 2h or 3d.")
+@click.option("--since", "since_s", type=Duration(), metavar="TIME", help="Only of the last 90s, 10m, 2h or 3d.")
 @click.option("--last", default=50, show_default=True, type=click.IntRange(min=1), help="At most so many.")
 @click.option("--follow", "-f", is_flag=True, help="Go on with what happens from now on; newest last.")
 @output_option
@@ -52,25 +52,27 @@ def events(servers: Servers, since_s: int | None, last: int, follow: bool, outpu
     if follow and servers.bundle is not None:
         raise UserError("nothing more happens in a bundle", code="is_bundle", hint="leave out --follow")
     if follow:
-        for event in _followed(servers, since_ms, last):
+        for event in _follow_events(servers, since_ms, last):
             click.echo(_line(event, output))
         return
     answer = servers.client().get("/v1/events", query={"since_ms": str(since_ms)})
     shown = {"events": answer["events"][:last]}
-    rows = [[_when(each["at_ms"]), _who(each), each["revision"] or "", each["text"]] for each in shown["events"]]
-    emit(shown, output, lambda: fitted(["when", "who", "revision", "what"], rows))
+    rows = [
+        [_format_time(each["at_ms"]), _actor(each), each["revision"] or "", each["text"]] for each in shown["events"]
+    ]
+    emit(shown, output, lambda: wrapped_table(["when", "who", "revision", "what"], rows))
 
 
-def _followed(servers: Servers, since_ms: int, last: int) -> Iterator[dict[str, Any]]:
+def _follow_events(servers: Servers, since_ms: int, last: int) -> Iterator[dict[str, Any]]:
     """Yield the latest events, oldest first, and then each that comes."""
-    from ovenbird.client.following import LATE_MS, follow
+    from ovenbird.client.following import MAX_DELAY_MS, follow
 
     client = servers.client()
     there = client.get("/v1/events", query={"since_ms": str(since_ms)})["events"]
     yield from reversed(there[:last])
     newest_ms = there[0]["at_ms"] if there else since_ms or int(1000 * time.time())
     known = [each["id"] for each in there]
-    yield from follow(client, since_ms=max(0, newest_ms - LATE_MS), known=known, lost=say)
+    yield from follow(client, since_ms=max(0, newest_ms - MAX_DELAY_MS), known=known, lost=say)
 
 
 def _line(event: Mapping[str, Any], output: str) -> str:
@@ -78,13 +80,13 @@ def _line(event: Mapping[str, Any], output: str) -> str:
         return json.dumps(event)
     if output == "yaml":
         return f"---\n{dumped(event, output)}".rstrip("\n")
-    return "  ".join(filter(None, (_when(event["at_ms"]), visible(_who(event)), visible(event["text"]))))
+    return "  ".join(filter(None, (_format_time(event["at_ms"]), visible(_actor(event)), visible(event["text"]))))
 
 
-def _who(event: Mapping[str, Any]) -> str:
+def _actor(event: Mapping[str, Any]) -> str:
     """Return who wanted it, and from where: anna@192.0.2.7, or root@c1 on a host of the cluster."""
     return f"{event['by']}@{event['address'] or event['host']}" if event["by"] else ""
 
 
-def _when(at_ms: int) -> str:
+def _format_time(at_ms: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at_ms / 1000))

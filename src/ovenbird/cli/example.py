@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from ovenbird.cli.completion import complete_examples
-from ovenbird.cli.fitting import fitted
+from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import UserError
 
@@ -28,7 +28,7 @@ def example(name: str | None) -> None:
     """Print an example file; without NAME, list them."""
     found = examples()
     if name is None:
-        click.echo(fitted(["name", "what"], [[each, _summary(path)] for each, path in found.items()]))
+        click.echo(wrapped_table(["name", "what"], [[each, _summary(path)] for each, path in found.items()]))
         return
     path = found.get(name.removesuffix(".yaml"))
     if path is None:

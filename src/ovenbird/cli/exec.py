@@ -28,14 +28,14 @@ def exec_(tool: str, arguments: tuple[str, ...], root: Path, node: str) -> None:
     It gets the addresses of all members and this host's keys, and becomes the tool: its output and exit code are the
     tool's own. NB answers central hosts alone.
     """
-    from ovenbird.agent.description import read_description
+    from ovenbird.agent.description import read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout
     from ovenbird.process.keys import command_options
 
     layout = Layout(root)
-    cluster = read_description(layout).cluster
+    cluster = read_cluster_config(layout).cluster
     host = find_host(cluster, node_name(layout, node))
     database = Database[TOOLS[tool]]
     if database is Database.NB and not host.is_central:

@@ -54,26 +54,26 @@ def fence(
     The card is asked at once, and nothing changes if it does not answer. Once every central host has a fence, none
     takes over from another one that may still run.
     """
-    from ovenbird.install.enter import known
+    from ovenbird.install.enter import known_cluster
     from ovenbird.model.layout import Layout
-    from ovenbird.pacemaker.fences import fence as put
-    from ovenbird.pacemaker.fences import unfence
+    from ovenbird.pacemaker.fences import configure_fencing as put
+    from ovenbird.pacemaker.fences import remove_fencing
     from ovenbird.plan.pacemaker.fences import IPMI, IPMI_OPTIONS, Fence
     from ovenbird.plan.pacemaker.site import site_of
 
     layout = Layout()
-    cluster = known(layout)
-    if cluster is None or not cluster.has_backups:
+    cluster = known_cluster(layout)
+    if cluster is None or not cluster.is_active_backup:
         hint = "with RAFT a majority decides, and nobody needs to be switched off"
         raise Refused("only hosts with active-backup databases have fences", code="no_backups", hint=hint)
     site, own = site_of(cluster), layout.node_file.read_text("utf-8").strip()
     if remove:
-        had = asyncio.run(unfence(site, own, host))
+        had = asyncio.run(remove_fencing(site, own, host))
         emit({"host": host, "removed": had}, output, lambda: f"{host} has {'no fence any more' if had else 'no fence'}")
         return
     if not (address and user):
         raise UserError("--address and --user of the management card are needed", code="usage", subject=host)
-    password = password_file.read_text("utf-8").strip() if password_file else _asked(host)
+    password = password_file.read_text("utf-8").strip() if password_file else _prompt_password(host)
     given = {
         "ip": address,
         "username": user,
@@ -84,14 +84,14 @@ def fence(
     have = asyncio.run(put(site, own, Fence(host=host, agent=agent, options=given)))
     lacking = sorted(site.hosts.keys() - have)
     told = {"host": host, "agent": agent, "address": address, "without_fence": lacking}
-    emit(told, output, lambda: f"{host} can be switched off from here; {_then(lacking)}")
+    emit(told, output, lambda: f"{host} can be switched off from here; {_next_step(lacking)}")
 
 
-def _asked(host: str) -> str:
+def _prompt_password(host: str) -> str:
     return str(click.prompt(f"Password for {host}'s card", hide_input=True, err=True))
 
 
-def _then(lacking: list[str]) -> str:
+def _next_step(lacking: list[str]) -> str:
     if lacking:
         return f"fences count once {', '.join(lacking)} can be, too: type the same on another central host"
     return "every central host has a fence now"

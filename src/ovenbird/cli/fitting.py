@@ -16,7 +16,7 @@ import click
 from ovenbird.cli.output import FORMATS, output_option, table
 
 WIDE = "wide"
-LEAST = 20
+MIN_WRAP_WIDTH = 20
 """A narrower last column is not wrapped: nobody could read it."""
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -28,13 +28,13 @@ def wide_output_option(function: F) -> F:
     return cast("F", decorated)
 
 
-def fitted(headers: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:
+def wrapped_table(headers: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:
     """Return a table whose last column is wrapped where the terminal ends."""
     text = table(headers, rows)
     width = shutil.get_terminal_size().columns if sys.stdout.isatty() else 0
     lines = text.splitlines()
     start = len(lines[0]) - len(headers[-1])
-    if width - start < LEAST:
+    if width - start < MIN_WRAP_WIDTH:
         return text
     return "\n".join(part for line in lines for part in _wrapped(line, start, width))
 

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import click
 
 from ovenbird.cli.completion import complete_gateways, complete_kind
-from ovenbird.cli.fitting import WIDE, fitted, wide_output_option
+from ovenbird.cli.fitting import WIDE, wide_output_option, wrapped_table
 from ovenbird.cli.output import ago, emit, output_option, say, table
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
@@ -22,7 +22,7 @@ from ovenbird.model.problems import first_few
 
 POLL_S = 0.2
 F = TypeVar("F", bound=Callable[..., Any])
-_GOOD = {True: "yes", False: "no", None: "unknown"}
+_HEALTHY = {True: "yes", False: "no", None: "unknown"}
 
 
 @click.group()
@@ -164,7 +164,7 @@ def as_table(answer: Mapping[str, Any]) -> str:
     foreign = answer.get("foreign_routers", ())
     others = Counter(one["active"] for one in foreign)
     gateways = [
-        [one["name"], _GOOD[one["good"]], _state(one), _carries(one, others), len(one["home_of"]), one["why"]]
+        [one["name"], _HEALTHY[one["good"]], _state(one), _active_count(one, others), len(one["home_of"]), one["why"]]
         for one in answer["gateways"]
     ]
     routers = [
@@ -180,12 +180,12 @@ def as_table(answer: Mapping[str, Any]) -> str:
         for one in answer["routers"]
     ]
     routers += [[one["name"], "foreign", one["active"], "", "", "", ""] for one in foreign]
-    told = fitted(["gateway", "good", "state", "carries", "home of", "why"], gateways)
+    told = wrapped_table(["gateway", "good", "state", "carries", "home of", "why"], gateways)
     headers = ["router", "mode", "active", "since", "home", "order", "failback"]
     return f"{told}\n\n{table(headers, routers)}" if routers else told
 
 
-def _carries(gateway: Mapping[str, Any], others: Mapping[str, int]) -> str:
+def _active_count(gateway: Mapping[str, Any], others: Mapping[str, int]) -> str:
     own, foreign = len(gateway["carries"]), others.get(gateway["name"])
     return f"{own} + {foreign} foreign" if foreign else str(own)
 
@@ -213,7 +213,7 @@ def as_history(changes: list[dict[str, Any]], *, wide: bool = False) -> str:
     if not changes:
         return "no change is recorded"
     columns: dict[str, Callable[[Mapping[str, Any]], Any]] = {
-        "time (UTC)": lambda one: moment(one["at_ms"]) if wide else moment(one["at_ms"])[:-4],
+        "time (UTC)": lambda one: format_time_ms(one["at_ms"]) if wide else format_time_ms(one["at_ms"])[:-4],
         **{name: itemgetter(name) for name in ("router", "from", "to", "cause")},
         "outage": lambda one: " for ".join(filter(None, (estimated(one["outage_ms"]), one.get("felt_by")))),
     }
@@ -221,7 +221,7 @@ def as_history(changes: list[dict[str, Any]], *, wide: bool = False) -> str:
         columns |= {
             "decided by": itemgetter("decided_by"),
             "noticed": lambda one: estimated(one["detected_ms"]),
-            "outside": outside,
+            "outside": upstream_result,
         }
     return table(list(columns), [[cell(one) for cell in columns.values()] for one in changes])
 
@@ -231,7 +231,7 @@ def estimated(value_ms: int | None) -> str:
     return "" if value_ms is None else f"~{value_ms} ms"
 
 
-def outside(change: Mapping[str, Any]) -> str:
+def upstream_result(change: Mapping[str, Any]) -> str:
     """Return whether the outside has learnt of a change."""
     match change["outside"]:
         case "answered":
@@ -244,7 +244,7 @@ def outside(change: Mapping[str, Any]) -> str:
             return str(other)
 
 
-def moment(at_ms: int) -> str:
+def format_time_ms(at_ms: int) -> str:
     """Return unix milliseconds as people read them."""
     return datetime.fromtimestamp(at_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]
 

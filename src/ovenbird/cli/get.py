@@ -81,7 +81,7 @@ COLUMNS: dict[str, dict[str, Cell]] = {
 }
 """What fits a terminal of 80 columns."""
 
-FURTHER: dict[str, dict[str, Cell]] = {
+WIDE_COLUMNS: dict[str, dict[str, Cell]] = {
     "ExternalNetwork": {
         "pool": lambda spec, _: scalar(spec.get("pool")),
         "cidr6": lambda spec, _: spec.get("cidr6"),
@@ -147,7 +147,7 @@ def tables(objects: Sequence[Mapping[str, Any]], *, wide: bool = False) -> str:
     """Return one table per kind, with that kind's own columns."""
     parts = []
     for kind, usual in COLUMNS.items():
-        columns = usual | (FURTHER[kind] if wide else {})
+        columns = usual | (WIDE_COLUMNS[kind] if wide else {})
         rows = [
             [
                 item["name"],
@@ -188,17 +188,17 @@ def get(servers: Servers, words: tuple[str, ...], network: str | None, watch: bo
         raise click.UsageError("--watch shows tables; ask again for data")
     client = servers.client()
     if watch:
-        follow(lambda: _chosen(client, kind, wanted, network), wide=output == WIDE)
+        follow(lambda: _select(client, kind, wanted, network), wide=output == WIDE)
         return
     if len(wanted) == 1 and not network:
         only = _listed(client.get(path_to("objects", *wanted[0])))
         show(only, [only], output)
         return
-    answer = _chosen(client, kind, wanted, network)
+    answer = _select(client, kind, wanted, network)
     show(answer, answer["objects"], output)
 
 
-def _chosen(client: Client, kind: str, wanted: Sequence[tuple[str, str]], network: str | None) -> dict[str, Any]:
+def _select(client: Client, kind: str, wanted: Sequence[tuple[str, str]], network: str | None) -> dict[str, Any]:
     """Return the answer of the API with the objects that are meant. One that is named and missing is an error."""
     if wanted:
         objects = [_listed(client.get(path_to("objects", *each))) for each in wanted]

@@ -15,8 +15,8 @@ from ovenbird.cli.output import output_option
 from ovenbird.cli.servers import Servers
 from ovenbird.client.client import path_to
 
-FORMS = ("mermaid", "svg", "dot", "json")
-MOST_PORTS = 8
+FORMATS = ("mermaid", "svg", "dot", "json")
+MAX_PORTS = 8
 """Of a network that are drawn one by one; more are one box with their number."""
 _MERMAID = {"ExternalNetwork": '{{"%s"}}', "Router": '(("%s"))', "Network": '["%s"]', "Port": '("%s")'}
 _BREAK = "\\n"
@@ -43,16 +43,16 @@ class Edge:
     label: str = ""
 
 
-def _form_option(function: Any) -> Any:
+def _format_option(function: Any) -> Any:
     """Give a verb the option -o with forms of drawings."""
     decorated: Any = output_option(function)
     option = decorated.__click_params__[-1]
-    option.type, option.default = click.Choice(FORMS), FORMS[0]
+    option.type, option.default = click.Choice(FORMATS), FORMATS[0]
     return decorated
 
 
 @click.command(epilog="Example: ovenbird graph -o svg > network.svg")
-@_form_option
+@_format_option
 @click.pass_obj
 def graph(servers: Servers, output: str) -> None:
     """Draw what is declared, and who carries it now.
@@ -63,12 +63,12 @@ def graph(servers: Servers, output: str) -> None:
     objects = client.get(path_to("objects"))["objects"]
     routers = client.get(path_to("gateways"))["routers"]
     places = {each["port"]: each["node"] for each in client.get(path_to("attachments"))["attachments"]}
-    nodes, edges = drawn(objects, {each["name"]: each["active"] or "nobody" for each in routers}, places)
+    nodes, edges = build_graph(objects, {each["name"]: each["active"] or "nobody" for each in routers}, places)
     draw = {"mermaid": mermaid, "svg": svg, "dot": dot, "json": as_json}[output]
     click.echo(draw(nodes, edges))
 
 
-def drawn(
+def build_graph(
     objects: Sequence[Mapping[str, Any]], carriers: Mapping[str, str], places: Mapping[str, str]
 ) -> tuple[list[Node], list[Edge]]:
     """Return boxes and lines; `carriers`: router's leg -> gateway, `places`: port -> host."""
@@ -79,7 +79,7 @@ def drawn(
     edges: list[Edge] = []
     for each in of_kind["Router"]:
         nodes.append(_node(each))
-        edges += _legs(each, carriers)
+        edges += _gateway_edges(each, carriers)
     for each in of_kind["Network"]:
         nodes.append(_node(each, each["spec"]["cidr"]))
         if router := each["spec"].get("router"):
@@ -94,7 +94,7 @@ def drawn(
             edges.append(Edge(f"Network/{network}", node.id))
             boxes |= dict.fromkeys(members, node.id)
     for each in (*of_kind["FloatingIP"], *of_kind["LoadBalancer"]):
-        edges += _inward(each, boxes)
+        edges += _inbound_edges(each, boxes)
     return nodes, list(dict.fromkeys(edges))
 
 
@@ -102,7 +102,7 @@ def _node(declared: Mapping[str, Any], *more: str) -> Node:
     return Node(f"{declared['kind']}/{declared['name']}", declared["kind"], (declared["name"], *more))
 
 
-def _legs(router: Mapping[str, Any], carriers: Mapping[str, str]) -> Iterator[Edge]:
+def _gateway_edges(router: Mapping[str, Any], carriers: Mapping[str, str]) -> Iterator[Edge]:
     """Yield a router's lines to the outside, each with the gateways that carry it now."""
     name, spec = router["name"], router["spec"]
     for at, leg in enumerate((spec["external"], *spec.get("further", ())) if spec.get("external") else ()):
@@ -111,7 +111,7 @@ def _legs(router: Mapping[str, Any], carriers: Mapping[str, str]) -> Iterator[Ed
         yield Edge(f"ExternalNetwork/{leg['network']}", f"Router/{name}", ", ".join(gateways))
 
 
-def _inward(declared: Mapping[str, Any], boxes: Mapping[str, str]) -> Iterator[Edge]:
+def _inbound_edges(declared: Mapping[str, Any], boxes: Mapping[str, str]) -> Iterator[Edge]:
     """Yield the lines by which an address outside leads to ports."""
     spec, address = declared["spec"], declared.get("assigned", {}).get("address", "")
     outside = f"ExternalNetwork/{spec['network']}"
@@ -127,7 +127,7 @@ def _ports(
     network: str, ports: Sequence[Mapping[str, Any]], places: Mapping[str, str]
 ) -> Iterator[tuple[Node, list[str]]]:
     """Yield the boxes of a network's ports, with the ports that each stands for."""
-    if len(ports) > MOST_PORTS:
+    if len(ports) > MAX_PORTS:
         yield Node(f"Port/*{network}", "Port", (f"{len(ports)} ports",)), [each["name"] for each in ports]
         return
     for each in ports:

@@ -11,7 +11,7 @@ from ovenbird.cli.completion import complete_kind
 from ovenbird.cli.force import force_option
 from ovenbird.cli.init import parse_roles
 from ovenbird.cli.output import emit, output_option, say, table
-from ovenbird.cli.removal import removed_text, take_out
+from ovenbird.cli.removal import remove_host, removed_text
 from ovenbird.cli.replace import replace
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
@@ -78,7 +78,7 @@ def remove(servers: Servers, name: str, dry_run: bool, force: bool, output: str)
 
     A former member of a host that has joined anew goes by its id, as `ovenbird host list` shows it.
     """
-    answer = take_out(servers.client(), name, dry_run=dry_run, force=force)
+    answer = remove_host(servers.client(), name, dry_run=dry_run, force=force)
     emit(answer, output, lambda: removed_text(answer))
     if answer.get("left") and not dry_run:
         say(f"if {name} was stolen: `ovenbird cert rotate-ca` ends its connections, and its certificate")
@@ -101,10 +101,10 @@ def restart(servers: Servers, name: str, dry_run: bool, output: str) -> None:
     """
     body = {"host": name, "dry_run": dry_run}
     answer = servers.client().post("/v1/hosts/restart", body, timeout_s=WORK_TIMEOUT_S)
-    emit(answer, output, lambda: worked_text(answer))
+    emit(answer, output, lambda: maintenance_text(answer))
 
 
-def worked_text(answer: Mapping[str, Any]) -> str:
+def maintenance_text(answer: Mapping[str, Any]) -> str:
     """Return what was done to a host's databases, each with its arithmetic."""
     host = answer["host"]
     done = f"{host}'s server restarted" if answer["restarts"] else f"{host} does not lead it"

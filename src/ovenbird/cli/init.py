@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ovenbird.cli.authority import authority_options, given_authority
+from ovenbird.cli.authority import ca_options, read_ca_options
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import Problem, UserError
 
 if TYPE_CHECKING:
     from ovenbird.cli.preflight import Preflight
-    from ovenbird.install.system_part import Lack
+    from ovenbird.install.system_part import MissingSetup
     from ovenbird.install.this_host import ThisHost
     from ovenbird.model.cluster import Cluster, Role
-    from ovenbird.pki.authority import Authority
+    from ovenbird.pki.authority import CertificateAuthority
     from ovenbird.pki.token import Token
 
 UP_S = 90.0
@@ -103,7 +103,7 @@ def host_options(function: Any) -> Any:
     is_flag=True,
     help="With active-backup: print what pcs or crm would need to set the same up by hand, and change nothing.",
 )
-@authority_options
+@ca_options
 @host_options
 @output_option
 def init(
@@ -129,35 +129,35 @@ def init(
     Databases, gateway and workloads may all be on it; `ovenbird host add` invites more hosts. Everything that is in
     the way is told before anything is changed, and the command may be repeated.
     """
-    from ovenbird.install.enter import begin, known
-    from ovenbird.install.system_part import lacking
+    from ovenbird.install.enter import create_cluster, known_cluster
+    from ovenbird.install.system_part import missing_setup
     from ovenbird.model.cluster import Role
     from ovenbird.model.layout import Layout
     from ovenbird.pacemaker.shared import new_shared, read_shared, write_shared
 
-    layout, own_ca = Layout(), _own_authority(ca_cert, ca_key)
+    layout, own_ca = Layout(), _external_ca(ca_cert, ca_key)
     preflight = _preflight(ignore_firewall=ignore_firewall or prints)
-    cluster, lack = known(layout), lacking()
+    cluster, lack = known_cluster(layout), missing_setup()
     is_new = cluster is None
     backups = {
         "databases": databases, "address": address, "load_balancer": load_balancer, "accepted_risk": accept_risk or ""
     }  # fmt: skip
     if cluster is None:
-        host = _found(name, *_own_address(databases, address, host_address), uplinks)
+        host = _detect_host(name, *_own_address(databases, address, host_address), uplinks)
         wanted = roles or ("central", *(["gateway"] if uplinks else []), "compute")
         if Role.CENTRAL.value not in wanted:
             raise UserError("the first host keeps the databases", hint="give it the role central, too")
-        asked = (_checked(cluster_name), host, [Role(role) for role in wanted], layout)
+        asked = (_valid_cluster_name(cluster_name), host, [Role(role) for role in wanted], layout)
         settings = backups if databases != "raft" else {}
         cluster = preflight.first_host(*asked, lack.packages, settings)
         if prints:
             return _print_resources(cluster)
         own = host.name
-        _bring(lack, yes=yes, dry_run=dry_run)
+        _prepare_system(lack, yes=yes, dry_run=dry_run)
         if not dry_run:
             # Debian's tools see more by now.
-            begin(preflight.first_host(*asked, (), settings) if lack else cluster, layout, own_ca)
-            if cluster.has_backups and read_shared() is None:
+            create_cluster(preflight.first_host(*asked, (), settings) if lack else cluster, layout, own_ca)
+            if cluster.is_active_backup and read_shared() is None:
                 write_shared(new_shared())
     else:
         own = layout.node_file.read_text("utf-8").strip()
@@ -166,7 +166,7 @@ def init(
             raise UserError(f"cluster {cluster.name} has its authority already", code="has_authority", hint=hint)
         say(f"{own} is in cluster {cluster.name} already")
         preflight.member(own, cluster)
-        _bring(lack, yes=yes, dry_run=dry_run)
+        _prepare_system(lack, yes=yes, dry_run=dry_run)
     _finish(cluster, own, changed=is_new or bool(lack), dry_run=dry_run, output=output)
     if not dry_run and len(cluster.hosts) == 1:
         say("next: `ovenbird host add NAME` prints what to type on another host")
@@ -197,17 +197,17 @@ def join(
     unless the token or --roles says otherwise. All problems are reported before anything is changed, and the command
     may be repeated. A host of the cluster whose certificate has expired gets a new one, and keeps all that it has.
     """
-    from ovenbird.install.enter import enter, known
-    from ovenbird.install.system_part import lacking
+    from ovenbird.install.enter import join_cluster, known_cluster
+    from ovenbird.install.system_part import missing_setup
     from ovenbird.model.cluster import Role
     from ovenbird.model.errors import Refused
     from ovenbird.model.layout import Layout
-    from ovenbird.pki.knock import Door
-    from ovenbird.pki.renewal import come_back, is_certified
+    from ovenbird.pki.knock import JoinClient
+    from ovenbird.pki.renewal import is_certified, renew_with_token
 
     layout, invited = Layout(), _host_token(token, roles)
     preflight = _preflight(ignore_firewall=ignore_firewall)
-    cluster, lack = known(layout), lacking()
+    cluster, lack = known_cluster(layout), missing_setup()
     is_new = cluster is None
     if cluster is not None and cluster.name != invited.cluster:
         raise Refused(
@@ -216,10 +216,10 @@ def join(
             hint="a host leaves its cluster by `ovenbird host remove` there",
         )
     if cluster is None:
-        host = _invited(invited.host, _found(name, address, "--address", uplinks))
-        door = Door(invited)
+        host = _check_token_host(invited.host, _detect_host(name, address, "--address", uplinks))
+        door = JoinClient(invited)
         preflight.joining_host(door, host, roles, layout, lack.packages)
-        _bring(lack, yes=yes, dry_run=dry_run)
+        _prepare_system(lack, yes=yes, dry_run=dry_run)
         if dry_run:
             say(f"{host.name} can join {invited.cluster}; nothing was changed")
             told = {"cluster": invited.cluster, "host": host.name, "address": host.address}
@@ -227,18 +227,18 @@ def join(
             return
         if lack:
             preflight.joining_host(door, host, roles, layout)  # Debian's tools see more
-        cluster = enter(door, host, [Role(role) for role in roles], layout, _keep_shared)
+        cluster = join_cluster(door, host, [Role(role) for role in roles], layout, _store_corosync_secrets)
     else:
-        door = Door(invited)
+        door = JoinClient(invited)
         preflight.member(invited.host, cluster)
         is_new = not is_certified(layout, door, replace_ca=replace_ca)
-        _bring(lack, yes=yes, dry_run=dry_run)
+        _prepare_system(lack, yes=yes, dry_run=dry_run)
         if not is_new:
             say(f"{invited.host} is in cluster {cluster.name} already")
         elif dry_run:
             say(f"{invited.host} would get a new certificate of cluster {cluster.name}")
         else:
-            cluster = come_back(door, layout)
+            cluster = renew_with_token(door, layout)
             say(f"{invited.host} has a new certificate of cluster {cluster.name}")
     _finish(cluster, invited.host, changed=is_new or bool(lack), dry_run=dry_run, output=output)
 
@@ -258,7 +258,7 @@ def _preflight(*, ignore_firewall: bool) -> Preflight:
 
     require_pidfd()
     preflight = Preflight(ignore_firewall=ignore_firewall)
-    preflight.warn_of_system()
+    preflight.warn_about_system()
     return preflight
 
 
@@ -267,23 +267,23 @@ def _print_resources(cluster: Cluster) -> None:
     from ovenbird.plan.pacemaker.commands import crm, pcs
     from ovenbird.plan.pacemaker.site import site_on
 
-    if not cluster.has_backups:
+    if not cluster.is_active_backup:
         raise UserError("only active-backup databases run under Pacemaker", hint="--databases active-backup")
     site = site_on(cluster, asyncio.run(own_addresses()))
     click.echo("\n".join(["# either", *pcs(site, alone=True), "# or", *crm(site, alone=True)]))
 
 
-def _keep_shared(told: Mapping[str, str]) -> None:
-    from ovenbird.pacemaker.shared import Shared, write_shared
+def _store_corosync_secrets(told: Mapping[str, str]) -> None:
+    from ovenbird.pacemaker.shared import SharedSecrets, write_shared
 
-    write_shared(Shared.from_json(told))
+    write_shared(SharedSecrets.from_json(told))
 
 
-def _own_authority(ca_cert: Path | None, ca_key: Path | None) -> Authority | None:
-    from ovenbird.pki.own_authority import own_authority
+def _external_ca(ca_cert: Path | None, ca_key: Path | None) -> CertificateAuthority | None:
+    from ovenbird.pki.own_authority import external_ca
 
-    given = given_authority(ca_cert, ca_key)
-    return own_authority(**given) if given else None
+    given = read_ca_options(ca_cert, ca_key)
+    return external_ca(**given) if given else None
 
 
 def _own_address(databases: str, address: str, host_address: str) -> tuple[str, str]:
@@ -295,17 +295,17 @@ def _own_address(databases: str, address: str, host_address: str) -> tuple[str, 
     return host_address or address, "--address"
 
 
-def _found(name: str, address: str, option: str, uplinks: dict[str, str]) -> ThisHost:
-    from ovenbird.install.this_host import look
+def _detect_host(name: str, address: str, option: str, uplinks: dict[str, str]) -> ThisHost:
+    from ovenbird.install.this_host import detect_host
     from ovenbird.model.preflight import preflight_error
 
-    host, problems = look(name, address, uplinks, option)
+    host, problems = detect_host(name, address, uplinks, option)
     if host is None:
         raise preflight_error(problems)
     return host
 
 
-def _invited(name: str, host: ThisHost) -> ThisHost:
+def _check_token_host(name: str, host: ThisHost) -> ThisHost:
     if host.name != name:
         raise UserError(
             f"the token is for {name}, and this host is {host.name}",
@@ -315,7 +315,7 @@ def _invited(name: str, host: ThisHost) -> ThisHost:
     return host
 
 
-def _checked(cluster_name: str) -> str:
+def _valid_cluster_name(cluster_name: str) -> str:
     import re
 
     from ovenbird.model.explain import name_hint
@@ -326,9 +326,9 @@ def _checked(cluster_name: str) -> str:
     return cluster_name
 
 
-def _bring(lack: Lack, *, yes: bool, dry_run: bool) -> None:
+def _prepare_system(lack: MissingSetup, *, yes: bool, dry_run: bool) -> None:
     """Do the system's part where the Debian package has not done it, once somebody agrees."""
-    from ovenbird.install.system_part import bring
+    from ovenbird.install.system_part import apply_setup
 
     if not lack:
         return
@@ -345,7 +345,7 @@ def _bring(lack: Lack, *, yes: bool, dry_run: bool) -> None:
         return
     if not yes:
         click.confirm("Go on?", abort=True, err=True)
-    bring(lack)
+    apply_setup(lack)
 
 
 def _finish(cluster: Cluster, own: str, *, changed: bool, dry_run: bool, output: str) -> None:

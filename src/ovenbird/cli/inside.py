@@ -13,7 +13,7 @@ from ovenbird.model.errors import Refused, UserError
 NAMESPACES = Path("/run/netns")
 
 
-def enter(servers: Servers, port: str, command: list[str]) -> None:
+def exec_in_namespace(servers: Servers, port: str, command: list[str]) -> None:
     """Replace this process by a command beside a port's workload; raises what keeps it from that."""
     found = workload_of(servers.client(), port)
     if found is None:
@@ -30,7 +30,7 @@ def enter(servers: Servers, port: str, command: list[str]) -> None:
             hint="what is behind it (a virtual machine?) has a console of its own",
         )
     inside = ["ip", "netns", "exec", port, *command]
-    if lab := servers.lab_asked():
+    if lab := servers.target_lab():
         from ovenbird_lab.lab.lab import Lab
         from ovenbird_lab.lab.node import environment
 

@@ -18,10 +18,10 @@ from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.names import NAME_PATTERN
 
 if TYPE_CHECKING:
-    from ovenbird.pki.login import Login
+    from ovenbird.pki.login import LoginToken
 
 STDIN = "-"
-ASK_TIMEOUT_S = 10.0
+REQUEST_TIMEOUT_S = 10.0
 
 
 @click.command(epilog="Example: ovenbird login - < token")
@@ -48,21 +48,23 @@ def login(servers: Servers, token: str, name: str, output: str) -> None:
     name = name or servers.context or told.cluster
     if not re.fullmatch(NAME_PATTERN, name):
         raise UserError(f'"{name}" cannot be the name of a context', hint="a-z, 0-9, '-' and '.' may be in it")
-    context = _entered(told)
+    context = _fetch_context(told)
     _check_free(name, context)
     contexts.store(name, context)
     contexts.choose(name)
-    emit(_shown(name, context), output, lambda: f"{context.name} may {context.role} in cluster {context.cluster}")
+    emit(
+        _context_json(name, context), output, lambda: f"{context.name} may {context.role} in cluster {context.cluster}"
+    )
     say(f'until {_day(context.expires_s)}; commands now ask it (context "{name}")')
 
 
-def _entered(told: Login) -> contexts.Context:
+def _fetch_context(told: LoginToken) -> contexts.Context:
     """Return the context as the cluster tells it, once it has proven to be the token's."""
     import hashlib
     import ssl
 
     from ovenbird.client.client import Client
-    from ovenbird.client.elsewhere import Elsewhere
+    from ovenbird.client.elsewhere import RemoteServer
 
     def known(trusted: str) -> str:
         """Return those of an authority's certificates that the token names."""
@@ -71,8 +73,8 @@ def _entered(told: Login) -> contexts.Context:
             one for one in found if hashlib.sha256(ssl.PEM_cert_to_DER_cert(one)).hexdigest() in told.authorities
         )
 
-    anybody = Client([Elsewhere(address) for address in told.doors])
-    answers = (str(one.get("trusted", "")) for one in anybody.each("/v1/trusted", timeout_s=ASK_TIMEOUT_S))
+    anybody = Client([RemoteServer(address) for address in told.doors])
+    answers = (str(one.get("trusted", "")) for one in anybody.get_each("/v1/trusted", timeout_s=REQUEST_TIMEOUT_S))
     trusted = next(filter(None, map(known, answers)), "")
     if not trusted:
         raise UserError(
@@ -91,8 +93,8 @@ def _entered(told: Login) -> contexts.Context:
         secret=told.secret,
     )
     client = Client(first.servers())
-    answer = client.get("/v1/context", timeout_s=ASK_TIMEOUT_S)
-    return first.heard(answer, str(client.servers[0]))
+    answer = client.get("/v1/context", timeout_s=REQUEST_TIMEOUT_S)
+    return first.updated(answer, str(client.servers[0]))
 
 
 def _check_free(name: str, context: contexts.Context) -> None:
@@ -114,7 +116,7 @@ def context() -> None:
 @output_option
 def list_(output: str) -> None:
     """List the clusters that you have logged in to; * marks the one that commands ask."""
-    found = [_shown(name, contexts.read(name)) for name in contexts.names()]
+    found = [_context_json(name, contexts.read(name)) for name in contexts.names()]
     rows = [
         [
             f"{one['context']}{' *' if one['chosen'] else ''}",
@@ -147,7 +149,7 @@ def remove(name: str) -> None:
     say(f"{name} is forgotten")
 
 
-def _shown(name: str, context: contexts.Context) -> dict[str, Any]:
+def _context_json(name: str, context: contexts.Context) -> dict[str, Any]:
     """Return a context as it may be seen."""
     return {
         "context": name,

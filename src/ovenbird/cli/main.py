@@ -30,7 +30,7 @@ STDOUT = 1
 BROKEN_PIPE = 141
 """Exit status when the reader of our output has gone, as shells have it (128 + SIGPIPE)."""
 
-OF_THIS_HOST = frozenset(
+LOCAL_ONLY = frozenset(
     {
         "init",
         "join",
@@ -224,7 +224,7 @@ def cli(
                 f"--context and --{given[0].removesuffix('s')} name different clusters: give one", ctx
             )
         servers, lab = (), None  # what is typed counts more than the environment
-    if context and not servers and not lab and ctx.invoked_subcommand in OF_THIS_HOST:
+    if context and not servers and not lab and ctx.invoked_subcommand in LOCAL_ONLY:
         raise UserError(
             f"`ovenbird {ctx.invoked_subcommand}` works on the machine on which it is typed, not on another cluster",
             code="of_this_host",

@@ -13,7 +13,7 @@ from ovenbird.client.client import Client
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
 
-ASK_TIMEOUT_S = 10.0
+REQUEST_TIMEOUT_S = 10.0
 
 
 @click.command(epilog="Example: ovenbird metrics | grep standbys")
@@ -25,21 +25,21 @@ def metrics(servers: Servers) -> None:
     not central, and has logged in to no cluster, it prints that host's own.
     """
     try:
-        client = Client(servers.asked())
+        client = Client(servers.targets())
     except Unavailable as error:
         if error.code != "no_server" or servers != Servers() or not Layout().metrics_socket.exists():
             raise
-        text = _own(Layout().metrics_socket)
+        text = _local_metrics(Layout().metrics_socket)
     else:
-        text = client.get("/metrics", timeout_s=ASK_TIMEOUT_S)["text"]
+        text = client.get("/metrics", timeout_s=REQUEST_TIMEOUT_S)["text"]
     emit(text, "table", lambda: text)
 
 
-def _own(path: Path) -> str:
+def _local_metrics(path: Path) -> str:
     """Return what this host's agent tells. Raises `Unavailable`."""
     why = "it said nothing"
     with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(ASK_TIMEOUT_S)
+        connection.settimeout(REQUEST_TIMEOUT_S)
         try:
             connection.connect(str(path))
             with connection.makefile(encoding="utf-8") as file:

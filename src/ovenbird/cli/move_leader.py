@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from ovenbird.cli.completion import complete_kind
-from ovenbird.cli.host import WORK_TIMEOUT_S, worked_text
+from ovenbird.cli.host import WORK_TIMEOUT_S, maintenance_text
 from ovenbird.cli.output import emit, output_option
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
@@ -27,4 +27,4 @@ def move_leader(servers: Servers, host: str, databases: tuple[str, ...], dry_run
     """
     body = {"host": host, "databases": list(databases), "dry_run": dry_run}
     answer = servers.client().post("/v1/hosts/move-leader", body, timeout_s=WORK_TIMEOUT_S)
-    emit(answer, output, lambda: worked_text(answer))
+    emit(answer, output, lambda: maintenance_text(answer))

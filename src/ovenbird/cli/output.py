@@ -15,17 +15,17 @@ from typing import Any, TypeVar
 import click
 
 from ovenbird.model.errors import Bug, OvenbirdError
-from ovenbird.model.problems import shortened
+from ovenbird.model.problems import collapse_similar
 
 FORMATS = ("table", "json", "yaml")
 _META = "ovenbird.output"
 _chosen = "table"
 """What -o chose; kept beside click's context, because an error is reported after the context has gone."""
 
-_STEERING = "\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff"
+_CONTROL_CHARACTERS = "\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff"
 """Characters that move a terminal's cursor, break or turn a line, or cannot be written at all."""
-_OF_OTHERS = re.compile(f"[{_STEERING}]")
-_PRINTED = re.compile(f"(\x1b\\[(?:[0-2]|3[1-7])m|[\\n\\t])|[{_STEERING}]")
+_UNSAFE = re.compile(f"[{_CONTROL_CHARACTERS}]")
+_PRINTED = re.compile(f"(\x1b\\[(?:[0-2]|3[1-7])m|[\\n\\t])|[{_CONTROL_CHARACTERS}]")
 """In what we have laid out, line breaks and the colours of `click.style` are ours."""
 _IN_JSON = re.compile("[\x7f-\x9f\ud800-\udfff]")
 """What JSON need not escape, and a terminal may obey or refuse."""
@@ -78,10 +78,10 @@ def say(text: str) -> None:
 
 def visible(text: str) -> str:
     r"""Return a text that others have written as one line, with what would steer a terminal written out: `\x1b`."""
-    return _OF_OTHERS.sub(_written_out, text)
+    return _UNSAFE.sub(_escaped, text)
 
 
-def for_people(answer: Any) -> Any:
+def escape_response(answer: Any) -> Any:
     """Return a server's answer with every text in it `visible`; just as it is if it will be printed as data."""
     return answer if _chosen in ("json", "yaml") else _visible(answer)
 
@@ -95,10 +95,10 @@ def _visible(data: Any) -> Any:
 
 
 def _printable(text: str) -> str:
-    return _PRINTED.sub(lambda found: found[1] or _written_out(found), text)
+    return _PRINTED.sub(lambda found: found[1] or _escaped(found), text)
 
 
-def _written_out(found: re.Match[str]) -> str:
+def _escaped(found: re.Match[str]) -> str:
     return found[0].encode("unicode_escape").decode("ascii")
 
 
@@ -174,7 +174,7 @@ def rendered(error: OvenbirdError) -> str:
     """Return the block that people read: what happened, each problem on a line of its own, evidence, next step."""
     subject = f"{error.subject}: " if error.subject and error.subject not in error.message else ""
     lines = [f"{click.style('error:', fg='red', bold=True)} {_indented(subject + error.message)}"]
-    lines += [visible(problem.render()) for problem in shortened(error.problems)]
+    lines += [visible(problem.render()) for problem in collapse_similar(error.problems)]
     if error.evidence:
         lines.append(f"seen: {_indented(error.evidence)}")
     if error.hint:

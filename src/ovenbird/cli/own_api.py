@@ -8,17 +8,17 @@ from collections.abc import Iterator
 from functools import cache
 from typing import Any
 
-from ovenbird.cli.answers import ShownClient
+from ovenbird.cli.answers import EscapingClient
 from ovenbird.model.errors import Unavailable
 
-BEGINS_S = 2.0
+LOCK_TIMEOUT_S = 2.0
 """From `systemctl start` until an agent holds its lock."""
-STARTS_S = 15.0
+START_TIMEOUT_S = 15.0
 """And until it serves."""
 POLL_S = 0.1
 
 
-def keeps_databases() -> bool:
+def is_central_host() -> bool:
     """Whether this is a central host, as far as whoever asks may see that."""
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout
@@ -29,26 +29,26 @@ def keeps_databases() -> bool:
 @cache
 def is_expected() -> bool:
     """Whether an agent runs here that serves the API, or is about to."""
-    from ovenbird.agent.single import agent_runs
+    from ovenbird.agent.single import is_agent_running
     from ovenbird.model.layout import Layout
 
-    deadline_s = time.monotonic() + BEGINS_S
-    while keeps_databases() and time.monotonic() < deadline_s:
-        if agent_runs(Layout().agent_pidfile):
+    deadline_s = time.monotonic() + LOCK_TIMEOUT_S
+    while is_central_host() and time.monotonic() < deadline_s:
+        if is_agent_running(Layout().agent_pidfile):
             return True
         time.sleep(POLL_S)
     return False
 
 
-class OwnClient(ShownClient):
+class LocalClient(EscapingClient):
     """Asks this host's API, and waits for it while the agent starts."""
 
-    def answers(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
+    def responses(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
         """Yield the only answer. A change that was taken is never sent again: that is a `Timeout`."""
-        deadline_s = time.monotonic() + min(timeout_s, STARTS_S)
+        deadline_s = time.monotonic() + min(timeout_s, START_TIMEOUT_S)
         while True:
             try:
-                yield from super().answers(method, path, body, timeout_s=timeout_s)
+                yield from super().responses(method, path, body, timeout_s=timeout_s)
                 return
             except Unavailable as error:
                 if error.code != "no_server" or time.monotonic() > deadline_s or not is_expected():

@@ -34,20 +34,20 @@ def page(servers: Servers, port: int | None, reports: Path | None) -> None:
     For the page of a central host without a browser, on your own machine:
     ssh -t -L 8660:127.0.0.1:8660 HOST sudo ovenbird page
     """
-    from ovenbird.client.doorway import Doorway
+    from ovenbird.client.doorway import UiProxy
     from ovenbird_lab.drill.report.latest import LatestRuns
 
     runs = LatestRuns(reports or Path("reports"))
     client = servers.client()
     client.get("/v1/page")  # so that what is wrong is told here, and who answers is asked first
     try:
-        doorway = Doorway(client.servers, port or PORT, runs)
+        doorway = UiProxy(client.servers, port or PORT, runs)
     except OSError as error:
         if port is not None or error.errno != errno.EADDRINUSE:
             raise UserError(
                 f"port {port or PORT} of this machine cannot be used: {error.strerror}", hint="choose another: --port"
             ) from None
-        doorway = Doorway(client.servers, 0, runs)
+        doorway = UiProxy(client.servers, 0, runs)
     click.echo(doorway.url)
     say("open this address in a browser on this machine; Ctrl-C ends it")
     with doorway, suppress(KeyboardInterrupt):

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.events import Span
+from ovenbird.cli.events import Duration
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
 from ovenbird.client.client import path_to
@@ -17,7 +17,7 @@ from ovenbird.client.client import path_to
 @click.command(epilog='Example: ovenbird pause --for 30m --reason "new switch in rack 2"')
 @click.option("--reason", required=True, metavar="TEXT", help="Shown to everybody who asks how the cluster is.")
 @click.option(
-    "--for", "for_s", type=Span(), default="30m", show_default=True, metavar="TIME", help="90s, 30m, 2h or 1d."
+    "--for", "for_s", type=Duration(), default="30m", show_default=True, metavar="TIME", help="90s, 30m, 2h or 1d."
 )
 @output_option
 @click.pass_obj

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from ovenbird.cli.apply import APPLY_TIMEOUT_S
-from ovenbird.cli.changes import as_diff, real, summary, warn
+from ovenbird.cli.changes import as_diff, effective, summary, warn
 from ovenbird.cli.declarations import FilesCommand, documents, files_option
 from ovenbird.cli.force import apply_force_option
 from ovenbird.cli.output import emit, output_option
@@ -35,5 +35,5 @@ def plan(ctx: click.Context, files: tuple[str, ...], exit_code: bool, force: boo
         return "\n".join(filter(None, (as_diff(changes), end)))
 
     emit(answer, output, render)
-    if exit_code and real(changes):
+    if exit_code and effective(changes):
         ctx.exit(1)

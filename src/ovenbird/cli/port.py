@@ -8,9 +8,9 @@ from typing import Any
 import click
 
 from ovenbird.cli.completion import complete_attached, complete_hosts, complete_kind
-from ovenbird.cli.fitting import WIDE, fitted, wide_output_option
+from ovenbird.cli.fitting import WIDE, wide_output_option, wrapped_table
 from ovenbird.cli.force import force_option
-from ovenbird.cli.inside import enter
+from ovenbird.cli.inside import exec_in_namespace
 from ovenbird.cli.kinds import port_name
 from ovenbird.cli.output import emit, outline, output_option, say
 from ovenbird.cli.port_flows import wait_flows
@@ -135,7 +135,7 @@ def as_table(found: list[dict[str, Any]], *, wide: bool = False) -> str:
         return "nothing is attached"
     more = ["network", "interface"] if wide else []
     headers = ["port", "node", "type", "state", "address", "floating ip", *more, "detail"]
-    return fitted(headers, rows_of(found, wide=wide))
+    return wrapped_table(headers, rows_of(found, wide=wide))
 
 
 @port.command(
@@ -151,7 +151,7 @@ def execute(servers: Servers, name: str, command: tuple[str, ...]) -> None:
     words = list(command[1:] if command[0] == "--" else command)
     if not words:
         raise UserError("no command was given", hint=f"e.g. `ovenbird port exec {name} -- ip address`")
-    enter(servers, name, words)
+    exec_in_namespace(servers, name, words)
 
 
 @port.command(epilog="Example: ovenbird port shell vm1")
@@ -159,7 +159,7 @@ def execute(servers: Servers, name: str, command: tuple[str, ...]) -> None:
 @click.pass_obj
 def shell(servers: Servers, name: str) -> None:
     """Open a shell in a workload's namespace."""
-    enter(servers, name, ["sh", "-c", "exec $(command -v bash || echo sh)"])
+    exec_in_namespace(servers, name, ["sh", "-c", "exec $(command -v bash || echo sh)"])
 
 
 def wait_attached(client: Client, name: str, timeout_s: float, *, deadline: float | None = None) -> dict[str, Any]:

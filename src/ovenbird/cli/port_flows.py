@@ -11,7 +11,7 @@ from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Timeout
 
 POLL_S = 0.1
-OTHERS_S = 10.0
+CHASSIS_TIMEOUT_S = 10.0
 """How long the chassis may take. One that is down or cut off must not fail every attachment in the cluster."""
 
 
@@ -29,6 +29,6 @@ def wait_flows(client: Client, ports: Sequence[str], node: str, timeout_s: float
                 )
             time.sleep(POLL_S)
     # nb_cfg is raised after the claim, so a chassis that confirms it has seen the claim.
-    left_s = min(OTHERS_S, max(0.0, deadline - time.monotonic()))
+    left_s = min(CHASSIS_TIMEOUT_S, max(0.0, deadline - time.monotonic()))
     if (realised := wait_for(client, None, left_s))["state"] != "done":
         say(f"warning: attached, but not reachable from every chassis yet: {realised['detail']}; see `ovenbird status`")

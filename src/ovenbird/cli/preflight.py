@@ -11,7 +11,7 @@ from ovenbird.cli.output import say
 from ovenbird.install import programs
 from ovenbird.install.address_moves import move_problems
 from ovenbird.install.distribution import installs_packages, is_tested, os_release
-from ovenbird.install.enter import check_way, first_cluster
+from ovenbird.install.enter import check_joinable, first_cluster
 from ovenbird.install.firewall import check_host, check_witness
 from ovenbird.install.this_host import ThisHost
 from ovenbird.model.cluster import Cluster, Host, Role
@@ -19,7 +19,7 @@ from ovenbird.model.errors import Problem, Unavailable, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.preflight import preflight_error
 from ovenbird.pacemaker.look import own_addresses
-from ovenbird.pki.knock import Door
+from ovenbird.pki.knock import JoinClient
 from ovenbird.pki.token import Token
 from ovenbird.plan.firewall.findings import Finding, Severity
 from ovenbird.plan.pacemaker.site import site_on
@@ -34,7 +34,7 @@ class Preflight:
         self._ignored = {Severity.WARNING, *([Severity.BLOCKER] if ignore_firewall else [])}
         self._shown: set[str] = set()
 
-    def warn_of_system(self) -> None:
+    def warn_about_system(self) -> None:
         """Warn if this system is untested, or lacks optional programs that will not be installed."""
         if not is_tested(release := os_release()):
             name = release.get("PRETTY_NAME", "this system")
@@ -53,36 +53,36 @@ class Preflight:
         backups: Mapping[str, Any],
     ) -> Cluster:
         """Return the new cluster, as `first_cluster` does. Raises UserError with all problems."""
-        host = _described(found, roles)
+        host = _as_host(found, roles)
         with self._new_host(found, host, Cluster(name=name, hosts=(host,), **backups)):
             cluster = first_cluster(name, found, roles, layout, coming, backups)
-            if cluster.has_backups:
+            if cluster.is_active_backup:
                 _check_virtual_ip(cluster)
         return cluster
 
     def joining_host(
-        self, door: Door, found: ThisHost, roles: Sequence[str], layout: Layout, coming: Collection[str] = ()
+        self, door: JoinClient, found: ThisHost, roles: Sequence[str], layout: Layout, coming: Collection[str] = ()
     ) -> None:
         """Raise UserError with all that would keep this host from joining."""
         try:
-            greeting = door.greet()
+            greeting = door.verify_cluster()
         except Unavailable:
             findings = check_host(*_expected(door.token, {}, found, roles), is_new=True)
             if any(finding.is_outgoing for finding in findings):  # the likely cause
-                self._judge(findings)
+                self._enforce(findings)
             raise
         with self._new_host(found, *_expected(door.token, greeting, found, roles)):
-            check_way(door, found, layout, coming)
+            check_joinable(door, found, layout, coming)
 
     def member(self, name: str, cluster: Cluster) -> None:
         """Only warn about a host that is in the cluster already."""
         host = cluster.host(name)
         for finding in check_host(host, cluster, is_new=False) if host else ():
-            self._warn_of(finding)
+            self._warn_about(finding)
 
     def witness(self, addresses: Sequence[str], centrals: Sequence[str]) -> None:
         """Raise UserError if central hosts could not reach a witness here."""
-        self._judge(check_witness(addresses, centrals))
+        self._enforce(check_witness(addresses, centrals))
 
     @contextmanager
     def _new_host(self, found: ThisHost, host: Host, cluster: Cluster) -> Iterator[None]:
@@ -94,17 +94,17 @@ class Preflight:
             if not error.problems:
                 raise
             problems += error.problems
-        if cluster.has_backups and host.is_central and not installs_packages():
+        if cluster.is_active_backup and host.is_central and not installs_packages():
             problems += programs.problems_with(programs.PACEMAKER)
         if host.is_chassis:
             problems += move_problems(found.interface, found.uplinks, cluster.datapath)
-        self._judge(check_host(host, cluster, is_new=True), problems)
+        self._enforce(check_host(host, cluster, is_new=True), problems)
 
-    def _judge(self, findings: Sequence[Finding], others: Iterable[Problem] = ()) -> None:
+    def _enforce(self, findings: Sequence[Finding], others: Iterable[Problem] = ()) -> None:
         refused = [finding for finding in findings if finding.severity not in self._ignored]
         for finding in findings:
             if finding not in refused:
-                self._warn_of(finding)
+                self._warn_about(finding)
         if problems := [*others, *(Problem(message=finding.message, hint=finding.hint) for finding in refused)]:
             error = preflight_error(problems)
             if commands := [command for finding in refused for command in finding.commands]:
@@ -115,7 +115,7 @@ class Preflight:
                 error.hint = "--ignore-firewall proceeds despite blocked ports"
             raise error
 
-    def _warn_of(self, finding: Finding) -> None:
+    def _warn_about(self, finding: Finding) -> None:
         line = Problem(message=finding.message, hint=finding.hint).render()
         self._warn("\n      ".join([f"{line}; to change that:" if finding.commands else line, *finding.commands]))
 
@@ -125,7 +125,7 @@ class Preflight:
             say(f"warning: {text}")
 
 
-def _described(found: ThisHost, roles: Iterable[Role]) -> Host:
+def _as_host(found: ThisHost, roles: Iterable[Role]) -> Host:
     return Host(name=found.name, address=found.address, roles=frozenset(roles), uplinks=found.uplinks)
 
 
@@ -133,7 +133,7 @@ def _expected(token: Token, greeting: Mapping[str, Any], found: ThisHost, roles:
     """Return this host and the cluster as they will be, by the little that is known before the join."""
     needs_central = greeting.get("needs_central", len(token.doors) < _USUAL_CENTRALS)  # older versions do not say
     usual = [Role.COMPUTE, *([Role.CENTRAL] if needs_central else [])]
-    host = _described(found, [Role(role) for role in roles or token.scope.roles] or usual)
+    host = _as_host(found, [Role(role) for role in roles or token.scope.roles] or usual)
     centrals = tuple(Host(name=address, address=address, roles=frozenset(Role)) for address in token.doors)
     settings = {key: greeting[key] for key in ("databases", "datapath") if key in greeting}
     return host, Cluster(name=token.cluster, hosts=centrals, **settings)

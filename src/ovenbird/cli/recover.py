@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout
-    from ovenbird.plan.raft.recovery import Copies
+    from ovenbird.plan.raft.recovery import DatabaseCopies
 
 SETTLED_S = 10.0
 DONE_S = 60.0
@@ -38,33 +38,33 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
     """
     import asyncio
 
-    from ovenbird.agent.description import read_description
+    from ovenbird.agent.description import read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
-    from ovenbird.central.recovery import order, survey, with_consistency
-    from ovenbird.central.succession import go_on
+    from ovenbird.central.recovery import request_recovery, survey, with_consistency
+    from ovenbird.central.succession import force_local_promotion
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout
-    from ovenbird.plan.raft.recovery import to_recover
+    from ovenbird.plan.raft.recovery import databases_to_recover
 
     layout = Layout(root)
-    cluster = read_description(layout).cluster
+    cluster = read_cluster_config(layout).cluster
     host = find_host(cluster, node_name(layout, node))
-    if cluster.has_backups:
-        asyncio.run(go_on(host.name, gone, layout))
+    if cluster.is_active_backup:
+        asyncio.run(force_local_promotion(host.name, gone, layout))
         databases = tuple(Database)
     else:
         settled = _settled(lambda: asyncio.run(survey(cluster)))
         seen = [asyncio.run(with_consistency(cluster, layout, each)) for each in settled]
-        databases = to_recover(host.name, gone, seen, inconsistent=inconsistent)
+        databases = databases_to_recover(host.name, gone, seen, inconsistent=inconsistent)
         for copies in seen:
             if copies.database in databases:
-                order(layout, copies, host.name)
-    _await_done(layout, databases, has_backups=cluster.has_backups)
+                request_recovery(layout, copies, host.name)
+    _await_done(layout, databases, has_backups=cluster.is_active_backup)
     told = {"host": host.name, "recovered": [database.short for database in databases], "without": sorted(gone)}
     emit(told, output, lambda: as_text(told))
 
 
-def _settled(look: Callable[[], Sequence[Copies]]) -> Sequence[Copies]:
+def _settled(look: Callable[[], Sequence[DatabaseCopies]]) -> Sequence[DatabaseCopies]:
     """Return how the databases are once their members have noticed who is gone, or after `SETTLED_S`."""
     deadline_s, seen = time.monotonic() + SETTLED_S, look()
     while not all(each.is_settled for each in seen) and time.monotonic() < deadline_s:
@@ -80,7 +80,7 @@ def _await_done(layout: Layout, databases: Sequence[Database], *, has_backups: b
     deadline_s = time.monotonic() + DONE_S
 
     def is_left(database: Database) -> bool:
-        return not layout.databases_active.exists() if has_backups else layout.recovery_order(database).exists()
+        return not layout.databases_active.exists() if has_backups else layout.recovery_request(database).exists()
 
     while left := [database.short for database in databases if is_left(database)]:
         if time.monotonic() > deadline_s:

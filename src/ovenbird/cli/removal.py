@@ -18,7 +18,7 @@ GONE_TIMEOUT_S = 90.0
 POLL_S = 0.5
 
 
-def take_out(client: Client, name: str, *, dry_run: bool, force: bool) -> dict[str, Any]:
+def remove_host(client: Client, name: str, *, dry_run: bool, force: bool) -> dict[str, Any]:
     """Take a host out of the cluster; return what was removed once no database counts its members."""
     body = {"host": name, "dry_run": dry_run, "force": force}
     answer = client.post("/v1/hosts/remove", body, timeout_s=REMOVE_TIMEOUT_S)

@@ -17,7 +17,7 @@ import click
 from ovenbird.cli.completion import complete_kind
 from ovenbird.cli.force import force_option
 from ovenbird.cli.output import emit, output_option, say
-from ovenbird.cli.removal import removed_text, take_out
+from ovenbird.cli.removal import remove_host, removed_text
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import OvenbirdError, Refused, Timeout, Unavailable, UserError
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 VALID_S = 24 * 3600
 DATABASES = 3
-AGAIN_S = 60.0
+RETRY_S = 60.0
 POLL_S = 1.0
 
 
@@ -48,17 +48,17 @@ def replace(servers: Servers, old: str, new: str, dry_run: bool, force: bool, ou
     client = servers.client()
     hosts = {one["name"]: one["spec"] for one in client.get("/v1/objects", query={"kind": "Host"})["objects"]}
     check_names(hosts, old, new)
-    left = take_out(client, old, dry_run=True, force=force)  # a refusal comes before anything is done
+    left = remove_host(client, old, dry_run=True, force=force)  # a refusal comes before anything is done
     lives = any(one["life"] == "lives" for one in left["removed"])
     answer = {"old": old, "new": new, "old_lives": lives, "dry_run": dry_run, "join": ""}
     if not dry_run:
         if new not in hosts:
-            answer["join"] = invitation(client, new, hosts[old])
+            answer["join"] = join_command(client, new, hosts[old])
         if lives:
             if answer["join"]:
                 say(f"type on {new}; this command waits for it, and has {old} leave then:\n{answer['join']}")
             await_members(client, new)
-        left = take_out_soon(client, old, force=force)
+        left = remove_with_retry(client, old, force=force)
     emit(answer | {"removed": left["removed"]}, output, lambda: as_text(answer, left))
 
 
@@ -79,7 +79,7 @@ def check_names(hosts: Mapping[str, Mapping[str, Any]], old: str, new: str) -> N
         raise Refused(f"{new} is a host of the cluster, but no central one", code="not_central", subject=new, hint=hint)
 
 
-def invitation(client: Client, new: str, spec: Mapping[str, Any]) -> str:
+def join_command(client: Client, new: str, spec: Mapping[str, Any]) -> str:
     """Return the command that makes a new host what the old one was."""
     token = client.post("/v1/hosts/invite", {"host": new, "valid_s": VALID_S, "roles": spec["roles"]})["token"]
     uplinks = [f"--uplink {net}={interface}" for net, interface in (spec.get("uplinks") or {}).items()]
@@ -102,12 +102,12 @@ def await_members(client: Client, host: str) -> None:
     raise Timeout(f"{host} has not joined", subject=host, hint="the same command prints a new invitation")
 
 
-def take_out_soon(client: Client, host: str, *, force: bool) -> dict[str, Any]:
+def remove_with_retry(client: Client, host: str, *, force: bool) -> dict[str, Any]:
     """Take a host out, as soon as there is an API that can: all begin anew when a host has joined."""
-    deadline_s = time.monotonic() + AGAIN_S
+    deadline_s = time.monotonic() + RETRY_S
     while True:
         try:
-            return take_out(client, host, dry_run=False, force=force)
+            return remove_host(client, host, dry_run=False, force=force)
         except Unavailable:
             if time.monotonic() > deadline_s:
                 raise

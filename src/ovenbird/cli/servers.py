@@ -41,19 +41,19 @@ class Servers:
             from ovenbird.cli.contexts import ContextClient
 
             return ContextClient(context)
-        from ovenbird.cli.answers import ShownClient
-        from ovenbird.cli.own_api import OwnClient
+        from ovenbird.cli.answers import EscapingClient
+        from ovenbird.cli.own_api import LocalClient
 
         sockets = self.sockets()
-        return OwnClient(sockets) if sockets == (LOCAL_SOCKET,) else ShownClient(sockets)
+        return LocalClient(sockets) if sockets == (LOCAL_SOCKET,) else EscapingClient(sockets)
 
-    def asked(self) -> tuple[Server, ...]:
+    def targets(self) -> tuple[Server, ...]:
         """Return whom to ask, most wanted first: central hosts elsewhere, or sockets."""
         return self.client().servers
 
     def _context(self) -> str:
         """Return the name of the context that counts; "" where a socket does."""
-        if self._parts() or self.lab or (not self.context and _has_own_api()):
+        if self._parts() or self.lab or (not self.context and _has_local_api()):
             return ""
         from ovenbird.cli import contexts
 
@@ -76,13 +76,13 @@ class Servers:
             return tuple(socket_of(part) for part in given)
         if self.lab:
             return lab_sockets(self.lab)
-        if _has_own_api():
+        if _has_local_api():
             return (LOCAL_SOCKET,)
         return only_lab()
 
-    def lab_asked(self) -> str:
+    def target_lab(self) -> str:
         """Return the name of the lab whose API is asked; "" when it is another one."""
-        if self._parts() or self._context() or (not self.lab and _has_own_api()):
+        if self._parts() or self._context() or (not self.lab and _has_local_api()):
             return ""
         from ovenbird_lab.lab import labs_up
 
@@ -92,7 +92,7 @@ class Servers:
         return [part for text in self.given for part in text.replace(",", " ").split()]
 
 
-def _has_own_api() -> bool:
+def _has_local_api() -> bool:
     """Whether this host is to be asked: also while its agent starts, or a command would go to another cluster."""
     from ovenbird.cli.own_api import is_expected
 
@@ -131,7 +131,7 @@ def _say_once(text: str) -> None:
 
 def only_lab() -> tuple[Path, ...]:
     """Return the sockets of the only lab that is up."""
-    from ovenbird.cli.own_api import keeps_databases
+    from ovenbird.cli.own_api import is_central_host
     from ovenbird_lab.lab import labs_up
 
     names = labs_up()
@@ -145,7 +145,7 @@ def only_lab() -> tuple[Path, ...]:
             evidence=", ".join(names),
             hint="choose one with --lab NAME or OVENBIRD_LAB",
         )
-    if keeps_databases():
+    if is_central_host():
         raise Unavailable(
             "no server to ask: the agent of this central host does not run",
             code="no_server",
@@ -161,17 +161,17 @@ def only_lab() -> tuple[Path, ...]:
 
 def no_server_hint(root: Path = Path("/")) -> str:
     """Return what to do on a machine that has no API, by whether it is a host of a cluster."""
-    from ovenbird.agent.description import read_description
+    from ovenbird.agent.description import read_cluster_config
     from ovenbird.model.layout import Layout
 
     layout, login = Layout(root), "log in to a cluster with `ovenbird login`"
     try:
-        if not (layout.cluster_file.exists() or layout.known_cluster.exists()):
+        if not (layout.cluster_file.exists() or layout.cached_cluster_file.exists()):
             return (
                 "this host is in no cluster: create one with `ovenbird init`, or join one with `ovenbird join TOKEN`; "
                 f"you can also {login}, or start a lab with `ovenbird lab up`"
             )
-        centrals = ", ".join(f"{host.name} ({host.address})" for host in read_description(layout).cluster.centrals)
+        centrals = ", ".join(f"{host.name} ({host.address})" for host in read_cluster_config(layout).cluster.centrals)
     except (UserError, OSError):
         return f"run this as root on a central host, or {login}"
     return f"run this as root on a central host: {centrals}; or {login}"

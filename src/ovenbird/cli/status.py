@@ -9,18 +9,18 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.fitting import WIDE, fitted, wide_output_option
+from ovenbird.cli.fitting import WIDE, wide_output_option, wrapped_table
 from ovenbird.cli.gateway import since
 from ovenbird.cli.output import ago, emit, say, table
 from ovenbird.cli.pause import as_text as paused
 from ovenbird.cli.servers import Servers
 from ovenbird.model.errors import Degraded, Down, Unavailable
 
-ASK_TIMEOUT_S = 6.0
+REQUEST_TIMEOUT_S = 6.0
 EXIT = {"healthy": 0, "degraded": Degraded.exit_status, "down": Down.exit_status}
 COLOURS = {"healthy": "green", "degraded": "yellow", "down": "red"}
 MARKS = {"healthy": "ok", "degraded": "!", "down": "!!"}
-DOERS = {"ovn": "OVN", "ovenbird": "Ovenbird", "nobody": "nobody"}
+ACTORS = {"ovn": "OVN", "ovenbird": "Ovenbird", "nobody": "nobody"}
 CLEAR = "\x1b[H\x1b[2J"
 
 Status = Mapping[str, Any]
@@ -47,20 +47,20 @@ def status(ctx: click.Context, watch: bool, interval_s: float, is_wide: bool, ou
     if output == WIDE:
         is_wide, output = True, "table"
     while watch:
-        _show_again(servers, output, is_wide=is_wide)
+        _refresh(servers, output, is_wide=is_wide)
         time.sleep(max(0.2, interval_s))
-    seen = ask(servers)
+    seen = fetch_status(servers)
     emit(seen, output, lambda: as_text(seen, is_wide=is_wide))
     ctx.exit(EXIT[seen["verdict"]])
 
 
-def ask(servers: Servers) -> dict[str, Any]:
+def fetch_status(servers: Servers) -> dict[str, Any]:
     """Return the status as the host sees it that knows most.
 
     That is the one with the acting controller, which alone tells what it has put right; else one that is not cut off.
     """
     best: dict[str, Any] | None = None
-    for seen in servers.client().each("/v1/status", timeout_s=ASK_TIMEOUT_S):
+    for seen in servers.client().get_each("/v1/status", timeout_s=REQUEST_TIMEOUT_S):
         if seen["drift"] is not None and not seen["cut_off"]:
             return seen
         if best is None or (best["cut_off"] and not seen["cut_off"]):
@@ -69,9 +69,9 @@ def ask(servers: Servers) -> dict[str, Any]:
     return best
 
 
-def _show_again(servers: Servers, output: str, *, is_wide: bool) -> None:
+def _refresh(servers: Servers, output: str, *, is_wide: bool) -> None:
     try:
-        seen = ask(servers)
+        seen = fetch_status(servers)
     except Unavailable as error:
         say(f"could not ask: {error.message} {error.evidence}")
         return
@@ -102,14 +102,14 @@ def _head(seen: Status, *, is_wide: bool) -> Iterator[str]:
     if pause := seen.get("pause"):
         yield f"  {click.style(paused(pause), fg='yellow')}; `ovenbird resume` ends it"
     if (matters := seen.get("matters")) is not None:
-        yield from (line for matter in matters for line in _matter(matter, is_wide=is_wide))
+        yield from (line for matter in matters for line in _issue_lines(matter, is_wide=is_wide))
         return
     for reason in seen["reasons"]:  # of an older version
         hint = f" ({reason['hint']})" if reason["hint"] else ""
         yield f"  {_mark(reason)} {reason['message']}{hint}"
 
 
-def _matter(matter: Mapping[str, Any], *, is_wide: bool) -> Iterator[str]:
+def _issue_lines(matter: Mapping[str, Any], *, is_wide: bool) -> Iterator[str]:
     """Yield one thing that is wrong, what it means, and what to do."""
     yield f"  {_mark(matter)} {click.style(matter['title'], bold=True)}"
     yield from (f"       {text}" for text in matter["effects"])
@@ -209,8 +209,8 @@ def _drift(seen: Status) -> Iterator[str]:
 def _tasks(seen: Status) -> str:
     """Return who does what OVN's versions differ in; hosts of older versions do not tell."""
     tasks = seen.get("tasks")
-    rows = [[one["what"], DOERS[one["by"]], one["why"]] for one in tasks or ()]
-    return fitted(["task", "done by", "why not by OVN"], rows) if rows else "what OVN can do is not known"
+    rows = [[one["what"], ACTORS[one["by"]], one["why"]] for one in tasks or ()]
+    return wrapped_table(["task", "done by", "why not by OVN"], rows) if rows else "what OVN can do is not known"
 
 
 def _gateway(one: Mapping[str, Any]) -> str:

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from ovenbird.cli.completion import complete_kind
-from ovenbird.cli.fitting import fitted
+from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.kinds import kind_of
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
@@ -16,7 +16,7 @@ from ovenbird.cli.words import WORD
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import Degraded, Down, UserError
 
-ASK_TIMEOUT_S = 60.0
+REQUEST_TIMEOUT_S = 60.0
 EXIT = {"arrives": 0, "leaves": 0, "unknown": Degraded.exit_status, "dropped": Down.exit_status}
 COLOURS = {"arrives": "green", "leaves": "green", "unknown": "yellow", "dropped": "red"}
 L4_PORT = click.IntRange(1, 65535)
@@ -50,17 +50,17 @@ def trace(
     if (tcp is not None) + (udp is not None) + icmp > 1:
         raise click.UsageError("--tcp, --udp and --icmp are different packets: give one", ctx)
     servers: Servers = ctx.obj
-    query = {"from": end_name(source), "to": end_name(target), "raw": "1" if raw else ""}
+    query = {"from": endpoint_name(source), "to": endpoint_name(target), "raw": "1" if raw else ""}
     if tcp or udp:
         query |= {"protocol": "tcp" if tcp else "udp", "port": str(tcp or udp)}
-    answer = servers.client().get(path_to("trace"), query=query, timeout_s=ASK_TIMEOUT_S)
+    answer = servers.client().get(path_to("trace"), query=query, timeout_s=REQUEST_TIMEOUT_S)
     emit(answer, output, lambda: "\n".join(answer["raw"]) if raw else as_text(answer))
     for warning in answer["warnings"]:
         say(f"warning: {warning}")
     ctx.exit(EXIT[answer["verdict"]])
 
 
-def end_name(text: str) -> str:
+def endpoint_name(text: str) -> str:
     """Return an end with its kind as it is declared: fip/web is FloatingIP/web."""
     kind, slash, name = text.partition("/")
     if not slash:
@@ -81,5 +81,5 @@ def as_text(answer: Mapping[str, Any]) -> str:
     if rows and verdict == "dropped":
         rows[-1][-1] = "; ".join(filter(None, (rows[-1][-1], click.style("dropped here", fg=COLOURS[verdict]))))
     if rows:
-        lines += ["", fitted(["through", "on", "what happens"], rows)]
+        lines += ["", wrapped_table(["through", "on", "what happens"], rows)]
     return "\n".join(lines)

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ovenbird.cli.backup import NODE, ROOT, own_central
+from ovenbird.cli.backup import NODE, ROOT, local_central
 from ovenbird.cli.output import emit, output_option, say
 
 if TYPE_CHECKING:
-    from ovenbird.plan.transfer.takeover import Takeover
+    from ovenbird.plan.transfer.takeover import ImportPlan
 
 
 @click.command("import", epilog="Example: ovenbird import tcp:192.0.2.10:6641 --dry-run")
@@ -31,22 +31,22 @@ def import_(source: str, dry_run: bool, root: Path, node: str, output: str) -> N
 
     from ovenbird.central import transfer
     from ovenbird.model.layout import Layout
-    from ovenbird.plan.transfer.takeover import take_over
-    from ovenbird.plan.transfer.unserved import unserved
+    from ovenbird.plan.transfer.takeover import plan_import
+    from ovenbird.plan.transfer.unserved import missing_host_warnings
 
     logging.getLogger("ovenbird").addHandler(logging.NullHandler())  # errors say all that the client would log
     layout = Layout(root)
-    cluster, _ = own_central(layout, node)
+    cluster, _ = local_central(layout, node)
 
-    async def taken() -> tuple[str, Takeover]:
+    async def taken() -> tuple[str, ImportPlan]:
         theirs = await transfer.read(source)
-        found = take_over(theirs, await transfer.read_own(layout))
+        found = plan_import(theirs, await transfer.read_own(layout))
         if found.operations and not dry_run:
             await transfer.commit(cluster, layout, found)
         return theirs.version, found
 
     version, found = asyncio.run(taken())
-    notes = unserved(found, cluster)
+    notes = missing_host_warnings(found, cluster)
     told = {
         "schema": version,
         "rows": dict(found.coming),
@@ -74,7 +74,7 @@ def export(directory: Path, root: Path, node: str, output: str) -> None:
     from ovenbird.model.layout import Layout
 
     layout = Layout(root)
-    own_central(layout, node)
+    local_central(layout, node)
     files = {database.short: str(file) for database, file in asyncio.run(transfer.export(layout, directory)).items()}
     emit({"files": files}, output, lambda: "\n".join(files.values()))
 

@@ -20,7 +20,7 @@ from ovenbird.model.errors import OvenbirdError, Timeout, Unavailable, UserError
 READY_TIMEOUT_S = 600.0
 """Routers and databases go to other hosts; the API gives up long before, if nothing goes on."""
 BOOT_S = 30.0
-LOOK_AGAIN_S = 1.0
+POLL_S = 1.0
 NAMES = {"ovenbird": "Ovenbird", "ovn": "OVN", "ovs": "Open vSwitch"}
 NEXT = {
     "ready": "upgrade its packages (`ovenbird docs upgrade`), then reboot it",
@@ -88,7 +88,7 @@ def host(ctx: click.Context, /, name: str, timeout_s: float, output: str, **opti
         words = f"{name} is back in service" if answer["called_off"] else f"{name} was not being upgraded"
         return emit(answer, output, lambda: words)
     deadline_s = time.monotonic() + timeout_s
-    answer = _go_on(servers, name, **options)
+    answer = _advance(servers, name, **options)
     if answer["stage"] in ("ready", "half", "reboot") or options["dry_run"]:
         return emit(answer, output, lambda: as_next(answer))
     if answer["stage"] != "done":
@@ -101,7 +101,7 @@ def host(ctx: click.Context, /, name: str, timeout_s: float, output: str, **opti
     finish(ctx, told, output, f"{text}\nnext: `ovenbird upgrade host {further}`" if further else text, error)
 
 
-def _go_on(servers: Servers, name: str, **options: bool) -> dict[str, Any]:
+def _advance(servers: Servers, name: str, **options: bool) -> dict[str, Any]:
     """Ask for the next step. Just after a boot, a host's own API is not there yet."""
     deadline_s = time.monotonic() + BOOT_S
     while True:
@@ -110,7 +110,7 @@ def _go_on(servers: Servers, name: str, **options: bool) -> dict[str, Any]:
         except Unavailable:
             if time.monotonic() > deadline_s:
                 raise
-        time.sleep(LOOK_AGAIN_S)
+        time.sleep(POLL_S)
 
 
 def _await_done(servers: Servers, name: str, deadline_s: float) -> None:
@@ -121,7 +121,7 @@ def _await_done(servers: Servers, name: str, deadline_s: float) -> None:
             if now is None or now["host"] != name or now["stage"] == "done":
                 return
             stage = now["stage"]
-        time.sleep(LOOK_AGAIN_S)
+        time.sleep(POLL_S)
     raise Timeout(
         f"{name} is not back in service yet",
         subject=name,

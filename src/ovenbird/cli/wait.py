@@ -10,19 +10,19 @@ import click
 
 from ovenbird.cli.output import emit, output_option, table
 from ovenbird.cli.servers import Servers
-from ovenbird.cli.status import ask
+from ovenbird.cli.status import fetch_status
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Degraded, OvenbirdError, Problem, Timeout, Unavailable, UserError
 
-ANSWER_MARGIN_S = 10.0
+RESPONSE_MARGIN_S = 10.0
 """How much longer than the wait itself its answer may take."""
-LOOK_AGAIN_S = 0.5
+POLL_S = 0.5
 
 
 def wait_for(client: Client, revision: int | None, timeout_s: float) -> dict[str, Any]:
     """Wait until every chassis has a revision of the declared state (None: the present one)."""
     body = {"revision": revision, "timeout_s": timeout_s}
-    return client.post("/v1/wait", body, timeout_s=timeout_s + ANSWER_MARGIN_S)
+    return client.post("/v1/wait", body, timeout_s=timeout_s + RESPONSE_MARGIN_S)
 
 
 def shortfall(realised: Mapping[str, Any], timeout_s: float) -> OvenbirdError | None:
@@ -86,12 +86,12 @@ def wait_until(servers: Servers, what: str, timeout_s: float) -> tuple[dict[str,
     deadline_s = time.monotonic() + timeout_s
     while True:
         try:
-            seen = ask(servers)
+            seen = fetch_status(servers)
         except Unavailable:
             if time.monotonic() >= deadline_s:
                 raise
         else:
-            lacking = _lacking(seen, what)
+            lacking = _unmet(seen, what)
             if not lacking:
                 return seen, None
             if time.monotonic() >= deadline_s:
@@ -100,10 +100,10 @@ def wait_until(servers: Servers, what: str, timeout_s: float) -> tuple[dict[str,
                     message = f"not every database has a leader after {timeout_s:g} s"
                 problems = [Problem(message=text) for text in lacking]
                 return seen, Timeout(message, code=f"not_{what}", problems=problems, hint="see `ovenbird status`")
-        time.sleep(min(LOOK_AGAIN_S, max(0.0, deadline_s - time.monotonic())))
+        time.sleep(min(POLL_S, max(0.0, deadline_s - time.monotonic())))
 
 
-def _lacking(seen: Mapping[str, Any], what: str) -> list[str]:
+def _unmet(seen: Mapping[str, Any], what: str) -> list[str]:
     if what == "healthy":
         return [reason["message"] for reason in seen["reasons"]]
     return [f"no leader of {name} is known" for name, one in seen["databases"].items() if one["leader"] is None]

@@ -12,7 +12,7 @@ from ovenbird.cli.output import emit, output_option
 from ovenbird.cli.words import WORD
 
 if TYPE_CHECKING:
-    from ovenbird.pki.knock import Door
+    from ovenbird.pki.knock import JoinClient
 
 
 @click.command(epilog="Example: ovenbird witness TOKEN")
@@ -32,24 +32,24 @@ def witness(token: str, address: str, ignore_firewall: bool, output: str) -> Non
     neither of the two, and that both reach at TCP port 5403; one may be the witness of many clusters. The command may
     be repeated.
     """
-    from ovenbird.agent.identity import source_to
+    from ovenbird.agent.identity import source_address_to
     from ovenbird.cli.preflight import Preflight
-    from ovenbird.pki.knock import Door
+    from ovenbird.pki.knock import JoinClient
     from ovenbird.pki.token import Purpose, read_token
 
-    door = Door(read_token(token))
+    door = JoinClient(read_token(token))
     door.token.scope.check(door.token.host, Purpose.WITNESS)
-    door.greet()
-    source = source_to(door.token.doors[0])
+    door.verify_cluster()
+    source = source_address_to(door.token.doors[0])
     Preflight(ignore_firewall=ignore_firewall).witness([address, source], door.token.doors)
-    answer = asyncio.run(_introduce(door, address or source))
+    answer = asyncio.run(_register(door, address or source))
     emit(answer, output, lambda: f"{answer['witness']} is the witness of cluster {answer['cluster']}")
 
 
-async def _introduce(door: Door, address: str) -> dict[str, str]:
-    from ovenbird.pacemaker.witness import open_witness, sign
+async def _register(door: JoinClient, address: str) -> dict[str, str]:
+    from ovenbird.pacemaker.witness import sign, start_witness
 
-    authority = await open_witness()
+    authority = await start_witness()
     told = await asyncio.to_thread(door.witness, address, authority)
     certificate = await sign(door.token.cluster, told["request"])
     return await asyncio.to_thread(door.witness, address, authority, certificate)

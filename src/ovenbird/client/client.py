@@ -16,13 +16,13 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from ovenbird.client.elsewhere import Elsewhere
+from ovenbird.client.elsewhere import RemoteServer
 from ovenbird.model.errors import Bug, OvenbirdError, Timeout, Unavailable, UserError, from_json
 
 CONNECT_TIMEOUT_S = 2.0
-MOST_BYTES = 32 * 1024 * 1024
+MAX_REQUEST_BYTES = 32 * 1024 * 1024
 """Of a request; servers refuse greater ones. Tests hold it equal to theirs."""
-_NOBODY_FAR = (
+_REMOTE_UNREACHABLE_HINT = (
     "can this machine reach TCP port 6660 of the central hosts? If they have other addresses now, log in again with a "
     "new token: `ovenbird access add` on one of them"
 )
@@ -39,7 +39,7 @@ class _NotSentError(Exception):
     """Nobody took the request: another server may be asked."""
 
 
-class _NoAnswerError(Exception):
+class _NoResponseError(Exception):
     """The request was taken, the answer never came."""
 
 
@@ -49,12 +49,12 @@ class _UnixConnection(http.client.HTTPConnection):
     def __init__(self, path: Path, timeout_s: float) -> None:
         super().__init__("localhost", timeout=timeout_s)
         self.path = path
-        self.answer_timeout_s = timeout_s
+        self.response_timeout_s = timeout_s
 
     def connect(self) -> None:
         """Connect, by way of the directory's descriptor when the path is too long for the kernel."""
         self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.sock.settimeout(min(CONNECT_TIMEOUT_S, self.answer_timeout_s))
+        self.sock.settimeout(min(CONNECT_TIMEOUT_S, self.response_timeout_s))
         if len(os.fsencode(self.path)) <= SUN_PATH_MAX:
             self.sock.connect(str(self.path))
         else:
@@ -63,10 +63,10 @@ class _UnixConnection(http.client.HTTPConnection):
                 self.sock.connect(f"/proc/self/fd/{directory}/{self.path.name}")
             finally:
                 os.close(directory)
-        self.sock.settimeout(self.answer_timeout_s)
+        self.sock.settimeout(self.response_timeout_s)
 
 
-Server = Path | Elsewhere
+Server = Path | RemoteServer
 """A socket of this machine, or a central host elsewhere."""
 
 
@@ -79,38 +79,38 @@ class Client:
     def get(self, path: str, *, query: Mapping[str, str] | None = None, timeout_s: float = 15.0) -> dict[str, Any]:
         """Read something; `query` values that are empty are left out."""
         wanted = urlencode({key: value for key, value in (query or {}).items() if value})
-        return self.ask("GET", f"{path}?{wanted}" if wanted else path, None, timeout_s=timeout_s)
+        return self.request("GET", f"{path}?{wanted}" if wanted else path, None, timeout_s=timeout_s)
 
     def post(self, path: str, body: Any, *, timeout_s: float = 60.0) -> dict[str, Any]:
         """Change something, or wait for something."""
-        return self.ask("POST", path, body, timeout_s=timeout_s)
+        return self.request("POST", path, body, timeout_s=timeout_s)
 
     def delete(self, path: str, *, timeout_s: float = 60.0) -> dict[str, Any]:
         """Remove something."""
-        return self.ask("DELETE", path, None, timeout_s=timeout_s)
+        return self.request("DELETE", path, None, timeout_s=timeout_s)
 
-    def ask(self, method: str, path: str, body: Any, *, timeout_s: float) -> dict[str, Any]:
+    def request(self, method: str, path: str, body: Any, *, timeout_s: float) -> dict[str, Any]:
         """Return the answer of the first server that gives one.
 
         Raises the server's own error (see `ovenbird.model.errors`); Unavailable when no server could be asked;
         Timeout when a change was sent and not answered within `timeout_s`.
         """
-        return next(self.answers(method, path, body, timeout_s=timeout_s))
+        return next(self.responses(method, path, body, timeout_s=timeout_s))
 
-    def each(self, path: str, *, timeout_s: float) -> Iterator[dict[str, Any]]:
+    def get_each(self, path: str, *, timeout_s: float) -> Iterator[dict[str, Any]]:
         """Read the same thing from one server after the other; raises Unavailable when none could be asked."""
-        return self.answers("GET", path, None, timeout_s=timeout_s)
+        return self.responses("GET", path, None, timeout_s=timeout_s)
 
-    def answers(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
+    def responses(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
         """Yield the answers of the servers, each asked when its answer is wanted; errors as of `ask`."""
         failures: list[str] = []
         last: Unavailable | None = None
         for server in tuple(self.servers):
             try:
-                answer = self.ask_one(server, method, path, body, timeout_s=timeout_s)
+                answer = self.request_one(server, method, path, body, timeout_s=timeout_s)
             except _NotSentError as error:
                 failures.append(f"{server}: {error}")
-            except _NoAnswerError as error:
+            except _NoResponseError as error:
                 if method != "GET":
                     raise _unknown_outcome(server, error) from None
                 failures.append(f"{server}: {error}")
@@ -121,22 +121,24 @@ class Client:
                 # Who answered is asked first from now on: the others may be slow to say that they cannot.
                 if server != self.servers[0]:
                     self.servers = (server, *(other for other in self.servers if other != server))
-                    self.turned()
+                    self.on_server_changed()
                 yield answer
         if len(failures) == len(self.servers):
-            raise _unavailable(failures, last, is_far=any(isinstance(each, Elsewhere) for each in self.servers))
+            raise _unavailable(failures, last, is_far=any(isinstance(each, RemoteServer) for each in self.servers))
 
-    def heard(self, server: Server, connection: http.client.HTTPConnection, answer: http.client.HTTPResponse) -> None:
+    def on_response(
+        self, server: Server, connection: http.client.HTTPConnection, answer: http.client.HTTPResponse
+    ) -> None:
         """Take note of an answer while the connection is open."""
 
-    def turned(self) -> None:
+    def on_server_changed(self) -> None:
         """Take note that another server is asked first from now on."""
 
-    def ask_one(self, server: Server, method: str, path: str, body: Any, *, timeout_s: float) -> dict[str, Any]:
+    def request_one(self, server: Server, method: str, path: str, body: Any, *, timeout_s: float) -> dict[str, Any]:
         """Ask one server. An answer that is no JSON but text comes as `{"text": ...}`."""
         text = None if body is None else json.dumps(body).encode()
-        if text is not None and len(text) > MOST_BYTES:
-            limit = f"{MOST_BYTES // 1024 // 1024} MiB"
+        if text is not None and len(text) > MAX_REQUEST_BYTES:
+            limit = f"{MAX_REQUEST_BYTES // 1024 // 1024} MiB"
             raise UserError(f"the request is larger than {limit}", hint="nothing was sent; apply it in parts")
         headers = {"Content-Type": "application/json"} if text is not None else {}
         connection, own = connection_to(server, timeout_s)
@@ -150,21 +152,21 @@ class Client:
                 connection.request(method, path, body=text, headers=headers)
                 response = connection.getresponse()
                 payload = response.read()
-                self.heard(server, connection, response)
+                self.on_response(server, connection, response)
             except TimeoutError:
-                raise _NoAnswerError(f"no answer within {timeout_s:g} s") from None
+                raise _NoResponseError(f"no answer within {timeout_s:g} s") from None
             except (OSError, http.client.HTTPException) as error:
-                raise _NoAnswerError(f"connection lost ({type(error).__name__}: {error})") from None
+                raise _NoResponseError(f"connection lost ({type(error).__name__}: {error})") from None
         finally:
             connection.close()
         if response.getheader("Content-Type", "").startswith("text/plain") and response.status < 400:
             return {"text": payload.decode()}
-        return decoded(server, response.status, payload)
+        return decode_response(server, response.status, payload)
 
 
 def connection_to(server: Server, timeout_s: float) -> tuple[http.client.HTTPConnection, dict[str, str]]:
     """Return a connection that is not open yet, and what each request says over it."""
-    if isinstance(server, Elsewhere):
+    if isinstance(server, RemoteServer):
         return server.connection(timeout_s), server.headers
     return _UnixConnection(server, timeout_s), {}
 
@@ -184,11 +186,11 @@ def _unavailable(failures: Sequence[str], last: Unavailable | None, *, is_far: b
         "no server could answer",
         code=last.code if last else "no_server",
         evidence="; ".join(failures),
-        hint=last.hint if last else _NOBODY_FAR if is_far else "is the agent of a central host running?",
+        hint=last.hint if last else _REMOTE_UNREACHABLE_HINT if is_far else "is the agent of a central host running?",
     )
 
 
-def decoded(server: Server, status: int, payload: bytes) -> dict[str, Any]:
+def decode_response(server: Server, status: int, payload: bytes) -> dict[str, Any]:
     """Return a JSON answer, or raise the error that it describes."""
     try:
         data = json.loads(payload)

@@ -17,24 +17,30 @@ from typing import Any, Protocol
 from urllib.parse import parse_qs, urlsplit
 
 from ovenbird.client.client import Server, connection_to
-from ovenbird.client.elsewhere import CUT_OFF
+from ovenbird.client.elsewhere import CUT_OFF_HEADER
 from ovenbird.model.errors import OvenbirdError, Unavailable
 
 ADDRESS = "127.0.0.1"
-ANSWER_S = 15.0
+RESPONSE_TIMEOUT_S = 15.0
 """A stream says every 5 s that it is still there."""
-PASSED = {"": "/page", "v1/page": "/v1/page", "v1/events/stream": "/v1/events/stream"}
+FORWARDED_PATHS = {"": "/page", "v1/page": "/v1/page", "v1/events/stream": "/v1/events/stream"}
 """What may be asked, and where it is at the API."""
 DRILLS, DRILL = "drills", "drill"
 """What is answered here: the list of reports, and one of them."""
-_REPORT_RULES = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; sandbox"
+_REPORT_CSP = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; sandbox"
 """A report is a file, which anybody may have written: it runs nothing, and asks nobody."""
-_NAMES = (ADDRESS, "localhost")
-_KEPT = ("Content-Type", "Content-Security-Policy", "Cache-Control", "Referrer-Policy", "X-Content-Type-Options")
+_ALLOWED_HOSTS = (ADDRESS, "localhost")
+_FORWARDED_HEADERS = (
+    "Content-Type",
+    "Content-Security-Policy",
+    "Cache-Control",
+    "Referrer-Policy",
+    "X-Content-Type-Options",
+)
 _CHUNK = 65536
 
 
-Answer = tuple[http.client.HTTPConnection, http.client.HTTPResponse]
+UpstreamResponse = tuple[http.client.HTTPConnection, http.client.HTTPResponse]
 
 
 class Reports(Protocol):
@@ -47,7 +53,7 @@ class Reports(Protocol):
         """Return the page of one, if there is such a one."""
 
 
-class Doorway(ThreadingHTTPServer):
+class UiProxy(ThreadingHTTPServer):
     """Serves until it is shut down."""
 
     daemon_threads = True
@@ -57,31 +63,31 @@ class Doorway(ThreadingHTTPServer):
         self.servers = tuple(servers)
         self.reports = reports
         self.secret = secrets.token_urlsafe(16)
-        super().__init__((ADDRESS, port), _Passing)
+        super().__init__((ADDRESS, port), _ProxyHandler)
 
     @property
     def url(self) -> str:
         """The address for the browser."""
         return f"http://{ADDRESS}:{self.server_port}/{self.secret}/"
 
-    def ask(self, path: str, headers: dict[str, str]) -> Answer:
+    def forward(self, path: str, headers: dict[str, str]) -> UpstreamResponse:
         """Ask the first central host that knows how it is, and that one first from then on. Raises Unavailable.
 
         One that is cut off from the others answers only if no other can.
         """
         failures: list[str] = []
-        cut_off: Answer | None = None
+        cut_off: UpstreamResponse | None = None
         for server in self.servers:
-            connection, own = connection_to(server, ANSWER_S)
+            connection, own = connection_to(server, RESPONSE_TIMEOUT_S)
             try:
                 connection.request("GET", path, headers={**headers, **own})
                 response = connection.getresponse()
                 if response.status == 503:
                     failures.append(f"{server}: {_message(response.read())}")
-                elif response.getheader(CUT_OFF) and cut_off is None:
+                elif response.getheader(CUT_OFF_HEADER) and cut_off is None:
                     cut_off = connection, response
                     continue
-                elif not response.getheader(CUT_OFF):
+                elif not response.getheader(CUT_OFF_HEADER):
                     self.servers = (server, *(other for other in self.servers if other != server))
                     if cut_off is not None:
                         cut_off[0].close()
@@ -94,8 +100,8 @@ class Doorway(ThreadingHTTPServer):
         raise Unavailable("no central host could answer", code="no_server", evidence="; ".join(failures))
 
 
-class _Passing(BaseHTTPRequestHandler):
-    server: Doorway
+class _ProxyHandler(BaseHTTPRequestHandler):
+    server: UiProxy
     protocol_version = "HTTP/1.0"
     timeout = 30
     server_version, sys_version = "ovenbird", ""
@@ -109,8 +115,8 @@ class _Passing(BaseHTTPRequestHandler):
             return
         asked = urlsplit(self.path)
         name = asked.path.removeprefix("/").partition("/")[2]
-        if name in PASSED:
-            self._ask(f"{PASSED[name]}?{asked.query}" if asked.query else PASSED[name])
+        if name in FORWARDED_PATHS:
+            self._forward(f"{FORWARDED_PATHS[name]}?{asked.query}" if asked.query else FORWARDED_PATHS[name])
         elif name == DRILLS:
             self._send(json.dumps(self.server.reports.listed()).encode(), "application/json")
         elif page := self.server.reports.page(parse_qs(asked.query).get("run", [""])[0]):
@@ -120,21 +126,23 @@ class _Passing(BaseHTTPRequestHandler):
 
     def _send(self, body: bytes, kind: str) -> None:
         self.send_response(200)
-        for name, value in zip(_KEPT, (kind, _REPORT_RULES, "no-store", "no-referrer", "nosniff"), strict=True):
+        for name, value in zip(
+            _FORWARDED_HEADERS, (kind, _REPORT_CSP, "no-store", "no-referrer", "nosniff"), strict=True
+        ):
             self.send_header(name, value)
         with suppress(OSError):  # the browser has gone
             self.end_headers()
             self.wfile.write(body)
 
-    def _ask(self, path: str) -> None:
+    def _forward(self, path: str) -> None:
         last = self.headers.get("Last-Event-ID")
         try:
-            connection, response = self.server.ask(path, {"Last-Event-ID": last} if last else {})
+            connection, response = self.server.forward(path, {"Last-Event-ID": last} if last else {})
         except Unavailable as error:
             self.send_error(502, "No answer", f"{error.message}: {error.evidence}")
             return
         try:
-            self._pass(response)
+            self._relay(response)
         except (OSError, http.client.HTTPException):
             self.close_connection = True  # one of both has gone
         finally:
@@ -143,7 +151,7 @@ class _Passing(BaseHTTPRequestHandler):
     def _refusal(self) -> tuple[int, str, str] | None:
         """Return why a question is not passed on: status, reason, and what to do."""
         host, origin = self.headers.get("Host", ""), self.headers.get("Origin")
-        if host.rpartition(":")[0] not in _NAMES:
+        if host.rpartition(":")[0] not in _ALLOWED_HOSTS:
             # A stranger's name can be made to lead here; a browser still says whom it means.
             return 403, "Forbidden", f"this is {self.server.url.rsplit('/', 2)[0]}, not {host}"
         is_visit = self.headers.get("Sec-Fetch-Mode", "navigate") == "navigate"
@@ -152,16 +160,16 @@ class _Passing(BaseHTTPRequestHandler):
             return 403, "Forbidden", "only the page itself may ask this"
         first, _, rest = urlsplit(self.path).path.removeprefix("/").partition("/")
         if not secrets.compare_digest(first.encode(), self.server.secret.encode()) or rest not in (
-            *PASSED,
+            *FORWARDED_PATHS,
             DRILLS,
             DRILL,
         ):
             return 404, "Not Found", "open the whole address that `ovenbird page` has printed"
         return None
 
-    def _pass(self, response: http.client.HTTPResponse) -> None:
+    def _relay(self, response: http.client.HTTPResponse) -> None:
         self.send_response(response.status)
-        for name in _KEPT:
+        for name in _FORWARDED_HEADERS:
             if (value := response.getheader(name)) is not None:
                 self.send_header(name, value)
         self.end_headers()

@@ -9,27 +9,27 @@ import http.client
 import ssl
 from dataclasses import dataclass, field
 
-from ovenbird.model.cluster import DOOR_PORT
+from ovenbird.model.cluster import JOIN_PORT
 from ovenbird.model.errors import Unavailable
 
 CONNECT_TIMEOUT_S = 4.0
-MARK = "Ovenbird-Context"
+CONTEXT_HEADER = "Ovenbird-Context"
 """Header of answers to people: another one than last time says that `GET /v1/context` has changed."""
-CUT_OFF = "Ovenbird-Cut-Off"
+CUT_OFF_HEADER = "Ovenbird-Cut-Off"
 """Header of a page's answer from a central host that reaches no majority: another one may know more."""
-_ENDED, _NOT_YET, _OTHER_NAME, _OTHER_ADDRESS = 10, 9, 62, 64
+_EXPIRED, _NOT_YET_VALID, _HOSTNAME_MISMATCH, _ADDRESS_MISMATCH = 10, 9, 62, 64
 """Why OpenSSL does not believe a certificate (openssl-verification-options(1), X509_V_ERR_...)."""
 
 
 @dataclass(frozen=True, slots=True)
-class Elsewhere:
+class RemoteServer:
     """One central host."""
 
     address: str
     trusted: str = field(default="", repr=False, compare=False)
     """Certificates of the authorities that count; "" is nobody's: then no token is told."""
     token: str = field(default="", repr=False, compare=False)
-    again: str = field(default="", compare=False)
+    relogin_hint: str = field(default="", compare=False)
     """What to do when the cluster has got another authority."""
 
     def __str__(self) -> str:
@@ -52,32 +52,30 @@ class Elsewhere:
 
 
 class _Connection(http.client.HTTPSConnection):
-    def __init__(self, server: Elsewhere, timeout_s: float, context: ssl.SSLContext) -> None:
-        super().__init__(server.address, DOOR_PORT, timeout=min(CONNECT_TIMEOUT_S, timeout_s), context=context)
+    def __init__(self, server: RemoteServer, timeout_s: float, context: ssl.SSLContext) -> None:
+        super().__init__(server.address, JOIN_PORT, timeout=min(CONNECT_TIMEOUT_S, timeout_s), context=context)
         self._server = server
-        self._answer_timeout_s = timeout_s
+        self._response_timeout_s = timeout_s
 
     def connect(self) -> None:
         """Connect, and see that it is a host of the cluster."""
         try:
             super().connect()
         except ssl.SSLCertVerificationError as error:
-            raise _not_believed(self._server, error) from None
-        self.sock.settimeout(self._answer_timeout_s)
+            raise _verification_error(self._server, error) from None
+        self.sock.settimeout(self._response_timeout_s)
 
 
-def _not_believed(server: Elsewhere, error: ssl.SSLCertVerificationError) -> Unavailable:
+def _verification_error(server: RemoteServer, error: ssl.SSLCertVerificationError) -> Unavailable:
     """Return what it means, and what to do about it."""
     match error.verify_code:
-        case code if code == _ENDED:
+        case code if code == _EXPIRED:
             message, hint = "its certificate has ended", "`ovenbird cert list` there; or is this machine's clock wrong?"
-        case code if code == _NOT_YET:
+        case code if code == _NOT_YET_VALID:
             message, hint = "by this machine's clock, its certificate does not count yet", "set the clock"
-        case code if code in (_OTHER_NAME, _OTHER_ADDRESS):
-            message, hint = "its certificate is that of another host", server.again
+        case code if code in (_HOSTNAME_MISMATCH, _ADDRESS_MISMATCH):
+            message, hint = "its certificate is that of another host", server.relogin_hint
         case _:
             message = "its certificate is not of the authority that this context trusts"
-            hint = (
-                f"if the authority was replaced (`ovenbird cert rotate-ca`), {server.again}; if not, trust nobody there"
-            )
+            hint = f"if the authority was replaced (`ovenbird cert rotate-ca`), {server.relogin_hint}; if not, trust nobody there"
     return Unavailable(message, code="not_believed", subject=server.address, evidence=error.verify_message, hint=hint)

@@ -9,16 +9,16 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from ovenbird.client.client import Client, Server, connection_to, decoded
+from ovenbird.client.client import Client, Server, connection_to, decode_response
 from ovenbird.model.errors import OvenbirdError, Unavailable
 
 PATH = "/v1/events/stream"
-LATE_MS = 10_000
+MAX_DELAY_MS = 10_000
 """By so much an event may be older than one that was told before it: hosts' clocks differ, and some are told late."""
-SILENT_S = 15.0
+READ_TIMEOUT_S = 15.0
 """A server says every 5 s that it is still there."""
-AGAIN_S = 1.0
-REMEMBERED = 5000
+RETRY_S = 1.0
+MAX_KNOWN_IDS = 5000
 """Ids of events that were read: when a stream is taken up again, some come twice."""
 
 
@@ -29,7 +29,7 @@ def follow(
 
     `lost` is told when the connection is, once each time.
     """
-    last, known, told = "", deque(known, maxlen=REMEMBERED), False
+    last, known, told = "", deque(known, maxlen=MAX_KNOWN_IDS), False
     while True:
         for server in tuple(client.servers):
             try:
@@ -48,17 +48,17 @@ def follow(
             if not told:
                 lost(f"{server}: {why}; trying again")
                 told = True
-        time.sleep(AGAIN_S)
+        time.sleep(RETRY_S)
 
 
 def _read(server: Server, query: str) -> Iterator[dict[str, Any]]:
     """Yield the events of one stream, and {} for each sign that it lives. Raises OSError, or the server's own error."""
-    connection, headers = connection_to(server, SILENT_S)
+    connection, headers = connection_to(server, READ_TIMEOUT_S)
     try:
         connection.request("GET", f"{PATH}?{query}", headers=headers)
         response = connection.getresponse()
         if response.status != 200:
-            decoded(server, response.status, response.read())
+            decode_response(server, response.status, response.read())
             raise OvenbirdError(f"{server} answered HTTP {response.status}")
         while line := response.readline():
             if line.startswith(b"data: "):

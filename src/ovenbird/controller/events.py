@@ -50,7 +50,7 @@ ACCESS_CHANGED = "access.changed"
 TASK_FAILED = "task.failed"
 
 _LOG = logging.getLogger("ovenbird.controller")
-_LOUD = frozenset(
+_WARNINGS = frozenset(
     {
         LEADERSHIP_CLAIM_FAILED,
         LEADERSHIP_TAKEN,
@@ -94,7 +94,7 @@ class Events:
         self.counts[name] += 1
         for listener in self._listeners:
             listener(event)
-        level = logging.WARNING if name in _LOUD else logging.INFO
+        level = logging.WARNING if name in _WARNINGS else logging.INFO
         if _LOG.isEnabledFor(level):
             text = " ".join(f"{key}={value!r}" for key, value in fields.items())
             _LOG.log(level, "%s node=%s %s", name, self.node, text)

@@ -22,12 +22,12 @@ from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.facts import NO_FACTS, HostFacts
 from ovenbird.ovsdb import Row
 from ovenbird.plan.declared.reach import uplinks_needed
-from ovenbird.plan.workloads.running import GatewayPort, Running, Workload
+from ovenbird.plan.workloads.running import GatewayPort, Workload, WorkloadInventory
 from ovenbird.plan.workloads.running_on_host import Binding, Evidence, workloads_on
 
 Needs = Mapping[str, frozenset[str]]
-LOOK_S = 1.0
-MOST_CHANGED = 1000
+REFRESH_INTERVAL_S = 1.0
+MAX_CHANGED = 1000
 RELEASE_S = 15.0
 """A host that is up may take so long to release a port that was detached."""
 
@@ -58,7 +58,7 @@ class RunningView:
         self._detached_s: dict[tuple[str, str], float] = {}
         """(host, port) -> when it was detached. Until its binding is released, that is not a guest's."""
         self._hosts: dict[str, tuple[Evidence, tuple[Workload, ...]]] = {}
-        store.subscribe(self._note)
+        store.subscribe(self._on_store)
 
     async def __aenter__(self) -> Self:
         for replica in (self._bound, self._routers):
@@ -73,9 +73,9 @@ class RunningView:
         while True:
             self._follow_routers()
             self._follow_attachments()
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(REFRESH_INTERVAL_S)
 
-    def now(self) -> Running:
+    def now(self) -> WorkloadInventory:
         """Return the inventory as the copies have it."""
         self._follow_routers()
         self._follow_bindings()
@@ -86,7 +86,7 @@ class RunningView:
         facts = {name: node.facts for name, node in nodes.items()}
         self._follow_hosts(chassis, facts, down, needs)
         since_s, is_readable = self._unclaimed_since_s, self._is_readable
-        return Running(
+        return WorkloadInventory(
             by_host={name: there for name, (_, there) in self._hosts.items() if there},
             gateway_ports=tuple(
                 each if each.host else replace(each, unclaimed_s=now_s - since_s.get(each.port, now_s))
@@ -143,11 +143,11 @@ class RunningView:
                 bindings = {row["logical_port"]: sb_ports.binding_of(row, chassis, self._physnets) for row in rows}
                 self._bindings[name] = rows, bindings
 
-    def _note(self, change: StateChange) -> None:
+    def _on_store(self, change: StateChange) -> None:
         self._is_outdated |= bool(change.objects)
         if self._changed is not None:
             self._changed.update(key.name for key in change.objects if key.kind == "Port")
-            self._changed = self._changed if len(self._changed) <= MOST_CHANGED else None
+            self._changed = self._changed if len(self._changed) <= MAX_CHANGED else None
 
     def _follow_declared(self) -> Needs:
         """Forget the hosts that changed declarations concern; return which uplinks ports need."""

@@ -13,32 +13,32 @@ from collections.abc import Callable, Mapping, Sequence
 from types import TracebackType
 from typing import Self
 
-from ovenbird.controller.declared.acting import problems_in, report_of, told_by_acting
+from ovenbird.controller.declared.acting import problems_in, read_active_report, report_of
 from ovenbird.controller.declared.nb_watch import NbWatch
-from ovenbird.controller.declared.problems import Trouble
+from ovenbird.controller.declared.problems import ObjectProblem
 from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.declared.unpacking import Unpacking
-from ovenbird.controller.election.heartbeat import PulseWatch, beat_for_ever
+from ovenbird.controller.election.heartbeat import PulseWatch, send_heartbeats
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import Events
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.controller.gateways.estimates import GatewayEstimates
-from ovenbird.controller.gateways.fitness import GatewayFitness
+from ovenbird.controller.gateways.fitness import GatewayHealth
 from ovenbird.controller.gateways.history import GatewayHistory
-from ovenbird.controller.gateways.neighbors import Neighbors
+from ovenbird.controller.gateways.neighbors import MacBindingUpdater
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.dead_targets import DeadTargets
-from ovenbird.controller.reconcile.left_hosts import LeftHosts
+from ovenbird.controller.reconcile.left_hosts import RemovedHostCleanup
 from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.reconcile import AUDIT_EVERY_S, Reconciler
 from ovenbird.controller.reconcile.state_events import StateEvents
 from ovenbird.controller.reconcile.upgrade import Upgrade
-from ovenbird.controller.reconcile.used_invitations import delete_used_invitations
+from ovenbird.controller.reconcile.used_invitations import delete_used_join_tokens
 from ovenbird.controller.running import RunningView
 from ovenbird.controller.supervisor import keep_running
 from ovenbird.model.cluster import Cluster, Database
-from ovenbird.model.facts import ActingReport
+from ovenbird.model.facts import ActiveControllerReport
 from ovenbird.model.objects import Key
 from ovenbird.plan.election.election import Timers
 
@@ -71,11 +71,11 @@ class ControllerService:
         whom = (self.store, self.nb, self.pulses, self.events)
         self.leadership = Leadership(node, *whom, timers=timers, is_in_place=is_in_place)
         self.realisation = Realisation(cluster, self.store, self.nb, self.sb)
-        self.fitness = GatewayFitness(cluster, self.events)
+        self.fitness = GatewayHealth(cluster, self.events)
         self.gateways = GatewayView(
-            cluster, self.store, self.sb, self.realisation.heartbeat_age_s, unfit=lambda: self.fitness.unfit
+            cluster, self.store, self.sb, self.realisation.heartbeat_age_s, unfit=lambda: self.fitness.unhealthy
         )
-        self.running = RunningView(cluster, self.store, self.nb, self.sb, away=self.gateways.away)
+        self.running = RunningView(cluster, self.store, self.nb, self.sb, away=self.gateways.unreachable)
         self.reconciler = Reconciler(
             self.store,
             self.nb,
@@ -90,7 +90,7 @@ class ControllerService:
         self.gateway_history = GatewayHistory(
             self.store, self.leadership, self.gateways, self.reconciler, self.gateway_estimates, self.events
         )
-        self.neighbors = Neighbors(self.sb.client, self.leadership, self.gateways, self.events)
+        self.neighbors = MacBindingUpdater(self.sb.client, self.leadership, self.gateways, self.events)
         self.dead_targets = DeadTargets(
             self.sb,
             self.events,
@@ -99,7 +99,7 @@ class ControllerService:
             bound=self.running.bound,
             is_declared=lambda port: port in self.store.inventory.of_kind("Port"),
         )
-        self.left_hosts = LeftHosts(
+        self.left_hosts = RemovedHostCleanup(
             self.store,
             self.sb,
             self.events,
@@ -125,9 +125,9 @@ class ControllerService:
             silent_s=self.realisation.heartbeat_age_s,
         )
         self.unpacking = Unpacking(self.store, self.leadership, self.events)
-        self.store.subscribe(lambda _: self.unpacking.look())
-        self.sb.subscribe(self.gateway_history.look)
-        self.sb.subscribe(self.reconciler.look_at_gateways)
+        self.store.subscribe(lambda _: self.unpacking.wake())
+        self.sb.subscribe(self.gateway_history.observe)
+        self.sb.subscribe(self.reconciler.recheck_gateways)
         self.store.subscribe(lambda _: self.leadership.wake())
         self.nb.subscribe(lambda _: self.leadership.wake())
         self.pulses.subscribe(self.leadership.wake)
@@ -135,26 +135,26 @@ class ControllerService:
         self._tasks: list[asyncio.Task[None]] = []
 
     @property
-    def problems(self) -> Mapping[Key, tuple[Trouble, ...]]:
+    def problems(self) -> Mapping[Key, tuple[ObjectProblem, ...]]:
         """What cannot be realised, by object; of many, only the acting controller knows all."""
-        return self.reconciler.problems if self.leadership.is_leader else problems_in(self.told())
+        return self.reconciler.problems if self.leadership.is_leader else problems_in(self.active_report())
 
-    def told(self) -> ActingReport | None:
+    def active_report(self) -> ActiveControllerReport | None:
         """Return what the acting controller alone finds out; None if nobody tells it."""
         epoch = self.leadership.epoch
         if epoch is None:
-            return told_by_acting(self.store.state, time.time())
-        unfit = {where: verdict.why for where, verdict in self.fitness.verdicts.items()}
+            return read_active_report(self.store.state, time.time())
+        unfit = {where: verdict.why for where, verdict in self.fitness.statuses.items()}
         return report_of(epoch, self.reconciler.problems, unfit)
 
     def lacking(self) -> dict[str, dict[str, str]]:
         """Return, by leg and gateway, what speaks against gateways that it has."""
-        told = None if self.leadership.is_leader else self.told()
-        return self.fitness.lacking(self.store.state, told.unfit if told else {})
+        told = None if self.leadership.is_leader else self.active_report()
+        return self.fitness.failed_checks(self.store.state, told.unfit if told else {})
 
     async def _beat(self) -> None:
         leadership = self.leadership
-        await beat_for_ever(self.store.client, self.pulses, leadership.timers.pulse, lambda: leadership.epoch)
+        await send_heartbeats(self.store.client, self.pulses, leadership.timers.pulse, lambda: leadership.epoch)
 
     async def __aenter__(self) -> Self:
         async with contextlib.AsyncExitStack() as parts:
@@ -171,7 +171,7 @@ class ControllerService:
             "neighbors": self.neighbors.run,
             "dead-targets": self.dead_targets.run,
             "left-hosts": self.left_hosts.run,
-            "used-invitations": lambda: delete_used_invitations(self.store, lambda: self.leadership.is_leader),
+            "used-invitations": lambda: delete_used_join_tokens(self.store, lambda: self.leadership.is_leader),
             "running": self.running.run,
             "upgrade": self.upgrade.run,
             "state-events": self.state_events.run,

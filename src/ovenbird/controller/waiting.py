@@ -9,17 +9,17 @@ import asyncio
 import contextlib
 from collections.abc import Callable
 
-LOOK_AGAIN_S = 0.05
+POLL_S = 0.05
 """Writers wait so for the new leader of the Ovenbird database."""
 
 
-class Changing:
+class ChangeNotifier:
     """Something that changes: `tell` wakes all who wait."""
 
     def __init__(self) -> None:
         self._next = asyncio.Event()
 
-    def tell(self) -> None:
+    def notify(self) -> None:
         """Let everybody who waits look again."""
         told, self._next = self._next, asyncio.Event()
         told.set()
@@ -33,5 +33,5 @@ class Changing:
         async with asyncio.timeout(max(0.0, timeout_s)):
             while not condition():
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_AGAIN_S):
+                    async with asyncio.timeout(POLL_S):
                         await self._next.wait()

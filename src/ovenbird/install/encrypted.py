@@ -14,36 +14,38 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.preflight import preflight_error
 from ovenbird.pki.authority import new_key, request
 from ovenbird.pki.key_files import write_public, write_secret
-from ovenbird.pki.knock import Door, clock_problem
-from ovenbird.pki.renewal import first_keys, take
+from ovenbird.pki.knock import JoinClient, clock_problem
+from ovenbird.pki.renewal import create_first_keys, install_certificate
 from ovenbird.pki.token import Token
-from ovenbird.plan.operations.encryption import Offer, is_same
+from ovenbird.plan.operations.encryption import TlsMigration, is_same_config
 from ovenbird.process.own_secrets import restrict_old_files
 
 
-def goes_by_file(layout: Layout) -> bool:
+def uses_cluster_file(layout: Layout) -> bool:
     """Whether this host's cluster is described by the file that people keep.
 
     One that comes back after the cluster was encrypted does not count: hosts would speak plain TCP by it.
     """
-    return layout.cluster_file.exists() and not (layout.former_cluster_file.exists() and layout.known_cluster.exists())
+    return layout.cluster_file.exists() and not (
+        layout.former_cluster_file.exists() and layout.cached_cluster_file.exists()
+    )
 
 
 def begin(cluster: Cluster, host: Host, layout: Layout) -> None:
     """Make the cluster's authority, and this host the first that has keys."""
-    first_keys(cluster.name, host, layout.keys)
+    create_first_keys(cluster.name, host, layout.keys)
     plain = tuple(each.name for each in cluster.centrals)
-    _change_over(replace(cluster, tls=str(layout.keys), unencrypted=plain), host, layout)
+    _switch_over(replace(cluster, tls=str(layout.keys), unencrypted=plain), host, layout)
 
 
-def follow(cluster: Cluster, host: Host, layout: Layout, offer: Offer) -> None:
+def follow(cluster: Cluster, host: Host, layout: Layout, offer: TlsMigration) -> None:
     """Get this host's keys from the host that offers them. Raises an OvenbirdError that says why not."""
-    if not goes_by_file(layout):
+    if not uses_cluster_file(layout):
         raise Refused(f"its agent does not go by {layout.cluster_file}", code="another_file", subject=host.name)
-    door = Door(
+    door = JoinClient(
         Token(cluster=cluster.name, host=host.name, doors=(offer.address,), authority=offer.authority, secret="")
     )
-    if problem := clock_problem(float(door.greet()["time_s"])):
+    if problem := clock_problem(float(door.verify_cluster()["time_s"])):
         raise preflight_error([problem])
     key_file = layout.keys / KEY_FILES[2]
     if not key_file.exists():  # who has asked once must show the same key again
@@ -51,19 +53,19 @@ def follow(cluster: Cluster, host: Host, layout: Layout, offer: Offer) -> None:
     key = key_file.read_text("ascii")
     answer = door.certificate(request(key, host.name))
     described = parse_cluster(answer["description"]).cluster
-    if not is_same(described, cluster):
+    if not is_same_config(described, cluster):
         raise Refused(
             f"{layout.cluster_file} says something else than that of {offer.at}",
             code="files_differ",
             subject=host.name,
             hint=f"copy {layout.former_cluster_file} of {offer.at} to there, and restart its agent",
         )
-    take(answer, key, host.name, layout.keys)
-    _change_over(described, host, layout)
+    install_certificate(answer, key, host.name, layout.keys)
+    _switch_over(described, host, layout)
 
 
-def _change_over(cluster: Cluster, host: Host, layout: Layout) -> None:
+def _switch_over(cluster: Cluster, host: Host, layout: Layout) -> None:
     write_public(layout.node_file, f"{host.name}\n")
-    write_secret(layout.known_cluster, render_cluster(cluster))
+    write_secret(layout.cached_cluster_file, render_cluster(cluster))
     layout.cluster_file.rename(layout.former_cluster_file)
     restrict_old_files(layout)

@@ -11,44 +11,44 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.install.encrypted import goes_by_file
-from ovenbird.install.this_host import ThisHost, obstacles
+from ovenbird.install.encrypted import uses_cluster_file
+from ovenbird.install.this_host import ThisHost, host_problems
 from ovenbird.model.cluster import KEY_FILES, Access, Cluster, Host, Role
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.preflight import preflight_error
-from ovenbird.pki.authority import Authority, new_key, request
+from ovenbird.pki.authority import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import (
-    AUTHORITY_KEY,
-    delete_authority_key,
+    CA_KEY,
+    delete_ca_key,
     write_host,
     write_public,
     write_secret,
 )
-from ovenbird.pki.knock import Door, clock_problem
-from ovenbird.pki.renewal import first_keys
+from ovenbird.pki.knock import JoinClient, clock_problem
+from ovenbird.pki.renewal import create_first_keys
 
 _HEADERS_BYTES = 28
 """Of an IPv4 packet that ping(8) sends."""
 _PING_S = 10
 
 
-def known(layout: Layout) -> Cluster | None:
+def known_cluster(layout: Layout) -> Cluster | None:
     """Return the cluster that this host belongs to by `init` or `join`. Raises Refused if a file describes it."""
-    if goes_by_file(layout):
+    if uses_cluster_file(layout):
         raise Refused(
             f"this host belongs to a cluster that {layout.cluster_file} describes",
             code="described_by_file",
             hint="hosts of such a cluster are written into that file, on every host",
         )
-    if not layout.known_cluster.exists():
+    if not layout.cached_cluster_file.exists():
         return None
     try:
-        text = layout.known_cluster.read_text("utf-8")
+        text = layout.cached_cluster_file.read_text("utf-8")
     except PermissionError:
-        raise UserError(f"only root may read {layout.known_cluster}", hint="run the command with sudo") from None
-    return parse_cluster(text, str(layout.known_cluster)).cluster
+        raise UserError(f"only root may read {layout.cached_cluster_file}", hint="run the command with sudo") from None
+    return parse_cluster(text, str(layout.cached_cluster_file)).cluster
 
 
 def first_cluster(
@@ -63,7 +63,7 @@ def first_cluster(
 
     `backups`: settings of active-backup databases.
     """
-    if problems := list(obstacles(host, layout, coming)):
+    if problems := list(host_problems(host, layout, coming)):
         raise preflight_error(problems)
     own = Host(name=host.name, address=host.address, roles=frozenset(roles), uplinks=host.uplinks)
     cluster = Cluster(name=name, hosts=(own,), underlay_mtu=min(host.mtu, 9216), tls=str(layout.keys), **backups or {})
@@ -73,27 +73,30 @@ def first_cluster(
         raise preflight_error([replace(problem, file="", line=0) for problem in error.problems]) from None
 
 
-def begin(cluster: Cluster, layout: Layout, authority: Authority | None = None) -> None:
+def create_cluster(cluster: Cluster, layout: Layout, authority: CertificateAuthority | None = None) -> None:
     """Make this host the first of its cluster; without an authority of the site it gets one of its own."""
     (own,) = cluster.hosts
-    first_keys(cluster.name, own, layout.keys, authority)
+    create_first_keys(cluster.name, own, layout.keys, authority)
     write_public(layout.node_file, f"{own.name}\n")
-    write_public(layout.permission, "")
-    if not cluster.has_backups:
+    write_public(layout.bootstrap_flag, "")
+    if not cluster.is_active_backup:
         write_public(layout.access_file, f"{Access.BY_ROLE.value}\n")
-    write_secret(layout.known_cluster, render_cluster(cluster))
+    write_secret(layout.cached_cluster_file, render_cluster(cluster))
 
 
-def check_way(door: Door, host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> None:
+def check_joinable(door: JoinClient, host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> None:
     """Raise UserError with all that would keep this host from joining; nothing is changed, here or there."""
-    told = door.greet()
-    problems = [*obstacles(host, layout, coming), *_far(door, host, float(told["time_s"]), int(told["underlay_mtu"]))]
+    told = door.verify_cluster()
+    problems = [
+        *host_problems(host, layout, coming),
+        *_network_problems(door, host, float(told["time_s"]), int(told["underlay_mtu"])),
+    ]
     if problems:
         raise preflight_error(problems)
 
 
-def enter(
-    door: Door,
+def join_cluster(
+    door: JoinClient,
     host: ThisHost,
     roles: Sequence[Role],
     layout: Layout,
@@ -115,20 +118,20 @@ def enter(
             layout.keys.rmdir()
         raise
     if answer["authority_key"]:
-        write_secret(layout.keys / AUTHORITY_KEY, answer["authority_key"])
+        write_secret(layout.keys / CA_KEY, answer["authority_key"])
     else:
-        delete_authority_key(layout.keys)  # from an earlier life as a central host
+        delete_ca_key(layout.keys)  # from an earlier life as a central host
     if keep is not None and answer.get("corosync"):
         keep(answer["corosync"])
     write_host(layout.keys, key=key, certificate=answer["certificate"], trusted=answer["trusted"])
     write_public(layout.node_file, f"{host.name}\n")
     cluster = parse_cluster(answer["description"]).cluster
     write_public(layout.access_file, f"{answer.get('access', Access.SHARED.value)}\n")
-    write_secret(layout.known_cluster, answer["description"])
+    write_secret(layout.cached_cluster_file, answer["description"])
     return cluster
 
 
-def _far(door: Door, host: ThisHost, time_s: float, mtu: int) -> Iterator[Problem]:
+def _network_problems(door: JoinClient, host: ThisHost, time_s: float, mtu: int) -> Iterator[Problem]:
     """Yield what is wrong between this host and the cluster."""
     if problem := clock_problem(time_s):
         yield problem

@@ -24,17 +24,17 @@ from ovenbird.plan.firewall.ruleset import Ruleset
 def check_host(host: Host, cluster: Cluster, *, is_new: bool) -> list[Finding]:
     """Return what the firewall would break of a host. `cluster` has the other hosts, as far as they are known."""
     others = [other for other in cluster.hosts if other.name != host.name]
-    members = {other.address: groups_of(other.roles, is_active_backup=cluster.has_backups) for other in others}
+    members = {other.address: groups_of(other.roles, is_active_backup=cluster.is_active_backup) for other in others}
     peers = {group: [address for address, groups in members.items() if group in groups] for group in Group}
     peers[Group.WITNESS] = [cluster.witness] if cluster.witness else []
-    own = _attachment(host.address, groups_of(host.roles, is_active_backup=cluster.has_backups), peers)
+    own = _attachment(host.address, groups_of(host.roles, is_active_backup=cluster.is_active_backup), peers)
     if own is None:
         return []
     if is_new:
         own = replace(
             own, moves=tuple(_moves(host, own.interface, cluster.datapath)), listening=frozenset(_listening())
         )
-    if cluster.has_backups and not cluster.load_balancer:
+    if cluster.is_active_backup and not cluster.load_balancer:
         own = replace(own, virtual_ip=next(_ipv4([cluster.address]), None))
     return _check([own, *_bgp_links(host)])
 

@@ -13,7 +13,7 @@ from ovenbird.model.facts import CONNECTED, MEMBER, HostFacts, State, read_facts
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.host.evidence import MOVE
-from ovenbird.process.given_up import all_given_up
+from ovenbird.process.given_up import all_abandoned_moves
 from ovenbird.process.keys import tls_of
 
 UNIT = "ovenbird.service"
@@ -30,7 +30,7 @@ def start(*, anew: bool) -> bool:
     """
     if not _SYSTEMD.exists():
         return False
-    for each in all_given_up(Layout()):  # whoever repeats the command wants another attempt
+    for each in all_abandoned_moves(Layout()):  # whoever repeats the command wants another attempt
         each.file.unlink(missing_ok=True)
     subprocess.run(["systemctl", "enable", "--quiet", UNIT], check=True, timeout=_START_S)
     subprocess.run(["systemctl", "restart" if anew else "start", UNIT], check=True, timeout=_START_S)
@@ -53,7 +53,7 @@ async def await_up(cluster: Cluster, host: Host, *, timeout_s: float) -> None:
             try:
                 await client.wait_connected(timeout_s=_CONNECT_S)
                 rows = (await client.transact(txn, timeout_s=5)).rows(0)
-                why = lacking(host, read_facts(rows[0]["facts"])) if rows else "its agent has not reported"
+                why = not_ready_reason(host, read_facts(rows[0]["facts"])) if rows else "its agent has not reported"
                 if not why:
                     _raise_if_given_up(host)
                     return
@@ -65,13 +65,13 @@ async def await_up(cluster: Cluster, host: Host, *, timeout_s: float) -> None:
 
 
 def _raise_if_given_up(host: Host) -> None:
-    if problems := [Problem(message=each.message, hint=each.hint) for each in all_given_up(Layout())]:
+    if problems := [Problem(message=each.message, hint=each.hint) for each in all_abandoned_moves(Layout())]:
         message = f"{host.name} is in the cluster, but Open vSwitch could not take over its network interface"
         hint = "the host has its earlier network configuration; see `ovenbird docs host-network`"
         raise Down(message, code="move_given_up", subject=host.name, hint=hint, problems=problems)
 
 
-def lacking(host: Host, facts: HostFacts) -> str:
+def not_ready_reason(host: Host, facts: HostFacts) -> str:
     """Return what does not work yet by a host's own facts, or ""."""
     serving = [name for name, one in facts.databases.items() if one.status == MEMBER]
     if host.is_central and len(serving) < len(Database):

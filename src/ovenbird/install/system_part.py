@@ -28,8 +28,8 @@ from ovenbird.process.unit import unit_of
 PACKAGED = Path(__file__).parents[1] / "packaging"
 CHECKOUT = Path(__file__).parents[3] / "packaging"
 """Where the Debian package's files are written; the wheel has a copy."""
-OF_PACKAGE = Path("/usr/lib/ovenbird")
-OWN = Path("/usr/local/lib/ovenbird")
+PACKAGE_HOME = Path("/usr/lib/ovenbird")
+WHEEL_HOME = Path("/usr/local/lib/ovenbird")
 """Has what units call, as `OF_PACKAGE` has it of the Debian package."""
 UNITS = Path("/etc/systemd/system")
 NEEDRESTART = Path("/etc/needrestart/conf.d/ovenbird.conf")
@@ -45,7 +45,7 @@ _EVIDENCE_LINES = 5
 
 
 @dataclass(frozen=True, slots=True)
-class Lack:
+class MissingSetup:
     """What the system lacks; false when it lacks nothing."""
 
     packages: tuple[str, ...] = ()
@@ -67,29 +67,29 @@ class Lack:
             "keep the distribution's units from what Ovenbird runs:": left_alone,
             f"write to {UNITS}:": [path.name for path in self.files if path.parent == UNITS],
             "write": [str(path) for path in self.files if path in (NEEDRESTART, LOGROTATE, OCF_AGENT)],
-            f"write to {OWN}/bin:": [path.name for path in self.files if path.is_relative_to(OWN)],
+            f"write to {WHEEL_HOME}/bin:": [path.name for path in self.files if path.is_relative_to(WHEEL_HOME)],
             "start Open vSwitch with": [path.parent.stem for path in drop_ins if path.name == START_SWITCH],
             "start at boot:": self.units,
         }
         return [f"{what} {', '.join(names)}" for what, names in told.items() if names]
 
 
-def lacking() -> Lack:
+def missing_setup() -> MissingSetup:
     """Return what this host lacks. Raises UserError where it cannot be brought."""
-    if not _SYSTEMD.exists() or _kept_by_others():
-        return Lack()
+    if not _SYSTEMD.exists() or _is_externally_managed():
+        return MissingSetup()
     wanted = files(sys.executable)
-    lack = Lack(
+    lack = MissingSetup(
         packages=tuple(missing(dependencies())) if installs_packages() else (),
         files={path: text for path, text in wanted.items() if _text(path) != text},
         units=tuple(unit for unit in started_at_boot(wanted) if not any(UNITS.glob(f"*.wants/{unit}"))),
     )
-    if lack and (problems := [*programs.problems_with([programs.SYSTEMD]), *misfits(Path(sys.prefix))]):
+    if lack and (problems := [*programs.problems_with([programs.SYSTEMD]), *location_problems(Path(sys.prefix))]):
         raise preflight_error(problems)
     return lack
 
 
-def bring(lack: Lack) -> None:
+def apply_setup(lack: MissingSetup) -> None:
     """Do it. Whoever interrupts this may begin anew."""
     _must_be_root()
     _script("preinst", "install")  # before apt: from then on Debian's new daemons do not start
@@ -101,9 +101,9 @@ def bring(lack: Lack) -> None:
         _run("systemctl", "enable", "--quiet", "--now", *lack.units)
 
 
-def take_away(*, purge: bool, force: bool = False) -> None:
+def remove_setup(*, purge: bool, force: bool = False) -> None:
     """Do what `apt remove` does, or `apt purge`. The daemons go on, and so do packets."""
-    if _kept_by_others():
+    if _is_externally_managed():
         raise Refused(
             f"this host has the Debian package, or a unit {AGENT} that somebody wrote; nothing was changed",
             code="not_ours",
@@ -124,7 +124,7 @@ def take_away(*, purge: bool, force: bool = False) -> None:
     _script("postrm", "remove")
     if purge:
         _script("postrm", "purge", force=force)
-    shutil.rmtree(OWN, ignore_errors=True)
+    shutil.rmtree(WHEEL_HOME, ignore_errors=True)
 
 
 def _require_no_workloads() -> None:
@@ -137,12 +137,12 @@ def _require_no_workloads() -> None:
         )
 
 
-def files(python: str, home: Path = OWN, units: Path = UNITS) -> dict[Path, str]:
+def files(python: str, home: Path = WHEEL_HOME, units: Path = UNITS) -> dict[Path, str]:
     """Return all files of the system's part with their texts. The Debian package is built from these, too."""
     source = _source()
     found = {home / "bin" / path.name: path for path in sorted(source.iterdir()) if path.is_file() and not path.suffix}
     found |= {units / path.name: path for path in sorted(source.glob("*.service"))}
-    texts = {path: _placed(origin.read_text("utf-8"), python, home) for path, origin in found.items()}
+    texts = {path: _relocated(origin.read_text("utf-8"), python, home) for path, origin in found.items()}
     template = (source / "daemon.unit").read_text("utf-8")
     for line in (source / "daemon.units").read_text("utf-8").splitlines():
         daemon, description = line.split(maxsplit=1)
@@ -176,7 +176,7 @@ def dependencies() -> list[str]:
     return [one.split()[0] for one in found[1].split(",")]
 
 
-def misfits(installation: Path) -> Iterator[Problem]:
+def location_problems(installation: Path) -> Iterator[Problem]:
     """Yield why the agent cannot run as a service from this directory."""
     owner = installation.stat().st_uid
     if owner != 0:
@@ -208,14 +208,14 @@ def _source() -> Path:
     return PACKAGED if PACKAGED.is_dir() else CHECKOUT
 
 
-def _placed(text: str, python: str, home: Path = OWN) -> str:
-    return text.replace(f"{OF_PACKAGE}/bin/python3", python).replace(str(OF_PACKAGE), str(home))
+def _relocated(text: str, python: str, home: Path = WHEEL_HOME) -> str:
+    return text.replace(f"{PACKAGE_HOME}/bin/python3", python).replace(str(PACKAGE_HOME), str(home))
 
 
-def _kept_by_others() -> bool:
+def _is_externally_managed() -> bool:
     """Whether the agent is a service already: of the Debian package, or by a unit that somebody wrote."""
     unit = _text(UNITS / AGENT)
-    return (OF_PACKAGE / "bin" / "ovenbird").exists() or bool(unit and str(OWN) not in unit)
+    return (PACKAGE_HOME / "bin" / "ovenbird").exists() or bool(unit and str(WHEEL_HOME) not in unit)
 
 
 def _text(path: Path) -> str:
@@ -270,7 +270,7 @@ def _apt(*words: str) -> subprocess.CompletedProcess[str]:
 
 def _script(name: str, *words: str, force: bool = False) -> None:
     """Run one of the Debian package's scripts."""
-    text = _placed((_source() / "debian" / name).read_text("utf-8"), sys.executable)
+    text = _relocated((_source() / "debian" / name).read_text("utf-8"), sys.executable)
     # Debian's wrappers of systemctl may not exist, and their records are of the package's units only.
     text = text.replace("deb-systemd-invoke", "systemctl").replace("deb-systemd-helper", "true")
     text = f"export OVENBIRD_FORCE=1\n{text}" if force else text

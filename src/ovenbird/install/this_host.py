@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ovenbird.install import programs
-from ovenbird.model.cluster import DOOR_PORT, Database
+from ovenbird.model.cluster import JOIN_PORT, Database
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.explain import did_you_mean, name_hint
 from ovenbird.model.layout import Layout
@@ -48,7 +48,7 @@ class ThisHost:
     uplinks: Mapping[str, str]
 
 
-def look(
+def detect_host(
     name: str, address: str, uplinks: Mapping[str, str], option: str = "--address"
 ) -> tuple[ThisHost | None, list[Problem]]:
     """Return this host with what was not given found out, and everything that is wrong; None when it is too much."""
@@ -56,7 +56,7 @@ def look(
     own = name or socket.gethostname().partition(".")[0]
     if not _HOST_NAME.fullmatch(own):
         problems.append(Problem(message=f"{own!r} cannot be a host's name here", hint=f"--name: {name_hint(own)}"))
-    links = {link["ifname"]: link for link in _asked("ip", "-json", "address", "show")}
+    links = {link["ifname"]: link for link in _json_output("ip", "-json", "address", "show")}
     found = address or _address(links, option, problems)
     interface = next((link for link, told in links.items() if found in _addresses(told)), "")
     if found and not interface:
@@ -76,31 +76,31 @@ def look(
     return ThisHost(name=own, address=found, interface=interface, mtu=mtu, uplinks=dict(uplinks)), []
 
 
-def obstacles(host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> Iterator[Problem]:
+def host_problems(host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> Iterator[Problem]:
     """Yield what keeps a host that is in no cluster yet from becoming part of one; `coming` packages may be missing."""
     if os.geteuid() != 0:
         yield Problem(message="only root may do this", hint="sudo")
     yield from programs.problems_with([program for program in programs.HOST if program.package not in coming])
     if not programs.absent(["openvswitch-switch"]):  # its tools read databases
-        yield from _foreign(layout)
+        yield from _foreign_databases(layout)
         yield from _uplinks_in_use(host.uplinks, layout)
-    ports = sorted({DOOR_PORT, *(port for database in Database for port in database.ports)})
+    ports = sorted({JOIN_PORT, *(port for database in Database for port in database.ports)})
     taken = [port for port in ports if _is_taken(host.address, port)]
     if taken:
         message = f"somebody listens on {host.address} at port {', '.join(map(str, taken))}"
         yield Problem(message=message, hint="`ss -ltnp` names the program; end it, or move it to another port")
 
 
-def _foreign(layout: Layout) -> Iterator[Problem]:
+def _foreign_databases(layout: Layout) -> Iterator[Problem]:
     """Yield databases of another OVN: they are never used, nor overwritten."""
     for database in Database:
         file = layout.database_file(database)
         if not file.exists():
             continue
         hint = f"move {file} away if it is not needed"
-        if _runs("ovsdb-tool", "db-is-clustered", str(file)):
+        if _succeeds("ovsdb-tool", "db-is-clustered", str(file)):
             yield Problem(message=f"this host has a member of another cluster in {file}", hint=hint)
-        elif database is Database.NB and _asked("ovsdb-tool", "query", str(file), _ROWS) != _NO_ROWS:
+        elif database is Database.NB and _json_output("ovsdb-tool", "query", str(file), _ROWS) != _NO_ROWS:
             hint = f"move {file} away; `ovenbird import` takes them over from there, once there is a cluster"
             yield Problem(message=f"this host has networks of another OVN in {file}", hint=hint)
 
@@ -109,8 +109,10 @@ def _uplinks_in_use(uplinks: Mapping[str, str], layout: Layout) -> Iterator[Prob
     """Yield uplinks that are part of an OVS bridge of the operator's: an interface cannot be in two bridges."""
     vsctl = ("ovs-vsctl", "--timeout=5", f"--db={layout.ovs_socket}")
     for physnet, link in uplinks.items():
-        bridge = link if _runs(*vsctl, "br-exists", link) else programs.output_of(*vsctl, "iface-to-br", link).strip()
-        is_ours = _runs(*vsctl, "get", "Port", link, f"external_ids:{MARK}")
+        bridge = (
+            link if _succeeds(*vsctl, "br-exists", link) else programs.output_of(*vsctl, "iface-to-br", link).strip()
+        )
+        is_ours = _succeeds(*vsctl, "get", "Port", link, f"external_ids:{MARK}")
         if bridge not in ("", provider_bridge(physnet)) and not is_ours:
             message = f"{link} is part of the OVS bridge {bridge}, so it cannot be the uplink of {physnet}"
             hint = f"give another interface, or a veth pair to {bridge}: `ovenbird docs install#a-host-with-a-bridge`"
@@ -119,7 +121,7 @@ def _uplinks_in_use(uplinks: Mapping[str, str], layout: Layout) -> Iterator[Prob
 
 def _address(links: Mapping[str, Mapping[str, Any]], option: str, problems: list[Problem]) -> str:
     """Return the address by which others reach this host: of the interface of the default route, or the only one."""
-    default = [route["dev"] for route in _asked("ip", "-json", "route", "show", "default")]
+    default = [route["dev"] for route in _json_output("ip", "-json", "route", "show", "default")]
     found = [one for name in default[:1] for one in _addresses(links.get(name, {}))]
     found = found or [one for told in links.values() for one in _addresses(told)]
     if len(found) == 1:
@@ -146,12 +148,12 @@ def _is_taken(address: str, port: int) -> bool:
     return False
 
 
-def _runs(*words: str) -> bool:
+def _succeeds(*words: str) -> bool:
     done = subprocess.run(words, capture_output=True, timeout=_COMMAND_S, check=False, env=programs.environment())
     return done.returncode == 0
 
 
-def _asked(*words: str) -> Any:
+def _json_output(*words: str) -> Any:
     """Return what a command prints as JSON."""
     try:
         done = subprocess.run(words, capture_output=True, timeout=_COMMAND_S, check=True, env=programs.environment())

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from ovenbird.model.host_orders import HostOrder
+from ovenbird.model.host_orders import HostRequest
 
 SURVEY_MARK = ":addresses"
 """No host has such a name: the other marks are by host."""
-MOST_SURVEYED = 1280
+MAX_SURVEY_ADDRESSES = 1280
 """Addresses in one order."""
 SURVEY_PASSES = 2
-SURVEY_PER_S = 1000
+SURVEY_PROBES_PER_S = 1000
 """Probes a second."""
 
 
@@ -54,7 +54,7 @@ class SurveyedNetwork:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SurveyOrder(HostOrder):
+class SurveyRequest(HostRequest):
     """Asks one gateway to probe addresses once."""
 
     host: str

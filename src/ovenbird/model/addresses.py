@@ -20,7 +20,7 @@ GENEVE_OVERHEAD_BYTES = 58
 """Geneve over IPv4 with OVN's 8-byte option: outer Ethernet 14, IPv4 20, UDP 8, Geneve 8, option 8."""
 
 _OCTETS = {str(number): number for number in range(256)}
-_BESIDE = "and IPv6 beside it where there is a field for it, such as cidr6"
+_IPV6_HINT = "and IPv6 beside it where there is a field for it, such as cidr6"
 _MAC = re.compile(
     r"[0-9a-f]{1,2}(?:([:-])[0-9a-f]{1,2})(?:\1[0-9a-f]{1,2}){4}"  # 02:ab:0:0:0:11, 02-AB-00-00-00-11
     r"|[0-9a-f]{4}([.:-])[0-9a-f]{4}\2[0-9a-f]{4}"  # 02ab.0000.0011, as switches print it
@@ -92,8 +92,8 @@ def parse_address(text: str) -> int:
         return _OCTETS[one] << 24 | _OCTETS[two] << 16 | _OCTETS[three] << 8 | _OCTETS[four]
     except (ValueError, KeyError) as error:
         if _is_ipv6(text):
-            raise ValueError(f"{text!r} is an IPv6 address; here goes an IPv4 one, {_BESIDE}") from error
-        _refuse_zeros(text, text)
+            raise ValueError(f"{text!r} is an IPv6 address; here goes an IPv4 one, {_IPV6_HINT}") from error
+        _reject_leading_zeros(text, text)
         address, _, length = text.partition("/")
         if re.fullmatch(r"[0-9]+", length):
             parse_address(address)
@@ -105,7 +105,7 @@ def _is_number(text: str, most: int) -> bool:
     return len(text) < 10 and text.isascii() and text.isdigit() and int(text) <= most
 
 
-def _refuse_zeros(whole: str, address: str) -> None:
+def _reject_leading_zeros(whole: str, address: str) -> None:
     """Name the cause when only leading zeros are wrong: some programs take 010 for 8, others for 10."""
     parts = address.split(".")
     if len(parts) == 4 and all(_is_number(part, 255) for part in parts):
@@ -155,8 +155,8 @@ def _parse_network_address(whole: str, text: str) -> int:
         return int(IPv4Address(text))
     except AddressValueError as error:
         if _is_ipv6(text):
-            raise ValueError(f"{whole!r} is an IPv6 network; here goes an IPv4 one, {_BESIDE}") from error
-        _refuse_zeros(whole, text)
+            raise ValueError(f"{whole!r} is an IPv6 network; here goes an IPv4 one, {_IPV6_HINT}") from error
+        _reject_leading_zeros(whole, text)
         raise ValueError(f"{whole!r} is not an IPv4 network, e.g. 192.168.1.0/24") from error
 
 
@@ -170,7 +170,7 @@ def parse_range(text: str) -> Range:
     return Range(first, last)
 
 
-def gateway_of(cidr: str, gateway: str | None) -> str:
+def gateway_address(cidr: str, gateway: str | None) -> str:
     """Return a network's gateway: the given one, else the first address that a host may have."""
     return gateway or format_address(parse_subnet(cidr).first)
 
@@ -200,6 +200,6 @@ def derived_mac(*parts: str | int) -> str:
     return "0a:" + hashlib.blake2b("\0".join(map(str, parts)).encode(), digest_size=5).digest().hex(":")
 
 
-def outside(ranges: Iterable[Range], address: int) -> bool:
+def is_outside_ranges(ranges: Iterable[Range], address: int) -> bool:
     """Whether an address lies in none of the ranges."""
     return not any(first <= address <= last for first, last in ranges)

@@ -83,7 +83,7 @@ def _address(text: str) -> IPv6Address:
     return address
 
 
-def number6(text: str) -> int:
+def address6_to_int(text: str) -> int:
     """Return an address as a number."""
     return int(IPv6Address(text))
 
@@ -95,26 +95,26 @@ def is_link_local(text: str) -> bool:
 
 def is_within(text: str, prefix: str) -> bool:
     """Whether an address lies in a prefix."""
-    return number6(text) >> PREFIX_LEN == _bits(prefix) >> PREFIX_LEN
+    return address6_to_int(text) >> PREFIX_LEN == _prefix_to_int(prefix) >> PREFIX_LEN
 
 
-def is_for_hosts(text: str) -> bool:
+def is_assignable6(text: str) -> bool:
     """Whether people may give an address of a network out: neither its anycast address nor one that follows from a MAC.
 
     RFC 4291 sections 2.6.1 (the lowest address is every router's) and appendix A (ff:fe in the middle).
     """
-    identifier = number6(text) & 0xFFFFFFFFFFFFFFFF
+    identifier = address6_to_int(text) & 0xFFFFFFFFFFFFFFFF
     return identifier != 0 and (identifier >> 24) & 0xFFFF != 0xFFFE
 
 
 def router_address6(prefix: str) -> str:
     """Return a network's gateway: its first address."""
-    return str(IPv6Address(_bits(prefix) + 1))
+    return str(IPv6Address(_prefix_to_int(prefix) + 1))
 
 
-def shifted6(text: str, by: int) -> str:
+def offset_address6(text: str, by: int) -> str:
     """Return the address that comes so many after another."""
-    return str(IPv6Address(number6(text) + by))
+    return str(IPv6Address(address6_to_int(text) + by))
 
 
 @lru_cache(maxsize=65536)
@@ -122,14 +122,14 @@ def derived_address6(prefix: str, mac: str) -> str:
     """Return the address that follows from a MAC in a prefix."""
     octets = bytes.fromhex(mac.replace(":", ""))
     identifier = bytes((octets[0] ^ 0x02,)) + octets[1:3] + b"\xff\xfe" + octets[3:]
-    return str(IPv6Address(_bits(prefix) + int.from_bytes(identifier)))
+    return str(IPv6Address(_prefix_to_int(prefix) + int.from_bytes(identifier)))
 
 
-def address_beside(prefix: str, address: str) -> str:
+def embed_ipv4(prefix: str, address: str) -> str:
     """Return the IPv6 address whose last part is an IPv4 address of the same network: none follows from a MAC so."""
-    return str(IPv6Address(_bits(prefix) + int(IPv4Address(address))))
+    return str(IPv6Address(_prefix_to_int(prefix) + int(IPv4Address(address))))
 
 
 @lru_cache(maxsize=16384)
-def _bits(prefix: str) -> int:
+def _prefix_to_int(prefix: str) -> int:
     return int(IPv6Address(prefix.partition("/")[0]))

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
-DOOR_PORT = 6660
+JOIN_PORT = 6660
 """TCP port at which central hosts take in new ones."""
 KEY_FILES = ("ca.pem", "host.pem", "host-key.pem")
 """The certificate that all trust, the host's own one, and its private key."""
@@ -134,7 +134,7 @@ class GatewayTimes:
     """One that was not known to be good for so long comes last in the lists of those that it does not carry."""
 
 
-GATEWAY_TIMES_S = {"hold_down_s": (1, 3600), "longest_hold_down_s": (1, 86400), "lost_after_s": (10, 86400)}
+GATEWAY_TIME_BOUNDS_S = {"hold_down_s": (1, 3600), "longest_hold_down_s": (1, 86400), "lost_after_s": (10, 86400)}
 """Least and most of each of `GatewayTimes`."""
 
 
@@ -214,7 +214,7 @@ class Cluster:
     """With active-backup: the risk that people run by name."""
 
     @property
-    def has_backups(self) -> bool:
+    def is_active_backup(self) -> bool:
         """Whether one host has the active databases and the others follow; else a majority keeps them."""
         return self.databases == "active-backup"
 
@@ -248,9 +248,9 @@ class Cluster:
         return next((host for host in self.hosts if host.name == name), None)
 
     @property
-    def names_hosts(self) -> bool:
+    def has_host_identities(self) -> bool:
         """Whether each host has a certificate that names it, so that its rights can depend on that."""
-        return self.declared and bool(self.tls) and not self.has_backups and not self.unencrypted
+        return self.declared and bool(self.tls) and not self.is_active_backup and not self.unencrypted
 
     def remotes(self, database: Database) -> tuple[str, ...]:
         """OVSDB remotes of every member of a database, e.g. `ssl:10.0.0.1:6641`; one of active-backup ones listens.
@@ -266,7 +266,7 @@ class Cluster:
 
         Our own clients do not wait until that has gone over to another host, nor for what is lost on its way.
         """
-        return (self.remote(self.address, database),) if self.has_backups else self.remotes(database)
+        return (self.remote(self.address, database),) if self.is_active_backup else self.remotes(database)
 
     def central_remotes(self, database: Database) -> tuple[str, ...]:
         """OVSDB remotes for who writes more than a host's own rows: ovn-northd and the controllers."""

@@ -14,11 +14,11 @@ from ovenbird.model.cluster import Bfd, Bgp, Neighbor, Role
 from ovenbird.model.cluster_fields import BgpFields, HostFields
 from ovenbird.model.located_yaml import Path
 
-Found = tuple[str, Path, str]
+FieldProblem = tuple[str, Path, str]
 """Message, path of the field, hint."""
 
 
-def bgp_of(fields: BgpFields) -> Bgp:
+def bgp_from_fields(fields: BgpFields) -> Bgp:
     """Return what good fields describe."""
     return Bgp(
         asn=fields.asn,
@@ -38,7 +38,7 @@ def render_bgp(bgp: Bgp) -> dict[str, Any]:
     }
 
 
-def bgp_problems(at: int, host: HostFields) -> Iterator[Found]:
+def bgp_problems(at: int, host: HostFields) -> Iterator[FieldProblem]:
     """Judge one host, the one at that place of the file."""
     bgp, path = host.bgp, ("hosts", at, "bgp")
     if bgp is None:
@@ -61,7 +61,7 @@ def bgp_problems(at: int, host: HostFields) -> Iterator[Found]:
     yield from _neighbor_problems(path, host.name, host.address, [each.address for each in bgp.neighbors])
 
 
-def _neighbor_problems(path: Path, name: str, own: str, addresses: Sequence[str]) -> Iterator[Found]:
+def _neighbor_problems(path: Path, name: str, own: str, addresses: Sequence[str]) -> Iterator[FieldProblem]:
     for index, address in enumerate(addresses):
         where = (*path, "neighbors", index, "address")
         if address == own:
@@ -70,7 +70,7 @@ def _neighbor_problems(path: Path, name: str, own: str, addresses: Sequence[str]
             yield f"neighbor {address} is named twice", where, "one session for each router"
 
 
-def bgp_problems_among(hosts: Sequence[HostFields]) -> Iterator[Found]:
+def cross_host_bgp_problems(hosts: Sequence[HostFields]) -> Iterator[FieldProblem]:
     """Judge what hosts say of the same physical network."""
     by_uplink = {physnet: host.name for host in reversed(hosts) for physnet in host.uplinks}
     for at, host in enumerate(hosts):

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field
 
 from ovenbird.model.addresses import parse_address
-from ovenbird.model.cluster import GATEWAY_TIMES_S, Bfd, GatewayTimes
+from ovenbird.model.cluster import GATEWAY_TIME_BOUNDS_S, Bfd, GatewayTimes
 from ovenbird.model.names import Name
 
 _INTERFACE = re.compile(r"[^\s/]{1,15}")
@@ -73,7 +73,7 @@ class BfdFields(Fields):
 
 
 def _bounded(name: str) -> Any:
-    least, most = GATEWAY_TIMES_S[name]
+    least, most = GATEWAY_TIME_BOUNDS_S[name]
     return Field(default=getattr(GatewayTimes(), name), ge=least, le=most)
 
 

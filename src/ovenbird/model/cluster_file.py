@@ -14,7 +14,7 @@ from typing import Any
 from pydantic import ValidationError
 
 from ovenbird.model.cluster import Bfd, Cluster, GatewayTimes, Host, Role, Timers
-from ovenbird.model.cluster_bgp import bgp_of, bgp_problems, bgp_problems_among, render_bgp
+from ovenbird.model.cluster_bgp import bgp_from_fields, bgp_problems, cross_host_bgp_problems, render_bgp
 from ovenbird.model.cluster_fields import ClusterFields, GatewayFields, HostFields
 from ovenbird.model.documents import bad_input
 from ovenbird.model.errors import Problem
@@ -25,9 +25,9 @@ from ovenbird.model.yaml_text import yaml_text
 
 _HOST_NAME = re.compile(NAME_PATTERN)
 _ROLES = tuple(role.value for role in Role)
-_MOST_CENTRALS = 7
-_OF_BACKUPS = ("databases", "address", "load_balancer", "witness", "accepted_risk")
-_BACKED = (1, 2, 3)
+_MAX_CENTRALS = 7
+_ACTIVE_BACKUP_FIELDS = ("databases", "address", "load_balancer", "witness", "accepted_risk")
+_ACTIVE_BACKUP_SIZES = (1, 2, 3)
 """Central hosts with active-backup databases; the first one is alone until the second has joined."""
 
 
@@ -93,14 +93,18 @@ def cluster_fields(cluster: Cluster) -> dict[str, Any]:
         **({"gateways": asdict(times)} if times != GatewayTimes() else {}),
         **({"tls": cluster.tls} if cluster.tls else {}),
         **({"unencrypted": list(cluster.unencrypted)} if cluster.unencrypted else {}),
-        **{name: value for name in _OF_BACKUPS if cluster.has_backups and (value := getattr(cluster, name))},
+        **{
+            name: value
+            for name in _ACTIVE_BACKUP_FIELDS
+            if cluster.is_active_backup and (value := getattr(cluster, name))
+        },
         "hosts": hosts,
     }
 
 
 def _host(fields: HostFields) -> Host:
     own = {"roles": frozenset(map(Role, fields.roles)), "uplinks": dict(fields.uplinks)}
-    return Host(**{**dict(fields), **own, "bgp": bgp_of(fields.bgp) if fields.bgp is not None else None})
+    return Host(**{**dict(fields), **own, "bgp": bgp_from_fields(fields.bgp) if fields.bgp is not None else None})
 
 
 class _Reader:
@@ -122,8 +126,8 @@ class _Reader:
             return None
         for at, host in enumerate(fields.hosts):
             self.problems.extend(self._host(at, host))
-        self.problems.extend(self._clashes(fields.hosts))
-        self.problems.extend(self._problem(*found) for found in bgp_problems_among(fields.hosts))
+        self.problems.extend(self._duplicates(fields.hosts))
+        self.problems.extend(self._problem(*found) for found in cross_host_bgp_problems(fields.hosts))
         self.problems.extend(self._times(fields.gateways))
         self.problems.extend(self._address(fields))
         if self.problems:
@@ -134,7 +138,7 @@ class _Reader:
         times = GatewayTimes(**dict(fields.gateways))
         cluster = Cluster(**plain, hosts=hosts, timers=Timers(fields.timers), own_bfd=own_bfd, gateways=times)
         self.problems.extend(self._quorum(cluster))
-        self.warnings.extend(self._advice(cluster))
+        self.warnings.extend(self._warnings(cluster))
         return cluster
 
     def _problem(self, message: str, path: Path, hint: str = "") -> Problem:
@@ -158,7 +162,7 @@ class _Reader:
         for found in bgp_problems(at, host):
             yield self._problem(*found)
 
-    def _clashes(self, hosts: tuple[HostFields, ...]) -> Iterator[Problem]:
+    def _duplicates(self, hosts: tuple[HostFields, ...]) -> Iterator[Problem]:
         for field in ("name", "address"):
             first: dict[str, int] = {}
             for at, host in enumerate(hosts):
@@ -177,7 +181,7 @@ class _Reader:
 
     def _address(self, fields: ClusterFields) -> Iterator[Problem]:
         if fields.databases == "raft":
-            for name in _OF_BACKUPS[1:]:
+            for name in _ACTIVE_BACKUP_FIELDS[1:]:
                 if getattr(fields, name):
                     message = f"{name} is for active-backup databases; a majority keeps these"
                     yield self._problem(message, (name,), "leave it out, or say databases: active-backup")
@@ -190,21 +194,21 @@ class _Reader:
 
     def _quorum(self, cluster: Cluster) -> Iterator[Problem]:
         count = len(cluster.centrals)
-        if cluster.has_backups:
-            if count not in _BACKED:
+        if cluster.is_active_backup:
+            if count not in _ACTIVE_BACKUP_SIZES:
                 hint = "2, or 3 where two hosts may fail; databases: raft is for more"
                 yield self._problem(f"active-backup databases on {count} central hosts", ("databases",), hint)
             return
         if not count:
             hint = "give 1, 3 or 5 hosts the role central"
             yield self._problem("no host has the role central, so nothing keeps the databases", ("hosts",), hint)
-        elif count > _MOST_CENTRALS:
+        elif count > _MAX_CENTRALS:
             hint = "3 or 5; more members make every write slower and nothing safer"
             yield self._problem(f"{count} hosts have the role central", ("hosts",), hint)
 
-    def _advice(self, cluster: Cluster) -> Iterator[Problem]:
+    def _warnings(self, cluster: Cluster) -> Iterator[Problem]:
         count = len(cluster.centrals)
-        if count and count % 2 == 0 and not cluster.has_backups:
+        if count and count % 2 == 0 and not cluster.is_active_backup:
             message = f"{count} central hosts survive no more failures than {count - 1} would, and fail more often"
             yield self._problem(message, ("hosts",), "give the role central to 1, 3 or 5 hosts")
         gateways = [(at, host) for at, host in enumerate(cluster.hosts) if Role.GATEWAY in host.roles]

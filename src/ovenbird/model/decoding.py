@@ -9,7 +9,7 @@ import codecs
 
 from ovenbird.model.errors import Problem, UserError
 
-_MARKS = (
+_BOMS = (
     (codecs.BOM_UTF32_LE, "utf-32"),  # before UTF-16, whose mark it begins with
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF16_LE, "utf-16"),
@@ -21,7 +21,7 @@ SAVE_AS_UTF8 = "save the file as UTF-8"
 
 def decoded(data: bytes, file: str = "") -> str:
     """Return the text of a file; `file` is only for messages. Raises UserError that names the line and what to do."""
-    encoding = next((name for mark, name in _MARKS if data.startswith(mark)), "utf-8")
+    encoding = next((name for mark, name in _BOMS if data.startswith(mark)), "utf-8")
     try:
         text = data.decode(encoding)
     except UnicodeDecodeError as error:

@@ -18,12 +18,12 @@ from ovenbird.model.explain import did_you_mean, explain, fields_at, name_hint
 from ovenbird.model.located_yaml import Located, Path, load
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.objects import KINDS, Declared, Key, Router, Spec
-from ovenbird.model.problems import counted, shortened
+from ovenbird.model.problems import collapse_similar, count_text
 
 _NAME = re.compile(NAME_PATTERN)
 _FIELDS = frozenset({"kind", "name", "spec"})
-_BY_LETTERS = {kind.lower(): kind for kind in KINDS}
-_PRINTED = frozenset({"assigned", "revision", "objects"})
+_KINDS_BY_LOWERCASE = {kind.lower(): kind for kind in KINDS}
+_OUTPUT_ONLY_FIELDS = frozenset({"assigned", "revision", "objects"})
 """Fields beside these that `ovenbird get -o json` prints."""
 _OTHER_FILES = {
     "hosts": ("this is a cluster file, no declaration", "it belongs to /etc/ovenbird/cluster.yaml of each host"),
@@ -80,14 +80,14 @@ def parse_documents(text: str, file: str = "") -> tuple[Document, ...]:
 
 def bad_input(file: str, problems: Sequence[Problem]) -> UserError:
     """Return the error of a file with its problems in the order of their lines."""
-    message = f"{counted(problems)} in {file or 'the input'}"
+    message = f"{count_text(problems)} in {file or 'the input'}"
     hint = "nothing was changed; correct the file and apply it again"
-    return UserError(message, subject=file, hint=hint, problems=shortened(problems))
+    return UserError(message, subject=file, hint=hint, problems=collapse_similar(problems))
 
 
-def kind_named(text: str) -> str:
+def canonical_kind(text: str) -> str:
     """Return the kind that is written so, in capitals or not, with or without dashes; "" when there is none."""
-    return text if text in KINDS else _BY_LETTERS.get(re.sub("[-_ ]", "", text.lower()), "")
+    return text if text in KINDS else _KINDS_BY_LOWERCASE.get(re.sub("[-_ ]", "", text.lower()), "")
 
 
 def _parts(whole: Located) -> Iterator[Located]:
@@ -101,7 +101,7 @@ def _parts(whole: Located) -> Iterator[Located]:
         yield whole
 
 
-def _name_legs(lines: dict[Path, int]) -> None:
+def _alias_external_paths(lines: dict[Path, int]) -> None:
     """Give each field of a router's list of external networks the path too that it has as the main or a further leg."""
     for path, line in [*lines.items()]:
         match path:
@@ -131,7 +131,7 @@ class _Reader:
             message, hint = _OTHER_FILES[other]
             self._report(message, (), hint)
             return None
-        model = KINDS.get(kind_named(kind)) if isinstance(kind, str) else None
+        model = KINDS.get(canonical_kind(kind)) if isinstance(kind, str) else None
         if model is None:
             self._explain_kind(kind, value)
         if not isinstance(name, str) or not _NAME.fullmatch(name):
@@ -141,7 +141,7 @@ class _Reader:
         if not _FIELDS.issuperset(value):
             self._explain_fields(value)
         if model is Router:
-            _name_legs(self._located.lines)
+            _alias_external_paths(self._located.lines)
         spec = self._spec(model, value.get("spec")) if model else None
         if not spec or not self.key or self.problems:
             return None
@@ -182,9 +182,9 @@ class _Reader:
         for each in value.keys() - _FIELDS:
             if each == "metadata":
                 hint = "write the name at the top: 'name: ...'"
-            elif each in _PRINTED:
+            elif each in _OUTPUT_ONLY_FIELDS:
                 hint = "this is what `ovenbird get -o json` prints; declarations are printed by `ovenbird get -o yaml`"
-            elif each in fields_at(KINDS.get(kind_named(str(value.get("kind"))), Spec), ()):
+            elif each in fields_at(KINDS.get(canonical_kind(str(value.get("kind"))), Spec), ()):
                 hint = f"move {each!r} into 'spec', indented"
             else:
                 hint = did_you_mean(each, _FIELDS)

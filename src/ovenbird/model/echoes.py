@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from ovenbird.model.host_orders import HostOrder
+from ovenbird.model.host_orders import HostRequest
 from ovenbird.model.tunnel_facts import TunnelFault
 
 MARK = ":echoes"
@@ -38,7 +38,7 @@ class Echo:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EchoOrder(HostOrder):
+class EchoBatchRequest(HostRequest):
     """All that are sent at the same time."""
 
     echoes: tuple[Echo, ...]

@@ -15,12 +15,12 @@ from typing import Any
 from pydantic import BaseModel, ValidationError
 from pydantic.fields import FieldInfo
 
-from ovenbird.model.characters import odd_character
+from ovenbird.model.characters import lookalike_hint
 from ovenbird.model.located_yaml import Path
 
 NAME_RULE = "1 to 63 characters: a-z, 0-9, '-' and '.', starting and ending with a letter or digit"
 
-_OTHERS_WORDS = {
+_SYNONYMS = {
     "subnet": ("cidr", "Network"),
     "prefix": ("cidr", "to"),
     "ip": ("address",),
@@ -63,18 +63,18 @@ Explained = tuple[Path, str, str]
 """Path of the field inside what was validated, message, hint."""
 
 
-MOST_SEARCHED = 2000
+MAX_SUGGESTION_CANDIDATES = 2000
 """Words among which a similar one is looked for: that takes 0.03 s, in which an agent does nothing else."""
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
     """Return "did you mean 'x'?" for the nearest known word, else the known words, else ""."""
-    if odd := odd_character(word):
+    if odd := lookalike_hint(word):
         return odd
     by_lower = {each.lower(): each for each in known}
-    if len(by_lower) > MOST_SEARCHED:
+    if len(by_lower) > MAX_SUGGESTION_CANDIDATES:
         return f"there are {len(by_lower)} others"
-    near = [each.lower() for each in _OTHERS_WORDS.get(word.lower(), ()) if each.lower() in by_lower]
+    near = [each.lower() for each in _SYNONYMS.get(word.lower(), ()) if each.lower() in by_lower]
     if near := near or difflib.get_close_matches(word.lower(), by_lower, n=1, cutoff=0.6):
         return f"did you mean {by_lower[near[0]]!r}?"
     words = sorted(by_lower.values())
@@ -94,7 +94,7 @@ def explain(error: ValidationError, model: type[BaseModel], texts: Mapping[Path,
             continue  # its items are wrong, which is said of each
         written = (texts or {}).get(path, "")
         where, message, hint = _explain(each["type"], path, value, each.get("ctx", {}), model, written)
-        odd = odd_character(value) if isinstance(value, str) else ""
+        odd = lookalike_hint(value) if isinstance(value, str) else ""
         explained.append((where, message, odd or hint))
     return explained
 
@@ -107,16 +107,20 @@ def _explain(
         case "missing":
             return path, f"{field} is missing", _description(model, path)
         case "extra_forbidden":
-            return path, f"unknown field {str(path[-1])!r}", _known(str(path[-1]), fields_at(model, path[:-1]))
+            return (
+                path,
+                f"unknown field {str(path[-1])!r}",
+                _unknown_field_hint(str(path[-1]), fields_at(model, path[:-1])),
+            )
         case "string_pattern_mismatch":
             return path, f"{field}: {value!r} is not a valid name", name_hint(value)
         case "literal_error":
-            return path, f"{field} must be {context['expected']}, not {_shown(value)}", ""
+            return path, f"{field} must be {context['expected']}, not {_describe_value(value)}", ""
         case "greater_than_equal" | "less_than_equal" | "too_long":
             return path, f"{field} must {_bound(context)}, not {context.get('actual_length', value)}", ""
         case "value_error":
             return path, f"{field}: {context['error']}" if path else str(context["error"]), ""
-    wanted, hint = _WANTED.get(kind, ("something else", ""))
+    wanted, hint = _EXPECTED_TYPES.get(kind, ("something else", ""))
     if kind == "string_type" and isinstance(value, int | float):
         written = written or str(value).lower()
         return path, f"{field} must be {wanted}, not {written}", f'put it in quotes: "{written}"'
@@ -124,7 +128,7 @@ def _explain(
         hint = _as_mapping(value, _model_at(model, path)) or hint
     if (kind == "int_type" and _is_number(value)) or (kind == "bool_type" and value in ("true", "false")):
         hint = f"write it without quotes: {value}"
-    return path, f"{field} must be {wanted}, not {_shown(value)}", hint
+    return path, f"{field} must be {wanted}, not {_describe_value(value)}", hint
 
 
 def _bound(context: Mapping[str, Any]) -> str:
@@ -133,7 +137,7 @@ def _bound(context: Mapping[str, Any]) -> str:
     return f"be at least {context['ge']}" if "ge" in context else f"be at most {context['le']}"
 
 
-_WANTED = {
+_EXPECTED_TYPES = {
     "string_type": ("text", ""),
     "int_type": ("a whole number", ""),
     "int_from_float": ("a whole number", ""),
@@ -167,7 +171,7 @@ def field_text(path: Path) -> str:
     return repr(text.removeprefix("."))
 
 
-def _shown(value: Any) -> str:
+def _describe_value(value: Any) -> str:
     """Return a wrong value with its type, cut short."""
     if value is None:
         return "empty"
@@ -181,23 +185,23 @@ def _shown(value: Any) -> str:
 
 def name_hint(name: str) -> str:
     """Return what to do about an invalid name: a valid one like it if there is one, and the rule."""
-    if odd := odd_character(name):
+    if odd := lookalike_hint(name):
         return odd
     plain = "".join(each for each in unicodedata.normalize("NFD", name.lower()) if not unicodedata.combining(each))
     fixed = re.sub(r"[^a-z0-9.-]+", "-", plain).strip("-.")[:63]
     return f"perhaps {fixed!r}; {NAME_RULE}" if fixed else NAME_RULE
 
 
-def _known(word: str, fields: Iterable[str]) -> str:
+def _unknown_field_hint(word: str, fields: Iterable[str]) -> str:
     """Return what to write instead of an unknown field."""
-    if any(f"{other}_groups" in fields for given, other in _TURNED.items() if word in (given, f"{given}_groups")):
+    if any(f"{other}_groups" in fields for given, other in _OPPOSITE.items() if word in (given, f"{given}_groups")):
         return "rules of 'in' say 'from' whom, those of 'out' say 'to' whom"
     if word == "action" and any(name in fields for name in ("from_groups", "to_groups")):
         return "a rule allows; what no rule allows is dropped"
     return did_you_mean(word, fields)
 
 
-_TURNED = {"from": "to", "to": "from"}
+_OPPOSITE = {"from": "to", "to": "from"}
 
 
 def fields_at(model: type[BaseModel], path: Path) -> list[str]:

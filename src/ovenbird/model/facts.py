@@ -19,7 +19,7 @@ from ovenbird.model.flow_counts import FlowCountReport
 from ovenbird.model.foreign_json import read_object
 from ovenbird.model.lenient_json import NOT_KNOWN, from_json, to_json
 from ovenbird.model.log_requests import LogReport
-from ovenbird.model.strain_facts import StrainReport
+from ovenbird.model.strain_facts import CpuPressureReport
 from ovenbird.model.tunnel_facts import TunnelsReport
 from ovenbird.model.workload_facts import WorkloadsReport
 
@@ -65,7 +65,7 @@ class MemberReport:
     """Whether it could apply every change of its log."""
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         """Whether it leads its cluster."""
         return self.role == "leader" and self.status == MEMBER
 
@@ -144,7 +144,7 @@ class Finding:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FitnessReport:
+class GatewayHealthReport:
     """What was measured of a gateway's way outside."""
 
     host: Mapping[str, Finding] = field(default_factory=dict)
@@ -160,7 +160,7 @@ class FitnessReport:
         return {physnet: {**self.host, **found} for physnet, found in self.physnets.items()}
 
 
-class Learnt(Enum):
+class ClaimState(Enum):
     """What is known of one MAC address that a gateway carries."""
 
     WAITING = "waiting"
@@ -179,7 +179,7 @@ class ClaimReport:
     next_hop: str = ""
     taken_ms: int | None = None
     """Unix milliseconds."""
-    state: Learnt | None = None
+    state: ClaimState | None = None
     answered_ms: int | None = None
     """From the claim until the next hop answered."""
     lost: Mapping[str, int] = field(default_factory=dict)
@@ -187,7 +187,7 @@ class ClaimReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OutsideReport:
+class AnnouncementsReport:
     """What the outside has learnt of a gateway."""
 
     claims: Mapping[str, ClaimReport] = field(default_factory=dict)
@@ -253,7 +253,7 @@ class UnrealisedReport:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ActingReport:
+class ActiveControllerReport:
     """What the acting controller alone finds out; its host tells it, so that all central hosts say the same."""
 
     epoch: int
@@ -312,16 +312,16 @@ class HostFacts:
     packages: PackagesReport = field(default_factory=PackagesReport)
     held: bool | None = False
     """Whether ovs-vswitchd is held back from the tunnels. Agents of 0.1 do not tell: nothing speaks for it."""
-    fitness: FitnessReport = field(default_factory=FitnessReport)
-    outside: OutsideReport = field(default_factory=OutsideReport)
-    strain: StrainReport = field(default_factory=StrainReport)
+    fitness: GatewayHealthReport = field(default_factory=GatewayHealthReport)
+    outside: AnnouncementsReport = field(default_factory=AnnouncementsReport)
+    strain: CpuPressureReport = field(default_factory=CpuPressureReport)
     certificate: CertificateReport | None = None
     """None where the databases speak plain TCP, and of agents of 0.1."""
     reads_schema: str | None = None
     """Newest version of the Ovenbird database's schema that a central host's agent knows. Older ones do not tell."""
     access: AccessReport | None = None
     """None where a host is not central, or its certificate need not name it, and of older agents."""
-    acting: ActingReport | None = None
+    acting: ActiveControllerReport | None = None
     """None where the host's controller does not act."""
     echoes: EchoReport | None = None
     """There only while the cluster is told to send pings."""

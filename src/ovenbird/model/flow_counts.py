@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from ovenbird.model.host_orders import HostOrder
+from ovenbird.model.host_orders import HostRequest
 
 MARK = ":flow-counts"
 """No host has such a name: the other marks are by host."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FlowCountOrder(HostOrder):
+class FlowCountRequest(HostRequest):
     """All that are counted at the same time."""
 
     cookies: Mapping[str, tuple[int, ...]]

@@ -10,13 +10,13 @@ import json
 import re
 from typing import Any
 
-DEEPEST = 16
+MAX_DEPTH = 16
 """Levels of objects and lists; what lies deeper is left out."""
-LARGEST = 2**53
+MAX_NUMBER = 2**53
 """Greater numbers are not exact to other readers of JSON."""
-_HALF_CHARACTER = re.compile("[\ud800-\udfff]")
+_SURROGATE = re.compile("[\ud800-\udfff]")
 """JSON can write halves of a character, which no file, terminal or database takes."""
-_NOTHING = object()
+_DROPPED = object()
 
 
 def read_object(text: str) -> dict[str, Any]:
@@ -25,29 +25,29 @@ def read_object(text: str) -> dict[str, Any]:
         value = json.loads(text)
     except (ValueError, RecursionError):
         return {}
-    return _usable(value, DEEPEST) if isinstance(value, dict) else {}
+    return _sanitize(value, MAX_DEPTH) if isinstance(value, dict) else {}
 
 
-def natural(value: object) -> int | None:
+def as_natural(value: object) -> int | None:
     """Return a whole number from 0 on; None for anything else."""
     return value if isinstance(value, int) and not isinstance(value, bool) and value >= 0 else None
 
 
-def moment(value: object) -> float | None:
+def as_timestamp(value: object) -> float | None:
     """Return a time, whole or not; None for anything else."""
     return float(value) if isinstance(value, int | float) and not isinstance(value, bool) and value >= 0 else None
 
 
-def _usable(value: Any, levels: int) -> Any:
+def _sanitize(value: Any, levels: int) -> Any:
     """Return a value without what is of no use in it; `_NOTHING` if it is of no use itself."""
     if isinstance(value, str):
-        return _HALF_CHARACTER.sub("\ufffd", value)
+        return _SURROGATE.sub("\ufffd", value)
     if isinstance(value, dict):
-        pairs = ((_usable(key, 0), _usable(each, levels - 1)) for key, each in value.items())
-        return {key: each for key, each in pairs if each is not _NOTHING} if levels else _NOTHING
+        pairs = ((_sanitize(key, 0), _sanitize(each, levels - 1)) for key, each in value.items())
+        return {key: each for key, each in pairs if each is not _DROPPED} if levels else _DROPPED
     if isinstance(value, list):
-        items = (_usable(each, levels - 1) for each in value)
-        return [each for each in items if each is not _NOTHING] if levels else _NOTHING
+        items = (_sanitize(each, levels - 1) for each in value)
+        return [each for each in items if each is not _DROPPED] if levels else _DROPPED
     if isinstance(value, int | float):
-        return value if -LARGEST <= value <= LARGEST else _NOTHING  # NaN is on neither side
+        return value if -MAX_NUMBER <= value <= MAX_NUMBER else _DROPPED  # NaN is on neither side
     return value

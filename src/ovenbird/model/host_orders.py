@@ -12,11 +12,11 @@ from typing import TypeVar
 from ovenbird.model.foreign_json import read_object
 from ovenbird.model.lenient_json import from_json, to_json
 
-O = TypeVar("O", bound="HostOrder")  # noqa: E741 - an order
+O = TypeVar("O", bound="HostRequest")  # noqa: E741 - an order
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HostOrder:
+class HostRequest:
     """What every order has."""
 
     id: str
@@ -28,6 +28,6 @@ class HostOrder:
         return json.dumps(to_json(self), separators=(",", ":"))
 
 
-def read_order(kind: type[O], text: str) -> O | None:
+def read_request(kind: type[O], text: str) -> O | None:
     """Return the order in a mark; None for what is none."""
     return from_json(kind, read_object(text))

@@ -25,7 +25,7 @@ class Layout:
         return self.root / "etc/ovenbird/cluster.yaml.before-encryption"
 
     @property
-    def known_cluster(self) -> Path:
+    def cached_cluster_file(self) -> Path:
         """Cluster description as this host last heard it, where hosts are declared objects."""
         return self.state_dir / "cluster.yaml"
 
@@ -50,7 +50,7 @@ class Layout:
         return self.root / "etc/ovenbird/node"
 
     @property
-    def permission(self) -> Path:
+    def bootstrap_flag(self) -> Path:
         """Permission to create the databases, once."""
         return self.root / "etc/ovenbird/bootstrap"
 
@@ -75,7 +75,7 @@ class Layout:
         return self.root / "run/ovenbird/agent.pid"
 
     @property
-    def shutdown_order(self) -> Path:
+    def shutdown_request(self) -> Path:
         """There while the host is about to be switched off, and is to hand over what it carries and leads."""
         return self.root / "run/ovenbird/shutdown"
 
@@ -199,7 +199,7 @@ class Layout:
         """Folder of this host's backups."""
         return self.state_dir / "backups"
 
-    def recovery_order(self, database: Database) -> Path:
+    def recovery_request(self, database: Database) -> Path:
         """Order to make a new cluster of this host's copy of a database; `ovenbird recover` writes it."""
         return self.state_dir / f"recover-{database.short}"
 

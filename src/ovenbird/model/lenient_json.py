@@ -14,12 +14,12 @@ from functools import cache
 from types import NoneType, UnionType
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
-from ovenbird.model.foreign_json import moment, natural
+from ovenbird.model.foreign_json import as_natural, as_timestamp
 
 T = TypeVar("T")
 NOT_KNOWN = "unknown"
 """How a boolean is written that is neither."""
-_ODD = object()
+_INVALID = object()
 
 
 def to_json(value: Any) -> Any:
@@ -44,7 +44,7 @@ def to_json(value: Any) -> Any:
 def from_json(kind: type[T], told: object) -> T | None:
     """Return what `to_json` has written, as far as it can be read; None if that is nothing."""
     found = _read(kind, told)
-    return None if found is _ODD else found
+    return None if found is _INVALID else found
 
 
 @cache
@@ -62,31 +62,31 @@ def _read(kind: Any, told: Any) -> Any:
     origin, inner = get_origin(kind), get_args(kind)
     if origin is UnionType:
         found = _read(next(one for one in inner if one is not NoneType), told)
-        return None if found is _ODD else found
+        return None if found is _INVALID else found
     if origin is not None:
         return _read_many(origin, inner, told)
     if is_dataclass(kind):
         return _read_object(kind, told)
     if kind is int or kind is float:
-        number = natural(told) if kind is int else moment(told)
-        return _ODD if number is None else number
+        number = as_natural(told) if kind is int else as_timestamp(told)
+        return _INVALID if number is None else number
     if issubclass(kind, Enum):
-        return next((one for one in kind if one.value == told), _ODD)
-    return told if isinstance(told, kind) else _ODD
+        return next((one for one in kind if one.value == told), _INVALID)
+    return told if isinstance(told, kind) else _INVALID
 
 
 def _read_many(origin: Any, inner: tuple[Any, ...], told: Any) -> Any:
     if origin is tuple:
         items = [_read(inner[0], each) for each in told] if isinstance(told, list) else None
-        return _ODD if items is None else tuple(each for each in items if each is not _ODD)
+        return _INVALID if items is None else tuple(each for each in items if each is not _INVALID)
     pairs = {str(key): _read(inner[1], each) for key, each in told.items()} if isinstance(told, Mapping) else None
-    return _ODD if pairs is None else {key: each for key, each in pairs.items() if each is not _ODD}
+    return _INVALID if pairs is None else {key: each for key, each in pairs.items() if each is not _INVALID}
 
 
 def _read_object(kind: Any, told: Any) -> Any:
     if not isinstance(told, Mapping):
-        return _ODD
+        return _INVALID
     known = {each.name: _read(inside, told[each.name]) for each, inside in _fields(kind) if each.name in told}
-    known = {name: value for name, value in known.items() if value is not _ODD}
+    known = {name: value for name, value in known.items() if value is not _INVALID}
     needed = {each.name for each, _ in _fields(kind) if each.default is MISSING and each.default_factory is MISSING}
-    return kind(**known) if needed <= known.keys() else _ODD
+    return kind(**known) if needed <= known.keys() else _INVALID

@@ -28,7 +28,7 @@ from yaml.events import (
     StreamEndEvent,
 )
 
-from ovenbird.model.characters import odd_character
+from ovenbird.model.characters import lookalike_hint
 from ovenbird.model.errors import Problem, UserError
 
 MAX_CHARACTERS = 32 * 1024 * 1024
@@ -44,8 +44,8 @@ _CONSTANTS: dict[str, Any] = {
 NUMBER = re.compile(r"[-+]?(?:[0-9]{1,18}|(?:[0-9]{1,18}\.[0-9]{0,18}|\.[0-9]{1,18})(?:[eE][-+]?[0-9]{1,3})?)\Z")
 """Plain text that is read as a number (YAML 1.2, core schema: 08 is one)."""
 _NUMBER_STARTS = frozenset("0123456789+-.")
-_MARK = "\ufeff"
-_MARKED_LINE = re.compile(f"^{_MARK}+", re.MULTILINE)
+_BOM = "\ufeff"
+_LEADING_BOM = re.compile(f"^{_BOM}+", re.MULTILINE)
 """A byte-order mark at the start; joined files have more of them."""
 _FENCE = "```"
 _FENCE_LINE = re.compile(f"^{_FENCE}", re.MULTILINE)
@@ -99,16 +99,16 @@ def load(text: str, file: str) -> tuple[list[Located], list[Problem]]:
     """
     if len(text) > MAX_CHARACTERS:
         raise _malformed(file, 0, f"the text is longer than {MAX_CHARACTERS} characters", "split it")
-    if _MARK in text:
-        text = _MARKED_LINE.sub("", text)
+    if _BOM in text:
+        text = _LEADING_BOM.sub("", text)
     if _FENCE in text:
         text = _FENCE_LINE.sub("#", text)
     try:
-        return _built(text, file)
+        return _build_documents(text, file)
     except yaml.MarkedYAMLError as error:
-        if separated := _separated(text):
+        if separated := _split_json_values(text):
             with contextlib.suppress(yaml.YAMLError):
-                return _built(separated, file)
+                return _build_documents(separated, file)
         mark = error.problem_mark or error.context_mark
         line, column = (mark.line + 1, mark.column + 1) if mark else (0, 0)
         what = ", ".join(part for part in (error.context, error.problem) if part)
@@ -123,12 +123,12 @@ def load(text: str, file: str) -> tuple[list[Located], list[Problem]]:
         raise _malformed(file, int(str(error)), f"nested deeper than {MAX_DEPTH} levels", "") from error
 
 
-def _built(text: str, file: str) -> tuple[list[Located], list[Problem]]:
+def _build_documents(text: str, file: str) -> tuple[list[Located], list[Problem]]:
     builder = _Builder(yaml.CSafeLoader(text).get_event, file)
     return list(builder.documents()), builder.problems
 
 
-def _separated(text: str) -> str:
+def _split_json_values(text: str) -> str:
     """Return JSON values that follow each other, as in JSON Lines, as documents; "" when there is no JSON."""
     return _JSON_VALUE.sub("--- ", text) if text.lstrip().startswith(("{", "[")) else ""
 
@@ -144,7 +144,7 @@ def _hint(text: str, line: int) -> str:
     if "\t" in shown:
         return "YAML indents with spaces, not tabs"
     for at in range(min(line, len(lines)), 0, -1):  # the parser may notice it only lines later
-        if odd := odd_character(lines[at - 1].partition("#")[0]):
+        if odd := lookalike_hint(lines[at - 1].partition("#")[0]):
             return odd if at == line else f"line {at}: {odd}"
     return "look at this line and the one before it"
 

@@ -8,16 +8,16 @@ from base64 import b85decode, b85encode
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from ovenbird.model.host_orders import HostOrder
+from ovenbird.model.host_orders import HostRequest
 
 MARK = ":logs"
 """No host has such a name: the other marks are by host."""
-MOST_TEXT = 16 * 1024 * 1024
+MAX_UNPACKED_BYTES = 16 * 1024 * 1024
 """That is unpacked of one host's answer: a few bytes can be packed that give more than there is memory."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LogOrder(HostOrder):
+class LogRequest(HostRequest):
     """Whose logs are wanted."""
 
     hosts: tuple[str, ...]
@@ -41,7 +41,7 @@ def pack(logs: Mapping[str, str]) -> str:
 def unpack(packed: str) -> dict[str, str]:
     """Return the logs that a host has sent, by name. Raises ValueError for what are none."""
     try:
-        found = json.loads(zlib.decompressobj().decompress(b85decode(packed), MOST_TEXT))
+        found = json.loads(zlib.decompressobj().decompress(b85decode(packed), MAX_UNPACKED_BYTES))
     except (zlib.error, RecursionError) as error:
         raise ValueError(str(error)) from None
     if not isinstance(found, dict):

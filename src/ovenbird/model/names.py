@@ -11,14 +11,14 @@ NAME_PATTERN = r"^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$"
 Name = Annotated[str, Field(pattern=NAME_PATTERN)]
 _LABEL = "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
 _DOMAIN = re.compile(rf"{_LABEL}(\.{_LABEL})*")
-_LONGEST_DOMAIN = 189
+_MAX_DOMAIN_LENGTH = 189
 """With a port's name of 63 characters and a dot before it, 253 (RFC 1035 section 2.3.4)."""
 
 
 def _checked_domain(text: str) -> str:
-    if len(text) > _LONGEST_DOMAIN:
+    if len(text) > _MAX_DOMAIN_LENGTH:
         raise ValueError(
-            f"a domain of {len(text)} characters is too long; {_LONGEST_DOMAIN} leave room for ports' names"
+            f"a domain of {len(text)} characters is too long; {_MAX_DOMAIN_LENGTH} leave room for ports' names"
         )
     if not _DOMAIN.fullmatch(text):
         raise ValueError(

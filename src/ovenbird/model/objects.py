@@ -35,7 +35,7 @@ from ovenbird.model.spec import Spec
 
 __all__ = [
     "KINDS",
-    "OF_HOSTS",
+    "CLUSTER_KINDS",
     "Assigned",
     "BalancedPort",
     "Cluster",
@@ -89,7 +89,7 @@ class ExternalNetwork(Spec):
     """IPv6 address of the upstream router, link-local or one of `cidr6`."""
 
     @model_validator(mode="after")
-    def _gateway6_is_there(self) -> Self:
+    def _check_gateway6(self) -> Self:
         if self.gateway6 is None:
             return self
         if self.cidr6 is None:
@@ -137,26 +137,26 @@ class Network(Spec):
     """SecurityGroups of the ports that name none themselves; empty: everything passes."""
 
     @model_validator(mode="after")
-    def _ipv6_is_there(self) -> Self:
+    def _require_cidr6(self) -> Self:
         if self.cidr6 is None and (self.dhcp6 or self.dns6):
             raise ValueError(f"{'dhcp6' if self.dhcp6 else 'dns6'} has no meaning without cidr6")
         return self
 
     @model_validator(mode="after")
-    def _somebody_to_ask(self) -> Self:
+    def _require_dns_for_domain(self) -> Self:
         if self.domain is not None and not self.dns and not self.dns6:
             raise ValueError("domain needs dns: OVN answers on the way to a server, so workloads must know one")
         return self
 
     @model_validator(mode="after")
-    def _vlan_of_a_physical_network(self) -> Self:
+    def _require_physnet_with_vlan(self) -> Self:
         if (self.physnet is None) != (self.vlan is None):
             given, lacking = ("vlan", "physnet") if self.physnet is None else ("physnet", "vlan")
             raise ValueError(f"{given} has no meaning without {lacking}: a network has a VLAN of a physical network")
         return self
 
 
-def _or_a_list(schema: dict[str, Any]) -> None:
+def _also_accept_list(schema: dict[str, Any]) -> None:
     """Let a JSON Schema accept a list of what it accepts one of."""
     one = schema["anyOf"][0]
     schema["anyOf"].insert(1, {"type": "array", "items": one})
@@ -194,7 +194,7 @@ class RouterGateways(Spec):
         return self
 
     @model_validator(mode="after")
-    def _active_only_when_several_are(self) -> Self:
+    def _active_only_when_active_active(self) -> Self:
         if self.active is not None and self.mode != "active-active":
             raise ValueError(f'active has no meaning with mode "{self.mode}": only "active-active" has several')
         return self
@@ -209,7 +209,7 @@ class Route(Spec):
     """Next hop of the same kind, in a network of the router; of IPv6 not by its link-local address."""
 
     @model_validator(mode="after")
-    def _of_one_family(self) -> Self:
+    def _require_same_family(self) -> Self:
         if self.is_ipv6 != (":" in self.via):
             raise ValueError(f"the route to {self.to} leads via {self.via}: one is IPv4, the other IPv6")
         return self
@@ -223,7 +223,7 @@ class Route(Spec):
 class Router(Spec):
     """A distributed router; with `external`, it has a distributed gateway port with an HA chassis group."""
 
-    external: Annotated[RouterExternal | None, Field(json_schema_extra=_or_a_list)] = None
+    external: Annotated[RouterExternal | None, Field(json_schema_extra=_also_accept_list)] = None
     """Leg into an external network; none when not given. A list is short for this, the first, and `further`."""
     further: tuple[RouterExternal, ...] = ()
     """Legs into more external networks, each with gateways of its own; not with modes that have gateway routers."""
@@ -241,7 +241,7 @@ class Router(Spec):
         return given
 
     @model_validator(mode="after")
-    def _further_are_others(self) -> Self:
+    def _check_externals(self) -> Self:
         if self.further and self.external is None:
             raise ValueError("further has no meaning without external, which is the first of them")
         names = [each.network for each in self.externals]
@@ -293,7 +293,7 @@ class Port(Spec):
     the one that it goes to, which lets it speak once it is there."""
 
     @model_validator(mode="after")
-    def _limited_where_it_is(self) -> Self:
+    def _check_holders(self) -> Self:
         if self.holders and self.qos is not None:
             raise ValueError("qos has no meaning with holders: the limits of the port that has the address count")
         if repeated := sorted({name for name in self.holders if self.holders.count(name) > 1}):
@@ -328,12 +328,12 @@ class Cluster(ClusterSettings, Spec):
     """What all hosts of the cluster share; there is one, with the cluster's name."""
 
 
-OF_HOSTS = (Host, Cluster)
+CLUSTER_KINDS = (Host, Cluster)
 """Kinds that describe the cluster itself: nothing of them is in NB."""
 
 KINDS: dict[str, type[Spec]] = {
     cls.__name__: cls
-    for cls in (ExternalNetwork, SecurityGroup, Network, Router, Port, FloatingIP, LoadBalancer, *OF_HOSTS)
+    for cls in (ExternalNetwork, SecurityGroup, Network, Router, Port, FloatingIP, LoadBalancer, *CLUSTER_KINDS)
 }
 """Every kind, in an order in which each only refers to kinds before it, or to its own network's router."""
 

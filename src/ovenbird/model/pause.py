@@ -28,7 +28,7 @@ class Pause:
         return json.dumps(to_json(self))
 
 
-def pause_in(marks: Mapping[str, str] | None, now_s: float) -> Pause | None:
+def current_pause(marks: Mapping[str, str] | None, now_s: float) -> Pause | None:
     """Return the pause that there is now."""
     pause = from_json(Pause, read_object((marks or {}).get(MARK, "")))
     return pause if pause is not None and now_s < pause.until_s else None

@@ -11,22 +11,22 @@ from collections.abc import Iterable, Sequence
 
 from ovenbird.model.errors import Problem
 
-SHOWN = 10
+MAX_SIMILAR = 10
 """So many of the same sort are shown."""
-_NAMED = 5
+_MAX_NAMES = 5
 """So many names are in one sentence."""
 _VALUES = re.compile(r"""'[^']*'|"[^"]*"|[A-Z]\w+/[\w.-]+|[\w.:/-]*\d[\w.:/-]*""")
 """What differs between problems of the same sort."""
 _MORE = re.compile(r"and ([0-9]+) more like it")
 
 
-def counted(problems: Iterable[Problem]) -> str:
+def count_text(problems: Iterable[Problem]) -> str:
     """Return how many problems there are, those included that are only counted."""
     total = sum(int(more[1]) if (more := _MORE.fullmatch(each.message)) else 1 for each in problems)
     return "1 problem" if total == 1 else f"{total} problems"
 
 
-def shortened(problems: Iterable[Problem]) -> list[Problem]:
+def collapse_similar(problems: Iterable[Problem]) -> list[Problem]:
     """Return problems in the order of their lines; of each sort the first few, and how many more there are."""
     sorts: dict[tuple[str, str], list[Problem]] = defaultdict(list)
     for problem in sorted(problems, key=_place):
@@ -34,15 +34,15 @@ def shortened(problems: Iterable[Problem]) -> list[Problem]:
         sorts[problem.kind, sort].append(problem)
     shown: list[Problem] = []
     for (_, sort), alike in sorts.items():
-        few = len(alike) <= SHOWN + 1 or not sort
-        shown += alike if few else [*alike[:SHOWN], _more(alike[SHOWN:])]
+        few = len(alike) <= MAX_SIMILAR + 1 or not sort
+        shown += alike if few else [*alike[:MAX_SIMILAR], _more(alike[MAX_SIMILAR:])]
     return sorted(shown, key=_place)
 
 
 def first_few(names: Sequence[object]) -> str:
     """Return names as a part of a sentence; of many, the first few and how many more there are."""
-    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
-    return ", ".join(map(str, names[:_NAMED])) + more
+    more = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
+    return ", ".join(map(str, names[:_MAX_NAMES])) + more
 
 
 def _more(alike: Sequence[Problem]) -> Problem:

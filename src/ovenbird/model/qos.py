@@ -8,9 +8,9 @@ from pydantic import ConfigDict, Field, model_validator
 
 from ovenbird.model.spec import Spec
 
-GREATEST_PACKET_KBIT = 640
+MAX_PACKET_KBIT = 640
 """More than 64 KiB: the kernel hands over the segments of a TCP connection as packets of that size."""
-BURST_PARTS_OF_A_SECOND = 4
+BURST_DIVISOR = 4
 """With a quarter of a second TCP reaches the rate (measured); with a tenth, half of it."""
 
 
@@ -26,7 +26,7 @@ class Limit(Spec):
     @property
     def burst(self) -> int:
         """Kilobits that may pass at once."""
-        return self.burst_kbit or max(self.rate_kbit_s // BURST_PARTS_OF_A_SECOND, GREATEST_PACKET_KBIT)
+        return self.burst_kbit or max(self.rate_kbit_s // BURST_DIVISOR, MAX_PACKET_KBIT)
 
 
 class Qos(Spec):
@@ -43,7 +43,7 @@ class Qos(Spec):
     """Differentiated services code point that packets get which workloads send, e.g. 46 for speech."""
 
     @model_validator(mode="after")
-    def _says_something(self) -> Self:
+    def _require_a_setting(self) -> Self:
         if self.inward is None and self.outward is None and self.dscp is None:
             raise ValueError("qos says nothing: give 'in', 'out' or 'dscp', or leave it out")
         return self

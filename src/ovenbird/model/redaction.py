@@ -12,7 +12,7 @@ from typing import Any
 
 HIDDEN = "(hidden)"
 SECRET_FIELDS = frozenset({"password", "secret", "token", "psk", "authkey"})
-SHORTEST = 4
+MIN_SECRET_LENGTH = 4
 """A shorter word is hidden only after the name of a secret field: it may be part of anything."""
 _KEY = re.compile(r"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?(?:-----END \1-----|\Z)", re.DOTALL)
 _END_OF_KEY = re.compile(r"\A.*?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)
@@ -57,7 +57,7 @@ class _Redactor:
     """The patterns for a set of known secrets."""
 
     def __init__(self, known: Iterable[str]) -> None:
-        self._known = {form for secret in known for form in _written(secret) if form}
+        self._known = {form for secret in known for form in _escaped_forms(secret) if form}
         self._patterns = [_TOKEN, _BEARER, _LINE, _FIELD, *map(_pattern_of, self._known)]
         self._strings: dict[str, str] = {}
 
@@ -111,12 +111,12 @@ class _Redactor:
 
 
 def _pattern_of(secret: str) -> re.Pattern[str]:
-    if len(secret) < SHORTEST:
+    if len(secret) < MIN_SECRET_LENGTH:
         return re.compile(rf"""(?i:{_WORDS})[\s\\"':=]+(?P<value>{re.escape(secret)})(?!\w)""")
     return re.compile(rf"(?<!\d){secret}(?!\d)" if secret.isdigit() else re.escape(secret))
 
 
-def _written(secret: str) -> set[str]:
+def _escaped_forms(secret: str) -> set[str]:
     """Return a secret in each way in which JSON, JSON within JSON, YAML and Python write it."""
     forms = {secret, secret.strip(), secret.replace("'", "''"), repr(secret)[1:-1]}
     for _ in range(2):

@@ -5,28 +5,30 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 
-from ovenbird.model.foreign_json import moment, read_object
+from ovenbird.model.foreign_json import as_timestamp, read_object
 
 MARK = ":removed"
 """No host has such a name: the other marks are by host."""
-FAREWELL_S = 10.0
+REMOVAL_GRACE_S = 10.0
 """For so long a host may hear that it was removed, and take back what it has in the databases."""
-KEPT_S = 366 * 86400
+RETENTION_S = 366 * 86400
 """No certificate lasts longer."""
 
 
-def shut_out(marks: Mapping[str, str], now_s: float) -> frozenset[str]:
+def blocked_addresses(marks: Mapping[str, str], now_s: float) -> frozenset[str]:
     """Return the addresses that get no answer any more; without a farewell where a clock is wrong."""
     ages_s = {address: now_s - removed_s for address, removed_s in _removed(marks).items()}
-    return frozenset(address for address, age_s in ages_s.items() if not 0 <= age_s < FAREWELL_S and age_s < KEPT_S)
+    return frozenset(
+        address for address, age_s in ages_s.items() if not 0 <= age_s < REMOVAL_GRACE_S and age_s < RETENTION_S
+    )
 
 
 def with_removed(marks: Mapping[str, str], address: str, now_s: float) -> str:
     """Return the mark with one more address, and without those that need not be known any more."""
-    there = {one: removed_s for one, removed_s in _removed(marks).items() if now_s - removed_s < KEPT_S}
+    there = {one: removed_s for one, removed_s in _removed(marks).items() if now_s - removed_s < RETENTION_S}
     return json.dumps({**there, address: int(now_s)})
 
 
 def _removed(marks: Mapping[str, str]) -> dict[str, float]:
-    told = {address: moment(removed_s) for address, removed_s in read_object(marks.get(MARK, "")).items()}
+    told = {address: as_timestamp(removed_s) for address, removed_s in read_object(marks.get(MARK, "")).items()}
     return {address: removed_s for address, removed_s in told.items() if removed_s is not None}

@@ -23,7 +23,7 @@ class Outgoing(Spec):
     """Ports that have it, whatever their network has."""
 
     @model_validator(mode="after")
-    def _of_somebody(self) -> Self:
+    def _require_networks_or_ports(self) -> Self:
         if not self.networks and not self.ports:
             raise ValueError(f"nobody has {self.address}: give networks or ports")
         return self
@@ -48,7 +48,7 @@ class RouterExternal(Spec):
     outgoing: tuple[Outgoing, ...] = ()
     """Other addresses than the router's own for what some of its networks and ports send."""
 
-    def outgoing_of(self, kind: str, name: str) -> str:
+    def outgoing_address(self, kind: str, name: str) -> str:
         """Return the address that a Network or a Port is to have outside, "" if none was chosen."""
         chosen = (each for each in self.outgoing if name in (each.networks if kind == "Network" else each.ports))
         return next((each.address for each in chosen), "")

@@ -89,6 +89,6 @@ class GroupRules(BaseModel):
         return self.log_dropped or any(rule.log for rule in (*self.inward, *self.outward))
 
     @property
-    def named_groups(self) -> tuple[str, ...]:
+    def referenced_groups(self) -> tuple[str, ...]:
         """The groups that rules name, each once."""
         return tuple(dict.fromkeys(name for rule in (*self.inward, *self.outward) for name in rule.groups))

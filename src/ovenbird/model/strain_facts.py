@@ -24,7 +24,7 @@ class Flap:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StrainReport:
+class CpuPressureReport:
     """How busy a host is."""
 
     waited_ms: int = 0

@@ -32,6 +32,6 @@ class Upgrading:
         return json.dumps(to_json(self))
 
 
-def upgrading_in(marks: Mapping[str, str] | None) -> Upgrading | None:
+def read_upgrading(marks: Mapping[str, str] | None) -> Upgrading | None:
     """Return the host that is being upgraded, or was last."""
     return from_json(Upgrading, read_object((marks or {}).get(MARK, "")))

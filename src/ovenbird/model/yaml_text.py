@@ -13,7 +13,7 @@ import yaml
 
 from ovenbird.model.located_yaml import NUMBER
 
-_NUMBER_OF_OTHERS = re.compile(r"(?:[-+]?[0-9]+[eE][-+]?[0-9]+|0o[0-7]+)\Z")
+_YAML_1_2_NUMBER = re.compile(r"(?:[-+]?[0-9]+[eE][-+]?[0-9]+|0o[0-7]+)\Z")
 """Text to us, as in YAML 1.1, and a number to other readers of YAML 1.2."""
 
 
@@ -22,7 +22,7 @@ class _Dumper(yaml.CSafeDumper):
 
 
 _Dumper.add_implicit_resolver("tag:yaml.org,2002:int", NUMBER, list("0123456789+-."))
-_Dumper.add_implicit_resolver("tag:yaml.org,2002:float", _NUMBER_OF_OTHERS, list("0123456789+-"))
+_Dumper.add_implicit_resolver("tag:yaml.org,2002:float", _YAML_1_2_NUMBER, list("0123456789+-"))
 
 
 def yaml_text(data: Any) -> str:

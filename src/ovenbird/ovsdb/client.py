@@ -153,7 +153,7 @@ class Client:
         """The present state."""
         if self.connected:
             return ConnectionState(True, self.remote, self.server, "")
-        return ConnectionState(False, None, None, self._why_not())
+        return ConnectionState(False, None, None, self._failure_reasons())
 
     async def state_changes(self) -> AsyncIterator[ConnectionState]:
         """Yield the present state, then each new one. A slow reader sees only the latest."""
@@ -172,7 +172,7 @@ class Client:
             async with asyncio.timeout(timeout_s):
                 await self.session_after(None)
         except TimeoutError as error:
-            message = f"no connection to {self.database} within {timeout_s:g} s: {self._why_not()}"
+            message = f"no connection to {self.database} within {timeout_s:g} s: {self._failure_reasons()}"
             raise DeadlineExceeded(message) from error
 
     def expect_cluster(self, cluster_id: str | None) -> None:
@@ -181,7 +181,7 @@ class Client:
         self._min_index.clear()
         if self._session is not None:
             try:
-                self._judge(self._session.server)
+                self._check_server(self._session.server)
             except OvsdbError as reason:
                 self._session.end(reason.details)
 
@@ -199,15 +199,15 @@ class Client:
         session = self._require()
         operations = await _encoded(txn, session.schema)
         if self._session is not session:
-            raise NotConnected(f"no connection to {self.database}: {self._why_not()}")
+            raise NotConnected(f"no connection to {self.database}: {self._failure_reasons()}")
         params = RawJson(f"[{','.join([json.dumps(self.database), *operations])}]")
         connection = session.connection
-        if session.bulk and self._is_great(operations) and not txn.asserts_lock:
+        if session.bulk and self._is_bulk(operations) and not txn.asserts_lock:
             connection = session.bulk  # locks belong to the other one
         answers = await connection.call("transact", params, timeout_s=timeout_s, on_sent=on_sent)
         return Result(session.schema, operations, read_answers(operations, answers))
 
-    def _is_great(self, operations: Sequence[str]) -> bool:
+    def _is_bulk(self, operations: Sequence[str]) -> bool:
         least = self._bulk_operations
         return least is not None and (len(operations) >= least or sum(map(len, operations)) >= BULK_BYTES)
 
@@ -253,13 +253,13 @@ class Client:
 
     def _require(self) -> Session:
         if self._session is None or self._session.is_over:
-            raise NotConnected(f"no connection to {self.database}: {self._why_not()}")
+            raise NotConnected(f"no connection to {self.database}: {self._failure_reasons()}")
         return self._session
 
-    def _why_not(self) -> str:
+    def _failure_reasons(self) -> str:
         return "; ".join(f"{each.text}: {self.reasons.get(each.text, 'not tried yet')}" for each in self._remotes)
 
-    def _judge(self, server: ServerDatabase) -> None:
+    def _check_server(self, server: ServerDatabase) -> None:
         judge(server, leader_only=self._leader_only, cluster_id=self._cluster_id, min_index=self._min_index)
         if server.index is not None:
             self._min_index[server.cid] = max(server.index, self._min_index.get(server.cid, 0))
@@ -305,7 +305,7 @@ class Client:
         others = [each for each in self._remotes if each is not remote]
         if self._probe_interval_ms == 0 or (remote.kind == "unix" and not others):
             return None
-        known = self.tls, self._judge
+        known = self.tls, self._check_server
         watching = watch_for_successor(session, others, *known) if others else watch_for_move(session, *known)
         return asyncio.get_running_loop().create_task(watching, name=f"ovsdb successor {self.database}")
 
@@ -327,7 +327,7 @@ class Client:
         loop = asyncio.get_running_loop()
         turns = [asyncio.Event() for _ in range(len(order) + 1)]
         racers = [
-            loop.create_task(self._knock(remote, place * STAGGER_S, turns[place], turns[place + 1]))
+            loop.create_task(self._try_remote(remote, place * STAGGER_S, turns[place], turns[place + 1]))
             for place, remote in enumerate(order)
         ]
         winner: Session | None = None
@@ -338,7 +338,7 @@ class Client:
             await _retire(racers, winner)
         return winner
 
-    async def _knock(self, remote: Remote, after_s: float, turn: asyncio.Event, refused: asyncio.Event) -> Session:
+    async def _try_remote(self, remote: Remote, after_s: float, turn: asyncio.Event, refused: asyncio.Event) -> Session:
         """Try one remote until it is good. Begins after that time, or at its `turn`; `refused` tells the next one."""
         with suppress(TimeoutError):
             async with asyncio.timeout(after_s):
@@ -364,7 +364,7 @@ class Client:
             remote,
             self.tls,
             self.database,
-            self._judge,
+            self._check_server,
             probe_interval_ms=self._probe_interval_ms,
             timeout_s=HANDSHAKE_S,
             with_bulk=self._bulk_operations is not None,

@@ -146,7 +146,7 @@ class Replica:
         if {t: v.types for t, v in layouts.items()} != {t: v.types for t, v in self._layouts.items()}:
             self._last_id = ZERO_UUID  # other columns: what we hold is not what a delta would build upon
         key = f"replica-{id(self):x}"
-        following = _Following(self, session, layouts)
+        following = _SessionMonitor(self, session, layouts)
         session.connection.subscribe(key, following.on_update, following.converter_for)
         try:
             await self._monitor(session, key, layouts, following)
@@ -157,7 +157,9 @@ class Replica:
             if not session.is_over:
                 await self._cancel_monitor(session, key)
 
-    async def _monitor(self, session: Session, key: str, layouts: dict[str, Layout], following: _Following) -> None:
+    async def _monitor(
+        self, session: Session, key: str, layouts: dict[str, Layout], following: _SessionMonitor
+    ) -> None:
         request = {table: [self._request(session.schema, layout)] for table, layout in layouts.items()}
         for method in _METHODS:
             following.method = method
@@ -220,7 +222,7 @@ class Replica:
         self._changed.fire()
 
 
-class _Following:
+class _SessionMonitor:
     """The replica's ears on one session."""
 
     def __init__(self, replica: Replica, session: Session, layouts: dict[str, Layout]) -> None:

@@ -45,7 +45,7 @@ class Session:
             each.closed.add_done_callback(lambda closed: self.end(closed.result()))
         self._judge = judge
         self._accepted = False
-        self._told = Signal()
+        self._updated = Signal()
         self._row_uuid: str | None = None
 
     @classmethod
@@ -111,7 +111,7 @@ class Session:
         """Declare the session over; the client then opens another."""
         if not self.ended.done():
             self.ended.set_result(reason)
-            self._told.fire()
+            self._updated.fire()
 
     async def _handshake(self, timeout_s: float, on_wait: Callable[[str], None]) -> None:
         await self._be_change_aware(timeout_s)
@@ -137,7 +137,7 @@ class Session:
                 on_wait(reason.details)
                 try:
                     async with asyncio.timeout_at(until_s):
-                        await self._told.wait()
+                        await self._updated.wait()
                 except TimeoutError:
                     raise reason from None
         raise NotConnected(self.ended.result())
@@ -202,7 +202,7 @@ class Session:
             self.end(f"database {self.database} was removed")
             return
         self.server = read_row(wire, self.server)
-        self._told.fire()
+        self._updated.fire()
         if not self._accepted:
             return
         try:

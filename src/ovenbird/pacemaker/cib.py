@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ovenbird.model.errors import Timeout
 from ovenbird.plan.pacemaker.fences import Fence, fenced, fenced_hosts, without_fence
-from ovenbird.plan.pacemaker.resources import AGENT, merged, without
+from ovenbird.plan.pacemaker.resources import AGENT, merged, without_our_resources
 from ovenbird.plan.pacemaker.site import Site
 from ovenbird.process.command import CommandFailed, run
 
@@ -23,7 +23,7 @@ _DIFFERENT = 1
 """Status of crm_diff(8)."""
 
 
-async def settle(site: Site, *, agent: str = AGENT, alone: bool) -> bool:
+async def apply_resources(site: Site, *, agent: str = AGENT, alone: bool) -> bool:
     """Have Pacemaker run our databases and their address; whether anything was changed.
 
     `alone`: it was set up for them, so that its common settings are ours, too.
@@ -33,7 +33,7 @@ async def settle(site: Site, *, agent: str = AGENT, alone: bool) -> bool:
 
 async def clear() -> bool:
     """Take all that is ours out of a Pacemaker that goes on; whether there was anything."""
-    return await _change(without)
+    return await _change(without_our_resources)
 
 
 async def put_fence(site: Site, fence: Fence) -> frozenset[str]:
@@ -42,7 +42,7 @@ async def put_fence(site: Site, fence: Fence) -> frozenset[str]:
     return fenced_hosts(await run("cibadmin", "--query", timeout_s=_STEP_S))
 
 
-async def take_fence(site: Site, host: str) -> bool:
+async def remove_fence(site: Site, host: str) -> bool:
     """Take a host's fence away; whether it had one."""
     return await _change(lambda cib: without_fence(cib, site, host))
 

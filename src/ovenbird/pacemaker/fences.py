@@ -12,19 +12,19 @@ from collections.abc import Iterator
 from ovenbird.install.system_part import install
 from ovenbird.model.errors import Down, Problem, Refused
 from ovenbird.model.preflight import preflight_error
-from ovenbird.pacemaker.cib import put_fence, take_fence
-from ovenbird.pacemaker.host import is_others
+from ovenbird.pacemaker.cib import put_fence, remove_fence
+from ovenbird.pacemaker.host import is_externally_managed
 from ovenbird.plan.pacemaker.fences import IPMI, Fence, packages_of
 from ovenbird.plan.pacemaker.site import Site
 from ovenbird.process.command import CommandFailed, run
 
-ASK_S = 40.0
+STATUS_TIMEOUT_S = 40.0
 """Some cards need ten seconds for an answer."""
 _IS_OFF = 2
 """Status of a fence agent that was asked."""
 
 
-async def fence(site: Site, own: str, wanted: Fence) -> frozenset[str]:
+async def configure_fencing(site: Site, own: str, wanted: Fence) -> frozenset[str]:
     """Have a host switched off from here before this one takes over; return the hosts that have a fence now.
 
     Its card is asked first: one that does not answer changes nothing. Raises UserError, Refused or Down.
@@ -33,21 +33,21 @@ async def fence(site: Site, own: str, wanted: Fence) -> frozenset[str]:
     packages = packages_of(wanted.agent, platform.freedesktop_os_release().get("VERSION_ID", ""))
     if lacking := tuple(package for program, package in packages.items() if _path_of(program) is None):
         await asyncio.to_thread(install, lacking)
-    await _ask(wanted)
+    await _check_bmc(wanted)
     return await put_fence(site, wanted)
 
 
-async def unfence(site: Site, own: str, host: str) -> bool:
+async def remove_fencing(site: Site, own: str, host: str) -> bool:
     """Switch a host off no more; whether it had a fence."""
     _check(site, own, host, agent="")
-    return await take_fence(site, host)
+    return await remove_fence(site, host)
 
 
 def _check(site: Site, own: str, host: str, *, agent: str) -> None:
     """Raise what is in the way; `agent`: "" when a fence is to be taken away."""
-    if problems := list(_obstacles(site, own, host, agent=agent)):
+    if problems := list(_blockers(site, own, host, agent=agent)):
         raise preflight_error(problems)
-    if is_others():
+    if is_externally_managed():
         raise Refused(
             "this host's Pacemaker was set up by others, and so are its fences",
             code="cluster_of_others",
@@ -55,7 +55,7 @@ def _check(site: Site, own: str, host: str, *, agent: str) -> None:
         )
 
 
-def _obstacles(site: Site, own: str, host: str, *, agent: str) -> Iterator[Problem]:
+def _blockers(site: Site, own: str, host: str, *, agent: str) -> Iterator[Problem]:
     if os.geteuid() != 0:
         yield Problem(message="only root may do this", hint="sudo")
     if own not in site.hosts:
@@ -73,7 +73,7 @@ def _path_of(program: str) -> str | None:
     return shutil.which(program, path=f"{os.environ.get('PATH', '')}:/usr/sbin")
 
 
-async def _ask(wanted: Fence) -> None:
+async def _check_bmc(wanted: Fence) -> None:
     """See that the card answers, by the program that Pacemaker will use."""
     program = _path_of(wanted.agent)
     if program is None:
@@ -81,7 +81,7 @@ async def _ask(wanted: Fence) -> None:
         raise preflight_error([Problem(message=f"there is no fence agent {wanted.agent}", hint=hint)])
     told = "".join(f"{key}={value}\n" for key, value in {**wanted.options, "action": "status"}.items())
     try:
-        await run(program, stdin=told, timeout_s=ASK_S, env={"PYTHONWARNINGS": "ignore"})
+        await run(program, stdin=told, timeout_s=STATUS_TIMEOUT_S, env={"PYTHONWARNINGS": "ignore"})
     except CommandFailed as error:
         if error.status != _IS_OFF:
             raise Down(

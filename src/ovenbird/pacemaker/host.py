@@ -12,15 +12,15 @@ from pathlib import Path
 from ovenbird.install.system_part import install, missing
 from ovenbird.model.errors import Refused
 from ovenbird.pacemaker import witness
-from ovenbird.pacemaker.shared import AUTHORITY, KEY, PROOF, WITNESS, Shared, write_shared
+from ovenbird.pacemaker.shared import AUTHORITY, KEY, PROOF, WITNESS, SharedSecrets, write_shared
 from ovenbird.pacemaker.witness import DEVICE
 from ovenbird.pki.key_files import write_public
-from ovenbird.plan.pacemaker.ring import corosync_conf, is_nobodys, is_ours
+from ovenbird.plan.pacemaker.ring import corosync_conf, is_ours, is_unconfigured
 from ovenbird.plan.pacemaker.site import Site, check
 from ovenbird.process.command import CommandFailed, run
 
 CONF = Path("/etc/corosync/corosync.conf")
-UNREAD = Path("/etc/corosync/ovenbird-unread")
+RELOAD_PENDING = Path("/etc/corosync/ovenbird-unread")
 """Is there while Corosync may not have read the present `CONF`."""
 CIB = Path("/var/lib/pacemaker/cib")
 EARLIER_CIB = Path("/var/lib/pacemaker/cib.before-ovenbird")
@@ -32,42 +32,42 @@ _STOP_S = 300.0
 """Pacemaker stops what it runs before it ends."""
 
 
-def is_others() -> bool:
+def is_externally_managed() -> bool:
     """Whether this host belongs to a Corosync that others have set up. It gets our resources, and nothing else."""
     text = _text(CONF)
-    return not (is_nobodys(text) or is_ours(text))
+    return not (is_unconfigured(text) or is_ours(text))
 
 
-async def bring(site: Site, shared: Shared) -> bool:
+async def configure_host(site: Site, shared: SharedSecrets) -> bool:
     """Make this host one of the site's, with everything running; whether anything was changed.
 
     Raises Refused where two hosts could both become active, and where the host has a cluster of others.
     """
     check(site)
-    if is_others():
+    if is_externally_managed():
         raise Refused(
             f"this host belongs to a cluster that others have set up: {CONF} is not ours",
             code="cluster_of_others",
             hint="there only the resources are added",
         )
     before, wanted = _text(CONF), corosync_conf(site)
-    packages = PACKAGES + DEVICE_PACKAGES * site.asks_witness
+    packages = PACKAGES + DEVICE_PACKAGES * site.uses_witness
     lacking = tuple(await asyncio.to_thread(lambda: list(missing(packages))))
     if not is_ours(before):
-        await _set_aside()
+        await _archive_cib()
     write_shared(shared)
     if before != wanted:
-        write_public(UNREAD, "")
+        write_public(RELOAD_PENDING, "")
         write_public(CONF, wanted)  # before the packages: what they start is the right cluster at once
     if lacking:
         await asyncio.to_thread(install, lacking)
-    if site.asks_witness:
-        await witness.introduce(shared)
-    is_unread, started = UNREAD.exists(), await _start(*SERVICES)
+    if site.uses_witness:
+        await witness.install_credentials(shared)
+    is_unread, started = RELOAD_PENDING.exists(), await _start(*SERVICES)
     if is_unread:
         await run("corosync-cfgtool", "-R", timeout_s=_STEP_S)
-        UNREAD.unlink()
-    if site.asks_witness:  # it ends at once where Corosync knows of no witness yet
+        RELOAD_PENDING.unlink()
+    if site.uses_witness:  # it ends at once where Corosync knows of no witness yet
         started |= await _start(DEVICE)
     else:
         await _disable(DEVICE)
@@ -78,13 +78,13 @@ async def leave() -> None:
     """Take this host out of its cluster: Pacemaker hands over what it runs, and does not start again."""
     if not is_ours(_text(CONF)):
         return
-    await _set_aside()
+    await _archive_cib()
     await _disable(DEVICE, *SERVICES)
-    for file in (KEY, WITNESS, AUTHORITY, PROOF, UNREAD, CONF):
+    for file in (KEY, WITNESS, AUTHORITY, PROOF, RELOAD_PENDING, CONF):
         file.unlink(missing_ok=True)
 
 
-async def forget(host: str) -> None:
+async def remove_node(host: str) -> None:
     """Have Pacemaker forget a host that has left; `bring` has told Corosync before."""
     await run("crm_node", "--force", "--remove", host, timeout_s=_STEP_S)
 
@@ -110,7 +110,7 @@ async def _stop() -> None:
             await run("systemctl", "stop", unit, timeout_s=_STOP_S)
 
 
-async def _set_aside() -> None:
+async def _archive_cib() -> None:
     """Stop a cluster that is nobody's, and keep what it knew for later: its one host would haunt the new one."""
     await _stop()
     if CIB.exists() and any(CIB.iterdir()):

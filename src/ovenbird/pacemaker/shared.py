@@ -21,7 +21,7 @@ _KEY_BYTES = 256
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Shared:
+class SharedSecrets:
     """The secrets, as texts."""
 
     key: str = field(repr=False)
@@ -38,24 +38,24 @@ class Shared:
         return asdict(self)
 
     @classmethod
-    def from_json(cls, told: Mapping[str, str]) -> Shared:
+    def from_json(cls, told: Mapping[str, str]) -> SharedSecrets:
         """Take in what another host gave."""
         return cls(**{each.name: told.get(each.name, "") for each in fields(cls)})
 
 
-def new_shared() -> Shared:
+def new_shared() -> SharedSecrets:
     """Make the secrets of a new cluster; a witness adds its own later (`ovenbird.pacemaker.witness`)."""
-    return Shared(key=secrets.token_hex(_KEY_BYTES))
+    return SharedSecrets(key=secrets.token_hex(_KEY_BYTES))
 
 
-def read_shared() -> Shared | None:
+def read_shared() -> SharedSecrets | None:
     """Return what this host has; None if it has no key of ours."""
     files = (KEY, WITNESS, AUTHORITY, PROOF)
     key, witness, authority, proof = (path.read_text("latin-1") if path.exists() else "" for path in files)
-    return Shared(key=key, witness=witness, authority=authority, proof=proof) if key else None
+    return SharedSecrets(key=key, witness=witness, authority=authority, proof=proof) if key else None
 
 
-def write_shared(shared: Shared) -> None:
+def write_shared(shared: SharedSecrets) -> None:
     """Store them on this host."""
     write_secret(KEY, shared.key)
     if shared.proof:

@@ -21,10 +21,10 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from ovenbird.model.facts import CertificateReport
 
-AUTHORITY_LIFE = timedelta(days=365 * 30)
-HOST_LIFE = timedelta(days=365)
+CA_LIFETIME = timedelta(days=365 * 30)
+HOST_LIFETIME = timedelta(days=365)
 """Of a host's certificate, which its agent renews (`ovenbird.plan.health.certificates`)."""
-EARLY = timedelta(days=7)
+BACKDATE = timedelta(days=7)
 """A certificate counts from before it was made: clocks of hosts differ."""
 SigningKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 """A site's own authority may have a key of RSA."""
@@ -46,7 +46,7 @@ def fingerprint(certificate: str) -> str:
     return hashlib.sha256(x509.load_pem_x509_certificate(certificate.encode()).public_bytes(_DER)).hexdigest()
 
 
-def public_half(signing_request: str) -> str:
+def public_key_digest(signing_request: str) -> str:
     """Return by what the key of a request is known. Raises ValueError when it is no valid request."""
     form = serialization.PublicFormat.SubjectPublicKeyInfo
     return hashlib.sha256(_requested_key(signing_request).public_bytes(_DER, form)).hexdigest()
@@ -76,7 +76,7 @@ def read_certificate(certificate: str) -> CertificateReport:
     )
 
 
-def parts(text: str) -> list[str]:
+def pem_blocks(text: str) -> list[str]:
     """Return the certificates or keys that a PEM text holds."""
     return _PART.findall(text)
 
@@ -87,20 +87,20 @@ def are_pair(key: str, certificate: str) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class Authority:
+class CertificateAuthority:
     """A certificate that hosts trust, and the key that signs for it."""
 
     certificate: str
     key: str = field(repr=False)
 
     @classmethod
-    def new(cls, cluster: str, mark: str = "") -> Authority:
+    def new(cls, cluster: str, mark: str = "") -> CertificateAuthority:
         """Return an authority for a cluster; `mark` tells it from earlier ones."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = _name(f"Ovenbird cluster {cluster}{mark and ' '}{mark}")
         usage = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
         builder = (
-            _builder(name, name, key.public_key(), datetime.now(UTC) + AUTHORITY_LIFE)
+            _builder(name, name, key.public_key(), datetime.now(UTC) + CA_LIFETIME)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(usage, critical=True)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
@@ -108,7 +108,7 @@ class Authority:
         return cls(_text(builder.sign(key, hashes.SHA256())), _pem(key))
 
     def sign(
-        self, signing_request: str, host: str, address: str, *, join_id: str = "", life: timedelta = HOST_LIFE
+        self, signing_request: str, host: str, address: str, *, join_id: str = "", life: timedelta = HOST_LIFETIME
     ) -> str:
         """Return the certificate of a host for the key of its request. Raises ValueError for a bad request.
 
@@ -125,7 +125,7 @@ class Authority:
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(x509.SubjectAlternativeName(names), critical=False)
             .add_extension(x509.ExtendedKeyUsage(both), critical=False)
-            .add_extension(_mark_of(own), critical=False)
+            .add_extension(_authority_key_id(own), critical=False)
         )
         return _text(builder.sign(signer, hashes.SHA256()))
 
@@ -157,7 +157,7 @@ def _name(text: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text[:64])])  # the longest that X.509 allows
 
 
-def _mark_of(authority: x509.Certificate) -> x509.AuthorityKeyIdentifier:
+def _authority_key_id(authority: x509.Certificate) -> x509.AuthorityKeyIdentifier:
     """Return by what an authority's certificate is found among several of the same name."""
     mark = authority.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(mark)
@@ -177,7 +177,7 @@ def _builder(
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(datetime.now(UTC) - EARLY)
+        .not_valid_before(datetime.now(UTC) - BACKDATE)
         .not_valid_after(ends)
     )
 

@@ -13,42 +13,42 @@ import shutil
 from pathlib import Path
 
 from ovenbird.model.cluster import KEY_FILES
-from ovenbird.pki.authority import Authority, are_pair, parts
+from ovenbird.pki.authority import CertificateAuthority, are_pair, pem_blocks
 
-AUTHORITY_KEY = "ca-key.pem"
+CA_KEY = "ca-key.pem"
 """Private key of the authority; only on central hosts."""
 _CURRENT = "current"
 """Link to the directory of the pair that is in use, once there has been a second one."""
-_FOR_ALL, _FOR_ROOT, _RUNNABLE = 0o644, 0o600, 0o755
+_PUBLIC, _PRIVATE, _EXECUTABLE = 0o644, 0o600, 0o755
 
 
-def read_authorities(directory: Path) -> list[Authority]:
+def read_cas(directory: Path) -> list[CertificateAuthority]:
     """Return the authorities of which this directory has certificate and key; none on hosts that do not sign.
 
     While one takes the place of another there are two. The first one signs.
     """
     try:
-        trusted, keys = (parts((directory / name).read_text("ascii")) for name in (KEY_FILES[0], AUTHORITY_KEY))
+        trusted, keys = (pem_blocks((directory / name).read_text("ascii")) for name in (KEY_FILES[0], CA_KEY))
     except FileNotFoundError:
         return []
-    return [Authority(each, key) for each in trusted for key in keys if are_pair(key, each)]
+    return [CertificateAuthority(each, key) for each in trusted for key in keys if are_pair(key, each)]
 
 
-def read_authority(directory: Path) -> Authority | None:
+def read_ca(directory: Path) -> CertificateAuthority | None:
     """Return the authority with which this host signs; None if it does not."""
-    return next(iter(read_authorities(directory)), None)
+    return next(iter(read_cas(directory)), None)
 
 
-def write_authority(directory: Path, *authorities: Authority) -> None:
+def write_cas(directory: Path, *authorities: CertificateAuthority) -> None:
     """Store the authorities that count, the one that signs first."""
-    write_secret(directory / AUTHORITY_KEY, "".join(each.key for each in authorities))
+    write_secret(directory / CA_KEY, "".join(each.key for each in authorities))
     write_public(directory / KEY_FILES[0], "".join(each.certificate for each in authorities))
 
 
-def delete_authority_key(directory: Path) -> bool:
+def delete_ca_key(directory: Path) -> bool:
     """Delete the CA key; return whether there was one."""
     try:
-        (directory / AUTHORITY_KEY).unlink()
+        (directory / CA_KEY).unlink()
     except FileNotFoundError:
         return False
     return True
@@ -74,14 +74,14 @@ def _replace_pair(directory: Path, key: str, certificate: str) -> None:
         first = _new_directory(directory)
         for name in (key_file, certificate_file):
             os.link(directory / name, first / name)  # the same file with the same times: nobody sees a change
-        _point(current, first.name)
+        _replace_symlink(current, first.name)
     for name in (key_file, certificate_file):
         if not (directory / name).is_symlink():
-            _point(directory / name, f"{_CURRENT}/{name}")
+            _replace_symlink(directory / name, f"{_CURRENT}/{name}")
     new = _new_directory(directory)
     write_secret(new / key_file, key)
     write_public(new / certificate_file, certificate)
-    _point(current, new.name)
+    _replace_symlink(current, new.name)
     for old in directory.glob("pair-*"):
         if old.name != new.name:
             shutil.rmtree(old)
@@ -90,11 +90,11 @@ def _replace_pair(directory: Path, key: str, certificate: str) -> None:
 def _new_directory(directory: Path) -> Path:
     path = directory / f"pair-{secrets.token_hex(4)}"
     path.mkdir()
-    path.chmod(_RUNNABLE)
+    path.chmod(_EXECUTABLE)
     return path
 
 
-def _point(link: Path, target: str) -> None:
+def _replace_symlink(link: Path, target: str) -> None:
     half = link.with_name(f"{link.name}.new")
     half.unlink(missing_ok=True)
     half.symlink_to(target)
@@ -103,17 +103,17 @@ def _point(link: Path, target: str) -> None:
 
 def write_secret(path: Path, text: str) -> None:
     """Store what only root may read, whole or not at all."""
-    _write(path, text, _FOR_ROOT)
+    _write(path, text, _PRIVATE)
 
 
 def write_public(path: Path, text: str) -> None:
     """Store what all may read, whole or not at all."""
-    _write(path, text, _FOR_ALL)
+    _write(path, text, _PUBLIC)
 
 
 def write_program(path: Path, text: str) -> None:
     """Store what all may run, whole or not at all."""
-    _write(path, text, _RUNNABLE)
+    _write(path, text, _EXECUTABLE)
 
 
 def _write(path: Path, text: str, mode: int) -> None:

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from dataclasses import asdict, dataclass, field
 
-from ovenbird.pki.token import PERSONS_MARK, packed, unpacked
+from ovenbird.pki.token import LOGIN_PREFIX, decode_token, encode_token
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Login:
+class LoginToken:
     """One person's token for one cluster."""
 
     cluster: str
@@ -25,10 +25,10 @@ class Login:
 
     def text(self) -> str:
         """Return the word."""
-        return packed(PERSONS_MARK, asdict(self))
+        return encode_token(LOGIN_PREFIX, asdict(self))
 
 
-def read_login(text: str) -> Login:
+def read_login(text: str) -> LoginToken:
     """Return what a word says. Raises UserError when it is none, or not whole."""
     hint = "copy the whole word that `ovenbird access add` has printed"
-    return unpacked(PERSONS_MARK, text, Login, hint)
+    return decode_token(LOGIN_PREFIX, text, LoginToken, hint)

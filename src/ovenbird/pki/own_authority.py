@@ -18,15 +18,15 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import dsa, ec, rsa
 
 from ovenbird.model.errors import Problem, UserError
-from ovenbird.pki.authority import Authority, SigningKey
+from ovenbird.pki.authority import CertificateAuthority, SigningKey
 
-LEAST_LEFT = timedelta(days=90)
-LEAST_RSA_BITS = 2048
-LEAST_CURVE_BITS = 224
+MIN_REMAINING = timedelta(days=90)
+MIN_RSA_BITS = 2048
+MIN_CURVE_BITS = 224
 """With the former, OpenSSL's security level 2: the default of Debian, and of Python."""
 
 
-def read_own(certificate_file: Path, key_file: Path) -> tuple[str, str]:
+def read_ca_files(certificate_file: Path, key_file: Path) -> tuple[str, str]:
     """Return the texts of both files. Raises UserError with what cannot be read."""
     texts, problems = list[str](), list[Problem]()
     for file in (certificate_file, key_file):
@@ -35,24 +35,24 @@ def read_own(certificate_file: Path, key_file: Path) -> tuple[str, str]:
         except (OSError, ValueError) as error:
             problems.append(Problem(message=f"cannot read {file}: {getattr(error, 'strerror', '') or 'it is no PEM'}"))
     if problems:
-        raise _unfit(problems)
+        raise _unusable_ca(problems)
     certificate, key = texts
     return certificate, key
 
 
-def own_authority(certificate: str, key: str) -> Authority:
+def external_ca(certificate: str, key: str) -> CertificateAuthority:
     """Return the authority that hosts get for the site's. Raises UserError with everything that is wrong with it."""
     problems = list[Problem]()
     chain, private = _chain(certificate, problems), _key(key, problems)
     found = chain[0] if chain else None
     if found is not None:
-        problems += _troubles(found)
+        problems += _validity_problems(found)
     problems += (problem for each in chain for problem in _weaknesses(each))
     if found is not None and private is not None and private.public_key() != found.public_key():
         problems.append(Problem(message="the key is not that of the certificate"))
     if problems or found is None or private is None:
-        raise _unfit(problems)
-    return Authority(_for_hosts(found, private), key)
+        raise _unusable_ca(problems)
+    return CertificateAuthority(_self_signed_copy(found, private), key)
 
 
 def _chain(text: str, problems: list[Problem]) -> list[x509.Certificate]:
@@ -87,10 +87,10 @@ def _key(text: str, problems: list[Problem]) -> SigningKey | None:
 def _weaknesses(certificate: x509.Certificate) -> Iterator[Problem]:
     """Yield why TLS would reject a chain that has this certificate."""
     name, key = certificate.subject.rfc4514_string(), certificate.public_key()
-    hint = f"have it reissued with RSA of {LEAST_RSA_BITS} bits or more, or with P-256, P-384 or P-521"
-    if isinstance(key, rsa.RSAPublicKey | dsa.DSAPublicKey) and key.key_size < LEAST_RSA_BITS:
+    hint = f"have it reissued with RSA of {MIN_RSA_BITS} bits or more, or with P-256, P-384 or P-521"
+    if isinstance(key, rsa.RSAPublicKey | dsa.DSAPublicKey) and key.key_size < MIN_RSA_BITS:
         yield Problem(message=f"the key of {name} is too weak for TLS: {key.key_size} bits", hint=hint)
-    elif isinstance(key, ec.EllipticCurvePublicKey) and key.key_size < LEAST_CURVE_BITS:
+    elif isinstance(key, ec.EllipticCurvePublicKey) and key.key_size < MIN_CURVE_BITS:
         yield Problem(message=f"the key of {name} is too weak for TLS: curve {key.curve.name}", hint=hint)
     # TLS does not check the signature of a root.
     if certificate.issuer != certificate.subject and (digest := _weak_digest(certificate)):
@@ -106,15 +106,15 @@ def _weak_digest(certificate: x509.Certificate) -> str:
     return digest.name.upper() if isinstance(digest, hashes.MD5 | hashes.SHA1) else ""
 
 
-def _troubles(certificate: x509.Certificate) -> Iterator[Problem]:
+def _validity_problems(certificate: x509.Certificate) -> Iterator[Problem]:
     """Yield what keeps a certificate from being an authority for long enough."""
     now = datetime.fromtimestamp(time.time(), UTC)
     begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if now > ends:
         yield Problem(message=f"the certificate ended on {ends:%F}", hint="have it renewed")
-    elif ends - now < LEAST_LEFT:
+    elif ends - now < MIN_REMAINING:
         days = (ends - now).days
-        message = f"the certificate ends in {days} days, on {ends:%F}; {LEAST_LEFT.days} are the least"
+        message = f"the certificate ends in {days} days, on {ends:%F}; {MIN_REMAINING.days} are the least"
         yield Problem(message=message, hint="no host's certificate lasts longer than it: have it renewed first")
     if now < begins:
         yield Problem(
@@ -137,7 +137,7 @@ def _may_sign(certificate: x509.Certificate) -> bool:
         return is_authority
 
 
-def _for_hosts(found: x509.Certificate, key: SigningKey) -> str:
+def _self_signed_copy(found: x509.Certificate, key: SigningKey) -> str:
     """Return a certificate with the same name, key and times, which needs no issuer."""
     usage = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
     try:
@@ -159,7 +159,7 @@ def _for_hosts(found: x509.Certificate, key: SigningKey) -> str:
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
 
 
-def _unfit(problems: list[Problem]) -> UserError:
+def _unusable_ca(problems: list[Problem]) -> UserError:
     return UserError(
         "this cannot be the cluster's authority; nothing was changed", code="bad_authority", problems=problems
     )

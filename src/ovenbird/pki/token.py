@@ -19,16 +19,16 @@ from pydantic import TypeAdapter
 
 from ovenbird.model.errors import Refused, UserError
 
-_MARK = "ovb1-"
+_JOIN_PREFIX = "ovb1-"
 """Form of the text; another form gets another mark."""
-PERSONS_MARK = "ovl1-"
+LOGIN_PREFIX = "ovl1-"
 """Of the tokens that people get."""
 _USES = {
-    _MARK: "it is for a host: `ovenbird join` takes it there",
-    PERSONS_MARK: "it is for a person: `ovenbird login` takes it",
+    _JOIN_PREFIX: "it is for a host: `ovenbird join` takes it there",
+    LOGIN_PREFIX: "it is for a person: `ovenbird login` takes it",
 }
 T = TypeVar("T")
-_BROKEN = re.compile(r"\s+")
+_WHITESPACE = re.compile(r"\s+")
 """A terminal may have broken the word, and people copy that."""
 
 
@@ -103,22 +103,22 @@ class Token:
 
     def text(self) -> str:
         """Return the word."""
-        return packed(_MARK, asdict(self))
+        return encode_token(_JOIN_PREFIX, asdict(self))
 
 
 def read_token(text: str) -> Token:
     """Return what a word says. Raises UserError when it is none, or not whole."""
-    return unpacked(_MARK, text, Token, "copy the whole word that `ovenbird host add` has printed")
+    return decode_token(_JOIN_PREFIX, text, Token, "copy the whole word that `ovenbird host add` has printed")
 
 
-def packed(mark: str, fields: Mapping[str, Any]) -> str:
+def encode_token(mark: str, fields: Mapping[str, Any]) -> str:
     """Return fields as one word that begins with a mark."""
     return mark + base64.urlsafe_b64encode(json.dumps(fields, separators=(",", ":")).encode()).decode().rstrip("=")
 
 
-def unpacked(mark: str, text: str, form: type[T], hint: str) -> T:
+def decode_token(mark: str, text: str, form: type[T], hint: str) -> T:
     """Return what a word with that mark says. Raises UserError with the hint."""
-    word = _BROKEN.sub("", text)
+    word = _WHITESPACE.sub("", text)
     if not word.startswith(mark):
         use = next((use for begin, use in _USES.items() if word.startswith(begin)), "")
         raise UserError(f"this is {'another kind of' if use else 'no'} token", code="bad_token", hint=use or hint)
@@ -138,6 +138,6 @@ def new_secret() -> str:
     return secrets.token_urlsafe(18)
 
 
-def hidden(secret: str) -> str:
+def hash_secret(secret: str) -> str:
     """Return by what the cluster knows a secret, without knowing it."""
     return hashlib.sha256(secret.encode(errors="replace")).hexdigest()

@@ -23,8 +23,8 @@ from ovenbird.model.errors import UserError
 MIB = 1024 * 1024
 LIMIT_MIB = 2048
 LIMIT_VARIABLE = "OVENBIRD_UNPACK_LIMIT_MIB"
-MOST_MEMBERS = 10_000
-MOST_HEADER_BYTES = 4096
+MAX_MEMBERS = 10_000
+MAX_HEADER_BYTES = 4096
 """Of one member, with its extended headers. Ours have at most 1,536."""
 _DECOMPRESSORS: dict[bytes, Callable[[IO[bytes]], Any]] = {
     b"\x1f\x8b": gzip.open,
@@ -70,13 +70,13 @@ def members(file: Path, limit_mib: int | None = None) -> Iterator[Member]:
     with _reading(), file.open("rb") as raw:
         start = raw.peek()
         stream = next((opened(raw) for magic, opened in _DECOMPRESSORS.items() if start.startswith(magic)), raw)
-        window = _Window(stream, MOST_HEADER_BYTES)
+        window = _Window(stream, MAX_HEADER_BYTES)
         with tarfile.open(fileobj=cast("IO[bytes]", window), mode="r:") as archive:
             for count, entry in enumerate(iter(archive.next, None), 1):
                 _check(archive, entry, count)
                 if archive.offset > limit_mib * MIB:  # where the next header is
                     raise _too_large(file, entry.name, archive.offset, limit_mib)
-                window.end = archive.offset + MOST_HEADER_BYTES
+                window.end = archive.offset + MAX_HEADER_BYTES
                 if entry.isreg():
                     yield Member(entry.name, entry.size, _chunks(archive, entry))
                 entry.pax_headers = {}  # tarfile keeps every entry
@@ -92,7 +92,7 @@ class _Window:
 
     def read(self, size: int) -> bytes:
         if not 0 <= size <= self.end - self.tell():
-            raise BadArchive(f"a member's headers exceed the limit of {MOST_HEADER_BYTES} bytes")
+            raise BadArchive(f"a member's headers exceed the limit of {MAX_HEADER_BYTES} bytes")
         return self.stream.read(size)
 
     def seek(self, position: int) -> int:
@@ -108,8 +108,8 @@ class _Window:
 
 
 def _check(archive: tarfile.TarFile, entry: tarfile.TarInfo, count: int) -> None:
-    if count > MOST_MEMBERS:
-        raise BadArchive(f"it exceeds the limit of {MOST_MEMBERS} members")
+    if count > MAX_MEMBERS:
+        raise BadArchive(f"it exceeds the limit of {MAX_MEMBERS} members")
     if entry.issparse():
         raise BadArchive(f"{entry.name} is a sparse file")
     if archive.pax_headers:  # they add up, and are copied for each member

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 
-def write_whole(file: Path, text: str) -> None:
+def write_atomically(file: Path, text: str) -> None:
     """Replace a file in one step, and create its directory."""
     file.parent.mkdir(parents=True, exist_ok=True)
     half = file.with_suffix(".new")

@@ -53,7 +53,7 @@ async def run(
     try:
         async with asyncio.timeout(timeout_s):
             if most_bytes:
-                out, err = await _beginning(process, most_bytes)
+                out, err = await _read_limited_output(process, most_bytes)
                 if len(out) == most_bytes:
                     return out.decode(errors="replace")
                 await process.wait()
@@ -71,22 +71,22 @@ async def run(
     return out.decode(errors="replace")
 
 
-async def _beginning(process: asyncio.subprocess.Process, most_bytes: int) -> tuple[bytes, bytes]:
+async def _read_limited_output(process: asyncio.subprocess.Process, most_bytes: int) -> tuple[bytes, bytes]:
     """Return what a command writes, and end it once that is too much: it would wait for its reader for ever."""
-    said = asyncio.ensure_future(_first(process.stderr, most_bytes))
+    said = asyncio.ensure_future(_read_at_most(process.stderr, most_bytes))
     try:
-        out = await _first(process.stdout, most_bytes)
+        out = await _read_at_most(process.stdout, most_bytes)
         if len(out) == most_bytes:
             with suppress(ProcessLookupError):
                 process.kill()
-            while await _first(process.stdout, most_bytes):
+            while await _read_at_most(process.stdout, most_bytes):
                 pass  # a pipe that is not read to its end stays open
         return out, await said
     finally:
         said.cancel()
 
 
-async def _first(stream: asyncio.StreamReader | None, most_bytes: int) -> bytes:
+async def _read_at_most(stream: asyncio.StreamReader | None, most_bytes: int) -> bytes:
     """Return what comes until the end, and no more than so much."""
     found = bytearray()
     while stream is not None and len(found) < most_bytes and (more := await stream.read(most_bytes - len(found))):

@@ -23,7 +23,7 @@ from ovenbird.ovsdb import OvsdbError, unixctl
 from ovenbird.process import open_files, precedence, unit
 from ovenbird.process.command import run
 
-_MOST_BYTES = 64 * 1024
+_MAX_READ_BYTES = 64 * 1024
 START_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 10.0
 
@@ -47,7 +47,7 @@ class DaemonSpec:
     """Of its session, which counts among sessions."""
     realtime_threads: frozenset[str] = frozenset()
     """Names, without their number, of threads that wait for no other process (`precedence.hasten`)."""
-    follows_command: bool = False
+    restart_on_change: bool = False
     """Whether one that runs with another command line is started anew: for those whose absence nobody feels."""
     is_ovs: bool = True
     """Whether it takes the options, and speaks the control protocol, of Open vSwitch's daemons."""
@@ -70,7 +70,7 @@ class DaemonSpec:
             f"--pidfile={self.pidfile}",
             f"--log-file={self.log}",
             "-vconsole:emer",
-            *(unit.JOURNAL if unit.are_wanted() else ("-vsyslog:off",)),
+            *(unit.JOURNAL if unit.are_enabled() else ("-vsyslog:off",)),
             *control,
         )
 
@@ -87,8 +87,8 @@ class Running:
 def find(spec: DaemonSpec) -> Running | None:
     """Return the daemon's process if the pid file names a live process that was started with this very pid file."""
     try:
-        pid = int(small_file(spec.pidfile))
-        words = small_file(f"/proc/{pid}/cmdline").split("\0")
+        pid = int(read_small_file(spec.pidfile))
+        words = read_small_file(f"/proc/{pid}/cmdline").split("\0")
         running = process_of(pid)
     except (OSError, ValueError):
         return None
@@ -97,10 +97,10 @@ def find(spec: DaemonSpec) -> Running | None:
     return running if any(str(spec.pidfile) in word for word in words) else None
 
 
-def is_as_described(spec: DaemonSpec, running: Running) -> bool:
+def matches_spec(spec: DaemonSpec, running: Running) -> bool:
     """Whether a process was started by the command that its description has now; True where that cannot be read."""
     try:
-        words = small_file(f"/proc/{running.pid}/cmdline").split("\0")
+        words = read_small_file(f"/proc/{running.pid}/cmdline").split("\0")
     except OSError:
         return True
     return tuple(words[: len(spec.argv)]) == spec.argv
@@ -117,7 +117,7 @@ def is_outdated(pid: int) -> bool:
 def process_of(pid: int) -> Running | None:
     """Return the process of a pid, or None when it is gone or a zombie (proc(5), /proc/pid/stat fields 3, 4 and 22)."""
     try:
-        fields = small_file(f"/proc/{pid}/stat").rpartition(")")[2].split()
+        fields = read_small_file(f"/proc/{pid}/stat").rpartition(")")[2].split()
     except OSError:
         return None
     if not fields or fields[0] in "ZX":
@@ -125,16 +125,16 @@ def process_of(pid: int) -> Running | None:
     return Running(pid, int(fields[19]), int(fields[1]))
 
 
-def small_file(path: str | Path) -> str:
+def read_small_file(path: str | Path) -> str:
     """Return a file of /proc or the like: by system calls alone, since it is done all the time. Raises OSError."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        return os.read(fd, _MOST_BYTES).decode(errors="replace")
+        return os.read(fd, _MAX_READ_BYTES).decode(errors="replace")
     finally:
         os.close(fd)
 
 
-async def gone(running: Running) -> None:
+async def wait_for_exit(running: Running) -> None:
     """Return as soon as the process has ended."""
     try:
         fd = os.pidfd_open(running.pid)
@@ -155,15 +155,15 @@ async def gone(running: Running) -> None:
         os.close(fd)
 
 
-ended: deque[Running] = deque(maxlen=50)
+stopped_on_purpose: deque[Running] = deque(maxlen=50)
 """Processes that were ended on purpose."""
 
 
-def last_words(spec: DaemonSpec, running: Running) -> str:
+def exit_reason(spec: DaemonSpec, running: Running) -> str:
     """Return how a process has ended, as its monitor has logged it: `killed (Killed)`; "" when that is not known."""
     try:
         with spec.log.open("rb") as log:
-            log.seek(-min(log.seek(0, os.SEEK_END), _MOST_BYTES), os.SEEK_END)
+            log.seek(-min(log.seek(0, os.SEEK_END), _MAX_READ_BYTES), os.SEEK_END)
             told = log.read().decode(errors="replace")
     except OSError:
         return ""
@@ -177,11 +177,11 @@ async def start(spec: DaemonSpec) -> Running:
         path.parent.mkdir(parents=True, exist_ok=True)
     command = ("nice", "-n", str(spec.niceness), *spec.command_line())
     runs, stop = lambda: find(spec) is not None, _stop_command(spec)
-    in_unit = unit.are_wanted() and await unit.start(
+    in_unit = unit.are_enabled() and await unit.start(
         spec.name, command, env=spec.env, stop=stop, runs=runs, timeout_s=START_TIMEOUT_S
     )
     if not in_unit:
-        open_files.allow(os.getpid())  # the daemon inherits it
+        open_files.raise_limit(os.getpid())  # the daemon inherits it
         await run(*command, timeout_s=START_TIMEOUT_S, env=spec.env)
     async with asyncio.timeout(START_TIMEOUT_S):
         while (running := find(spec)) is None:
@@ -198,7 +198,7 @@ def _stop_command(spec: DaemonSpec) -> tuple[str, ...]:
     return (f"{package}-appctl", "--timeout=5", f"--target={target}", *spec.exit_command)
 
 
-async def ask(spec: DaemonSpec, command: str, *args: str, timeout_s: float = 2.0) -> str:
+async def appctl(spec: DaemonSpec, command: str, *args: str, timeout_s: float = 2.0) -> str:
     """Send a control command and return the answer. Raises `OvsdbError` or `OSError` when it cannot be asked."""
     control = spec.control
     if "{pid}" in control:
@@ -207,10 +207,10 @@ async def ask(spec: DaemonSpec, command: str, *args: str, timeout_s: float = 2.0
     return await unixctl(control, command, *args, timeout_s=timeout_s)
 
 
-async def answers(spec: DaemonSpec) -> bool:
+async def is_responsive(spec: DaemonSpec) -> bool:
     """Whether the daemon's main loop turns: its control socket answers."""
     try:
-        await ask(spec, "version")
+        await appctl(spec, "version")
     except (OvsdbError, OSError):
         return False
     return True
@@ -221,12 +221,12 @@ async def kill(spec: DaemonSpec) -> None:
     running = find(spec)
     if running is None:
         return
-    ended.append(running)
+    stopped_on_purpose.append(running)
     with suppress(ProcessLookupError):
         os.kill(running.pid, SIGKILL)
     try:
         async with asyncio.timeout(STOP_TIMEOUT_S):
-            await gone(running)
+            await wait_for_exit(running)
     except TimeoutError:
         raise Timeout(f"{spec.name} (pid {running.pid}) does not die", subject=spec.name) from None
 
@@ -236,17 +236,17 @@ async def stop(spec: DaemonSpec, *, timeout_s: float = STOP_TIMEOUT_S) -> None:
     running = find(spec)
     if running is None:
         return
-    ended.append(running)
+    stopped_on_purpose.append(running)
     is_asked = False
     if spec.is_ovs:
         with suppress(OvsdbError, OSError):
-            await ask(spec, *spec.exit_command)
+            await appctl(spec, *spec.exit_command)
             is_asked = True
     if not is_asked:
         with suppress(ProcessLookupError):
             os.kill(running.pid, SIGTERM)
     try:
         async with asyncio.timeout(timeout_s):
-            await gone(running)
+            await wait_for_exit(running)
     except TimeoutError:
         raise Timeout(f"{spec.name} (pid {running.pid}) did not end in {timeout_s:g} s", subject=spec.name) from None

@@ -16,7 +16,7 @@ OWN_UPLINK = "uplink-given-up.json"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GivenUp:
+class AbandonedMove:
     """One move that was given up."""
 
     file: Path
@@ -39,7 +39,7 @@ class GivenUp:
         return json.dumps({"interface": self.interface, "home": self.bridge, "reason": self.reason})
 
 
-def read_given_up(file: Path, interface: str = "", bridge: str = "") -> GivenUp | None:
+def read_abandoned_move(file: Path, interface: str = "", bridge: str = "") -> AbandonedMove | None:
     """Return what a file records. An unreadable one (the disk was full) counts, for the interface and bridge given."""
     try:
         stored = json.loads(file.read_text(encoding="utf-8"))
@@ -48,12 +48,12 @@ def read_given_up(file: Path, interface: str = "", bridge: str = "") -> GivenUp 
     except ValueError:
         stored = {}
     reason = stored.get("reason", "the host lost its network, so the move was rolled back")
-    return GivenUp(
+    return AbandonedMove(
         file=file, interface=stored.get("interface", interface), bridge=stored.get("home", bridge), reason=reason
     )
 
 
-def all_given_up(layout: Layout) -> list[GivenUp]:
+def all_abandoned_moves(layout: Layout) -> list[AbandonedMove]:
     """Return every move that was given up."""
     files = sorted(layout.state_dir.glob("*-given-up.json"))
-    return [found for file in files if (found := read_given_up(file, "an interface", "a bridge"))]
+    return [found for file in files if (found := read_abandoned_move(file, "an interface", "a bridge"))]

@@ -8,10 +8,10 @@ from __future__ import annotations
 import asyncio
 import time
 
-LOOK_S = 0.5
+POLL_S = 0.5
 
 
-class HandsOff:
+class RepairPause:
     """A time in which nothing is put right."""
 
     def __init__(self) -> None:
@@ -19,14 +19,14 @@ class HandsOff:
         """Unix seconds."""
 
     @property
-    def is_on(self) -> bool:
+    def is_active(self) -> bool:
         """Whether it lasts."""
         return time.time() < self.until_s
 
-    async def over(self) -> None:
+    async def wait_until_over(self) -> None:
         """Return when it does not."""
-        while self.is_on:
-            await asyncio.sleep(LOOK_S)
+        while self.is_active:
+            await asyncio.sleep(POLL_S)
 
 
-hands_off = HandsOff()
+repair_pause = RepairPause()

@@ -17,7 +17,7 @@ from ovenbird.process.dhcp_lease import lease_problems
 SYSCTL = Path("/proc/sys/net")
 _NOT_COPIED = {"addr_gen_mode", "stable_secret", "mc_forwarding", "base_reachable_time", "retrans_time", "unres_qlen"}
 """Read-only, deprecated names of others, or only for addresses that are copied anyway."""
-_QUESTIONS = ("route show table all", "rule show", "neighbour show nud permanent", "neighbour show proxy")
+_QUERIES = ("route show table all", "rule show", "neighbour show nud permanent", "neighbour show proxy")
 _TRIES = 5
 
 
@@ -30,13 +30,13 @@ async def read_state() -> KernelState:
     """Return the IP configuration. It is read again if addresses changed meanwhile: the routes would not match them."""
     links = await read_links()
     for _ in range(_TRIES):
-        answers = await asyncio.gather(*(_ask(family, question) for question in _QUESTIONS for family in (4, 6)))
+        answers = await asyncio.gather(*(_query(family, question) for question in _QUERIES for family in (4, 6)))
         routes, rules, permanent, proxies = ({4: answers[i], 6: answers[i + 1]} for i in range(0, len(answers), 2))
         nexthops = {}
         with suppress(CommandFailed):  # Linux before 5.3
-            if await _ask(0, "nexthop show"):
-                nexthops = {family: await _ask(family, "nexthop show") for family in (4, 6)}
-                nexthops[0] = await _ask(0, "nexthop show groups")
+            if await _query(0, "nexthop show"):
+                nexthops = {family: await _query(family, "nexthop show") for family in (4, 6)}
+                nexthops[0] = await _query(0, "nexthop show groups")
         before, links = links, await read_links()
         if _addresses(before) == _addresses(links):
             break
@@ -48,7 +48,7 @@ def _addresses(links: dict[str, dict[str, Any]]) -> set[tuple[str, str]]:
     return {(name, one["local"]) for name, link in links.items() for one in link.get("addr_info", ())}
 
 
-async def _ask(family: int, question: str) -> str:
+async def _query(family: int, question: str) -> str:
     if family == 6 and not (SYSCTL / "ipv6").exists():
         return ""
     return await run("ip", "-oneline", "-details", *([f"-{family}"] if family else []), *question.split())

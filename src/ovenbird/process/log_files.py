@@ -16,7 +16,7 @@ def log_files(layout: Layout) -> list[Path]:
     return [path for directory in directories for path in sorted(directory.glob("*.log"))]
 
 
-def end_of(path: Path, most_bytes: int) -> str:
+def read_tail(path: Path, most_bytes: int) -> str:
     """Return the last lines of a file."""
     with path.open("rb") as file:
         size = file.seek(0, 2)
@@ -25,6 +25,6 @@ def end_of(path: Path, most_bytes: int) -> str:
     return (found if size <= most_bytes else found.partition(b"\n")[2]).decode(errors="replace")
 
 
-def journal(most_lines: int) -> tuple[str, ...]:
+def journalctl_command(most_lines: int) -> tuple[str, ...]:
     """Return the command that prints the journal of the last day."""
     return ("journalctl", "-q", "--no-pager", "-o", "short-iso", "--since=-24h", "-n", str(most_lines), *UNITS)

@@ -9,27 +9,27 @@ from __future__ import annotations
 import logging
 import resource
 
-ENOUGH = 65535
+WANTED_LIMIT = 65535
 NOT_RAISED = "open_files.not_raised"
 
 _log = logging.getLogger(__name__)
 
 
-def allow(pid: int) -> None:
+def raise_limit(pid: int) -> None:
     """Raise the limit of a process, and of what it starts from now on; one that has more keeps it."""
     try:
         soft, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)
         if _is_enough(soft):
             return
         try:
-            resource.prlimit(pid, resource.RLIMIT_NOFILE, (ENOUGH, hard if _is_enough(hard) else ENOUGH))
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, (WANTED_LIMIT, hard if _is_enough(hard) else WANTED_LIMIT))
         except PermissionError:  # only CAP_SYS_RESOURCE may raise the hard limit
             if soft < hard:
                 resource.prlimit(pid, resource.RLIMIT_NOFILE, (hard, hard))
-                _log.warning(NOT_RAISED, extra={"pid": pid, "limit": hard, "wanted": ENOUGH})
+                _log.warning(NOT_RAISED, extra={"pid": pid, "limit": hard, "wanted": WANTED_LIMIT})
     except ProcessLookupError:
         return
 
 
 def _is_enough(limit: int) -> bool:
-    return limit == resource.RLIM_INFINITY or limit >= ENOUGH
+    return limit == resource.RLIM_INFINITY or limit >= WANTED_LIMIT

@@ -16,15 +16,15 @@ def restrict_old_files(layout: Layout) -> None:
     """Set mode 0600 on the files with BGP passwords that older versions left readable by all users."""
     database = layout.database_file(Database.OVENBIRD)
     copies = database.parent.glob(f"{database.name}.former-*")
-    left = layout.known_cluster.with_suffix(".left")
-    for path in (layout.known_cluster, left, layout.former_cluster_file, *copies):
+    left = layout.cached_cluster_file.with_suffix(".left")
+    for path in (layout.cached_cluster_file, left, layout.former_cluster_file, *copies):
         with suppress(OSError):  # missing, or on a read-only file system: no reason not to start
             path.chmod(0o600)
 
 
-def own_secrets(layout: Layout) -> Iterator[str]:
+def local_secrets(layout: Layout) -> Iterator[str]:
     """Yield them. A description that cannot be read has those that its fields show (`redacted`)."""
-    for path in (layout.cluster_file, layout.known_cluster):
+    for path in (layout.cluster_file, layout.cached_cluster_file):
         if path.is_file():
             try:
                 text = path.read_text(encoding="utf-8", errors="replace")

@@ -32,12 +32,12 @@ REALTIME = 1
 """Of threads that must not wait: the least of real-time priorities (sched(7)); any is before all that is not."""
 WATCHER = 4
 """Of who only measures: it must not take from what it measures."""
-NOT_GIVEN = "precedence.not_given"
+PRIORITY_NOT_SET = "precedence.not_given"
 
 _log = logging.getLogger(__name__)
 
 
-def give(pid: int, niceness: int) -> None:
+def set_session_niceness(pid: int, niceness: int) -> None:
     """Give a process' session a niceness (-20 to 19); not one that it shares with this process and does not lead.
 
     What the kernel refuses is told, and nothing else: a host that is not busy works without it.
@@ -51,10 +51,10 @@ def give(pid: int, niceness: int) -> None:
     except ProcessLookupError:
         return
     except OSError as error:
-        _log.warning(NOT_GIVEN, extra={"pid": pid, "error": str(error)})
+        _log.warning(PRIORITY_NOT_SET, extra={"pid": pid, "error": str(error)})
 
 
-def hasten(pid: int, threads: frozenset[str]) -> bool:
+def set_realtime(pid: int, threads: frozenset[str]) -> bool:
     """Make threads of a process real-time ones, by their names without the number; what they start is none.
 
     Only where there is another processor: on the only one, a thread that never rests would leave others a twentieth
@@ -72,13 +72,13 @@ def hasten(pid: int, threads: frozenset[str]) -> bool:
     except (FileNotFoundError, ProcessLookupError):
         return True  # a thread that has just ended
     except OSError as error:
-        _log.warning(NOT_GIVEN, extra={"pid": pid, "error": str(error)})
+        _log.warning(PRIORITY_NOT_SET, extra={"pid": pid, "error": str(error)})
         return False
     return True
 
 
 @contextmanager
-def behind_all() -> Iterator[None]:
+def low_priority() -> Iterator[None]:
     """Give way to everybody for as long as this lasts: `WATCHER` for this process' session, then what it had before.
 
     The session may be a terminal's, whose other processes give way as well meanwhile.

@@ -13,10 +13,10 @@ from ovenbird.process.command import CommandFailed, run
 
 _NETLINK_NETFILTER = 12
 _NFNLGRP_NFTABLES = 7
-_MOST_BYTES = 1 << 16
+_MAX_READ_BYTES = 1 << 16
 
 
-class RulesetNews:
+class RulesetMonitor:
     """What the kernel told of its packet filter. Use as a context manager."""
 
     def __init__(self) -> None:
@@ -25,7 +25,7 @@ class RulesetNews:
         )
         self._is_new = True
 
-    def __enter__(self) -> RulesetNews:
+    def __enter__(self) -> RulesetMonitor:
         self._socket.bind((0, 1 << (_NFNLGRP_NFTABLES - 1)))
         return self
 
@@ -34,12 +34,12 @@ class RulesetNews:
     ) -> None:
         self._socket.close()
 
-    def heard(self) -> bool:
+    def has_changed(self) -> bool:
         """Whether anything was changed since the last question; the first time it is not known, and so True."""
         found, self._is_new = self._is_new, False
         while True:
             try:
-                self._socket.recv(_MOST_BYTES)
+                self._socket.recv(_MAX_READ_BYTES)
             except BlockingIOError:
                 return found
             except OSError:  # ENOBUFS: there was more than the socket could hold
@@ -47,14 +47,14 @@ class RulesetNews:
             found = True
 
 
-class KeptTable:
+class ManagedTable:
     """One table that is ours as a whole."""
 
     def __init__(self, family: str, name: str) -> None:
         self._table = (family, name)
         self._wanted = self._listed = ""
 
-    async def keep(self, chains: str) -> bool:
+    async def ensure(self, chains: str) -> bool:
         """Have exactly these chains, as nft(8) reads them; return whether anything was changed.
 
         They are replaced in one step: no packet finds the table half made. Raises `OvenbirdError`.

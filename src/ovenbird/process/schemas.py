@@ -16,7 +16,7 @@ SCHEMAS = {
 }
 
 
-def packaged(database: Database) -> dict[str, Any]:
+def packaged_schema(database: Database) -> dict[str, Any]:
     """Return a database's schema as RFC 7047 has it, in the form that clusters take: with nothing ephemeral.
 
     `ovsdb-client convert` changes that by itself. A clustered server that gets an ephemeral column hangs for ever.
@@ -27,7 +27,7 @@ def packaged(database: Database) -> dict[str, Any]:
 
 def packaged_version(database: Database) -> str:
     """Return its version."""
-    return str(packaged(database)["version"])
+    return str(packaged_schema(database)["version"])
 
 
 @lru_cache(maxsize=len(SCHEMAS))

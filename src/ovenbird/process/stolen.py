@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 _STAT = "/proc/stat"
 _STEAL = 8
-_PROCESSORS_BYTES = 1 << 17
+_CPU_LINES_BYTES = 1 << 17
 """The lines of processors come first: so much is enough for a thousand."""
 
 
@@ -19,12 +19,12 @@ def stolen_ms() -> Mapping[str, float]:
     """Return, by processor ("cpu0"), how long it has been away since the machine started. Raises OSError."""
     fd = os.open(_STAT, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        return parsed(os.read(fd, _PROCESSORS_BYTES).decode("ascii"))
+        return parse_steal_ms(os.read(fd, _CPU_LINES_BYTES).decode("ascii"))
     finally:
         os.close(fd)
 
 
-def parsed(stat: str) -> dict[str, float]:
+def parse_steal_ms(stat: str) -> dict[str, float]:
     """Return what the whole lines of that file say; {} if they do not say it. The kernel counts in steps of 10 ms."""
     tick_ms = 1000 / os.sysconf("SC_CLK_TCK")
     lines = stat[: stat.rfind("\n") + 1].splitlines()
@@ -32,7 +32,7 @@ def parsed(stat: str) -> dict[str, float]:
     return {fields[0]: int(fields[_STEAL]) * tick_ms for fields in each if len(fields) > _STEAL}
 
 
-def taken_ms(before: Mapping[str, float], now: Mapping[str, float]) -> dict[str, float]:
+def steal_delta_ms(before: Mapping[str, float], now: Mapping[str, float]) -> dict[str, float]:
     """Return what was taken of each processor between two looks, where something was."""
     taken = {name: stolen - before.get(name, stolen) for name, stolen in now.items()}
     return {name: ms for name, ms in taken.items() if ms > 0}

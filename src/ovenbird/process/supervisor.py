@@ -16,7 +16,7 @@ from contextlib import suppress
 from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird.process import daemon, open_files, precedence
 from ovenbird.process.daemon import DaemonSpec, Running
-from ovenbird.process.hands_off import hands_off
+from ovenbird.process.hands_off import repair_pause
 
 DAEMON_ADOPTED = "daemon.adopted"
 DAEMON_RENEWED = "daemon.renewed"
@@ -27,20 +27,20 @@ DAEMON_RETURNED = "daemon.returned"
 DAEMON_START_FAILED = "daemon.start_failed"
 
 FIRST_DELAY_S = 0.2
-LONGEST_DELAY_S = 10.0
+MAX_DELAY_S = 10.0
 STABLE_S = 30.0
 """A daemon that lived this long is started again at once."""
-THREADS_LOOK_S = 2.0
+THREADS_POLL_S = 2.0
 """How often is looked for new threads that must be real-time ones."""
-PAUSED_LOOK_S = 0.5
+PAUSED_POLL_S = 0.5
 """How often is looked whether somebody has started a daemon, while that is left to people."""
-MONITOR_PATIENCE_S = 15.0
+MONITOR_TIMEOUT_S = 15.0
 """OVS's monitor restarts a crashed child at most every 10 s."""
 
 _log = logging.getLogger(__name__)
 
 
-class Kept:
+class DaemonSupervisor:
     """A daemon and the loop that keeps it.
 
     `before_start` runs before every start (not before an adoption), `on_up` after every start or adoption and before
@@ -68,19 +68,19 @@ class Kept:
     async def run(self) -> None:
         """Keep the daemon until cancelled."""
         while True:
-            running = await self._obtain()
+            running = await self._adopt_or_start()
             if running is None:
                 continue
             self.running = running
-            self._tell_return(running)
-            precedence.give(running.pid, self.spec.session_niceness)
-            hastening = asyncio.create_task(self._hasten(running), name=f"hasten-{self.spec.name}")
+            self._log_restart(running)
+            precedence.set_session_niceness(running.pid, self.spec.session_niceness)
+            hastening = asyncio.create_task(self._keep_threads_realtime(running), name=f"hasten-{self.spec.name}")
             up_since = time.monotonic()
             try:
                 if self._on_up is not None:
                     await self._on_up()
                 self.up.set()
-                await daemon.gone(running)
+                await daemon.wait_for_exit(running)
             finally:
                 hastening.cancel()
             self.up.clear()
@@ -89,37 +89,37 @@ class Kept:
             _log.warning(
                 DAEMON_DIED, extra={"daemon": self.spec.name, "pid": running.pid, "lived_s": round(lived_s, 1)}
             )
-            if running not in daemon.ended:
+            if running not in daemon.stopped_on_purpose:
                 self._lost = running, time.monotonic()
             self._back_off(reset=lived_s > STABLE_S)
             await self._let_monitor_restart(running)
-            while hands_off.is_on and daemon.find(self.spec) is None:
-                await asyncio.sleep(PAUSED_LOOK_S)
+            while repair_pause.is_active and daemon.find(self.spec) is None:
+                await asyncio.sleep(PAUSED_POLL_S)
 
-    def _tell_return(self, running: Running) -> None:
+    def _log_restart(self, running: Running) -> None:
         if self._lost is None:
             return
         (before, lost_s), self._lost = self._lost, None
         away_s = round(time.monotonic() - lost_s, 1)
         fields = {"daemon": self.spec.name, "pid": running.pid, "away_s": away_s}
-        _log.info(DAEMON_RETURNED, extra=fields | {"why": daemon.last_words(self.spec, before)})
+        _log.info(DAEMON_RETURNED, extra=fields | {"why": daemon.exit_reason(self.spec, before)})
 
-    async def _hasten(self, running: Running) -> None:
+    async def _keep_threads_realtime(self, running: Running) -> None:
         """Make threads real-time ones, also those that the daemon starts later."""
-        while self.spec.realtime_threads and precedence.hasten(running.pid, self.spec.realtime_threads):
-            await asyncio.sleep(THREADS_LOOK_S)
+        while self.spec.realtime_threads and precedence.set_realtime(running.pid, self.spec.realtime_threads):
+            await asyncio.sleep(THREADS_POLL_S)
 
-    async def _obtain(self) -> Running | None:
+    async def _adopt_or_start(self) -> Running | None:
         """Adopt or start; None after a failed start (having waited)."""
         running = daemon.find(self.spec)
-        if running is not None and self.spec.follows_command and not daemon.is_as_described(self.spec, running):
+        if running is not None and self.spec.restart_on_change and not daemon.matches_spec(self.spec, running):
             _log.info(DAEMON_RENEWED, extra={"daemon": self.spec.name, "pid": running.pid})
             with suppress(Timeout):  # one that hangs is kept as it is
                 await daemon.stop(self.spec)
             running = daemon.find(self.spec)
         if running is not None:
             _log.info(DAEMON_ADOPTED, extra={"daemon": self.spec.name, "pid": running.pid})
-            open_files.allow(running.pid)
+            open_files.raise_limit(running.pid)
             return running
         await asyncio.sleep(self._delay_s)
         began = time.monotonic()
@@ -140,12 +140,12 @@ class Kept:
         return running
 
     def _back_off(self, *, reset: bool = False) -> None:
-        self._delay_s = 0.0 if reset else min(LONGEST_DELAY_S, max(FIRST_DELAY_S, self._delay_s * 2))
+        self._delay_s = 0.0 if reset else min(MAX_DELAY_S, max(FIRST_DELAY_S, self._delay_s * 2))
 
     async def _let_monitor_restart(self, dead: Running) -> None:
         """Give the daemon's own monitor the first chance: return when it started a new child, or is gone itself."""
         monitor = daemon.process_of(dead.parent)
-        deadline = time.monotonic() + MONITOR_PATIENCE_S
+        deadline = time.monotonic() + MONITOR_TIMEOUT_S
         while monitor is not None and dead.parent > 1 and time.monotonic() < deadline:
             if daemon.find(self.spec) is not None:
                 return

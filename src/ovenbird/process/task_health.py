@@ -20,7 +20,7 @@ STEP_S = 20.0
 """A step that takes longer is stuck. With the reporter's delay, the status shows it within 30 s."""
 RECOVERED_S = (5.0, 60.0)
 """Least and most time for which a restarted task must run before it counts as working again."""
-LONGEST_TEXT = 300
+MAX_TEXT_LENGTH = 300
 
 
 class TaskCancelled(RuntimeError):
@@ -66,7 +66,7 @@ class SupervisedTask:
     def report(self) -> TaskReport | None:
         """Return what is wrong with it. One failure that a restart cures is only logged."""
         if self._failures > 1 and not self._has_recovered():
-            return TaskReport(error=self._error[:LONGEST_TEXT])
+            return TaskReport(error=self._error[:MAX_TEXT_LENGTH])
         late = next((step for step in reversed(self.steps) if self._clock() > step.due_s), None)
         return None if late is None else TaskReport(waits_for=late.what)
 

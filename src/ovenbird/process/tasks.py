@@ -15,7 +15,7 @@ async def in_own_task(work: Awaitable[None]) -> None:
     await asyncio.ensure_future(work)
 
 
-async def together(*loops: Callable[[], Coroutine[None, None, None]]) -> None:
+async def run_together(*loops: Callable[[], Coroutine[None, None, None]]) -> None:
     """Run them until all are done or one fails. Raises `ExceptionGroup`, as a `TaskGroup` does."""
 
     async def grouped() -> None:

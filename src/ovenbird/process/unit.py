@@ -16,10 +16,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.process.atomic_file import write_whole
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import CommandFailed, run
 
-ASKED_BY = "OVENBIRD_DAEMON_UNITS"
+ENABLE_VARIABLE = "OVENBIRD_DAEMON_UNITS"
 JOURNAL = ("-vsyslog:info", "--syslog-method=unix:/dev/log")
 """Options of Open vSwitch's daemons: syslog(3) would make them wait for a journal that hangs."""
 STARTED_AT_BOOT = frozenset({"ovsdb-server", "ovs-vswitchd"})
@@ -43,9 +43,9 @@ class State:
     is_changing: bool
 
 
-def are_wanted(environ: Mapping[str, str] = os.environ) -> bool:
+def are_enabled(environ: Mapping[str, str] = os.environ) -> bool:
     """Whether daemons are to have units of their own."""
-    return bool(environ.get(ASKED_BY))
+    return bool(environ.get(ENABLE_VARIABLE))
 
 
 def unit_of(daemon: str) -> str:
@@ -88,9 +88,9 @@ async def start(
                 await run("systemctl", "stop", unit, timeout_s=STOP_S)
             await asyncio.sleep(POLL_S)
     if daemon not in STARTED_AT_BOOT:
-        write_whole(SCRIPTS / daemon, script(command, env, stop))
+        write_atomically(SCRIPTS / daemon, script(command, env, stop))
         if state.is_transient:
-            write_whole(RUNTIME_UNITS / f"{unit}.d" / "ovenbird.conf", _commands_of(daemon))
+            write_atomically(RUNTIME_UNITS / f"{unit}.d" / "ovenbird.conf", _commands_of(daemon))
     if state.is_transient or not state.is_loaded:  # systemd remembers the file of a transient unit that is gone
         await run("systemctl", "daemon-reload", timeout_s=timeout_s)
         if not (await _state(unit)).is_loaded:
@@ -100,7 +100,7 @@ async def start(
     except CommandFailed as error:
         while await _is_host_stopping():  # systemd starts nothing any more
             await asyncio.sleep(HOST_STOPS_S)
-        said = f"{await _last_words(unit, began_s)}{error.evidence}"
+        said = f"{await _last_log_lines(unit, began_s)}{error.evidence}"
         raise CommandFailed(tuple(command), error.status, said) from None
     return True
 
@@ -126,7 +126,7 @@ async def _is_host_stopping() -> bool:
     return "stopping" in await run("systemctl", "show", "--property=SystemState")
 
 
-async def _last_words(unit: str, since_s: float) -> str:
+async def _last_log_lines(unit: str, since_s: float) -> str:
     """Return the last lines that a unit's processes have written since then."""
     which = (f"_SYSTEMD_UNIT={unit}", f"--since=@{since_s:.0f}", f"--lines={LAST_LINES}", "--output=cat")
     try:

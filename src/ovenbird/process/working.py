@@ -15,19 +15,19 @@ from ovenbird.model.facts import Finding, State
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec, Running
-from ovenbird.process.hands_off import hands_off
+from ovenbird.process.hands_off import repair_pause
 
 TRIES = 3
 """Looks without an answer and without progress, in a row, until it counts as hung."""
 TRIES_STOPPED = 2
 """The same for one that the kernel says is stopped."""
-ANSWER_S = 0.5
-BUSY_LOOKS = 30
+RESPONSE_TIMEOUT_S = 0.5
+MAX_BUSY_CHECKS = 30
 """A daemon that computes without an answer for so many looks does not get anywhere."""
 
 
 @dataclass(slots=True)
-class _Look:
+class _CheckState:
     running: Running
     ticks: int
     """Processor time used, in clock ticks."""
@@ -35,35 +35,35 @@ class _Look:
     idle: int = 0
 
 
-class Working:
+class HangDetector:
     """Looks at one daemon, again and again."""
 
     def __init__(self, spec: DaemonSpec) -> None:
         self.spec = spec
-        self._last: _Look | None = None
+        self._last: _CheckState | None = None
 
-    async def look(self) -> Finding:
+    async def check(self) -> Finding:
         """Return what it is now; takes at most half a second."""
         running = daemon.find(self.spec)
         if running is None:
             self._last = None
             return Finding(State.BAD, "it does not run")
         state, ticks = _process(running)
-        last = self._last if self._last is not None and self._last.running == running else _Look(running, ticks)
+        last = self._last if self._last is not None and self._last.running == running else _CheckState(running, ticks)
         self._last = last
         if state in "Tt":
             last.silent += 1
             last.idle += 1
-            return self._silent(last, "stopped", TRIES_STOPPED)
+            return self._unresponsive(last, "stopped", TRIES_STOPPED)
         try:
-            await daemon.ask(self.spec, "version", timeout_s=ANSWER_S)
+            await daemon.appctl(self.spec, "version", timeout_s=RESPONSE_TIMEOUT_S)
         except (OvsdbError, OSError):
             _, now = _process(running)
             last.silent += 1
             last.idle = last.idle + 1 if now == last.ticks else 0
             last.ticks = now
-            return self._silent(last, "no answer on its control socket", TRIES)
-        self._last = _Look(running, ticks)
+            return self._unresponsive(last, "no answer on its control socket", TRIES)
+        self._last = _CheckState(running, ticks)
         return Finding(State.OK)
 
     @property
@@ -75,10 +75,10 @@ class Working:
         enough = TRIES_STOPPED if _process(last.running)[0] in "Tt" else TRIES
         return last.running if last.idle >= enough else None
 
-    def end_hung(self) -> bool:
+    def kill_if_hung(self) -> bool:
         """Kill the process if it hangs; its supervisor starts another. Returns whether it was killed."""
         hung = self.hung
-        if hung is None or hands_off.is_on:
+        if hung is None or repair_pause.is_active:
             return False
         try:
             fd = os.pidfd_open(hung.pid)
@@ -96,10 +96,10 @@ class Working:
         return True
 
     @staticmethod
-    def _silent(last: _Look, what: str, tries: int) -> Finding:
+    def _unresponsive(last: _CheckState, what: str, tries: int) -> Finding:
         if last.idle >= tries:
             return Finding(State.BAD, f"it hangs: {what}, pid {last.running.pid}")
-        if last.silent >= BUSY_LOOKS:
+        if last.silent >= MAX_BUSY_CHECKS:
             return Finding(State.BAD, f"it has been too busy to answer for long, pid {last.running.pid}")
         return Finding(State.UNKNOWN, what)
 
@@ -107,7 +107,7 @@ class Working:
 def _process(running: Running) -> tuple[str, int]:
     """Return state letter and used processor time of a process (proc(5), stat fields 3, 14 and 15)."""
     try:
-        stat = daemon.small_file(f"/proc/{running.pid}/stat")
+        stat = daemon.read_small_file(f"/proc/{running.pid}/stat")
     except OSError:
         return "X", 0
     fields = stat.rpartition(")")[2].split()

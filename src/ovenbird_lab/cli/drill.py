@@ -17,7 +17,7 @@ from ovenbird.process.pidfd import require_pidfd
 from ovenbird_lab.cli.drill_list import describe, list_
 from ovenbird_lab.cli.drill_live import heal_live, run_live
 from ovenbird_lab.cli.drill_report import compare, figures, goals, rejudge, report
-from ovenbird_lab.cli.lab_name import opened
+from ovenbird_lab.cli.lab_name import open_lab
 
 if TYPE_CHECKING:
     from ovenbird_lab.drill.catalogue.script import Drill
@@ -107,37 +107,37 @@ def run(
     if live:
         done = run_live(names, streams=streams, gateway=gateway, seed=seed, repeat=repeat, reports=reports)
         _report(done, junit, output)
-        click.get_current_context().exit(_status(done))
+        click.get_current_context().exit(_exit_status(done))
     if streams or gateway:
         raise UserError("--stream and --gateway are for --live", hint="on a lab a drill brings its own workloads")
-    wanted = _wanted(names, baseline)
+    wanted = _selected_drills(names, baseline)
     again = 2 + repeat // 5 if retries is None else retries
     how = {"reports": reports, "seed": seed, "baseline": baseline, "has_groups": has_groups, "within_s": within_s}
-    done, suite = _series(wanted, repeat=repeat, retries=again, same_timers=same_timers, **how)
+    done, suite = _run_suite(wanted, repeat=repeat, retries=again, same_timers=same_timers, **how)
     _report(done, junit, output)
-    click.get_current_context().exit(_status(done, suite))
+    click.get_current_context().exit(_exit_status(done, suite))
 
 
-def _wanted(names: Sequence[str], baseline: bool) -> list[Drill]:
+def _selected_drills(names: Sequence[str], baseline: bool) -> list[Drill]:
     """Return the drills that were named; those of the whole catalogue only as far as they have a baseline."""
-    from ovenbird_lab.drill.catalogue.all import chosen
+    from ovenbird_lab.drill.catalogue.all import select_drills
     from ovenbird_lab.drill.run.runner import require
 
     everything = "all" in names
-    wanted = [one for one in chosen(names) if one.has_baseline or not baseline or not everything]
-    lab = opened(None)
+    wanted = [one for one in select_drills(names) if one.has_baseline or not baseline or not everything]
+    lab = open_lab(None)
     for one in () if everything else wanted:
         require(lab, one, baseline)
     return wanted
 
 
-def _series(wanted: Sequence[Drill], *, repeat: int, retries: int, **how: Any) -> tuple[list[Finished], Suite]:
+def _run_suite(wanted: Sequence[Drill], *, repeat: int, retries: int, **how: Any) -> tuple[list[Finished], Suite]:
     """Run drills on the lab that is meant, telling how it goes; return the runs."""
     from ovenbird_lab.cli.drill_progress import Progress
     from ovenbird_lab.drill.run.suite import Suite
 
     progress = Progress(wanted, repeat)
-    suite = Suite(lab=opened(None), audience=progress, repeat=repeat, retries=retries, **how)
+    suite = Suite(lab=open_lab(None), audience=progress, repeat=repeat, retries=retries, **how)
     with progress:
         asyncio.run(suite.run(wanted))
     done = suite.finished()
@@ -159,16 +159,16 @@ def _report(done: list[Finished], junit: Path | None, output: str) -> None:
     if junit:
         junit.write_text(junit_text([(run.meta, run.judged, run.superseded) for run in done]), encoding="utf-8")
 
-    data = [_data(run) for run in done]
+    data = [_run_to_json(run) for run in done]
     if len(data) == 1:
-        emit(data[0], output, lambda: _rendered(data[0]))
+        emit(data[0], output, lambda: _render_run(data[0]))
         return
     runs = [Run(folder=run.folder, meta=run.meta, judged=run.judged) for run in done]
     together = {"runs": data, "drills": several(runs)["drills"]}
     emit(together, output, lambda: several_text(runs))
 
 
-def _status(done: Sequence[Finished], suite: Suite | None = None) -> int:
+def _exit_status(done: Sequence[Finished], suite: Suite | None = None) -> int:
     """Return the exit code: what was proven wrong counts most, then what was left unproven."""
     counted = [run for run in done if not run.superseded]
     codes = {EXIT[run.judged.outcome.value] for run in counted if not run.judged.is_expected}
@@ -180,7 +180,7 @@ def _status(done: Sequence[Finished], suite: Suite | None = None) -> int:
     return next((error.exit_status for drill, error in (suite.broken if suite else ()) if drill.name not in proven), 0)
 
 
-def _data(run: Finished) -> dict[str, Any]:
+def _run_to_json(run: Finished) -> dict[str, Any]:
     record, judged = run.record, run.judged
     return {
         "name": run.drill.name,
@@ -201,7 +201,7 @@ def _data(run: Finished) -> dict[str, Any]:
     }
 
 
-def _spreading(data: dict[str, Any]) -> list[str]:
+def _flow_spread_lines(data: dict[str, Any]) -> list[str]:
     """Return the line on flows that are spread over gateways, if there were such flows."""
     met = data.get("spreading")
     if not met:
@@ -210,8 +210,8 @@ def _spreading(data: dict[str, Any]) -> list[str]:
     return [f"  the other gateway's flows   {met['spared_outage_ms']:.0f} ms  ({felt})"]
 
 
-def _rendered(data: dict[str, Any]) -> str:
-    from ovenbird_lab.drill.watch.computing import told
+def _render_run(data: dict[str, Any]) -> str:
+    from ovenbird_lab.drill.watch.computing import describe_bursts
 
     def ms(value: float | None) -> str:
         return "-" if value is None else f"{value:.0f} ms"
@@ -235,8 +235,8 @@ def _rendered(data: dict[str, Any]) -> str:
     )
     lines += [f"  {noun:<27} {ms(data[key])}{note}" for key, noun, note in figures if data[key] is not None]
     lines += [
-        *_spreading(data),
-        *(f"  {line}" for line in told(data["computing"])),
+        *_flow_spread_lines(data),
+        *(f"  {line}" for line in describe_bursts(data["computing"])),
         "",
         table(
             ["stream", "outage", "on return", "sent", "lost"],
@@ -260,7 +260,7 @@ def heal(live: bool) -> None:
     from ovenbird_lab.drill.run.lab_api import LabApi
     from ovenbird_lab.drill.run.setup import heal_leftovers
 
-    lab = opened(None)
+    lab = open_lab(None)
     heal_leftovers(lab, LabApi(lab), say)
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from ovenbird.cli.completion import complete_drills
-from ovenbird.cli.fitting import fitted
+from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.output import emit, output_option
 from ovenbird.cli.words import WORD
 
@@ -17,11 +17,11 @@ from ovenbird.cli.words import WORD
 def list_(output: str) -> None:
     """List the drills, and the faults that this machine cannot inject."""
     from ovenbird_lab.drill.catalogue.all import DRILLS
-    from ovenbird_lab.drill.report.described import described
+    from ovenbird_lab.drill.report.described import drill_to_json
     from ovenbird_lab.drill.run.fault import UNAVAILABLE
 
-    data = {"drills": [described(one) for one in DRILLS], "unavailable_faults": dict(UNAVAILABLE)}
-    emit(data, output, lambda: _listed(data))
+    data = {"drills": [drill_to_json(one) for one in DRILLS], "unavailable_faults": dict(UNAVAILABLE)}
+    emit(data, output, lambda: _render_list(data))
 
 
 @click.command(epilog="Example: ovenbird drill describe gateway-crash")
@@ -29,20 +29,20 @@ def list_(output: str) -> None:
 @output_option
 def describe(names: tuple[str, ...], output: str) -> None:
     """Show drills: what each needs, its load with its floor, what it breaks, and what must hold."""
-    from ovenbird_lab.drill.catalogue.all import chosen
-    from ovenbird_lab.drill.report.described import described, in_words
+    from ovenbird_lab.drill.catalogue.all import select_drills
+    from ovenbird_lab.drill.report.described import drill_to_json, drill_to_text
 
-    drills = chosen(names)
-    data = {"drills": [described(one) for one in drills]}
-    emit(data, output, lambda: "\n\n".join(in_words(one) for one in drills))
+    drills = select_drills(names)
+    data = {"drills": [drill_to_json(one) for one in drills]}
+    emit(data, output, lambda: "\n\n".join(drill_to_text(one) for one in drills))
 
 
-def _listed(data: dict[str, Any]) -> str:
+def _render_list(data: dict[str, Any]) -> str:
     rows = [
         [one["name"], "yes" if one["safe_live"] else "no", "yes" if one["baseline"] else "no", one["what"]]
         for one in data["drills"]
     ]
-    lines = [fitted(["name", "safe live", "baseline", "what"], rows)]
+    lines = [wrapped_table(["name", "safe live", "baseline", "what"], rows)]
     lines += [
         f"  {one['name']} is expected to fail: {one['expected_failure']}"
         for one in data["drills"]

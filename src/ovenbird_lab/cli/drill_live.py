@@ -26,7 +26,7 @@ def run_live(
     names: Sequence[str], *, streams: Sequence[str], gateway: str, seed: int | None, repeat: int, reports: Path
 ) -> list[Finished]:
     """Run safe drills on this cluster and return the runs. Nothing is run unless all of them may be."""
-    from ovenbird_lab.drill.catalogue.all import DRILLS, chosen
+    from ovenbird_lab.drill.catalogue.all import DRILLS, select_drills
     from ovenbird_lab.drill.live import guard
     from ovenbird_lab.drill.live import streams as found
     from ovenbird_lab.drill.live.host import LiveHost
@@ -36,21 +36,23 @@ def run_live(
     if servers.lab:
         raise UserError("--live is for the cluster that this host belongs to, --lab for a lab", hint="give one of them")
     client, host = servers.client(), LiveHost(servers.sockets())
-    wanted = [drill for drill in DRILLS if drill.is_safe_live] if "all" in names else list(chosen(names))
+    wanted = [drill for drill in DRILLS if drill.is_safe_live] if "all" in names else list(select_drills(names))
     for drill in wanted:
         make_fault(drill, host, client, gateway)
-    for name in guard.give_back(host.sockets):
+    for name in guard.undrain_recorded(host.sockets):
         say(f"healed what an earlier run left: drain of {name}")
-    flows = [found.parse(text, host.name) for text in streams] or found.found(client, host.name)
+    flows = [found.parse(text, host.name) for text in streams] or found.discover(client, host.name)
     say(f"from this host ({host.name}): {', '.join(f'{one.workload or found.HOST} to {one.target}' for one in flows)}")
     return [
-        _once(host, drill, flows, gateway, random.randrange(2**31) if seed is None else seed, reports)
+        _run_once(host, drill, flows, gateway, random.randrange(2**31) if seed is None else seed, reports)
         for drill in wanted
         for _ in range(repeat)
     ]
 
 
-def _once(host: LiveHost, drill: Drill, flows: Sequence[Stream], gateway: str, seed: int, reports: Path) -> Finished:
+def _run_once(
+    host: LiveHost, drill: Drill, flows: Sequence[Stream], gateway: str, seed: int, reports: Path
+) -> Finished:
     from ovenbird.client.client import Client
     from ovenbird_lab.drill.judge.judge import judge
     from ovenbird_lab.drill.live.run import run
@@ -61,7 +63,7 @@ def _once(host: LiveHost, drill: Drill, flows: Sequence[Stream], gateway: str, s
     api = Client(host.sockets)
     going = run(host, api, drill, flows, gateway=gateway, seed=seed, progress=lambda what: say(f"  {what}"))
     record = asyncio.run(going)
-    verdict = judge(record, drill.on(record).expect)
+    verdict = judge(record, drill.for_record(record).expect)
     folder = reports / folder_name(record.meta)
     logs = {f"{host.name}/{daemon}": path for daemon, path in host.logs().items()}
     judged = write_report(folder, record, drill, verdict, logs=logs)
@@ -74,5 +76,5 @@ def heal_live() -> None:
     from ovenbird_lab.drill.live import guard
 
     servers = click.get_current_context().find_object(Servers) or Servers()
-    healed = guard.give_back(servers.sockets())
+    healed = guard.undrain_recorded(servers.sockets())
     say("\n".join(f"healed: drain of {name}" for name in healed) or "nothing was left broken")

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from ovenbird_lab.drill.catalogue.script import Drill
 
 REFRESH_S = 0.5
-COLOURS = {"pass": "green", "fail": "red", "invalid": "yellow", "not run": "yellow"}
+COLORS = {"pass": "green", "fail": "red", "invalid": "yellow", "not run": "yellow"}
 
 
 class Progress:
@@ -60,7 +60,7 @@ class Progress:
     def begins(self, drill: Drill, *, number: int, of: int) -> None:
         """Tell that a run begins."""
         self._now, self._doing = (drill, time.monotonic(), f"[{number}/{of}]"), ""
-        self._line(f"[{number}/{of}] {drill.name}: {drill.what}{self._left()}")
+        self._line(f"[{number}/{of}] {drill.name}: {drill.what}{self._time_summary()}")
 
     def tell(self, what: str) -> None:
         """Tell a line of the run."""
@@ -76,20 +76,20 @@ class Progress:
             self._now = None
         if drill in self._planned:
             self._planned.remove(drill)
-        word = next((word for word in COLOURS if outcome.startswith(word)), "pass")
-        self._line(f"  {drill.name}: {click.style(outcome, fg=COLOURS[word], bold=True)}")
+        word = next((word for word in COLORS if outcome.startswith(word)), "pass")
+        self._line(f"  {drill.name}: {click.style(outcome, fg=COLORS[word], bold=True)}")
         for reason in reasons:
             if reason:
                 self._line(f"    {reason}")
 
-    def left_s(self) -> float:
+    def remaining_s(self) -> float:
         """Return the guessed seconds until all is done."""
         pace = self._done_s / self._guessed_s if self._guessed_s else 1.0
         spent_s = time.monotonic() - self._now[1] if self._now else 0.0
         return max(0.0, sum(drill.expected_s for drill in self._planned) * pace - spent_s)
 
-    def _left(self) -> str:
-        left_s = self.left_s()
+    def _time_summary(self) -> str:
+        left_s = self.remaining_s()
         return f" ({_duration(time.monotonic() - self._began_s)} so far, about {_duration(left_s)} left)"
 
     def _line(self, text: str) -> None:
@@ -108,7 +108,7 @@ class Progress:
             if now is None:
                 continue
             drill, began_s, number = now
-            text = f"{number} {drill.name} {time.monotonic() - began_s:.0f} s{self._left()}  {self._doing}"
+            text = f"{number} {drill.name} {time.monotonic() - began_s:.0f} s{self._time_summary()}  {self._doing}"
             width = shutil.get_terminal_size().columns
             with self._mutex:
                 self._clear()

@@ -185,17 +185,17 @@ def goals(folder: Path, todo: bool, repeat: int, stock: int, into: Path, output:
 
     FOLDER holds the runs; with --todo it may be empty, and lines are LAB DRILL ours|stock RUNS SECONDS.
     """
-    from ovenbird_lab.drill.catalogue.all import chosen
+    from ovenbird_lab.drill.catalogue.all import select_drills
     from ovenbird_lab.drill.report import figures as published
     from ovenbird_lab.drill.report import goals as aims
     from ovenbird_lab.drill.report import runs
 
-    found = runs.glance(folder)
+    found = runs.open_summaries(folder)
     if found and not todo:
         found = runs.open_all(folder)
     measured = published.measured([(run.meta, run.judged) for run in found])
     if todo:
-        drills = chosen(list(dict.fromkeys(goal.drill for goal in aims.GOALS)))
+        drills = select_drills(list(dict.fromkeys(goal.drill for goal in aims.GOALS)))
         lines = [
             {
                 "lab": f"{one.drill.needs.centrals}-{one.drill.needs.gateways}-{one.drill.needs.computes}",

@@ -14,14 +14,14 @@ import click
 from click.core import ParameterSource
 
 from ovenbird.cli.completion import complete_lab_nodes, complete_labs
-from ovenbird.cli.fitting import fitted
+from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.words import WORD
 from ovenbird.model.decoding import decoded
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.process.pidfd import require_pidfd
 from ovenbird_lab.cli.lab_fault import fault
-from ovenbird_lab.cli.lab_name import DEFAULT, chosen, given, name_option, opened
+from ovenbird_lab.cli.lab_name import DEFAULT, explicit_lab_name, name_option, open_lab, resolve_lab_name
 
 if TYPE_CHECKING:
     from ovenbird_lab.lab.lab import Lab
@@ -79,7 +79,7 @@ def up(
     from ovenbird_lab.lab.lab import Lab
     from ovenbird_lab.lab.readiness import wait_ready
 
-    name = given(_one_name(lab_name, name)) or DEFAULT
+    name = explicit_lab_name(_one_name(lab_name, name)) or DEFAULT
     _require_root()
     started = time.monotonic()
 
@@ -87,14 +87,14 @@ def up(
         say(f"{time.monotonic() - started:5.1f} s  {line}")
 
     sizes = {"central": central, "gateways": gateways, "computes": computes, "timers": timers, "databases": databases}
-    spec = _wanted(name, {key: value for key, value in sizes.items() if value is not None}, file)
+    spec = _requested_spec(name, {key: value for key, value in sizes.items() if value is not None}, file)
     made = Lab.create(spec, progress=progress)
     if wait:
         wait_ready(made, timeout_s=timeout_s, progress=progress)
     progress(f"lab {made.name} is {'ready' if wait else 'up, readiness not awaited'}")
 
 
-def _wanted(name: str, sizes: dict[str, Any], file: Path | None) -> LabSpec:
+def _requested_spec(name: str, sizes: dict[str, Any], file: Path | None) -> LabSpec:
     """Return the shape that the flags ask for; a lab that exists and no flags: the shape that it has."""
     from ovenbird_lab.lab.spec import from_yaml, sized
     from ovenbird_lab.lab.state import StateFile
@@ -121,7 +121,7 @@ def down(lab_names: tuple[str, ...], name: str | None, every: bool) -> None:
     wanted = lab_names if len(lab_names) > 1 else ()
     one = None if every or wanted else _one_name(next(iter(lab_names), None), name)
     _require_root()
-    for each in names() if every else wanted or [chosen(one)]:
+    for each in names() if every else wanted or [resolve_lab_name(one)]:
         say(f"lab {each} is gone" if remove(each) else f"there is no lab {each}")
 
 
@@ -160,7 +160,7 @@ def ps(name: str | None, output: str) -> None:
     """List the nodes of the lab, or of every lab when there are several."""
     from ovenbird_lab.lab.lab import Lab
 
-    one = given(name)
+    one = explicit_lab_name(name)
     found = {one: Lab.open(one)} if one else _labs()
     rows = [row for each in found.values() if each for row in _rows(each)]
     for other in (name for name, each in found.items() if each is None):
@@ -168,7 +168,7 @@ def ps(name: str | None, output: str) -> None:
     headers = ("lab", "node", "state", "pid", "address", "roles", "processes", "faults")
 
     def render() -> str:
-        return fitted(headers, [[_cell(key, row[key]) for key in headers] for row in rows])
+        return wrapped_table(headers, [[_cell(key, row[key]) for key in headers] for row in rows])
 
     emit({"nodes": rows}, output, render)
 
@@ -235,7 +235,7 @@ def execute(name: str | None, node: str, command: tuple[str, ...]) -> None:
     words = list(command[1:] if command[0] == "--" else command)
     if not words:
         raise UserError("no command was given", hint="e.g. `ovenbird lab exec c1 -- ip address`")
-    _become(opened(name).node(node), words)
+    _exec_in_node(open_lab(name).node(node), words)
 
 
 @lab.command(epilog="Example: ovenbird lab shell g1")
@@ -243,7 +243,7 @@ def execute(name: str | None, node: str, command: tuple[str, ...]) -> None:
 @click.argument("node", type=WORD, shell_complete=complete_lab_nodes)
 def shell(name: str | None, node: str) -> None:
     """Open a shell in a node."""
-    _become(opened(name).node(node), ["bash"] if Path("/bin/bash").exists() else ["sh"])
+    _exec_in_node(open_lab(name).node(node), ["bash"] if Path("/bin/bash").exists() else ["sh"])
 
 
 @lab.command(epilog="Example: ovenbird lab logs g1 ovn-controller -f")
@@ -256,7 +256,7 @@ def logs(name: str | None, node: str, daemon: str | None, follow: bool, lines: i
     """Show a daemon's log, also of a node that is off; without DAEMON, list the logs there are."""
     from ovenbird_lab.lab.node import ALIASES
 
-    found = opened(name).node(node).logs()
+    found = open_lab(name).node(node).logs()
     if daemon is None:
         for key, path in found.items():
             click.echo(f"{key:20} {path}")
@@ -268,7 +268,7 @@ def logs(name: str | None, node: str, daemon: str | None, follow: bool, lines: i
     raise SystemExit(subprocess.call(arguments))  # ends with the file, or when the reader has seen enough
 
 
-def _become(node: Node, command: list[str]) -> None:
+def _exec_in_node(node: Node, command: list[str]) -> None:
     """Replace this process by a command in a node: signals, terminal and exit status are then its own."""
     from ovenbird_lab.lab.node import environment
 

@@ -12,7 +12,7 @@ import click
 from ovenbird.cli.completion import complete_lab_nodes
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.words import WORD
-from ovenbird_lab.cli.lab_name import name_option, opened
+from ovenbird_lab.cli.lab_name import name_option, open_lab
 
 if TYPE_CHECKING:
     from ovenbird_lab.lab.faults import Fault
@@ -41,7 +41,7 @@ def kill(name: str | None, node: str, daemon: str, number: str) -> None:
     from ovenbird_lab.lab.faults import Kill
 
     chosen = signal.Signals[f"SIG{number}"]
-    _inject(Kill(lab=opened(name), node=node, daemon=daemon, number_of_signal=chosen))
+    _inject(Kill(lab=open_lab(name), node=node, daemon=daemon, number_of_signal=chosen))
 
 
 @fault.command(epilog="Example: ovenbird lab fault stop c1 nb")
@@ -52,7 +52,7 @@ def stop(name: str | None, node: str, daemon: str) -> None:
     """Stop a daemon without ending it: its sockets stay open."""
     from ovenbird_lab.lab.faults import Stop
 
-    _inject(Stop(lab=opened(name), node=node, daemon=daemon))
+    _inject(Stop(lab=open_lab(name), node=node, daemon=daemon))
 
 
 @fault.command("power-off", epilog="Example: ovenbird lab fault power-off g1")
@@ -62,7 +62,7 @@ def power_off(name: str | None, node: str) -> None:
     """Take a node's power: all its processes end at once, its disk stays."""
     from ovenbird_lab.lab.faults import PowerOff
 
-    _inject(PowerOff(lab=opened(name), node=node))
+    _inject(PowerOff(lab=open_lab(name), node=node))
 
 
 @fault.command("power-on", epilog="Example: ovenbird lab fault power-on g1")
@@ -70,7 +70,7 @@ def power_off(name: str | None, node: str) -> None:
 @click.argument("node", type=WORD, shell_complete=complete_lab_nodes)
 def power_on(name: str | None, node: str) -> None:
     """Boot a node that is off and start its agent."""
-    done = opened(name).power_on(node)
+    done = open_lab(name).power_on(node)
     say(f"{node} is on" if done else f"{node} was on")
 
 
@@ -82,7 +82,7 @@ def link_down(name: str | None, node: str, interface: str) -> None:
     """Take the carrier from an interface: eth0 is the underlay, eth1 the uplink to the outside."""
     from ovenbird_lab.lab.faults import LinkDown
 
-    _inject(LinkDown(lab=opened(name), node=node, interface=interface))
+    _inject(LinkDown(lab=open_lab(name), node=node, interface=interface))
 
 
 @fault.command("link-up", epilog="Example: ovenbird lab fault link-up g1 eth1")
@@ -93,7 +93,7 @@ def link_up(name: str | None, node: str, interface: str) -> None:
     """Give an interface its carrier back."""
     from ovenbird_lab.lab.faults import LinkDown, active
 
-    found = opened(name)
+    found = open_lab(name)
     down = [each for each in active(found) if isinstance(each, LinkDown) and each.node == node]
     for each in [each for each in down if each.interface == interface] or [
         LinkDown(lab=found, node=node, interface=interface)
@@ -110,7 +110,7 @@ def proceed(name: str | None, node: str, daemon: str | None) -> None:
     """Let stopped daemons of a node go on."""
     from ovenbird_lab.lab.faults import Stop, active
 
-    for each in active(opened(name)):
+    for each in active(open_lab(name)):
         if isinstance(each, Stop) and each.node == node and daemon in (None, each.daemon):
             each.heal()
             say(f"{each.daemon} on {node} goes on")
@@ -134,7 +134,7 @@ def partition(name: str | None, nodes: tuple[str, ...], peers: tuple[str, ...], 
     """Cut nodes off the others on the underlay; several nodes stay together on one side."""
     from ovenbird_lab.lab.faults import Partition
 
-    lab = opened(name)
+    lab = open_lab(name)
     _inject(Partition(lab=lab, nodes=nodes, peers=peers, direction=direction, plane=plane))  # type: ignore[arg-type]
 
 
@@ -159,7 +159,7 @@ def inject(
             raise UserError(f"not PARAMETER=VALUE: {item}")
         read, _ = load(value, item)
         values[key] = value.split(",") if key == "peers" else read[0].value if read else None
-    wanted = make_fault(opened(name), kind, nodes, limit_s=limit_s, **values)
+    wanted = make_fault(open_lab(name), kind, nodes, limit_s=limit_s, **values)
     wanted.inject()
     wanted.verify_injected()
     say(wanted.describe() + ("; heal with `ovenbird lab fault heal`" if wanted.stays else ""))
@@ -193,7 +193,7 @@ def heal(name: str | None, node: str | None) -> None:
     """Heal all active faults, or those of one node."""
     from ovenbird_lab.lab.faults import heal as heal_all
 
-    healed = heal_all(opened(name), node=node or "")
+    healed = heal_all(open_lab(name), node=node or "")
     for each in healed:
         say(f"healed: {each.describe()}")
     if not healed:
@@ -207,7 +207,7 @@ def show(name: str | None, output: str) -> None:
     """List the active faults."""
     from ovenbird_lab.lab.faults import active
 
-    faults = active(opened(name))
+    faults = active(open_lab(name))
     data = [{"id": each.number, "kind": each.kind, "limit_s": each.limit_s, **each.parameters()} for each in faults]
     rows = [[each.number, each.kind, each.describe()] for each in faults]
     emit({"faults": data}, output, lambda: table(("id", "kind", "fault"), rows) if rows else "no fault is active")

@@ -30,18 +30,18 @@ def name_option(function: F) -> F:
     )(function)
 
 
-def given(name: str | None) -> str:
+def explicit_lab_name(name: str | None) -> str:
     """Return the name that was given with the command or before it; "" when there is none."""
     context = click.get_current_context(silent=True)
     servers = context.find_object(Servers) if context else None
     return name or (servers.lab if servers else "")
 
 
-def chosen(name: str | None) -> str:
+def resolve_lab_name(name: str | None) -> str:
     """Return the name of the lab that is meant; raises `UserError` when several could be."""
     from ovenbird_lab.lab.state import names
 
-    if name := given(name):
+    if name := explicit_lab_name(name):
         return name
     have = names()
     if len(have) > 1:
@@ -49,8 +49,8 @@ def chosen(name: str | None) -> str:
     return have[0] if have else DEFAULT
 
 
-def opened(name: str | None) -> Lab:
+def open_lab(name: str | None) -> Lab:
     """Return the lab that is meant; raises `UserError` when there is none."""
     from ovenbird_lab.lab.lab import Lab
 
-    return Lab.open(chosen(name))
+    return Lab.open(resolve_lab_name(name))

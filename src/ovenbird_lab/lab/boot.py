@@ -115,14 +115,14 @@ def make_volume(directory: Path) -> bool:
     # or the node would come up without its databases.
     # Nothing is attached: whoever is killed in between would leave the device taken for ever.
     free = run(["losetup", "--find"], timeout_s=_BOOT_TIMEOUT_S)
-    if not (free.ok and _opens(free.stdout.strip())):
+    if not (free.ok and _can_open(free.stdout.strip())):
         half.unlink()
         return False
     half.rename(volume)
     return True
 
 
-def _opens(device: str) -> bool:
+def _can_open(device: str) -> bool:
     """Whether we may use a device: a container may show it and forbid it."""
     try:
         os.close(os.open(device, os.O_RDWR))

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from ovenbird.model.cluster import KEY_FILES
 from ovenbird.model.cluster_file import render_cluster
-from ovenbird.pki.authority import AUTHORITY_LIFE, Authority, new_key, request
+from ovenbird.pki.authority import CA_LIFETIME, CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 from ovenbird_lab.lab.shape import OUTSIDE, LabSpec
 
@@ -27,7 +27,7 @@ def write(disk: Path, name: str, spec: LabSpec) -> None:
         _write(etc / "ovenbird" / "cluster.yaml", render_cluster(spec.cluster()))
 
 
-def give_keys(disks: Mapping[str, Path], spec: LabSpec) -> None:
+def issue_certificates(disks: Mapping[str, Path], spec: LabSpec) -> None:
     """Give every node its keys, before the first of them is on.
 
     The authority of a lab is nobody's afterwards: the certificates last as long as it does.
@@ -36,10 +36,10 @@ def give_keys(disks: Mapping[str, Path], spec: LabSpec) -> None:
     directories = {host.name: disks[host.name] / cluster.tls.lstrip("/") for host in cluster.hosts}
     if all((directory / KEY_FILES[0]).exists() for directory in directories.values()):
         return
-    authority = Authority.new(spec.name)
+    authority = CertificateAuthority.new(spec.name)
     for host in cluster.hosts:
         key = new_key()
-        certificate = authority.sign(request(key, host.name), host.name, host.address, life=AUTHORITY_LIFE)
+        certificate = authority.sign(request(key, host.name), host.name, host.address, life=CA_LIFETIME)
         write_host(directories[host.name], key=key, certificate=certificate, trusted=authority.certificate)
 
 

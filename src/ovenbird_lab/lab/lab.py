@@ -20,15 +20,15 @@ from ovenbird_lab.lab import boot, files, outside, pacemaker, partition, upstrea
 from ovenbird_lab.lab import node as nodes
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.process import Process, boot_id
-from ovenbird_lab.lab.shape import FABRIC, LEG_INTERFACE, OUTSIDE, UNDERLAY_INTERFACE, UPLINK_INTERFACE, LabSpec
+from ovenbird_lab.lab.shape import FABRIC, OUTSIDE, ROUTED_INTERFACE, UNDERLAY_INTERFACE, UPLINK_INTERFACE, LabSpec
 from ovenbird_lab.lab.state import ROOT, State, StateFile
-from ovenbird_lab.lab.wiring import OUTSIDE_SWITCH, UNDERLAY_SWITCH, Cable
+from ovenbird_lab.lab.wiring import OUTSIDE_SWITCH, UNDERLAY_SWITCH, VethPair
 
 Progress = Callable[[str], None]
 _DEATH_TIMEOUT_S = 20.0
 
 
-def _silent(_line: str) -> None:
+def _no_progress(_line: str) -> None:
     return None
 
 
@@ -53,12 +53,12 @@ class Lab:
         return cls(file, file.require().spec)
 
     @classmethod
-    def create(cls, spec: LabSpec, *, agents: bool = True, root: Path = ROOT, progress: Progress = _silent) -> Lab:
+    def create(cls, spec: LabSpec, *, agents: bool = True, root: Path = ROOT, progress: Progress = _no_progress) -> Lab:
         """Bring up the lab that `spec` describes, or repair it if it is there already; see `up`.
 
         Without `agents` the nodes are bare hosts. Raises `Refused` if a lab of that name has another shape.
         """
-        if spec.has_backups:
+        if spec.is_active_backup:
             pacemaker.require()
         file = StateFile(spec.name, root=root)
         with file.locked():
@@ -83,7 +83,7 @@ class Lab:
         now = tuple(replace(each, address=self.nodes[each.name].address) for each in self.spec.nodes)
         return replace(self.spec, nodes=now)
 
-    def up(self, *, progress: Progress = _silent) -> None:
+    def up(self, *, progress: Progress = _no_progress) -> None:
         """Do what is missing: boot nodes that are off, lay cables, start agents. Active faults stay as they are."""
         with self.file.locked():
             self._up(progress)
@@ -96,7 +96,7 @@ class Lab:
                 return False
             if not self.fabric.is_up:
                 raise Refused("the switches are gone", subject=self.name, hint=f"ovenbird lab up --name {self.name}")
-            self._boot([node], _silent)
+            self._boot([node], _no_progress)
             return True
 
     def power_off(self, name: str) -> bool:
@@ -129,19 +129,19 @@ class Lab:
             if node.spec is not None and Role.CENTRAL in node.spec.roles and node.is_up
         ]
 
-    def cables(self, node: Node) -> list[Cable]:
+    def veth_pairs(self, node: Node) -> list[VethPair]:
         """Return the legs of a node."""
         if node.spec is None:
-            legs = [wiring.leg_cables(leg)[1] for leg in self.spec.legs]
-            return [Cable(node=node.name, interface="eth0", switch=OUTSIDE_SWITCH), *legs]
+            legs = [wiring.routed_link_veths(leg)[1] for leg in self.spec.routed_links]
+            return [VethPair(node=node.name, interface="eth0", switch=OUTSIDE_SWITCH), *legs]
         cables = [
-            Cable(node=node.name, interface=UNDERLAY_INTERFACE, switch=UNDERLAY_SWITCH, mtu=self.spec.underlay_mtu)
+            VethPair(node=node.name, interface=UNDERLAY_INTERFACE, switch=UNDERLAY_SWITCH, mtu=self.spec.underlay_mtu)
         ]
         if node.spec.has_uplink and not self.spec.one_card:
-            cables.append(Cable(node=node.name, interface=UPLINK_INTERFACE, switch=OUTSIDE_SWITCH))
-        leg = self.spec.leg(node.name)
+            cables.append(VethPair(node=node.name, interface=UPLINK_INTERFACE, switch=OUTSIDE_SWITCH))
+        leg = self.spec.routed_link(node.name)
         if leg is not None:
-            cables.append(wiring.leg_cables(leg)[0])
+            cables.append(wiring.routed_link_veths(leg)[0])
         return cables
 
     def _up(self, progress: Progress) -> None:
@@ -158,7 +158,7 @@ class Lab:
                 for node in standing:
                     self._kill(node)
         if self.spec.encrypted:
-            files.give_keys({name: node.directory for name, node in self.nodes.items()}, self.spec)
+            files.issue_certificates({name: node.directory for name, node in self.nodes.items()}, self.spec)
         self._boot([node for node in everyone if not node.is_up], progress)
         if self.file.require().agents:
             started = [node.name for node in self.nodes.values() if node.is_up and nodes.start_agent(node)]
@@ -174,20 +174,20 @@ class Lab:
         self._forget_faults(("power-off", "disk-replaced", "stop", "kill"), [node.name for node in off])
         with ThreadPoolExecutor(max_workers=4) as pool:
             if fresh_fabric:
-                _each(pool, self._start, [self.fabric, *off])
+                _for_each_node(pool, self._start, [self.fabric, *off])
                 fabric = self.fabric.require_init()
-                wiring.build_switches(fabric, self.spec.legs, joined=self.spec.one_card)
+                wiring.build_switches(fabric, self.spec.routed_links, joined=self.spec.one_card)
                 partition.apply(fabric, self.file.require().faults)
-                self._mark_whole(self.fabric)
+                self._mark_booted(self.fabric)
             else:
-                _each(pool, self._start, off)
+                _for_each_node(pool, self._start, off)
                 fabric = self.fabric.require_init()
-                wiring.unplug(fabric, [cable for node in off for cable in self.cables(node)])
-            wiring.plug(fabric, [(cable, node.require_init()) for node in off for cable in self.cables(node)])
+                wiring.unplug(fabric, [cable for node in off for cable in self.veth_pairs(node)])
+            wiring.plug(fabric, [(cable, node.require_init()) for node in off for cable in self.veth_pairs(node)])
             cut = partition.cut_ports(self.file.require().faults)
-            for port in (cable.port for node in off for cable in self.cables(node) if cable.port in cut):
+            for port in (cable.port for node in off for cable in self.veth_pairs(node) if cable.port in cut):
                 wiring.set_port(fabric, port, up=False)
-            for node in _each(pool, self._finish, off):
+            for node in _for_each_node(pool, self._finish, off):
                 progress(f"{node.name} is on ({self._describe(node)})")
 
     def _forget_faults(self, kinds: Iterable[str], names: Iterable[str]) -> None:
@@ -215,7 +215,7 @@ class Lab:
             files.permit_bootstrap(node.directory)
         if node.spec is not None and Role.CENTRAL in node.spec.roles:
             boot.make_volume(node.directory)
-            if self.spec.has_backups:
+            if self.spec.is_active_backup:
                 pacemaker.write(node.directory, self.spec)
         boot.start_init(node.name, node.directory, record=record)
         return node
@@ -226,25 +226,25 @@ class Lab:
         if node.spec is None:
             outside.configure(node, self.spec.outside)
             if self.spec.routed:
-                upstream.configure(node, self.spec.legs, self.spec.cluster().bfd)
-            self._mark_whole(node)
+                upstream.configure(node, self.spec.routed_links, self.spec.cluster().bfd)
+            self._mark_booted(node)
             return node
         address = f"{node.address}/{self.spec.underlay_prefix_length}"
         interfaces: list[tuple[str, list[str]]] = [(UNDERLAY_INTERFACE, [address])]
         if node.spec.has_uplink and not self.spec.one_card:
             interfaces.append((UPLINK_INTERFACE, []))
-        leg = self.spec.leg(node.name)
+        leg = self.spec.routed_link(node.name)
         if leg is not None:
-            interfaces.append((LEG_INTERFACE, [f"{leg.address}/{leg.prefix_length}"]))
+            interfaces.append((ROUTED_INTERFACE, [f"{leg.address}/{leg.prefix_length}"]))
         wiring.configure(init, interfaces)
-        if self.spec.has_backups and Role.CENTRAL in node.spec.roles:
+        if self.spec.is_active_backup and Role.CENTRAL in node.spec.roles:
             pacemaker.start(node)
         if self.file.require().agents:
             nodes.start_agent(node)
-        self._mark_whole(node)
+        self._mark_booted(node)
         return node
 
-    def _mark_whole(self, node: Node) -> None:
+    def _mark_booted(self, node: Node) -> None:
         with self.file.change() as state:
             state.whole.add(node.name)
 
@@ -259,7 +259,7 @@ class Lab:
         self._kill(node)
         fabric = self.fabric.init
         if fabric is not None and node is not self.fabric:
-            wiring.unplug(fabric, self.cables(node))
+            wiring.unplug(fabric, self.veth_pairs(node))
         return True
 
     def _kill(self, node: Node) -> None:
@@ -281,8 +281,8 @@ def remove(name: str, *, root: Path = ROOT) -> bool:
     with file.locked():
         known = file.processes()
         keeper, inits = known or (None, {})
-        _end([keeper] if keeper else [])  # first: it must not heal what is being taken away
-        _end(inits.values())
+        _kill_all([keeper] if keeper else [])  # first: it must not heal what is being taken away
+        _kill_all(inits.values())
         existed = known is not None
         _remove_directory(file, existed)
     with contextlib.suppress(OSError):
@@ -290,7 +290,7 @@ def remove(name: str, *, root: Path = ROOT) -> bool:
     return existed
 
 
-def _end(inits: Iterable[Process]) -> None:
+def _kill_all(inits: Iterable[Process]) -> None:
     alive = [init for init in inits if init.signal(signal.SIGKILL)]
     for init in alive:
         if not init.wait_gone(timeout_s=_DEATH_TIMEOUT_S):
@@ -339,7 +339,7 @@ def _mount_points() -> list[str]:
     return [line.split()[1] for line in lines]
 
 
-def _each(pool: ThreadPoolExecutor, act: Callable[[Node], Node], targets: Iterable[Node]) -> list[Node]:
+def _for_each_node(pool: ThreadPoolExecutor, act: Callable[[Node], Node], targets: Iterable[Node]) -> list[Node]:
     """Act on nodes side by side; when some fail, all others are finished first, then the first error is raised."""
     futures = [pool.submit(act, target) for target in targets]
     errors = [future.exception() for future in futures]

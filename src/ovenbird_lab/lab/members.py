@@ -17,10 +17,10 @@ from ovenbird_lab.lab.node import Node, restart_agent
 MEMBERS_S = 60.0
 """How long it may take until every database counts as many members as it should."""
 POLL_S = 0.5
-ANSWER_S = 10.0
+REQUEST_TIMEOUT_S = 10.0
 
 
-def describe(lab: Lab, cluster: Cluster, nodes: Iterable[Node]) -> None:
+def apply_cluster_file(lab: Lab, cluster: Cluster, nodes: Iterable[Node]) -> None:
     """Write the cluster file of the nodes that are on, and start their agents again, one after the other."""
     running = [node for node in nodes if node.is_up]
     for node in running:
@@ -37,17 +37,17 @@ def await_members(lab: Lab, otherwise: str, is_so: Callable[[], bool]) -> None:
     deadline_s = time.monotonic() + MEMBERS_S
     while not is_so():
         if time.monotonic() > deadline_s:
-            raise Timeout(otherwise, subject=lab.name, evidence=f"living: {living(lab)}")
+            raise Timeout(otherwise, subject=lab.name, evidence=f"living: {online_members(lab)}")
         time.sleep(POLL_S)
 
 
-def living(lab: Lab) -> list[set[str]]:
+def online_members(lab: Lab) -> list[set[str]]:
     """Return whose members of each database live, as told by a host that sees a majority; [] if there is none.
 
     "?" stands for any that is counted and does not live. A host that is cut off knows of nobody else.
     """
     with suppress(Unavailable):
-        for answer in Client(lab.central_sockets()).each("/v1/hosts", timeout_s=ANSWER_S):
+        for answer in Client(lab.central_sockets()).get_each("/v1/hosts", timeout_s=REQUEST_TIMEOUT_S):
             databases = answer["databases"].values()
             if all(2 * each["living"] > each["counted"] for each in databases):
                 return [

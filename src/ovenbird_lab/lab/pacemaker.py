@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ovenbird.install.system_part import OCF_AGENT, files
 from ovenbird.model.errors import Refused
-from ovenbird.plan.pacemaker.ring import MARK, corosync_conf
+from ovenbird.plan.pacemaker.ring import HEADER, corosync_conf
 from ovenbird.plan.pacemaker.site import site_of
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.shape import LabSpec
@@ -62,7 +62,7 @@ def write(disk: Path, spec: LabSpec) -> None:
     there = disk / "etc" / "corosync"
     there.mkdir(parents=True, exist_ok=True)
     to_file = "to_syslog: no\n    to_logfile: yes\n    logfile: /var/log/ovenbird/corosync.log"
-    conf = corosync_conf(site_of(spec.cluster())).removeprefix(MARK).replace("to_syslog: yes", to_file)
+    conf = corosync_conf(site_of(spec.cluster())).removeprefix(HEADER).replace("to_syslog: yes", to_file)
     (there / "corosync.conf").write_text(conf, "utf-8")
     (there / "authkey").write_bytes(hashlib.shake_256(spec.name.encode()).digest(_KEY_BYTES))
     (there / "cib.xml").write_text(_CIB, "utf-8")

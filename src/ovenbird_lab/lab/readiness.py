@@ -17,7 +17,7 @@ from ovenbird.model.errors import Down, Problem, Timeout
 from ovenbird_lab.lab.lab import Lab, Progress
 
 POLL_S = 0.2
-ASK_TIMEOUT_S = 5.0
+REQUEST_TIMEOUT_S = 5.0
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -34,7 +34,7 @@ class _UnixConnection(http.client.HTTPConnection):
         self.sock.connect(str(self._path))
 
 
-def ask_status(path: Path, *, timeout_s: float = ASK_TIMEOUT_S) -> dict[str, Any] | None:
+def get_status(path: Path, *, timeout_s: float = REQUEST_TIMEOUT_S) -> dict[str, Any] | None:
     """Return what `GET /v1/status` answers on an API socket; None if it could not be asked or gave an error."""
     connection = _UnixConnection(path, timeout_s)
     try:
@@ -58,14 +58,14 @@ def wait_ready(lab: Lab, *, timeout_s: float, progress: Progress) -> dict[str, A
     while True:
         _check_agents(lab)
         for path in lab.central_sockets():
-            status = ask_status(path) or status
+            status = get_status(path) or status
             if status is not None:
                 break
         if status is not None and status["verdict"] == "healthy":
             return status
         waiting = _reasons(status)
         if waiting != told:
-            _tell(waiting, progress)
+            _report_waiting(waiting, progress)
             told = waiting
         if time.monotonic() > deadline:
             raise _not_ready(lab, timeout_s, waiting)
@@ -79,7 +79,7 @@ def _reasons(status: dict[str, Any] | None) -> list[str]:
     return reasons or [f"status says {status['verdict']}"]
 
 
-def _tell(waiting: list[str], progress: Progress) -> None:
+def _report_waiting(waiting: list[str], progress: Progress) -> None:
     more = f" (and {len(waiting) - 1} more)" if len(waiting) > 1 else ""
     progress(f"waiting: {waiting[0]}{more}")
 

@@ -27,11 +27,11 @@ _PACKET_IGNORE_OUTGOING = 23
 _LARGEST_FRAME = 65_536
 _BUFFER_BYTES = 4_000_000
 _SO_RCVBUFFORCE = 33
-_AT_ONCE = 64
+_BATCH_SIZE = 64
 """Frames read from one side before the other gets its turn."""
 
 
-class Line:
+class DelayLine:
     """One direction: frames come in, and are due after the delay."""
 
     def __init__(self, source: socket.socket, sink: socket.socket, delay_s: float, jitter_s: float) -> None:
@@ -46,9 +46,9 @@ class Line:
         """When the oldest frame must go on (monotonic seconds); None if none is held."""
         return self._held[0][0] if self._held else None
 
-    def take_in(self) -> None:
+    def receive(self) -> None:
         """Read what has arrived."""
-        for _ in range(_AT_ONCE):
+        for _ in range(_BATCH_SIZE):
             try:
                 frame = self.source.recv(_LARGEST_FRAME)
             except BlockingIOError:
@@ -57,7 +57,7 @@ class Line:
             # Never before its predecessor: jitter varies the delay, it does not reorder.
             self._held.append((max(at, self._held[-1][0]) if self._held else at, frame))
 
-    def let_out(self, now: float) -> None:
+    def send_due(self, now: float) -> None:
         """Send on what is due; a frame that the sink refuses is lost, as on a wire."""
         while self._held and self._held[0][0] <= now:
             try:
@@ -71,18 +71,18 @@ def relay(one: socket.socket, other: socket.socket, over: threading.Event, *, de
     """Copy packets between two sockets, each `delay_s` and up to `jitter_s` late, until `over`. Raises `OSError`."""
     for end in (one, other):
         end.setblocking(False)
-    lines = [Line(one, other, delay_s, jitter_s), Line(other, one, delay_s, jitter_s)]
+    lines = [DelayLine(one, other, delay_s, jitter_s), DelayLine(other, one, delay_s, jitter_s)]
     while not over.is_set():
         now = time.monotonic()
         due = min((line.due for line in lines if line.due is not None), default=now + 0.1)
         ready, _, _ = select.select([one, other], [], [], min(0.1, max(0.0, due - now)))
         for line in lines:
             if line.source in ready:
-                line.take_in()
-            line.let_out(time.monotonic())
+                line.receive()
+            line.send_due(time.monotonic())
 
 
-def frames_of(namespace: Process, interface: str) -> socket.socket:
+def packet_socket(namespace: Process, interface: str) -> socket.socket:
     """Return a socket with every frame that arrives at an interface of a process's network (packet(7))."""
     endpoint = socket_of(namespace, socket.SOCK_RAW, socket.htons(_ETH_P_ALL), family=socket.AF_PACKET)
     try:

@@ -15,7 +15,7 @@ PHYSNET = "ext"
 UNDERLAY_INTERFACE = "eth0"
 UPLINK_INTERFACE = "eth1"
 ROUTED_PHYSNET = "routed"
-LEG_INTERFACE = "eth2"
+ROUTED_INTERFACE = "eth2"
 GATEWAY_ASN = 64601
 OUTSIDE_ASN = 64600
 RAFT, ACTIVE_BACKUP = "raft", "active-backup"
@@ -57,7 +57,7 @@ class OutsideAddress:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Leg:
+class RoutedLink:
     """A gateway's own wire to the outside host: a subnet of two, over which both speak BGP."""
 
     node: str
@@ -98,27 +98,27 @@ class LabSpec:
     """As in the cluster file."""
 
     @property
-    def has_backups(self) -> bool:
+    def is_active_backup(self) -> bool:
         """Whether Pacemaker runs on the central nodes, and one of them has the active databases."""
         return self.databases == ACTIVE_BACKUP
 
     @property
     def address(self) -> str:
         """The last one of the underlay, which goes with active databases."""
-        return str(ipaddress.ip_network(self.underlay)[-2]) if self.has_backups else ""
+        return str(ipaddress.ip_network(self.underlay)[-2]) if self.is_active_backup else ""
 
     @property
-    def legs(self) -> tuple[Leg, ...]:
+    def routed_links(self) -> tuple[RoutedLink, ...]:
         """The gateways' routed legs, in the order of the nodes; 10.98.1.0/30 is the first one's."""
         gateways = [node.name for node in self.nodes if Role.GATEWAY in node.roles] if self.routed else []
         return tuple(
-            Leg(node=name, address=f"10.98.{number}.2", neighbor=f"10.98.{number}.1")
+            RoutedLink(node=name, address=f"10.98.{number}.2", neighbor=f"10.98.{number}.1")
             for number, name in enumerate(gateways, start=1)
         )
 
-    def leg(self, node: str) -> Leg | None:
+    def routed_link(self, node: str) -> RoutedLink | None:
         """Return the routed leg of a node, or None."""
-        return next((leg for leg in self.legs if leg.node == node), None)
+        return next((leg for leg in self.routed_links if leg.node == node), None)
 
     @property
     def uplink_interface(self) -> str:
@@ -141,7 +141,7 @@ class LabSpec:
                 underlay_interface="" if self.one_card else UNDERLAY_INTERFACE,
                 zone=node.zone,
                 weight=node.weight,
-                bgp=_bgp(self.leg(node.name)),
+                bgp=_bgp(self.routed_link(node.name)),
             )
             for node in self.nodes
         )
@@ -156,11 +156,11 @@ class LabSpec:
             tls=TLS_DIRECTORY if self.encrypted else "",
             databases=self.databases,
             address=self.address,
-            accepted_risk=RISK if self.has_backups else "",
+            accepted_risk=RISK if self.is_active_backup else "",
         )
 
 
-def _bgp(leg: Leg | None) -> Bgp | None:
+def _bgp(leg: RoutedLink | None) -> Bgp | None:
     if leg is None:
         return None
     neighbor = Neighbor(address=leg.neighbor, asn=OUTSIDE_ASN)

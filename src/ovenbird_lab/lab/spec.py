@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, fields
 from typing import Any
 
-from ovenbird.model.cluster import GATEWAY_TIMES_S, Bfd, GatewayTimes, Role, Timers
+from ovenbird.model.cluster import GATEWAY_TIME_BOUNDS_S, Bfd, GatewayTimes, Role, Timers
 from ovenbird.model.documents import bad_input
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.explain import did_you_mean
@@ -182,7 +182,9 @@ class _Parser:
         if not isinstance(value, dict) or set(value) - usual.keys():
             self.problem(f"`gateways` has the fields {', '.join(usual)}", "gateways")
             return GatewayTimes()
-        numbers = {name: self.number(value, name, usual[name], *GATEWAY_TIMES_S[name], "gateways") for name in usual}
+        numbers = {
+            name: self.number(value, name, usual[name], *GATEWAY_TIME_BOUNDS_S[name], "gateways") for name in usual
+        }
         if numbers["longest_hold_down_s"] < numbers["hold_down_s"]:
             self.problem("`longest_hold_down_s` is less than `hold_down_s`", "gateways", "longest_hold_down_s")
         return GatewayTimes(**numbers)
@@ -220,7 +222,7 @@ class _Parser:
         if not NODE_NAME.fullmatch(name) or name in RESERVED:
             hint = "lower-case letters, digits and -, at most 12; not outside, fabric"
             self.problem(f"bad node name {name!r}", *path, "name", hint=hint)
-        if wrong := self.misplaced(address, underlay):
+        if wrong := self.address_problem(address, underlay):
             self.problem(wrong, *path, "address", name=name)
         roles = item.get("roles")
         names = {role.value for role in Role}
@@ -240,7 +242,7 @@ class _Parser:
             weight=self.number(item, "weight", 1, 1, 100, *path),
         )
 
-    def misplaced(self, address: str, underlay: ipaddress.IPv4Network) -> str:
+    def address_problem(self, address: str, underlay: ipaddress.IPv4Network) -> str:
         """Return why a node cannot have an address; "" when it can."""
         try:
             number = ipaddress.IPv4Address(address)

@@ -15,7 +15,7 @@ from ovenbird.model.cluster import Bfd
 from ovenbird.model.errors import Unavailable
 from ovenbird_lab.lab import wiring
 from ovenbird_lab.lab.node import Node
-from ovenbird_lab.lab.shape import GATEWAY_ASN, OUTSIDE_ASN, Leg
+from ovenbird_lab.lab.shape import GATEWAY_ASN, OUTSIDE_ASN, RoutedLink
 
 CONFIGURATION = "/run/bird/bird.conf"
 _PID_FILE = "/run/ovenbird/bird.pid"
@@ -49,7 +49,7 @@ template bgp leg {{
 """
 
 
-def configuration(legs: Sequence[Leg], bfd: Bfd) -> str:
+def configuration(legs: Sequence[RoutedLink], bfd: Bfd) -> str:
     """Return BIRD's configuration (bird(8), BIRD 2.0 User's Guide); each session bears the name of its gateway."""
     general = _GENERAL.format(first=legs[0].neighbor, bfd=bfd, own=OUTSIDE_ASN) if legs else ""
     sessions = (
@@ -60,7 +60,7 @@ def configuration(legs: Sequence[Leg], bfd: Bfd) -> str:
     return general + "".join(sessions)
 
 
-def configure(node: Node, legs: Sequence[Leg], bfd: Bfd) -> None:
+def configure(node: Node, legs: Sequence[RoutedLink], bfd: Bfd) -> None:
     """Give the freshly booted outside host its ends of the legs, and start its BIRD; raises `Unavailable` without."""
     if shutil.which("bird", path="/usr/sbin:/usr/bin:/sbin:/bin") is None:
         raise Unavailable(

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab import command
 from ovenbird_lab.lab.process import Process
-from ovenbird_lab.lab.shape import LEG_INTERFACE, OUTSIDE, Leg
+from ovenbird_lab.lab.shape import OUTSIDE, ROUTED_INTERFACE, RoutedLink
 
 UNDERLAY_SWITCH = "underlay"
 OUTSIDE_SWITCH = "outside"
@@ -24,7 +24,7 @@ _TIMEOUT_S = 20.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Cable:
+class VethPair:
     """One leg of a node: an interface in the node and a port of a switch."""
 
     node: str
@@ -46,19 +46,19 @@ class Cable:
         return ":".join(f"{octet:02x}" for octet in (0x02, *digest[:5]))  # 02: locally administered, unicast
 
 
-def leg_cables(leg: Leg) -> tuple[Cable, Cable]:
+def routed_link_veths(leg: RoutedLink) -> tuple[VethPair, VethPair]:
     """Return the gateway's and the outside host's end of a routed leg.
 
     A switch lies between them, as in most machine rooms: when one end loses its carrier, the other one does not see it.
     """
-    switch = leg_switch(leg)
+    switch = routed_link_switch(leg)
     return (
-        Cable(node=leg.node, interface=LEG_INTERFACE, switch=switch, end=f"r-{leg.node}"),
-        Cable(node=OUTSIDE, interface=leg.interface, switch=switch, end=f"o-{leg.node}"),
+        VethPair(node=leg.node, interface=ROUTED_INTERFACE, switch=switch, end=f"r-{leg.node}"),
+        VethPair(node=OUTSIDE, interface=leg.interface, switch=switch, end=f"o-{leg.node}"),
     )
 
 
-def leg_switch(leg: Leg) -> str:
+def routed_link_switch(leg: RoutedLink) -> str:
     """Return the name of the switch of a routed leg."""
     return f"s-{leg.node}"
 
@@ -68,13 +68,13 @@ def in_network_of(init: Process, argv: Sequence[str], *, stdin: str = "") -> com
     return command.run(["nsenter", "-t", str(init.pid), "-n", *argv], timeout_s=_TIMEOUT_S, stdin=stdin)
 
 
-def build_switches(fabric: Process, legs: Iterable[Leg], *, joined: bool = False) -> None:
+def build_switches(fabric: Process, legs: Iterable[RoutedLink], *, joined: bool = False) -> None:
     """Make the switches in a fresh fabric namespace: underlay, outside, and one for each routed leg.
 
     `joined`: a cable makes underlay and outside one network.
     """
     batch = ["link set lo up"]
-    for switch in (UNDERLAY_SWITCH, OUTSIDE_SWITCH, *map(leg_switch, legs)):
+    for switch in (UNDERLAY_SWITCH, OUTSIDE_SWITCH, *map(routed_link_switch, legs)):
         batch.append(f"link add {switch} type bridge forward_delay 0 mcast_snooping 0 stp_state 0")
         batch.append(f"link set {switch} mtu 9216 up")
     if joined:
@@ -90,7 +90,7 @@ def build_switches(fabric: Process, legs: Iterable[Leg], *, joined: bool = False
     in_network_of(fabric, ["sh", "-c", settings], stdin=_lines(batch)).checked(subject="fabric")
 
 
-def plug(fabric: Process, cables: Iterable[tuple[Cable, Process]]) -> None:
+def plug(fabric: Process, cables: Iterable[tuple[VethPair, Process]]) -> None:
     """Lay cables from the fabric to the nodes' network namespaces; the nodes' ends stay down."""
     ends = list(cables)
     batch = []
@@ -104,7 +104,7 @@ def plug(fabric: Process, cables: Iterable[tuple[Cable, Process]]) -> None:
         in_network_of(fabric, ["sh", "-c", _script([cable.port for cable, _ in ends])], stdin=_lines(batch)).checked()
 
 
-def unplug(fabric: Process, cables: Iterable[Cable]) -> None:
+def unplug(fabric: Process, cables: Iterable[VethPair]) -> None:
     """Remove cables; one that is not there is no error (a dead node's namespace takes its ends along)."""
     batch = [f"link del {cable.port}" for cable in cables]
     if batch:
@@ -144,16 +144,16 @@ def ports(fabric: Process) -> dict[str, bool]:
 
 def underlay_ports(node: str) -> tuple[str, str]:
     """Return the underlay switch's port of a node, and the one that stands for it while its cable is held up."""
-    port = Cable(node=node, interface="", switch=UNDERLAY_SWITCH).port
+    port = VethPair(node=node, interface="", switch=UNDERLAY_SWITCH).port
     return port, f"d{port}"
 
 
 def outside_ports(node: str) -> tuple[str]:
     """Return the outside switch's port of a node."""
-    return (Cable(node=node, interface="", switch=OUTSIDE_SWITCH).port,)
+    return (VethPair(node=node, interface="", switch=OUTSIDE_SWITCH).port,)
 
 
-def hold_up(fabric: Process, cable: Cable) -> tuple[str, str]:
+def divert_port(fabric: Process, cable: VethPair) -> tuple[str, str]:
     """Take a cable's port out of its switch and put another in its place; safe to repeat.
 
     Returns two interfaces of the fabric: whoever copies frames between them joins the node to the switch again.
@@ -170,7 +170,7 @@ def hold_up(fabric: Process, cable: Cable) -> tuple[str, str]:
     return port, outer
 
 
-def let_go(fabric: Process, cable: Cable) -> None:
+def restore_port(fabric: Process, cable: VethPair) -> None:
     """Undo `hold_up`, however much of it was done."""
     batch = [f"link set {cable.port} master {cable.switch}", f"link del d{cable.port}"]
     in_network_of(fabric, ["ip", "-force", "-batch", "-"], stdin=_lines(batch))

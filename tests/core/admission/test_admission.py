@@ -9,8 +9,8 @@ import pytest
 from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.objects import Declared, Key
-from ovenbird.plan.admission.admit import Surroundings, admit, admit_delete
-from ovenbird.plan.capabilities import LEAST, Capabilities
+from ovenbird.plan.admission.admit import AdmissionContext, admit, admit_delete
+from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.declared.change import Admission
 from ovenbird.plan.declared.inventory import Inventory
 
@@ -37,11 +37,16 @@ spec: {network: public, port: vm1, address: 172.16.0.101}
 """
 
 
-def ask(base: Inventory, text: str, revision: int = 7, here: Capabilities = LEAST) -> Admission:
+def ask(base: Inventory, text: str, revision: int = 7, here: Capabilities = BASELINE) -> Admission:
     documents = parse_documents(text, "f.yaml")
     physnets = frozenset({"ext", "dmz"})
     return admit(
-        base, documents, physnets=physnets, underlay_mtu=1500, revision=revision, around=Surroundings(capabilities=here)
+        base,
+        documents,
+        physnets=physnets,
+        underlay_mtu=1500,
+        revision=revision,
+        around=AdmissionContext(capabilities=here),
     )
 
 

@@ -7,8 +7,8 @@ import pytest
 from ovenbird.model.addresses import format_address, parse_address
 from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import UserError
-from ovenbird.plan.admission.admit import Surroundings, admit
-from ovenbird.plan.admission.probed import Probed, Unprobed
+from ovenbird.plan.admission.admit import AdmissionContext, admit
+from ovenbird.plan.admission.probed import ProbeRequired, ProbeResults
 from ovenbird.plan.declared.change import Admission
 from ovenbird.plan.declared.inventory import Inventory
 
@@ -24,14 +24,16 @@ BALANCER = "{kind: LoadBalancer, name: b, spec: {network: ext, ports: [{port: 80
 TWO_LEGS = "{kind: Router, name: r, spec: {external: {network: ext}, gateways: {mode: active-active}}}"
 
 
-def admitted(probed: Probed, *texts: str, base: Inventory | None = None) -> Admission:
+def admitted(probed: ProbeResults, *texts: str, base: Inventory | None = None) -> Admission:
     documents = parse_documents("\n---\n".join((*BASE, *texts)), "f.yaml")
-    around, physnets = Surroundings(probed=probed), frozenset({"ext"})
+    around, physnets = AdmissionContext(probed=probed), frozenset({"ext"})
     return admit(base or Inventory(), documents, physnets=physnets, underlay_mtu=1500, revision=1, around=around)
 
 
-def taken(*numbers: int) -> Probed:
-    return Probed(is_free={"ext": {parse_address(f"172.18.0.{each}"): each not in numbers for each in range(1, 6)}})
+def taken(*numbers: int) -> ProbeResults:
+    return ProbeResults(
+        is_free={"ext": {parse_address(f"172.18.0.{each}"): each not in numbers for each in range(1, 6)}}
+    )
 
 
 def external(admission: Admission) -> set[str]:
@@ -41,8 +43,8 @@ def external(admission: Admission) -> set[str]:
 
 @pytest.mark.parametrize("texts", [(ROUTER,), (TWO_LEGS,), (WRITTEN, FLOATING), (WRITTEN, BALANCER)])
 def test_a_chosen_address_is_probed_first_with_spares(texts: tuple[str, ...]) -> None:
-    with pytest.raises(Unprobed) as caught:
-        admitted(Probed(), *texts)
+    with pytest.raises(ProbeRequired) as caught:
+        admitted(ProbeResults(), *texts)
     (wanted,) = caught.value.wanted
     first = 2 if WRITTEN in texts else 1
     assert list(map(format_address, wanted.addresses)) == [f"172.18.0.{each}" for each in range(first, 6)]
@@ -55,9 +57,9 @@ def test_taken_addresses_are_skipped_with_a_warning() -> None:
 
 
 def test_a_written_or_kept_address_is_not_probed() -> None:
-    assert external(admitted(taken(1), WRITTEN)) == external(admitted(Probed(), WRITTEN)) == {"172.18.0.1"}
+    assert external(admitted(taken(1), WRITTEN)) == external(admitted(ProbeResults(), WRITTEN)) == {"172.18.0.1"}
     base = Inventory(change.new for change in admitted(taken(), ROUTER).changes if change.new)
-    assert admitted(Probed(), ROUTER.replace("ext}", "ext, snat: false}"), base=base).effective
+    assert admitted(ProbeResults(), ROUTER.replace("ext}", "ext, snat: false}"), base=base).effective
 
 
 def test_a_pool_that_others_fill_is_exhausted() -> None:
@@ -68,5 +70,5 @@ def test_a_pool_that_others_fill_is_exhausted() -> None:
 
 @pytest.mark.parametrize(("why", "warnings"), [("no gateway", 1), ("", 0)])
 def test_what_cannot_be_probed_is_allocated(why: str, warnings: int) -> None:
-    admission = admitted(Probed(given_up={"ext": why}), ROUTER)
+    admission = admitted(ProbeResults(given_up={"ext": why}), ROUTER)
     assert (external(admission), len(admission.warnings)) == ({"172.18.0.1"}, warnings)

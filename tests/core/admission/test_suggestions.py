@@ -10,7 +10,7 @@ from tests.core.samples import declared
 
 from ovenbird.cli.output import rendered
 from ovenbird.model.errors import UserError
-from ovenbird.model.explain import MOST_SEARCHED, did_you_mean
+from ovenbird.model.explain import MAX_SUGGESTION_CANDIDATES, did_you_mean
 from ovenbird.model.objects import Key, Port
 from ovenbird.plan.admission.admit import admit_delete
 from ovenbird.plan.declared.inventory import Inventory
@@ -31,7 +31,7 @@ def searches(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
 
 
 def test_among_very_many_words_no_similar_one_is_looked_for(searches: list[str]) -> None:
-    many = [f"port-{number}" for number in range(MOST_SEARCHED + 1)]
+    many = [f"port-{number}" for number in range(MAX_SUGGESTION_CANDIDATES + 1)]
     assert did_you_mean("port_7", many[:50]) == "did you mean 'port-7'?"
     assert did_you_mean("port_7", many) == f"there are {len(many)} others"
     assert searches == ["port_7"]

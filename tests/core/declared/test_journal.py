@@ -12,15 +12,15 @@ import pytest
 import ovenbird
 from ovenbird.api.objects import object_json
 from ovenbird.controller.declared.journal import (
-    KEPT,
-    KEPT_OTHERS,
-    Asker,
-    Deed,
-    asker,
-    declared,
-    happened,
-    note,
-    tell,
+    MAX_CHANGE_EVENTS,
+    MAX_OTHER_EVENTS,
+    ChangeSummary,
+    Requester,
+    append,
+    current_requester,
+    record_change,
+    summarize,
+    system_event,
 )
 from ovenbird.controller.declared.records import EventRecord
 from ovenbird.model.objects import KINDS, Declared, Key
@@ -30,24 +30,24 @@ from ovenbird.plan.declared.change import Change
 
 SCHEMA = parse_schema(json.loads((Path(ovenbird.__file__).parent / "ovenbird.ovsschema").read_text()))
 EVENT = EventRecord(at_ms=0, host="c1", kind="change", subject="", text="", by="", address="", revision=0)
-ANNA = Asker(name="anna", address="10.0.0.7")
+ANNA = Requester(name="anna", address="10.0.0.7")
 
 
 def test_a_change_is_told_in_a_line():
     new = [Change(action="create", key=Key("Port", f"p{number}")) for number in range(7)]
     gone = Change(action="delete", key=Key("Network", "blue"))
-    told = declared([*new, gone], 12)
-    assert told == Deed(
+    told = summarize([*new, gone], 12)
+    assert told == ChangeSummary(
         text="created Port/p0, Port/p1, Port/p2, Port/p3, Port/p4 and 2 more; deleted Network/blue", revision=12
     )
-    assert declared([gone], 13) == Deed(text="deleted Network/blue", subject="Network/blue", revision=13)
+    assert summarize([gone], 13) == ChangeSummary(text="deleted Network/blue", subject="Network/blue", revision=13)
 
 
 def test_the_oldest_events_make_room():
-    there = [replace(EVENT, at_ms=at_ms) for at_ms in range(KEPT + 2, 0, -1)]
+    there = [replace(EVENT, at_ms=at_ms) for at_ms in range(MAX_CHANGE_EVENTS + 2, 0, -1)]
     for known, expected in ((there[3:], []), (there[2:], [1]), (there, [3])):
         txn = Transaction()
-        note(txn, Deed(text="x" * 1000), ANNA, "c1", known)
+        record_change(txn, ChangeSummary(text="x" * 1000), ANNA, "c1", known)
         insert, *deletes = txn.operations(SCHEMA)
         assert (insert["row"]["by"], insert["row"]["address"], len(insert["row"]["text"])) == ("anna", "10.0.0.7", 300)
         assert [delete["where"] for delete in deletes] == [
@@ -56,10 +56,10 @@ def test_the_oldest_events_make_room():
 
 
 def test_what_happens_by_itself_takes_no_room_of_what_people_did():
-    people = [replace(EVENT, at_ms=at_ms) for at_ms in range(KEPT)]
-    others = [replace(EVENT, at_ms=at_ms, kind="host.lost") for at_ms in range(KEPT_OTHERS)]
+    people = [replace(EVENT, at_ms=at_ms) for at_ms in range(MAX_CHANGE_EVENTS)]
+    others = [replace(EVENT, at_ms=at_ms, kind="host.lost") for at_ms in range(MAX_OTHER_EVENTS)]
     txn = Transaction()
-    tell(txn, [happened("host.back", "g1", "g1 is back", "c1", 1)] * 2, [*people, *others])
+    append(txn, [system_event("host.back", "g1", "g1 is back", "c1", 1)] * 2, [*people, *others])
     *inserts, delete = txn.operations(SCHEMA)
     assert len(inserts) == 2
     assert delete["where"] == [["at_ms", "<=", 1], ["kind", "!=", "change"]]
@@ -67,9 +67,9 @@ def test_what_happens_by_itself_takes_no_room_of_what_people_did():
 
 @pytest.fixture
 def reader() -> Iterator[None]:
-    before = asker.set(replace(ANNA, may_change=False))
+    before = current_requester.set(replace(ANNA, may_change=False))
     yield
-    asker.reset(before)
+    current_requester.reset(before)
 
 
 def test_who_may_only_read_is_told_no_passwords(reader: None) -> None:
@@ -81,5 +81,5 @@ def test_who_may_only_read_is_told_no_passwords(reader: None) -> None:
     spec = KINDS["Host"].model_validate({"address": "10.0.0.1", "roles": ["gateway"], "bgp": bgp})
     host = Declared(kind="Host", name="h1", spec=spec)
     assert object_json(host)["spec"]["bgp"]["neighbors"][0]["password"] == "(hidden)"
-    asker.set(None)
+    current_requester.set(None)
     assert object_json(host)["spec"]["bgp"]["neighbors"][0]["password"] == "s3cret"

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from ovenbird_lab.drill.load.bearable import LEAST_IDLE, SLOWEST_MS, begin, idle_share
+from ovenbird_lab.drill.load.bearable import MIN_IDLE, SLOWEST_MS, idle_share, start_load
 
 
 class Started:
@@ -48,9 +48,9 @@ def test_a_load_that_leaves_no_time_starts_anew_with_fewer_packets(busy: None) -
         started.append(Started(spacing_ms))
         return started[-1]
 
-    assert idle_share(0.3) < LEAST_IDLE
+    assert idle_share(0.3) < MIN_IDLE
     with contextlib.ExitStack() as stack:
-        load, silent = begin(stack, make, 10.0, lambda _line: None)
+        load, silent = start_load(stack, make, 10.0, lambda _line: None)
         assert [one.is_on for one in started] == [False, False, True]
         assert (load.spacing_ms, silent) == (SLOWEST_MS, ("silent one",))
     assert not load.is_on

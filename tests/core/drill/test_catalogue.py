@@ -3,11 +3,11 @@
 import pytest
 
 from ovenbird.model.errors import UserError
-from ovenbird_lab.drill.catalogue.all import BY_NAME, DRILLS, chosen
+from ovenbird_lab.drill.catalogue.all import BY_NAME, DRILLS, select_drills
 from ovenbird_lab.drill.catalogue.pacemaker import PACEMAKER
 from ovenbird_lab.drill.catalogue.script import Drill
 from ovenbird_lab.drill.run import fault
-from ovenbird_lab.drill.run.targets import CARRIER_OF, IT, OF_TARGET, SEVERAL, SINGLE
+from ovenbird_lab.drill.run.targets import ACTIVE_GATEWAY_OF, IT, SEVERAL, SINGLE, TARGET_SUFFIX
 
 
 @pytest.mark.parametrize("drill", DRILLS, ids=lambda drill: drill.name)
@@ -16,23 +16,23 @@ def test_a_drill_can_be_carried_out(drill: Drill) -> None:
     assert all("*" not in name[:-1] for name in drill.expect.streams), "only the end of a pattern is left open"
     for inject in drill.faults:
         assert inject.kind == "noop" or inject.kind in fault.FAULTS
-        assert inject.target in (*SINGLE, *SEVERAL, IT) or inject.target.startswith(CARRIER_OF)
+        assert inject.target in (*SINGLE, *SEVERAL, IT) or inject.target.startswith(ACTIVE_GATEWAY_OF)
         if inject.kind != "noop":
-            names = {name.removesuffix(OF_TARGET) for name in inject.params}
+            names = {name.removesuffix(TARGET_SUFFIX) for name in inject.params}
             assert names <= set(fault.parameters(inject.kind))
         for name, value in inject.params.items():
-            assert not name.endswith(OF_TARGET) or value in (*SINGLE, *SEVERAL, IT)
+            assert not name.endswith(TARGET_SUFFIX) or value in (*SINGLE, *SEVERAL, IT)
 
 
 def test_names_are_unique_and_can_be_chosen() -> None:
     assert len(BY_NAME) == len(DRILLS)
-    usual = tuple(drill for drill in DRILLS if drill.needs.gateways <= 2 and not drill.needs.has_backups)
-    assert chosen(("noop", "all")) == (BY_NAME["noop"], *usual)
+    usual = tuple(drill for drill in DRILLS if drill.needs.gateways <= 2 and not drill.needs.active_backup)
+    assert select_drills(("noop", "all")) == (BY_NAME["noop"], *usual)
     assert {drill.name for drill in DRILLS} - {drill.name for drill in usual} == {
         "gateway-many-routers",
         "gateway-heal",
         *(drill.name for drill in PACEMAKER),
     }
     with pytest.raises(UserError) as caught:
-        chosen(("gateway-crush",))
+        select_drills(("gateway-crush",))
     assert "gateway-crash" in caught.value.hint

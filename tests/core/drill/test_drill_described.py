@@ -9,12 +9,12 @@ from tests.faces.command import ovenbird
 
 from ovenbird_lab.drill.catalogue.all import BY_NAME, DRILLS
 from ovenbird_lab.drill.catalogue.script import Drill
-from ovenbird_lab.drill.report.described import described, in_words
+from ovenbird_lab.drill.report.described import drill_to_json, drill_to_text
 
 
 @pytest.mark.parametrize("drill", DRILLS, ids=lambda drill: drill.name)
 def test_a_drill_names_its_load_fault_and_limits(drill: Drill) -> None:
-    told, text = json.loads(json.dumps(described(drill))), in_words(drill)
+    told, text = json.loads(json.dumps(drill_to_json(drill))), drill_to_text(drill)
     for fault in drill.faults:
         assert f"{fault.kind} on {fault.target}" in " ".join(told["steps"])
     assert told["expect"]["streams_ms"] == dict(drill.expect.streams)
@@ -24,7 +24,7 @@ def test_a_drill_names_its_load_fault_and_limits(drill: Drill) -> None:
 
 
 def test_durations_and_healing_are_told() -> None:
-    told = described(BY_NAME["nb-leader-stop"])
+    told = drill_to_json(BY_NAME["nb-leader-stop"])
     assert told["steps"] == ["stop on nb-leader daemon=nb", "leave it so for 10 s", "heal"]
     assert (told["safe_live"], told["detector"]) == (False, "election")
 

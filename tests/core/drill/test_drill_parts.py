@@ -18,8 +18,8 @@ from ovenbird_lab.drill.record.outage import Record
 from ovenbird_lab.drill.record.record import EPOCH_CHANGED, Write, load, save
 from ovenbird_lab.drill.run import runner
 from ovenbird_lab.drill.run.final import nb_writes
-from ovenbird_lab.drill.watch.computing import Look, burst, told
-from ovenbird_lab.drill.watch.host_watch import bad_line
+from ovenbird_lab.drill.watch.computing import Sample, burst, describe_bursts
+from ovenbird_lab.drill.watch.host_watch import parse_error_line
 
 MS = 1_000_000
 
@@ -72,7 +72,7 @@ def test_a_write_carries_its_number_where_nb_shows_it(number: int) -> None:
     ],
 )
 def test_bad_lines_are_those_of_level_err_or_worse(line: str, found: tuple[str, str] | None) -> None:
-    bad = bad_line(line)
+    bad = parse_error_line(line)
     assert (bad and (bad.level, bad.text)) == found
     if bad and "2026" in line:
         assert bad.at_ns == 1795339479123 * MS
@@ -135,13 +135,13 @@ def test_routers_of_a_crowd_that_are_measured_are_on_every_gateway(count):
         assert {number % gateways for number in measured} == set(range(min(gateways, count)))
 
 
-def looks(*steps: tuple[float, float, float]) -> list[Look]:
+def looks(*steps: tuple[float, float, float]) -> list[Sample]:
     """Looks after steps of (milliseconds, computed of them, waited of them)."""
-    made = [Look(0, 0, 0)]
+    made = [Sample(0, 0, 0)]
     for ms, computed_ms, waited_ms in steps:
         last = made[-1]
         made.append(
-            Look(
+            Sample(
                 last.at_ns + round(ms * MS),
                 last.computed_ns + round(computed_ms * MS),
                 last.waited_ns + round(waited_ms * MS),
@@ -163,8 +163,8 @@ def test_a_burst_is_what_was_computed_without_a_pause_after_the_fault() -> None:
 
 
 def test_a_busy_machine_is_told_from_slow_software() -> None:
-    assert told({}) == []
-    last, alone = told(
+    assert describe_bursts({}) == []
+    last, alone = describe_bursts(
         {"g2": {"computed_ms": 250.0, "waited_ms": 10.0}, "g3": {"computed_ms": 200.0, "waited_ms": 900.0}}
     )
     assert "2 hosts" in last
@@ -173,7 +173,7 @@ def test_a_busy_machine_is_told_from_slow_software() -> None:
 
 
 async def test_a_fault_waits_until_bfd_is_as_fast_as_the_policy_says(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(runner, "CALM_EVERY_S", 0.0)
+    monkeypatch.setattr(runner, "BFD_POLL_S", 0.0)
     told_ms = [300.0, None, 200.0, 150.0]
 
     class Busy:
@@ -182,9 +182,9 @@ async def test_a_fault_waits_until_bfd_is_as_fast_as_the_policy_says(monkeypatch
                 raise Unavailable("nobody to ask")
             return {"bfd_detect_ms": detect_ms}
 
-    await runner.calm(Busy(), 150.0)
+    await runner.wait_for_normal_bfd(Busy(), 150.0)
     assert not told_ms
     told_ms = [600.0] * 100_000
-    monkeypatch.setattr(runner, "LONGEST_CALM_S", 0.01)
-    await runner.calm(Busy(), 150.0)
+    monkeypatch.setattr(runner, "BFD_WAIT_S", 0.01)
+    await runner.wait_for_normal_bfd(Busy(), 150.0)
     assert told_ms, "one that stays busy is measured as it is"

@@ -6,7 +6,7 @@ import pytest
 from tests.core.run_records import DRILL, FAULT_MS, at, event, record, stream
 
 from ovenbird_lab.drill.catalogue.all import DRILLS
-from ovenbird_lab.drill.judge.invariants import HONEST_STATUS, check, unproven
+from ovenbird_lab.drill.judge.invariants import HEALTHY_MEANS_TRAFFIC, check, unproven
 from ovenbird_lab.drill.judge.judge import judge
 from ovenbird_lab.drill.record.record import STATUS_SAMPLED
 
@@ -42,35 +42,37 @@ def outage(dead_s, samples, *, kind="icmp", answer_s=0.1, **meta):
 )
 def test_healthy_is_tolerated_for_30_s(dead_s, samples, violations):
     run = outage(dead_s, samples)
-    assert len(check(run, [HONEST_STATUS])) == violations
-    assert not unproven(run, [HONEST_STATUS])
+    assert len(check(run, [HEALTHY_MEANS_TRAFFIC])) == violations
+    assert not unproven(run, [HEALTHY_MEANS_TRAFFIC])
 
 
 def test_tcp_may_wait_for_its_retransmission_after_a_recovery():
-    assert not check(outage(70, {35: "degraded", 60: "healthy"}, kind="tcp"), [HONEST_STATUS])
-    assert check(outage(70, {35: "degraded", 66: "healthy"}, kind="tcp"), [HONEST_STATUS])
+    assert not check(outage(70, {35: "degraded", 60: "healthy"}, kind="tcp"), [HEALTHY_MEANS_TRAFFIC])
+    assert check(outage(70, {35: "degraded", 66: "healthy"}, kind="tcp"), [HEALTHY_MEANS_TRAFFIC])
 
 
 def test_an_answer_that_came_after_the_outage_proves_nothing():
-    assert not check(outage(33, {15: "healthy", 31: "healthy"}, answer_s=4), [HONEST_STATUS])
+    assert not check(outage(33, {15: "healthy", 31: "healthy"}, answer_s=4), [HEALTHY_MEANS_TRAFFIC])
 
 
 def test_reads_of_the_api_are_not_traffic():
-    assert not check(outage(40, {31: "healthy"}, kind="read"), [HONEST_STATUS])
+    assert not check(outage(40, {31: "healthy"}, kind="read"), [HEALTHY_MEANS_TRAFFIC])
 
 
 def test_only_a_long_outage_needs_samples():
-    assert unproven(outage(40, {}), [HONEST_STATUS])
-    assert not unproven(record(), [HONEST_STATUS])
+    assert unproven(outage(40, {}), [HEALTHY_MEANS_TRAFFIC])
+    assert not unproven(record(), [HEALTHY_MEANS_TRAFFIC])
 
 
 def test_it_fails_a_drill_without_limits_but_not_a_baseline():
     expect = replace(DRILL.expect, streams={}, others_ms=None, write_outage_ms=None, return_outage_ms=None)
     verdict = judge(outage(40, {31: "healthy"}), expect)
-    assert (verdict.outcome.value, [one.invariant for one in verdict.violations]) == ("fail", [HONEST_STATUS])
+    assert (verdict.outcome.value, [one.invariant for one in verdict.violations]) == ("fail", [HEALTHY_MEANS_TRAFFIC])
     assert judge(outage(40, {}, baseline=True), expect).outcome.value == "pass"
 
 
 def test_every_drill_has_it_in_a_lab_and_live():
     for run in (record(), record(live="h1")):
-        assert [drill.name for drill in DRILLS if HONEST_STATUS not in drill.on(run).expect.invariants] == []
+        assert [
+            drill.name for drill in DRILLS if HEALTHY_MEANS_TRAFFIC not in drill.for_record(run).expect.invariants
+        ] == []

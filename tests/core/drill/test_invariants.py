@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from ovenbird_lab.drill.catalogue.all import BY_NAME
-from ovenbird_lab.drill.judge.invariants import ALWAYS, HONEST_STATUS, INVARIANTS, RULES, check, unproven
-from ovenbird_lab.drill.record.forbidden import tried
+from ovenbird_lab.drill.judge.invariants import ALWAYS, HEALTHY_MEANS_TRAFFIC, INVARIANTS, RULES, check, unproven
+from ovenbird_lab.drill.record.forbidden import split_forbidden
 from ovenbird_lab.drill.record.outage import Record
 from ovenbird_lab.drill.record.record import (
     ARP_ANSWERED,
@@ -67,7 +67,9 @@ def forbidden(*passed_ms: int) -> Event:
         sent=[(seq, seq * 5 * MS) for seq in range(END_MS // 5)],
         received=[(ms // 5, ms * MS) for ms in passed_ms],
     )
-    others, (found,) = tried([Record(name="snat", interval_ms=5, sent=(), received=()), stream], {"forbidden"}, END_MS)
+    others, (found,) = split_forbidden(
+        [Record(name="snat", interval_ms=5, sent=(), received=()), stream], {"forbidden"}, END_MS
+    )
     assert [each.name for each in others] == ["snat"]
     return found
 
@@ -142,7 +144,7 @@ def dead_for_40_s(verdict: str) -> RunRecord:
 
 
 BROKEN = {
-    "a dead stream while HEALTHY": (HONEST_STATUS, dead_for_40_s("healthy")),
+    "a dead stream while HEALTHY": (HEALTHY_MEANS_TRAFFIC, dead_for_40_s("healthy")),
     "two leaders in one term": ("one-leader-per-term", run(leads(1000, "c1", 4), leads(1100, "c2", 4))),
     "a member with other content": ("members-equal", run(final=holds(**member("c2", digest="other")))),
     "a member that knows fewer": ("members-equal", run(final=holds(**member("c2", servers=["a", "b"])))),
@@ -197,7 +199,7 @@ BROKEN = {
 }
 
 WELL = {
-    "a dead stream while DEGRADED": (HONEST_STATUS, dead_for_40_s("degraded")),
+    "a dead stream while DEGRADED": (HEALTHY_MEANS_TRAFFIC, dead_for_40_s("degraded")),
     "leaders in turn, and one seen twice": (
         "one-leader-per-term",
         run(leads(1000, "c1", 4), leads(1500, "c1", 4), leads(1600, "c2", 5), leads(1700, "c1", 5, role="follower")),
@@ -283,7 +285,7 @@ def test_violations_come_in_order_of_time() -> None:
 
 def test_what_was_not_recorded_is_not_taken_for_well() -> None:
     nothing = replace(run(), final=Final())
-    assert set(unproven(nothing)) == set(ALWAYS) - {HONEST_STATUS, "no-unannounced-error", "nothing-left"}
+    assert set(unproven(nothing)) == set(ALWAYS) - {HEALTHY_MEANS_TRAFFIC, "no-unannounced-error", "nothing-left"}
     assert check(nothing) == ()
     whole = run(leads(1, "c1", 1), epoch(1, 1, "c1"), arp(1, "g1"), writes=[write(1)], final=holds(1))
     assert unproven(whole) == ()
@@ -291,4 +293,6 @@ def test_what_was_not_recorded_is_not_taken_for_well() -> None:
 
 def test_security_groups_count_where_something_was_tried_that_they_forbid() -> None:
     drill = BY_NAME["gateway-crash"]
-    assert set(drill.on(run(forbidden())).expect.invariants) - set(drill.on(run()).expect.invariants) == {RULES}
+    assert set(drill.for_record(run(forbidden())).expect.invariants) - set(
+        drill.for_record(run()).expect.invariants
+    ) == {RULES}

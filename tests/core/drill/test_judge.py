@@ -66,19 +66,19 @@ def write(number: int, at_ms: int, outcome: str = "acked") -> Write:
 def test_outage_and_return_are_told_apart():
     verdict = judge(run(stream((2000, 2650), (8000, 8900))), EXPECT)
     assert verdict.outcome is Outcome.PASS
-    assert verdict.figures.outage_ms == 650
-    assert verdict.figures.return_outage_ms == 900
-    assert verdict.figures.back_in_service_ms == 6000
-    assert verdict.figures.noise_ms == 5
+    assert verdict.measurements.outage_ms == 650
+    assert verdict.measurements.return_outage_ms == 900
+    assert verdict.measurements.back_in_service_ms == 6000
+    assert verdict.measurements.noise_ms == 5
 
 
 def test_a_return_without_a_gap_is_not_charged_with_the_outage_before():
-    assert judge(run(stream((2000, 2650))), EXPECT).figures.return_outage_ms == 5
+    assert judge(run(stream((2000, 2650))), EXPECT).measurements.return_outage_ms == 5
 
 
 def test_the_worst_stream_counts_and_each_has_its_own_limit():
     verdict = judge(run(stream((2000, 2100)), stream((2000, 2600), name="east-west")), EXPECT)
-    assert verdict.figures.outage_ms == 600
+    assert verdict.measurements.outage_ms == 600
     assert verdict.outcome is Outcome.FAIL
     assert verdict.reasons == ("east-west: an outage of 600 ms, the limit is 150 ms",)
 
@@ -86,15 +86,15 @@ def test_the_worst_stream_counts_and_each_has_its_own_limit():
 def test_what_the_path_cost_is_told_apart_from_what_tcp_made_of_it():
     path, tcp = stream((2000, 2650), (8000, 8030)), stream((2000, 3500), (8000, 8200), name="snat-tcp", kind="tcp")
     expect = replace(EXPECT, streams={"snat*": 4000.0})
-    figures = judge(run(path, tcp), expect).figures
+    figures = judge(run(path, tcp), expect).measurements
     assert (figures.outage_ms, figures.path_outage_ms, figures.tcp_outage_ms) == (1500, 650, 1500)
     assert (figures.return_outage_ms, figures.path_return_ms) == (200, 30)
     assert (figures.lost_ms, figures.lost_return_ms) == (645, 25), (
         "from the first that was lost to the next that was not"
     )
-    assert judge(run(stream()), replace(expect, effect=Effect.NOWHERE)).figures.lost_ms == 0
-    assert judge(run(path), expect).figures.tcp_outage_ms is None, "no connection, no figure"
-    proves_nothing = judge(run(path, tcp, bit=False), expect).figures
+    assert judge(run(stream()), replace(expect, effect=Effect.NOWHERE)).measurements.lost_ms == 0
+    assert judge(run(path), expect).measurements.tcp_outage_ms is None, "no connection, no figure"
+    proves_nothing = judge(run(path, tcp, bit=False), expect).measurements
     assert (proves_nothing.path_outage_ms, proves_nothing.tcp_outage_ms) == (None, None)
 
 
@@ -106,7 +106,7 @@ def unsent(stream: Record, start_ms: int, end_ms: int) -> Record:
 def test_a_run_in_which_the_machine_stood_still_proves_nothing():
     silent = (stream((2000, 2650), (9000, 9070)), stream((2000, 2650), (9000, 9070), name="snat-udp", kind="udp"))
     expect = replace(EXPECT, streams={"snat*": 1500.0})
-    assert judge(run(*silent), expect).figures.return_outage_ms == 70, "it sent, and was not answered"
+    assert judge(run(*silent), expect).measurements.return_outage_ms == 70, "it sent, and was not answered"
     one = judge(run(unsent(silent[0], 9000, 9070), silent[1]), expect)
     assert one.outcome is Outcome.PASS, "that probe alone"
     stopped = run(*(unsent(each, 9000, 9070) for each in silent))
@@ -161,14 +161,14 @@ def test_an_outage_over_its_limit_fails():
 def test_what_stays_away_fails():
     verdict = judge(run(stream((2000, 2600)), back_ms=None), EXPECT)
     assert verdict.outcome is Outcome.FAIL
-    assert verdict.figures.return_outage_ms is None
+    assert verdict.measurements.return_outage_ms is None
 
 
 def test_a_fault_that_did_not_bite_proves_nothing():
     assert judge(run(stream()), EXPECT).outcome is Outcome.INVALID
     unverified = judge(run(stream((2000, 2600)), bit=False), EXPECT)
     assert unverified.outcome is Outcome.INVALID
-    assert unverified.figures.outage_ms is None
+    assert unverified.measurements.outage_ms is None
 
 
 def test_a_load_below_its_floor_proves_nothing():
@@ -181,7 +181,7 @@ def test_a_load_below_its_floor_proves_nothing():
 def test_what_was_on_its_way_when_the_fault_came_is_not_held_against_the_load():
     verdict = judge(run(stream((1900, 2600))), EXPECT)
     assert verdict.outcome is Outcome.PASS
-    assert verdict.figures.outage_ms == 700
+    assert verdict.measurements.outage_ms == 700
     before = judge(run(stream((1700, 1780), (2000, 2600))), EXPECT)
     assert before.outcome is Outcome.INVALID
 
@@ -201,8 +201,8 @@ def test_reads_and_commits_are_not_packets():
     nb = stream((2000, 4000), name="nb", kind="nb")
     verdict = judge(run(stream((2000, 2600)), slow, nb), EXPECT)
     assert verdict.outcome is Outcome.PASS
-    assert verdict.figures.outage_ms == 600
-    assert verdict.figures.nb_outage_ms == 2000
+    assert verdict.measurements.outage_ms == 600
+    assert verdict.measurements.nb_outage_ms == 2000
     limited = Expect(streams={"snat": 1500.0, "nb": 1900.0}, return_outage_ms=2500.0, invariants=())
     assert judge(run(stream((2000, 2600)), nb), limited).reasons == ("nb: an outage of 2000 ms, the limit is 1900 ms",)
 
@@ -211,7 +211,7 @@ def test_time_without_an_acknowledged_write_is_a_figure_with_a_limit():
     writes = tuple(write(i, at) for i, at in enumerate((*range(0, 2001, 100), *range(4500, 12001, 100)), start=1))
     expect = Expect(write_outage_ms=2000.0, invariants=(), return_outage_ms=2500.0)
     verdict = judge(run(stream(), writes=writes), expect)
-    assert verdict.figures.write_outage_ms == 2500
+    assert verdict.measurements.write_outage_ms == 2500
     assert verdict.reasons == ("writes: an outage of 2500 ms, the limit is 2000 ms",)
 
 
@@ -222,7 +222,7 @@ def test_writes_that_were_not_acknowledged_before_the_fault_prove_nothing():
 
 SESSIONS = Expect(
     streams={}, others_ms=4000.0, sessions_survive=True, breaking=frozenset({"snat-download"}),
-    unfelt=frozenset({"distributed-tcp"}), return_outage_ms=2500.0, invariants=(),
+    unaffected=frozenset({"distributed-tcp"}), return_outage_ms=2500.0, invariants=(),
 )  # fmt: skip
 
 
@@ -236,15 +236,15 @@ def test_a_connection_that_is_stated_to_survive_must():
     broken = judge(run(session("plain-tcp", (2000, 2900), broke_ms=2900)), SESSIONS)
     assert broken.outcome is Outcome.FAIL
     assert broken.reasons == ("plain-tcp: the connection broke: Connection reset by peer",)
-    assert broken.figures.streams["plain-tcp"]["breaks"] == 1
+    assert broken.measurements.streams["plain-tcp"]["breaks"] == 1
 
 
 def test_a_connection_that_is_stated_to_break_counts_for_no_limit_and_no_figure():
     stalled = session("snat-download", (2000, 12000), broke_ms=11000, kind="pull")
     verdict = judge(run(session("plain-tcp", (2000, 2900)), stalled), SESSIONS)
-    assert (verdict.outcome, verdict.figures.outage_ms) == (Outcome.PASS, 900)
-    assert verdict.figures.streams["snat-download"]["breaks"] == 1
-    assert verdict.figures.streams["snat-download"]["outage_ms"] == 10000
+    assert (verdict.outcome, verdict.measurements.outage_ms) == (Outcome.PASS, 900)
+    assert verdict.measurements.streams["snat-download"]["breaks"] == 1
+    assert verdict.measurements.streams["snat-download"]["outage_ms"] == 10000
 
 
 def test_survival_of_a_connection_that_felt_nothing_proves_nothing():
@@ -297,7 +297,7 @@ def test_a_router_that_leaves_too_soon_for_any_stream_to_feel_it_is_no_invalid_r
     expect = replace(EXPECT, moves=True)
     quick = replace(run(late(20, 60)), timeline=claims((100, "g1"), (2050, "g2"), (8000, "g1")))
     verdict = judge(quick, expect)
-    assert (verdict.outcome, verdict.figures.path_outage_ms) == (Outcome.PASS, 60)
+    assert (verdict.outcome, verdict.measurements.path_outage_ms) == (Outcome.PASS, 60)
     assert judge(quick, EXPECT).outcome is Outcome.INVALID
     assert judge(replace(quick, timeline=claims((100, "g1"))), expect).outcome is Outcome.INVALID
     stock = judge(replace(quick, meta=replace(quick.meta, baseline=True)), expect)
@@ -325,7 +325,7 @@ def reigns(kind: str, key: str, *seen: tuple[int, int], **data: str) -> tuple[Ev
 
 def test_who_is_hit_must_be_succeeded():
     made = run(stream((2000, 2650)))
-    controller, nb = replace(EXPECT, succeeded=("controller",)), replace(EXPECT, succeeded=("nb",))
+    controller, nb = replace(EXPECT, failovers=("controller",)), replace(EXPECT, failovers=("nb",))
     taken = replace(made, timeline=reigns(EPOCH_CHANGED, "epoch", (100, 4), (2600, 5), holder="c2"))
     assert judge(taken, controller).outcome is Outcome.PASS
     kept = judge(replace(made, timeline=reigns(EPOCH_CHANGED, "epoch", (100, 4), (2600, 4), holder="c1")), controller)
@@ -358,18 +358,18 @@ def spread_run(*gaps: tuple[int, int]) -> RunRecord:
 
 
 def test_flows_over_several_gateways_are_felt_by_some_and_spared_the_others():
-    expect = replace(EXPECT, streams={"spread-*": 1500.0}, spared_ms=200.0)
+    expect = replace(EXPECT, streams={"spread-*": 1500.0}, unaffected_ms=200.0)
     verdict = judge(spread_run((2000, 2700), (2000, 2050), (2000, 2800), (2000, 2100)), expect)
     assert verdict.outcome is Outcome.PASS
-    assert verdict.figures.spreading == {"flows": 4, "felt": 2, "felt_share": 0.5, "spared_outage_ms": 100.0}
-    assert verdict.to_json()["spreading"] == verdict.figures.spreading
+    assert verdict.measurements.spreading == {"flows": 4, "felt": 2, "felt_share": 0.5, "spared_outage_ms": 100.0}
+    assert verdict.to_json()["spreading"] == verdict.measurements.spreading
     disturbed = judge(spread_run((2000, 2700), (2000, 2250)), expect)
     assert disturbed.reasons == ("flows through other gateways waited up to 250 ms, the limit is 200 ms",)
 
 
 def test_flows_that_all_feel_it_were_not_spread():
-    expect = replace(EXPECT, streams={"spread-*": 1500.0}, spared_ms=200.0)
+    expect = replace(EXPECT, streams={"spread-*": 1500.0}, unaffected_ms=200.0)
     assert judge(spread_run((2000, 2700), (2000, 2700)), expect).reasons == (
         "all 2 flows felt it: they were not spread",
     )
-    assert judge(run(stream((2000, 2600))), EXPECT).figures.spreading is None
+    assert judge(run(stream((2000, 2600))), EXPECT).measurements.spreading is None

@@ -20,7 +20,7 @@ def test_gateways_of_a_routed_lab_have_legs_and_a_neighbor_on_each() -> None:
       - {name: g2, roles: [gateway]}
     """
     spec = from_yaml(text, name="odd")
-    assert [(leg.node, leg.interface, leg.address, leg.neighbor) for leg in spec.legs] == [
+    assert [(leg.node, leg.interface, leg.address, leg.neighbor) for leg in spec.routed_links] == [
         ("g1", "r-g1", "10.98.1.2", "10.98.1.1"),
         ("g2", "r-g2", "10.98.2.2", "10.98.2.1"),
     ]
@@ -38,7 +38,7 @@ def test_gateways_of_a_routed_lab_have_legs_and_a_neighbor_on_each() -> None:
 
 def test_a_lab_that_is_not_routed_knows_nothing_of_bgp() -> None:
     spec = sized("demo")
-    assert spec.legs == ()
+    assert spec.routed_links == ()
     assert not spec.cluster().routed
     with pytest.raises(UserError, match="`routed` must be true or false"):
         parse({"name": "demo", "routed": "perhaps", "nodes": [{"name": "c1", "roles": ["central"]}]})

@@ -12,7 +12,7 @@ from ovenbird.model.errors import Bug, Refused, UserError
 from ovenbird_lab.drill.judge.expect import Expect
 from ovenbird_lab.drill.judge.judge import Outcome, judge
 from ovenbird_lab.drill.record import record as records
-from ovenbird_lab.drill.record.integrity import flaws
+from ovenbird_lab.drill.record.integrity import inconsistencies
 from ovenbird_lab.drill.record.outage import NS_PER_MS
 from ovenbird_lab.drill.report import report, runs
 from ovenbird_lab.drill.report.log_excerpt import capped, during
@@ -42,7 +42,7 @@ def lines_of(path):
 def test_what_was_recorded_is_read_back(folder):
     assert plain(runs.open_record(folder)) == plain(record())
     [run] = runs.open_all(folder)
-    assert [run] == runs.glance(folder.parent)
+    assert [run] == runs.open_summaries(folder.parent)
     assert (run.folder, run.meta.seed, run.judged.outcome) == (folder, record().meta.seed, Outcome.PASS)
     assert run.judged.to_json() == json.loads((folder / "verdict.json").read_text())
 
@@ -128,9 +128,9 @@ def test_a_write_that_was_dropped_before_it_was_saved_makes_the_run_invalid():
     verdict = judge(run, DRILL.expect)
     assert verdict.outcome is Outcome.INVALID
     assert "numbers 40" in verdict.reasons[0]
-    assert flaws(record(written=[*writes(), writes()[3]]))
-    assert not flaws(record(written=[]))
-    assert not flaws(record())
+    assert inconsistencies(record(written=[*writes(), writes()[3]]))
+    assert not inconsistencies(record(written=[]))
+    assert not inconsistencies(record())
 
 
 def test_old_runs_are_judged_by_todays_rules(folder):
@@ -234,7 +234,7 @@ def test_the_order_of_streams_does_not_change_a_verdict(tmp_path):
     report.write_report(tmp_path, run, DRILL, judge(run, DRILL.expect))
     before, after = report.rejudge(tmp_path, DRILL)
     assert set(before.verdict.reasons) == set(after.verdict.reasons)
-    assert before.verdict.figures.outage_ms == pytest.approx(2000, abs=50)
+    assert before.verdict.measurements.outage_ms == pytest.approx(2000, abs=50)
 
 
 def test_expectations_are_those_of_the_time(folder):

@@ -11,7 +11,7 @@ from ovenbird_lab.drill.judge.invariants import check, unproven
 from ovenbird_lab.drill.judge.judge import Outcome, judge
 from ovenbird_lab.drill.record.outage import NS_PER_MS, Gap
 from ovenbird_lab.drill.record.record import EPOCH_CHANGED, MEMBER_WATCHED, Event, RunRecord
-from ovenbird_lab.drill.record.unseen import hidden
+from ovenbird_lab.drill.record.unseen import unobserved_gaps
 
 EXPECTED = replace(EXPECT, effect=Effect.NOWHERE)
 AWAY = (3000, 11000)
@@ -43,27 +43,27 @@ def spans(found: list[Gap]) -> list[tuple[float, float]]:
 
 
 def test_a_database_is_hidden_while_nobody_sees_it_and_most_members_may_work() -> None:
-    assert spans(hidden(record(*lost("unknown", "unknown", "unknown")), "nb")) == [(3050, 10_900)]
-    assert spans(hidden(record(*lost("unknown", "off", "unknown")), "nb")) == [(3050, 10_900)]
-    assert hidden(record(*lost("off", "off", "unknown")), "nb") == [], "without a quorum nothing is written"
-    assert hidden(record(*lost("unknown", "unknown")), "nb") == [], "the third one saw it all"
+    assert spans(unobserved_gaps(record(*lost("unknown", "unknown", "unknown")), "nb")) == [(3050, 10_900)]
+    assert spans(unobserved_gaps(record(*lost("unknown", "off", "unknown")), "nb")) == [(3050, 10_900)]
+    assert unobserved_gaps(record(*lost("off", "off", "unknown")), "nb") == [], "without a quorum nothing is written"
+    assert unobserved_gaps(record(*lost("unknown", "unknown")), "nb") == [], "the third one saw it all"
     never_back = lost("unknown", "unknown", "unknown")[:-1]
-    assert spans(hidden(record(*never_back), "nb")) == [(3050, END_MS)]
-    assert hidden(run(stream()), "nb") == [], "a record of an earlier version does not tell"
+    assert spans(unobserved_gaps(record(*never_back), "nb")) == [(3050, END_MS)]
+    assert unobserved_gaps(run(stream()), "nb") == [], "a record of an earlier version does not tell"
 
 
 def test_an_outage_that_nobody_saw_is_not_known_and_a_pass_says_so() -> None:
     verdict = judge(record(*lost("unknown", "unknown", "unknown")), EXPECTED)
     assert verdict.outcome is Outcome.PASS
-    assert verdict.figures.nb_outage_ms is None
-    assert "nb" not in verdict.figures.calls
+    assert verdict.measurements.nb_outage_ms is None
+    assert "nb" not in verdict.measurements.calls
     assert verdict.reasons == ("how long NB took no writes is not known: nobody saw it for 7.8 of 8.0 s",)
 
 
 def test_an_outage_that_was_seen_is_told() -> None:
     for words in (("off", "off", "off"), ("unknown", "unknown")):
         verdict = judge(record(*lost(*words)), EXPECTED)
-        assert (verdict.figures.nb_outage_ms, verdict.reasons) == (8000, ())
+        assert (verdict.measurements.nb_outage_ms, verdict.reasons) == (8000, ())
 
 
 def test_a_limit_that_nobody_can_have_seen_kept_proves_nothing() -> None:

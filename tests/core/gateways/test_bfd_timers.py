@@ -7,15 +7,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Bfd, Cluster, Timers
-from ovenbird.model.strain_facts import Flap, StrainReport
+from ovenbird.model.strain_facts import CpuPressureReport, Flap
 from ovenbird.plan.gateways.bfd_timers import WAITS_MS, bfd_timers, wait_class, warnings
 
 FAST = Cluster(name="c", hosts=(), timers=Timers.FAST)
 NOW_S = 1_000_000.0
 
 
-def busy(**waited_ms: int) -> dict[str, StrainReport]:
-    return {host: StrainReport(waited_ms=ms) for host, ms in waited_ms.items()}
+def busy(**waited_ms: int) -> dict[str, CpuPressureReport]:
+    return {host: CpuPressureReport(waited_ms=ms) for host, ms in waited_ms.items()}
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_a_flap_is_the_hosts_fault_only_if_it_was_busy_then() -> None:
     flap = Flap(peer="n1", at_s=NOW_S - 60, waited_ms=150)
     calm = Flap(peer="n2", at_s=NOW_S - 60, waited_ms=25)
     old = Flap(peer="n3", at_s=NOW_S - 3600, waited_ms=750)
-    strain = StrainReport(flaps=(flap, calm, old))
+    strain = CpuPressureReport(flaps=(flap, calm, old))
     assert bfd_timers(FAST, {"g1": strain}, NOW_S).detect_ms == 300
     _, text = warnings(FAST, {"g1": strain}, NOW_S)
     assert "BFD of g1 with n1 flapped 1 times" in text
@@ -58,7 +58,7 @@ def test_a_flap_is_the_hosts_fault_only_if_it_was_busy_then() -> None:
 
 def test_a_flap_while_the_hypervisor_had_the_processor_is_told_as_that() -> None:
     flap = Flap(peer="n1", at_s=NOW_S - 60, waited_ms=75, stolen_ms=150)
-    strain = StrainReport(flaps=(flap,))
+    strain = CpuPressureReport(flaps=(flap,))
     assert bfd_timers(FAST, {"g1": strain}, NOW_S).detect_ms == 300
     slowed, text = warnings(FAST, {"g1": strain}, NOW_S)
     assert "g1's own host" in slowed

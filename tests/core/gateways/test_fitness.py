@@ -9,27 +9,29 @@ from ovenbird.model.facts import Finding, State
 from ovenbird.plan.gateways.fitness import (
     OVN_CONTROLLER,
     UPLINK,
-    Need,
-    Policy,
-    Sight,
-    Verdict,
+    HealthPolicy,
+    HealthStatus,
+    Measurements,
+    Requirements,
     corroborated,
+    evaluate,
+    failed_checks,
     is_waiting,
-    judge,
-    lacking,
-    unfit,
+    unhealthy_gateways,
 )
-from ovenbird.plan.gateways.probing import CLOSE_TRIES_WHEN_BAD, SLOW_S, USUAL_S, Probing
+from ovenbird.plan.gateways.probing import FAST_PROBES_AFTER_FAILURE, NORMAL_INTERVAL_S, SLOW_INTERVAL_S, ProbeState
 
 OK, BAD, UNKNOWN = Finding(State.OK), Finding(State.BAD, "evidence"), Finding(State.UNKNOWN)
 HOP = "next hop of public"
 ROUTE = "route via 172.16.0.50 in public"
-NEED = Need(physnets=frozenset({"ext"}), next_hops=frozenset({HOP}))
-POLICY = Policy()
+NEED = Requirements(physnets=frozenset({"ext"}), next_hops=frozenset({HOP}))
+POLICY = HealthPolicy()
 
 
 def sight(name, *, fresh=True, physnet="ext", uplink=OK, hop=OK, controller=OK):
-    return Sight(name=name, is_fresh=fresh, physnets={physnet: {UPLINK: uplink, HOP: hop, OVN_CONTROLLER: controller}})
+    return Measurements(
+        name=name, is_fresh=fresh, physnets={physnet: {UPLINK: uplink, HOP: hop, OVN_CONTROLLER: controller}}
+    )
 
 
 class Story:
@@ -39,8 +41,8 @@ class Story:
         self.verdicts = {}
 
     def at(self, now_s, *sights, need=NEED):
-        self.verdicts = judge(sights, (need,), self.verdicts, now_s, POLICY)
-        return set(unfit(self.verdicts).get(need, ()))
+        self.verdicts = evaluate(sights, (need,), self.verdicts, now_s, POLICY)
+        return set(unhealthy_gateways(self.verdicts).get(need, ()))
 
 
 def test_a_dead_uplink_counts_at_once_and_says_why():
@@ -72,7 +74,7 @@ def test_each_relapse_doubles_the_hold_down_up_to_a_limit():
     story, now_s, waits = Story(), 0.0, []
     for _ in range(12):
         story.at(now_s, sight("g1", uplink=BAD), sight("g2"))
-        waits.append(POLICY.hold_down.after(story.verdicts["g1", NEED].falls_s, now_s))
+        waits.append(POLICY.hold_down.duration_s(story.verdicts["g1", NEED].failures_s, now_s))
         now_s += 1
         story.at(now_s, sight("g1"), sight("g2"))
         now_s += waits[-1]
@@ -153,8 +155,8 @@ def lacks(*bad):
 
 def pair(one, other):
     return (
-        Sight(name="g1", is_fresh=True, physnets=lacks(*one)),
-        Sight(name="g2", is_fresh=True, physnets=lacks(*other)),
+        Measurements(name="g1", is_fresh=True, physnets=lacks(*one)),
+        Measurements(name="g2", is_fresh=True, physnets=lacks(*other)),
     )
 
 
@@ -175,17 +177,17 @@ def test_a_missing_carrier_is_worse_than_a_next_hop_that_nobody_reaches():
     assert after_a_while((UPLINK, HOP), (HOP,)) == {"g1"}
     assert after_a_while((UPLINK,), (HOP,)) == {"g1"}
     assert after_a_while((HOP,), (UPLINK,)) == {"g2"}
-    both = NEED | Need(physnets=frozenset({"ext"}), next_hops=frozenset({"next hop of public by IPv6"}))
+    both = NEED | Requirements(physnets=frozenset({"ext"}), next_hops=frozenset({"next hop of public by IPv6"}))
     assert after_a_while((UPLINK,), ("next hop of public by IPv6",), both) == {"g1"}
 
 
 def test_of_two_that_lack_as_much_nobody_moves():
-    both = NEED | Need(physnets=frozenset({"ext"}), next_hops=frozenset({"next hop of public by IPv6"}))
+    both = NEED | Requirements(physnets=frozenset({"ext"}), next_hops=frozenset({"next hop of public by IPv6"}))
     assert after_a_while((HOP,), ("next hop of public by IPv6",), both) == {"g2"}, "it lacked it first"
 
 
 def test_a_static_routes_next_hop_counts_for_its_router_alone_and_less_than_the_way_out():
-    need = NEED | Need(physnets=frozenset({"ext"}), routes=frozenset({ROUTE}))
+    need = NEED | Requirements(physnets=frozenset({"ext"}), routes=frozenset({ROUTE}))
     assert after_a_while((ROUTE,), ()) == set()
     assert after_a_while((ROUTE,), (), need) == {"g1"}
     assert after_a_while((HOP,), (ROUTE,), need) == {"g1"}
@@ -217,7 +219,7 @@ def test_when_all_others_are_worse_one_returns_at_once_though_it_lacks_something
 
 def test_what_a_gateway_lacks_is_told_worst_first_and_only_what_matters():
     (sight_, _) = pair((HOP, UPLINK, "next hop of partner"), ())
-    assert lacking(sight_, NEED) == ("uplink: evidence", f"{HOP}: evidence")
+    assert failed_checks(sight_, NEED) == ("uplink: evidence", f"{HOP}: evidence")
 
 
 def test_a_network_that_is_gone_holds_nobody_down():
@@ -225,22 +227,22 @@ def test_a_network_that_is_gone_holds_nobody_down():
     story.at(0, sight("g1", hop=BAD), sight("g2"))
     without = {UPLINK: OK, OVN_CONTROLLER: OK}
     for now_s in (1, 11):
-        seen = story.at(now_s, Sight(name="g1", is_fresh=True, physnets={"ext": without}), sight("g2"))
+        seen = story.at(now_s, Measurements(name="g1", is_fresh=True, physnets={"ext": without}), sight("g2"))
     assert seen == set()
 
 
-def after(probing: Probing, outcomes: str) -> Probing:
+def after(probing: ProbeState, outcomes: str) -> ProbeState:
     """`outcomes`: one character for each try, + for an answer."""
     for outcome in outcomes:
-        probing = probing.heard() if outcome == "+" else probing.silence()
+        probing = probing.after_reply() if outcome == "+" else probing.after_timeout()
     return probing
 
 
 def test_five_silences_in_a_row_are_bad_and_three_answers_good_again():
-    assert after(Probing(), "-----").state is State.UNKNOWN, "what never answered proves nothing"
-    assert after(Probing(), "+----").state is State.OK
-    assert after(Probing(), "+----+----").state is State.OK, "not in a row"
-    bad = after(Probing(), "+-----")
+    assert after(ProbeState(), "-----").state is State.UNKNOWN, "what never answered proves nothing"
+    assert after(ProbeState(), "+----").state is State.OK
+    assert after(ProbeState(), "+----+----").state is State.OK, "not in a row"
+    bad = after(ProbeState(), "+-----")
     assert bad.state is State.BAD
     assert after(bad, "++").state is State.BAD
     assert after(bad, "++-++").state is State.BAD, "not in a row"
@@ -248,18 +250,18 @@ def test_five_silences_in_a_row_are_bad_and_three_answers_good_again():
 
 
 def test_a_doubt_is_settled_quickly_and_what_is_silent_is_left_in_peace():
-    assert after(Probing(), "+").pause_s == after(Probing(), "+--+").pause_s == USUAL_S
-    assert after(Probing(), "---").pause_s == SLOW_S, "never heard of"
-    silence_s, probing = 0.0, Probing().heard()
+    assert after(ProbeState(), "+").pause_s == after(ProbeState(), "+--+").pause_s == NORMAL_INTERVAL_S
+    assert after(ProbeState(), "---").pause_s == SLOW_INTERVAL_S, "never heard of"
+    silence_s, probing = 0.0, ProbeState().after_reply()
     while probing.state is State.OK:
-        silence_s, probing = silence_s + probing.pause_s, probing.silence()
+        silence_s, probing = silence_s + probing.pause_s, probing.after_timeout()
     assert 0.3 <= silence_s <= 0.4, "long enough that a short stall is none, short enough for an outage"
     again_s, answers = 0.0, probing
     while answers.state is State.BAD:
-        again_s, answers = again_s + answers.pause_s, answers.heard()
+        again_s, answers = again_s + answers.pause_s, answers.after_reply()
     assert again_s < POLICY.next_hop_s, "what answers again at once is good before anybody has acted"
-    assert after(probing, "-" * CLOSE_TRIES_WHEN_BAD).pause_s == SLOW_S
-    assert after(probing, "-" * 100 + "++").pause_s == SLOW_S, "and what was away for long need not hurry back"
+    assert after(probing, "-" * FAST_PROBES_AFTER_FAILURE).pause_s == SLOW_INTERVAL_S
+    assert after(probing, "-" * 100 + "++").pause_s == SLOW_INTERVAL_S, "and what was away for long need not hurry back"
 
 
 findings = st.sampled_from([OK, BAD, UNKNOWN])
@@ -279,8 +281,8 @@ def test_a_group_is_never_emptied(story):
     verdicts, now_s = {}, 0.0
     for wait_s, *look in story:
         now_s += wait_s
-        verdicts = judge(seen(look), (NEED,), verdicts, now_s)
-        out = unfit(verdicts).get(NEED, frozenset())
+        verdicts = evaluate(seen(look), (NEED,), verdicts, now_s)
+        out = unhealthy_gateways(verdicts).get(NEED, frozenset())
         assert len(out) < len(NAMES)
 
 
@@ -290,8 +292,8 @@ def test_unknown_moves_nothing_whatever_was_before(story, silence):
     verdicts, now_s = {}, 0.0
     for wait_s, *look in story:
         now_s += wait_s
-        verdicts = judge(seen(look), (NEED,), verdicts, now_s)
-    before = unfit(verdicts)
+        verdicts = evaluate(seen(look), (NEED,), verdicts, now_s)
+    before = unhealthy_gateways(verdicts)
     for wait_s, fresh in silence:
         now_s += wait_s
         nothing = [
@@ -299,8 +301,8 @@ def test_unknown_moves_nothing_whatever_was_before(story, silence):
             else sight(name, fresh=False, uplink=BAD)
             for name in NAMES
         ]  # fmt: skip
-        verdicts = judge(nothing, (NEED,), verdicts, now_s)
-        assert unfit(verdicts) == before
+        verdicts = evaluate(nothing, (NEED,), verdicts, now_s)
+        assert unhealthy_gateways(verdicts) == before
 
 
 @settings(deadline=None)
@@ -309,10 +311,10 @@ def test_only_a_gateway_with_something_bad_falls(story):
     verdicts, now_s = {}, 0.0
     for wait_s, *look in story:
         now_s += wait_s
-        before, verdicts = verdicts, judge(seen(look), (NEED,), verdicts, now_s)
+        before, verdicts = verdicts, evaluate(seen(look), (NEED,), verdicts, now_s)
         for name, (fresh, up, hop) in zip(NAMES, look, strict=True):
-            was, now = (known.get((name, NEED), Verdict()) for known in (before, verdicts))
-            if was.is_fit and not now.is_fit:
+            was, now = (known.get((name, NEED), HealthStatus()) for known in (before, verdicts))
+            if was.is_healthy and not now.is_healthy:
                 assert fresh
                 assert BAD in (up, hop)
 
@@ -320,8 +322,8 @@ def test_only_a_gateway_with_something_bad_falls(story):
 def test_a_next_hop_that_never_answered_is_bad_only_beside_a_gateway_that_it_answers():
     def states(mine, theirs, *, is_fresh=True):
         seen = [
-            Sight(name="g1", is_fresh=True, physnets={"ext": {"next hop of public": mine}}),
-            Sight(name="g2", is_fresh=is_fresh, physnets={"ext": {"next hop of public": theirs}}),
+            Measurements(name="g1", is_fresh=True, physnets={"ext": {"next hop of public": mine}}),
+            Measurements(name="g2", is_fresh=is_fresh, physnets={"ext": {"next hop of public": theirs}}),
         ]
         return corroborated(seen)[0].physnets["ext"]["next hop of public"].state
 

@@ -53,25 +53,25 @@ def change(before: str, after: str) -> GatewayChangeRecord:
 
 def test_a_change_is_told_once_and_with_its_cause_though_the_connection_is_lost_before_it_is_written() -> None:
     cluster = Cluster(change("", "g1"))
-    cluster.history.look()
+    cluster.history.observe()
     cluster.moves("g2", Cause.UNFIT)
-    cluster.history.look()
+    cluster.history.observe()
     cluster.store.synced = False
-    cluster.history.look()
+    cluster.history.observe()
     cluster.store.synced = True
-    cluster.history.look()
+    cluster.history.observe()
     assert cluster.told == [("g1", "g2", "unfit")]
 
 
 def test_what_changes_while_the_connection_is_lost_is_told_afterwards() -> None:
     cluster = Cluster(change("", "g1"))
-    cluster.history.look()
+    cluster.history.observe()
     cluster.store.synced = False
     cluster.moves("g2", Cause.DRAIN)
-    cluster.history.look()
+    cluster.history.observe()
     assert not cluster.told
     cluster.store.synced = True
-    cluster.history.look()
+    cluster.history.observe()
     assert cluster.told == [("g1", "g2", "drain")]
 
 
@@ -79,19 +79,19 @@ def test_a_controller_that_has_just_begun_judges_nothing_before_it_knows_the_ord
     cluster = Cluster(change("", "g1"))
     cluster.carrier = cluster.first = "g2"
     cluster.knows = False
-    cluster.history.look()
+    cluster.history.observe()
     assert not cluster.told
     cluster.knows = True
-    cluster.history.look()
+    cluster.history.observe()
     assert cluster.told == [("g1", "g2", "preempted")], "it came first, and no failover"
 
 
 def test_the_next_controller_goes_on_from_what_was_written() -> None:
     cluster = Cluster(change("g2", "g1"))
-    cluster.history.look()
+    cluster.history.observe()
     cluster.moves("g2", Cause.MOVE)
-    cluster.history.look()
+    cluster.history.observe()
     cluster.leadership.epoch = 2
     cluster.store.state.gateway_changes[1000, "r1"] = change("g1", "g2")
-    cluster.history.look()
+    cluster.history.observe()
     assert cluster.told == [("g1", "g2", "move")]

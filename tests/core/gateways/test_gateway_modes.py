@@ -12,13 +12,13 @@ from tests.core.samples import BLUE, FIP2, PUBLIC, R1, SAMPLE, VM1, VM2, WEB
 from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import UserError
 from ovenbird.model.objects import Declared, Route, Router, RouterGateways
-from ovenbird.plan.admission.admit import Surroundings, admit
+from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.legs import leg_names, legs_of
+from ovenbird.plan.declared.legs import gateway_port_names, gateway_ports_of
 from ovenbird.plan.declared.rows import Gateway, NbRow, Placement
-from ovenbird.plan.gateways.death import Watcher, dead_peers
-from ovenbird.plan.gateways.failback import Carried, Cause, Gateways, Memory, as_groups, as_one, decide
+from ovenbird.plan.gateways.death import BfdEndpoint, dead_peers
+from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, RouterState, as_groups, decide, merge_group
 from ovenbird.plan.gateways.moves import rebalancing, single_move
 from ovenbird.plan.gateways.placement import RouterNeed, schedule
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
@@ -26,8 +26,8 @@ from ovenbird.plan.northbound.diff import diff
 
 NAMES = ("g1", "g2", "g3")
 GATEWAYS = [Gateway(name=name, physnets=frozenset({"ext"})) for name in NAMES]
-ALL_GOOD = Gateways(good_since_s=dict.fromkeys(NAMES, 0.0))
-LONG_AGO = Memory(changed_s=0.0, settled=True)
+ALL_GOOD = Gateways(healthy_since_s=dict.fromkeys(NAMES, 0.0))
+LONG_AGO = FailbackState(changed_s=0.0, settled=True)
 ORDER = (("g1", 100), ("g2", 90), ("g3", 80))
 PLACED = CompileContext(
     placement=Placement(routers={"r1": ORDER, "r1_1": ORDER, "r1_2": (("g2", 100), ("g3", 90), ("g1", 80))})
@@ -67,16 +67,16 @@ def routes(rows: list[NbRow], router: str) -> set[tuple[str, str]]:
 def test_shared_routers_have_one_order_and_a_new_one_joins_it():
     old = {"b": (("g2", 100), ("g1", 90)), "c": (("g2", 100), ("g1", 90))}
     shared = [RouterNeed(name=name, physnet="ext", together="ext") for name in "abc"]
-    placement = schedule(shared, GATEWAYS, Placement(routers=old, homes={"b": "g2", "c": "g2"})).placement
+    placement = schedule(shared, GATEWAYS, Placement(routers=old, preferred={"b": "g2", "c": "g2"})).placement
     assert set(placement.routers.values()) == {(("g2", 100), ("g1", 90), ("g3", 80))}
-    assert set(placement.homes.values()) == {"g2"}
+    assert set(placement.preferred.values()) == {"g2"}
 
 
 def test_a_converted_router_moves_to_the_order_that_most_have():
     old = {"a": (("g1", 100),), "b": (("g2", 100),), "c": (("g2", 100),)}
     shared = [RouterNeed(name=name, physnet="ext", together="ext", count=1) for name in "abc"]
-    placed = schedule(shared, GATEWAYS, Placement(routers=old, homes={"a": "g1", "b": "g2", "c": "g2"})).placement
-    assert {placed.routers[name][0][0] for name in "abc"} == {"g2"} == set(placed.homes.values())
+    placed = schedule(shared, GATEWAYS, Placement(routers=old, preferred={"a": "g1", "b": "g2", "c": "g2"})).placement
+    assert {placed.routers[name][0][0] for name in "abc"} == {"g2"} == set(placed.preferred.values())
 
 
 def test_legs_of_one_router_are_on_different_gateways_and_so_are_those_that_take_over():
@@ -90,28 +90,30 @@ def test_legs_of_one_router_are_on_different_gateways_and_so_are_those_that_take
 
 
 def test_legs_are_named_after_their_router():
-    assert leg_names("r1", PINNED.spec) == ("r1",)
-    assert leg_names("r1", SEVERAL.spec) == ("r1_1", "r1_2")
-    assert [leg.address for leg in legs_of(SEVERAL)] == ["172.16.0.1", "172.16.0.2"]
-    assert leg_names("r1", Router()) == ()
+    assert gateway_port_names("r1", PINNED.spec) == ("r1",)
+    assert gateway_port_names("r1", SEVERAL.spec) == ("r1_1", "r1_2")
+    assert [leg.address for leg in gateway_ports_of(SEVERAL)] == ["172.16.0.1", "172.16.0.2"]
+    assert gateway_port_names("r1", Router()) == ()
 
 
 # Decisions.
 
 
-def carried(name: str, **changes: object) -> Carried:
-    router = Carried(name=name, order=NAMES, eligible=frozenset(NAMES), home="g1", carrier="g1")
+def carried(name: str, **changes: object) -> RouterState:
+    router = RouterState(name=name, order=NAMES, eligible=frozenset(NAMES), preferred="g1", active="g1")
     return replace(router, **changes)  # type: ignore[arg-type]
 
 
 def test_a_gateway_router_leaves_a_dead_gateway_at_once_for_a_good_one_only():
     pinned = carried("r1", pinned=True)
-    dead = replace(ALL_GOOD, good_since_s={"g2": 0.0, "g3": 0.0}, dead=frozenset({"g1"}))
-    verdict = decide(pinned, Memory(changed_s=99.9), dead, 100.0)
-    assert (verdict.order[0], verdict.home, verdict.cause) == ("g2", "g1", Cause.FAILOVER)
-    assert decide(pinned, LONG_AGO, replace(dead, good_since_s={}), 100.0).order == NAMES, "nobody is known to be good"
+    dead = replace(ALL_GOOD, healthy_since_s={"g2": 0.0, "g3": 0.0}, dead=frozenset({"g1"}))
+    verdict = decide(pinned, FailbackState(changed_s=99.9), dead, 100.0)
+    assert (verdict.order[0], verdict.preferred, verdict.cause) == ("g2", "g1", Cause.FAILOVER)
+    assert decide(pinned, LONG_AGO, replace(dead, healthy_since_s={}), 100.0).order == NAMES, (
+        "nobody is known to be good"
+    )
     assert decide(carried("r1"), LONG_AGO, dead, 100.0).order == NAMES, "the others are OVN's to move"
-    both = replace(dead, dead=frozenset({"g1", "g2"}), good_since_s=ALL_GOOD.good_since_s)
+    both = replace(dead, dead=frozenset({"g1", "g2"}), healthy_since_s=ALL_GOOD.healthy_since_s)
     assert decide(pinned, LONG_AGO, both, 100.0).order[0] == "g3"
 
 
@@ -123,9 +125,9 @@ def test_routers_that_share_an_order_are_one():
     one, other = carried("a", together="ext"), carried("b", together="ext", carrier="g2", asked="g3")
     alone = carried("c")
     assert [[each.name for each in group] for group in as_groups([one, alone, other])] == [["a", "b"], ["c"]]
-    merged = as_one([one, other])
-    assert (merged.carrier, merged.asked) == (None, "g3"), "not all of them have moved yet"
-    assert as_one([replace(one, carrier="g2"), other]).carrier == "g2"
+    merged = merge_group([one, other])
+    assert (merged.active, merged.requested) == (None, "g3"), "not all of them have moved yet"
+    assert merge_group([replace(one, active="g2"), other]).active == "g2"
 
 
 def test_shared_routers_move_together_and_rebalance_leaves_them():
@@ -152,12 +154,12 @@ def test_moving_a_router_with_several_legs_asks_which():
 # Death.
 
 
-def watcher(host: str, peer: str, *, up: bool | None, is_heard: bool = True) -> Watcher:
-    return Watcher(host=host, peer=peer, up=up, is_heard=is_heard)
+def watcher(host: str, peer: str, *, up: bool | None, is_heard: bool = True) -> BfdEndpoint:
+    return BfdEndpoint(host=host, peer=peer, up=up, has_heartbeat=is_heard)
 
 
 def test_a_majority_of_watchers_must_see_a_gateway_down():
-    def votes(*states: bool | None) -> list[Watcher]:
+    def votes(*states: bool | None) -> list[BfdEndpoint]:
         return [watcher(f"n{at}", "g1", up=up) for at, up in enumerate(states)] + [
             watcher(f"n{at}", "g2", up=True) for at in range(len(states))
         ]
@@ -186,7 +188,7 @@ def test_watchers_that_died_with_the_gateway_have_no_say():
     others = [watcher("g2", "g3", up=True), watcher("g3", "g2", up=True)]
     assert dead_peers([*last_words, *seen, *others]) >= {"g1"}
     alive = [watcher("g2", name, up=True) for name in rack[:3]] + [watcher("g2", "g1", up=False), *others]
-    unheard = [replace(each, is_heard=False) for each in last_words]
+    unheard = [replace(each, has_heartbeat=False) for each in last_words]
     assert dead_peers([*unheard, *alive]) == frozenset(), "they live, and nobody knows what they see"
     assert "g1" in dead_peers([*unheard, *seen, *others])
 
@@ -305,7 +307,7 @@ def admitted(text: str, gateways: int = 3) -> dict[str, Declared]:
         physnets=frozenset({"ext"}),
         underlay_mtu=1500,
         revision=1,
-        around=Surroundings(gateways={"ext": gateways}),
+        around=AdmissionContext(gateways={"ext": gateways}),
     )
     return {change.key.name: change.new for change in admission.changes if change.new}
 
@@ -393,7 +395,7 @@ def test_a_gateway_router_that_nobody_could_take_over_is_warned_of():
         physnets=frozenset({"ext"}),
         underlay_mtu=1500,
         revision=1,
-        around=Surroundings(gateways={"ext": 1}),
+        around=AdmissionContext(gateways={"ext": 1}),
     )
     (warning,) = admission.warnings
     assert "nobody can take the router over" in warning.message

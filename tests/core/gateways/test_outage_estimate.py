@@ -8,10 +8,17 @@ from typing import Any
 import pytest
 
 from ovenbird.controller.declared.records import NodeRecord
-from ovenbird.controller.gateways.estimates import LostSwitches
+from ovenbird.controller.gateways.estimates import VswitchdFailures
 from ovenbird.model.facts import ClaimReport, DaemonReport, HostFacts
 from ovenbird.model.lenient_json import from_json
-from ovenbird.plan.health.outage_estimate import NO_ESTIMATE, Estimate, Seen, completed, estimate, read
+from ovenbird.plan.health.outage_estimate import (
+    NO_ESTIMATE,
+    Estimate,
+    FailoverEvidence,
+    estimate,
+    merge_estimates,
+    read_estimate,
+)
 
 AT_MS = 1_700_000_000_000
 ANSWERED: dict[str, Any] = {"taken_ms": AT_MS - 20, "state": "answered", "answered_ms": 8}
@@ -25,7 +32,7 @@ def seen(
     released_ms: int | None = None,
     bad: tuple[str, int] | None = None,
 ) -> Estimate:
-    told = Seen(
+    told = FailoverEvidence(
         at_ms=AT_MS,
         before=before,
         cause=cause,
@@ -105,25 +112,25 @@ def test_nothing_is_said_of_a_first_placing_a_partition_or_another_claim() -> No
 
 def test_it_survives_the_database_and_odd_rows_are_nothing() -> None:
     found = seen("failover", {**ANSWERED, "lost": {"g1": 30}})
-    assert read(found.to_json()) == found
-    assert read({}) == read({"outage_ms": "much"}) == NO_ESTIMATE
+    assert read_estimate(found.to_json()) == found
+    assert read_estimate({}) == read_estimate({"outage_ms": "much"}) == NO_ESTIMATE
 
 
 def test_where_the_kernel_went_on_only_new_connections_felt_it() -> None:
-    told = Seen(
+    told = FailoverEvidence(
         at_ms=AT_MS,
         before="g1",
         cause="failover",
         claim=from_json(ClaimReport, {**ANSWERED, "lost": {"g1": 30}}),
         released_ms=None,
         detect_ms=600,
-        kernel_went_on=True,
+        kernel_kept_forwarding=True,
     )
     found = estimate(told)
     assert (found.outage_ms, found.felt_by) == (638, "new connections")
     assert "kernel went on forwarding" in found.evidence
-    assert read(found.to_json()) == found
-    assert estimate(replace(told, kernel_went_on=False)).felt_by == ""
+    assert read_estimate(found.to_json()) == found
+    assert estimate(replace(told, kernel_kept_forwarding=False)).felt_by == ""
     assert estimate(replace(told, cause="drain")).felt_by == "", "a planned move has nothing to do with it"
 
 
@@ -133,10 +140,10 @@ def test_a_host_lost_its_switch_alone_if_it_did_not_boot_and_its_kernel_forwards
         return {"g1": NodeRecord(name="g1", boot_id=boot_id, facts=facts)}
 
     def lost(*looks: dict[str, NodeRecord]) -> bool:
-        switches = LostSwitches()
+        switches = VswitchdFailures()
         for number, nodes in enumerate(looks):
-            switches.look(nodes, AT_MS + 1000 * number)
-        return switches.lost_near("g1", AT_MS)
+            switches.update(nodes, AT_MS + 1000 * number)
+        return switches.failed_near("g1", AT_MS)
 
     assert lost(told(7), told(0), told(8))
     assert not lost(told(7), told(7))
@@ -149,10 +156,12 @@ def test_a_host_lost_its_switch_alone_if_it_did_not_boot_and_its_kernel_forwards
 def test_what_is_known_of_a_change_grows_and_is_never_lost() -> None:
     waiting, answered = Estimate(outside="waiting"), Estimate(outside="answered", outside_ms=8)
     felt = Estimate(detected_ms=600, outage_ms=638, outside="answered", outside_ms=8)
-    assert completed(NO_ESTIMATE, waiting) == waiting
-    assert completed(waiting, answered) == answered
-    assert completed(answered, felt) == felt, "when the old one let go was told later"
+    assert merge_estimates(NO_ESTIMATE, waiting) == waiting
+    assert merge_estimates(waiting, answered) == answered
+    assert merge_estimates(answered, felt) == felt, "when the old one let go was told later"
     for later in (NO_ESTIMATE, waiting, Estimate(outside="silent", outside_ms=8), Estimate(outside="answered")):
-        assert completed(answered, later) == answered
-    assert completed(felt, answered) == felt, "another controller does not know what was bad"
-    assert completed(answered, Estimate(outage_ms=5, outside="answered", outside_ms=3)) == answered, "another claim"
+        assert merge_estimates(answered, later) == answered
+    assert merge_estimates(felt, answered) == felt, "another controller does not know what was bad"
+    assert merge_estimates(answered, Estimate(outage_ms=5, outside="answered", outside_ms=3)) == answered, (
+        "another claim"
+    )

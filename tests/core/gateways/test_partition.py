@@ -10,20 +10,20 @@ from hypothesis import strategies as st
 
 from ovenbird.plan.gateways.hold_down import HoldDown
 from ovenbird.plan.gateways.partition import (
-    HEARD_S,
+    MISSED_HEARTBEAT_S,
+    REPORT_VALID_S,
     SETTLE_NEW_S,
     SETTLE_S,
-    SILENT_S,
     STEADY_S,
     Host,
+    PairFault,
     Partition,
-    Watch,
-    Why,
-    judge,
-    kept,
+    PartitionState,
+    allowed_members,
+    evaluate,
+    format_partitions,
     needs_confirmation,
-    read,
-    written,
+    parse_partitions,
 )
 
 HOLD_DOWN = HoldDown(first_s=8.0, longest_s=12.0)
@@ -32,25 +32,25 @@ G12 = frozenset(("g1", "g2"))
 
 def host(name: str, *, silent_s: float = 1.0, confirms: bool = True, matters: bool = True, **bfd: bool) -> Host:
     is_gateway = name.startswith("g")
-    return Host(name=name, is_gateway=is_gateway, silent_s=silent_s, confirms=confirms, bfd=bfd, matters=matters)
+    return Host(name=name, is_gateway=is_gateway, heartbeat_age_s=silent_s, confirms=confirms, bfd=bfd, matters=matters)
 
 
 def keep(
-    order: Sequence[str], watch: Watch, *, carrier: str | None = None, members: Sequence[str] | None = None
+    order: Sequence[str], watch: PartitionState, *, carrier: str | None = None, members: Sequence[str] | None = None
 ) -> tuple[str, ...]:
-    return kept(order, order if members is None else members, carrier, watch.partitions)
+    return allowed_members(order, order if members is None else members, carrier, watch.partitions)
 
 
-def run(watch: Watch, hosts: Iterable[Host], *moments_s: float) -> Watch:
+def run(watch: PartitionState, hosts: Iterable[Host], *moments_s: float) -> PartitionState:
     there = tuple(hosts)
     for now_s in moments_s:
-        watch = judge(there, watch, now_s, HOLD_DOWN)
+        watch = evaluate(there, watch, now_s, HOLD_DOWN)
     return watch
 
 
 WELL = (host("g1", g2=True, n1=True), host("g2", g1=True, n1=True), host("n1", g1=True, g2=True))
 CUT = (host("g1", g2=False, n1=True), host("g2", g1=False, n1=True), host("n1", g1=True, g2=True))
-STEADY = run(Watch(), WELL, 0.0, STEADY_S)
+STEADY = run(PartitionState(), WELL, 0.0, STEADY_S)
 """A watch that has long seen both at work."""
 
 
@@ -59,14 +59,14 @@ def test_two_that_miss_only_each_other_are_parted_after_a_moment() -> None:
     assert not watch.partitions
     assert watch.is_waiting
     watch = run(watch, CUT, 10.0 + SETTLE_S)
-    assert watch.partitions[G12].why is Why.PARTITION
+    assert watch.partitions[G12].why is PairFault.PARTITION
     assert keep(("g1", "g2"), watch) == ("g1",)
     assert keep(("g2", "g1"), watch) == ("g2",), "each router keeps the one that it has"
     assert keep(("g1", "g3", "g2"), watch) == ("g1", "g3")
 
 
 def test_a_gateway_that_just_came_into_service_is_given_time() -> None:
-    young = run(Watch(), CUT, 0.0, SETTLE_S, SETTLE_NEW_S - 0.1)
+    young = run(PartitionState(), CUT, 0.0, SETTLE_S, SETTLE_NEW_S - 0.1)
     assert not young.partitions
     assert run(young, CUT, SETTLE_NEW_S).partitions
 
@@ -90,9 +90,9 @@ def test_one_that_sees_nobody_is_cut_off_itself() -> None:
 def test_one_end_alone_proves_nothing() -> None:
     one_way = (host("g1", g2=False, n1=True), host("g2", g1=True, n1=True), host("n1", g1=True, g2=True))
     assert not run(STEADY, one_way, 10.0, 20.0).partitions
-    silent = (CUT[0], replace(CUT[1], silent_s=HEARD_S + 1), CUT[2])
+    silent = (CUT[0], replace(CUT[1], heartbeat_age_s=REPORT_VALID_S + 1), CUT[2])
     assert not run(STEADY, silent, 10.0, 20.0).partitions
-    unknown = (CUT[0], replace(CUT[1], silent_s=None), CUT[2])
+    unknown = (CUT[0], replace(CUT[1], heartbeat_age_s=None), CUT[2])
     assert not run(STEADY, unknown, 10.0, 20.0).partitions
 
 
@@ -123,9 +123,9 @@ def test_when_the_kept_one_dies_the_other_may_take_over_at_once() -> None:
 
 
 def test_a_dead_gateway_that_still_carries_something() -> None:
-    dead = host("g1", silent_s=SILENT_S, confirms=False, g2=True)
-    watch = run(Watch(), (dead, host("g2", g1=False)), 100.0)
-    assert watch.partitions[G12] == Partition(why=Why.UNPAIRED, lost="g1", falls_s=(100.0,))
+    dead = host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False, g2=True)
+    watch = run(PartitionState(), (dead, host("g2", g1=False)), 100.0)
+    assert watch.partitions[G12] == Partition(why=PairFault.UNPAIRED, lost="g1", failures_s=(100.0,))
     assert keep(("g1", "g2"), watch, carrier="g1") == ("g2",)
     assert keep(("g1", "g2"), watch, carrier="g2") == ("g1", "g2"), "OVN has moved it: nothing need be done"
     assert keep(("g2", "g1"), watch, carrier="g2", members=("g2",)) == ("g2",), "what was taken out stays out"
@@ -134,25 +134,25 @@ def test_a_dead_gateway_that_still_carries_something() -> None:
 
 def test_it_takes_every_witness_to_call_a_gateway_dead() -> None:
     alone = host("g2", g1=False)
-    dead = host("g1", silent_s=SILENT_S, confirms=False, g2=True)
+    dead = host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False, g2=True)
     for not_quite in (
-        (replace(dead, silent_s=SILENT_S - 1), alone),
-        (replace(dead, silent_s=None), alone),
+        (replace(dead, heartbeat_age_s=MISSED_HEARTBEAT_S - 1), alone),
+        (replace(dead, heartbeat_age_s=None), alone),
         (replace(dead, confirms=True), alone),
         (replace(dead, confirms=None), alone),
         (dead, replace(alone, bfd={"g1": True})),
         (dead, replace(alone, bfd={"g1": None})),
         (replace(dead, matters=False), alone),
         (dead, replace(alone, confirms=False)),
-        (dead, replace(alone, silent_s=SILENT_S)),
+        (dead, replace(alone, heartbeat_age_s=MISSED_HEARTBEAT_S)),
         (dead, alone, host("n1", g1=True)),
     ):
-        assert not run(Watch(), not_quite, 100.0, 200.0).partitions, not_quite
+        assert not run(PartitionState(), not_quite, 100.0, 200.0).partitions, not_quite
 
 
 def test_a_dead_one_that_is_back_comes_back_after_a_hold_down() -> None:
-    dead = host("g1", silent_s=SILENT_S, confirms=False, g2=True)
-    watch = run(Watch(), (dead, host("g2", g1=False)), 100.0)
+    dead = host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False, g2=True)
+    watch = run(PartitionState(), (dead, host("g2", g1=False)), 100.0)
     watch = run(watch, (host("g1", g2=False), host("g2", g1=False)), 110.0)
     assert watch.partitions, "heard is not seen"
     both = (host("g1", g2=True), host("g2", g1=True))
@@ -161,23 +161,28 @@ def test_a_dead_one_that_is_back_comes_back_after_a_hold_down() -> None:
 
 
 def test_of_a_pair_that_dies_in_turn_the_living_one_is_kept() -> None:
-    first = run(Watch(), (host("g1", silent_s=SILENT_S, confirms=False), host("g2", g1=False)), 100.0)
-    then = run(first, (host("g1", g2=False), host("g2", silent_s=SILENT_S, confirms=False, g1=False)), 110.0)
+    first = run(
+        PartitionState(), (host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False), host("g2", g1=False)), 100.0
+    )
+    then = run(first, (host("g1", g2=False), host("g2", silent_s=MISSED_HEARTBEAT_S, confirms=False, g1=False)), 110.0)
     assert then.partitions[G12].lost == "g2"
     assert keep(("g2", "g1"), then, carrier="g2") == ("g1",)
 
 
 def test_a_silent_gateway_is_asked_before_it_is_called_dead() -> None:
-    assert needs_confirmation((host("g1", silent_s=SILENT_S), host("g2", g1=False)))
-    assert not needs_confirmation((host("g1", silent_s=SILENT_S), host("g2", g1=True)))
-    assert not needs_confirmation((host("g1", silent_s=SILENT_S, matters=False), host("g2", g1=False)))
-    assert not needs_confirmation((host("g1", silent_s=SILENT_S, confirms=False), host("g2", g1=False)))
+    assert needs_confirmation((host("g1", silent_s=MISSED_HEARTBEAT_S), host("g2", g1=False)))
+    assert not needs_confirmation((host("g1", silent_s=MISSED_HEARTBEAT_S), host("g2", g1=True)))
+    assert not needs_confirmation((host("g1", silent_s=MISSED_HEARTBEAT_S, matters=False), host("g2", g1=False)))
+    assert not needs_confirmation((host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False), host("g2", g1=False)))
 
 
 def test_what_is_written_is_read_again() -> None:
-    there = {G12: Partition(why=Why.PARTITION), frozenset(("g1", "g3")): Partition(why=Why.UNPAIRED, lost="g3")}
-    assert read(written(there)) == there
-    assert read(["", "partition g1", "other g1 g2", "partition g1 g1"]) == {}
+    there = {
+        G12: Partition(why=PairFault.PARTITION),
+        frozenset(("g1", "g3")): Partition(why=PairFault.UNPAIRED, lost="g3"),
+    }
+    assert parse_partitions(format_partitions(there)) == there
+    assert parse_partitions(["", "partition g1", "other g1 g2", "partition g1 g1"]) == {}
 
 
 NAMES = ("g1", "g2", "g3", "n1")
@@ -203,8 +208,8 @@ HOSTS = st.tuples(
 def test_whatever_is_seen_a_router_keeps_a_gateway(
     looks: list[tuple[Host, ...]], order: list[str], carrier: str | None
 ) -> None:
-    watch = Watch()
+    watch = PartitionState()
     for at, hosts in enumerate(looks):
-        watch = judge(hosts, watch, 5.0 * at, HOLD_DOWN)
+        watch = evaluate(hosts, watch, 5.0 * at, HOLD_DOWN)
         for size in (1, 2, 3):
             assert keep(order[:size], watch, carrier=carrier)

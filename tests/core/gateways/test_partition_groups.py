@@ -8,18 +8,18 @@ from tests.core.samples import CONTEXT, PUBLIC, R1, SAMPLE
 from ovenbird.controller.gateways.partition_groups import barred_gateways, watched_networks, with_partitions
 from ovenbird.model.errors import Refused
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import APART, VACANT, Gateway, Placement
-from ovenbird.plan.gateways.failback import Carried, Cause, Gateways, Memory, decide
+from ovenbird.plan.declared.rows import PARTITIONED_KEY, VACANT, Gateway, Placement
+from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, RouterState, decide
 from ovenbird.plan.gateways.moves import single_move
-from ovenbird.plan.gateways.partition import Partition, Why
+from ovenbird.plan.gateways.partition import PairFault, Partition
 from ovenbird.plan.gateways.placement import RouterNeed, schedule
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 
 HOSTS = tuple(Gateway(name=name, physnets=frozenset({"ext"})) for name in ("g1", "g2"))
 NEEDS = (RouterNeed(name="a", physnet="ext"), RouterNeed(name="b", physnet="ext"))
 PLACED = Placement(routers={"a": (("g1", 100), ("g2", 90)), "b": (("g2", 100), ("g1", 90))})
-CUT = {frozenset(("g1", "g2")): Partition(why=Why.PARTITION)}
-DEAD = {frozenset(("g1", "g2")): Partition(why=Why.UNPAIRED, lost="g1")}
+CUT = {frozenset(("g1", "g2")): Partition(why=PairFault.PARTITION)}
+DEAD = {frozenset(("g1", "g2")): Partition(why=PairFault.UNPAIRED, lost="g1")}
 
 
 def placed(partitions, carriers):
@@ -36,7 +36,7 @@ def test_each_router_keeps_the_gateway_that_it_has():
     assert members(parted) == {"a": ["g1"], "b": ["g2"]}
     assert parted.vacant == {"a", "b"}
     assert parted.watched == {"ext": ("g1", "g2")}
-    assert parted.apart == {"partition g1 g2"}
+    assert parted.partitioned == {"partition g1 g2"}
 
 
 def test_a_dead_gateway_goes_only_where_nothing_replaced_it():
@@ -64,7 +64,7 @@ def test_the_group_of_one_has_a_member_that_is_nobody_and_bfd_goes_on():
         routers={R1.name: CONTEXT.placement.routers[R1.name][:1]},
         vacant=frozenset({R1.name}),
         watched={PUBLIC.spec.physnet: gateways},
-        apart=frozenset({"partition g1 g2"}),
+        partitioned=frozenset({"partition g1 g2"}),
     )
     context, inventory = CompileContext(placement=placement), Inventory(SAMPLE)
     names = [
@@ -73,7 +73,7 @@ def test_the_group_of_one_has_a_member_that_is_nobody_and_bfd_goes_on():
     assert names == [gateways[0], VACANT]
     rows = compile_object(PUBLIC.key, inventory, context)
     group = next(row for row in rows if row.table == "HA_Chassis_Group")
-    assert group.columns["external_ids"][APART] == "partition g1 g2"
+    assert group.columns["external_ids"][PARTITIONED_KEY] == "partition g1 g2"
     watched = {row.columns["chassis_name"] for row in rows if row.table == "HA_Chassis"}
     assert watched == set(gateways)
     port = next(row for row in rows if row.columns.get("type") == "external")
@@ -86,20 +86,20 @@ def test_the_group_of_one_has_a_member_that_is_nobody_and_bfd_goes_on():
 
 
 def test_a_failover_is_not_followed_while_a_third_host_sees_the_first_gateway():
-    router = Carried(name="r", order=("g1", "g2"), eligible=frozenset({"g1", "g2"}), home="g1", carrier="g2")
-    memory = Memory(changed_s=0.0, settled=True)
+    router = RouterState(name="r", order=("g1", "g2"), eligible=frozenset({"g1", "g2"}), preferred="g1", active="g2")
+    memory = FailbackState(changed_s=0.0, settled=True)
     good = {"g1": 0.0, "g2": 0.0}
-    fought = decide(router, memory, Gateways(good_since_s=good, seen_by={"g1": frozenset({"n1", "g1"})}), 100.0)
+    fought = decide(router, memory, Gateways(healthy_since_s=good, seen_by={"g1": frozenset({"n1", "g1"})}), 100.0)
     assert fought.order[0] == "g1"
     for seen in ({}, {"g1": frozenset({"g2"})}):
-        followed = decide(router, memory, Gateways(good_since_s=good, seen_by=seen), 100.0)
+        followed = decide(router, memory, Gateways(healthy_since_s=good, seen_by=seen), 100.0)
         assert (followed.order[0], followed.cause) == ("g2", Cause.FAILOVER)
 
 
 def test_an_operator_who_moves_a_router_to_what_was_taken_out_is_told_why():
-    router = Carried(
-        name="r", order=("g1",), eligible=frozenset({"g1"}), barred=frozenset({"g2"}), home="g1", carrier="g1"
+    router = RouterState(
+        name="r", order=("g1",), eligible=frozenset({"g1"}), barred=frozenset({"g2"}), preferred="g1", active="g1"
     )
     with pytest.raises(Refused) as refused:
-        single_move("r", "g2", ("g1", "g2"), [router], Gateways(good_since_s={"g1": 0.0, "g2": 0.0}), force=False)
+        single_move("r", "g2", ("g1", "g2"), [router], Gateways(healthy_since_s={"g1": 0.0, "g2": 0.0}), force=False)
     assert refused.value.code == "apart"

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from ovenbird.plan.declared.rows import Gateway, Placement
 from ovenbird.plan.gateways.placement import RouterNeed, schedule
-from ovenbird.plan.gateways.rebalance import Seat, rebalance
+from ovenbird.plan.gateways.rebalance import Assignment, rebalance
 
 NAMES = [f"gw{number}" for number in range(1, 7)]
 Orders = Mapping[str, tuple[tuple[str, int], ...]]
@@ -171,9 +171,9 @@ def test_routers_are_spread_by_weight_and_rebalanced_so():
     placed = schedule(needs(12), there, Placement()).placement.routers
     assert leaders(placed) == {"gw1": 9, "gw2": 3}
     places = frozenset(["gw1", "gw2"])
-    seats = [Seat(router=f"r{number:03}", at="gw2", home="gw2", places=places) for number in range(12)]
+    seats = [Assignment(router=f"r{number:03}", at="gw2", preferred="gw2", candidates=places) for number in range(12)]
     moves = rebalance(seats, {"gw1": 3})
     assert len(moves) == 9
     after = {seat.router: seat.at for seat in seats} | {move.router: move.after for move in moves}
-    settled = [Seat(router=router, at=at, home=at, places=places) for router, at in after.items()]
+    settled = [Assignment(router=router, at=at, preferred=at, candidates=places) for router, at in after.items()]
     assert rebalance(settled, {"gw1": 3}) == ()

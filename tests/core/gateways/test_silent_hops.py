@@ -6,16 +6,16 @@ from dataclasses import replace
 
 from tests.core.samples import BLUE, CONTEXT, PUBLIC, R1, SAMPLE, VM2
 
-from ovenbird.controller.gateways.placing import fitness_needs
+from ovenbird.controller.gateways.placing import health_requirements
 from ovenbird.model.addresses6 import derived_address6
 from ovenbird.model.cluster import GatewayTimes
 from ovenbird.model.objects import Declared, Route, RouterGateways
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import SILENT
-from ovenbird.plan.gateways.fitness import Need, State
+from ovenbird.plan.declared.rows import UNREACHABLE_HOPS_KEY
+from ovenbird.plan.gateways.fitness import Requirements, State
 from ovenbird.plan.gateways.hold_down import HoldDown
-from ovenbird.plan.gateways.next_hops import hops_asked, shared_vias
-from ovenbird.plan.gateways.silent_hops import installed, judge, shared_hops, workload_hops, workload_state
+from ovenbird.plan.gateways.next_hops import hops_to_probe, shared_vias
+from ovenbird.plan.gateways.silent_hops import evaluate, installed, shared_hops, workload_hops, workload_state
 from ovenbird.plan.northbound.compile import compile_object
 
 OK, BAD, UNKNOWN = State.OK, State.BAD, State.UNKNOWN
@@ -42,23 +42,23 @@ def inventory(mode: str = "active-standby") -> Inventory:
 def test_a_dead_next_hop_is_out_at_once_and_back_after_a_hold_down_that_grows():
     found, now_s, waits = {}, 0.0, []
     for _ in range(3):
-        found = judge({HOP: BAD}, found, now_s, HOLD_DOWN)
-        assert found[HOP].is_out
+        found = evaluate({HOP: BAD}, found, now_s, HOLD_DOWN)
+        assert found[HOP].is_withdrawn
         began_s = now_s = now_s + 1
-        while found[HOP].is_out:
-            found = judge({HOP: OK}, found, now_s, HOLD_DOWN)
+        while found[HOP].is_withdrawn:
+            found = evaluate({HOP: OK}, found, now_s, HOLD_DOWN)
             now_s += 1
         waits.append(now_s - began_s - 1)
     assert waits == [10, 20, 40]
 
 
 def test_unknown_takes_nothing_out_and_brings_nothing_back():
-    assert judge({HOP: UNKNOWN}, {}, 0, HOLD_DOWN) == {}
-    found = judge({HOP: BAD}, {}, 0, HOLD_DOWN)
+    assert evaluate({HOP: UNKNOWN}, {}, 0, HOLD_DOWN) == {}
+    found = evaluate({HOP: BAD}, {}, 0, HOLD_DOWN)
     for now_s in (1, 100, 1000):
-        found = judge({HOP: UNKNOWN}, found, now_s, HOLD_DOWN)
-        assert found[HOP].is_out
-    assert judge({}, found, 1001, HOLD_DOWN) == {}, "it is no longer declared"
+        found = evaluate({HOP: UNKNOWN}, found, now_s, HOLD_DOWN)
+        assert found[HOP].is_withdrawn
+    assert evaluate({}, found, 1001, HOLD_DOWN) == {}, "it is no longer declared"
 
 
 def test_a_route_is_out_only_while_another_leads_to_the_same_prefix():
@@ -69,19 +69,19 @@ def test_a_route_is_out_only_while_another_leads_to_the_same_prefix():
 
 
 def test_the_routers_rows_follow_and_say_what_is_out():
-    placement = replace(CONTEXT.placement, silent={"r1": frozenset({"172.16.0.50"})})
+    placement = replace(CONTEXT.placement, unreachable_hops={"r1": frozenset({"172.16.0.50"})})
     rows = compile_object(R1.key, inventory(), replace(CONTEXT, placement=placement))
     vias = {row.columns["nexthop"] for row in rows if row.table == "Logical_Router_Static_Route"}
     assert "172.16.0.51" in vias
     assert "172.16.0.50" not in vias
     (group,) = [row for row in rows if row.table == "HA_Chassis_Group"]
-    assert group.columns["external_ids"][SILENT] == "172.16.0.50"
+    assert group.columns["external_ids"][UNREACHABLE_HOPS_KEY] == "172.16.0.50"
 
 
 def test_each_gateway_router_has_the_routes_that_work_from_its_gateway():
     order = (("gw1", 100), ("gw2", 90))
     silent = {"r1_1": frozenset({"172.16.0.50"}), "r1_2": frozenset({"172.16.0.51"})}
-    placement = replace(CONTEXT.placement, routers={"r1_1": order, "r1_2": order}, silent=silent)
+    placement = replace(CONTEXT.placement, routers={"r1_1": order, "r1_2": order}, unreachable_hops=silent)
     rows = compile_object(R1.key, inventory("active-active"), replace(CONTEXT, placement=placement))
     names = {row.uuid: row.columns["name"] for row in rows if row.table == "Logical_Router"}
     found = {
@@ -95,12 +95,12 @@ def test_each_gateway_router_has_the_routes_that_work_from_its_gateway():
 def test_what_gateways_ask_is_what_the_controller_looks_for():
     spec = PUBLIC.spec
     networks = {"public": spec.model_dump(mode="json")}
-    asked = hops_asked(networks, [router().spec.model_dump(mode="json")])
+    asked = hops_to_probe(networks, [router().spec.model_dump(mode="json")])
     assert {hop.address for hop in asked.values()} == {spec.gateway, "172.16.0.50", "172.16.0.51"}
     assert set(shared_hops(inventory()).values()) <= asked.keys()
-    need = fitness_needs(inventory())["r1"]
+    need = health_requirements(inventory())["r1"]
     assert need.next_hops | need.routes == asked.keys()
-    assert hops_asked({"public": {"cidr": "?"}}, [{"external": 3, "routes": [{}]}]) == {}
+    assert hops_to_probe({"public": {"cidr": "?"}}, [{"external": 3, "routes": [{}]}]) == {}
 
 
 def test_legs_that_share_an_order_need_what_any_of_them_does():
@@ -109,10 +109,10 @@ def test_legs_that_share_an_order_need_what_any_of_them_does():
         replace(each, spec=each.spec.model_copy(update={"gateways": RouterGateways(mode="shared")}))
         for each in (router(), alone)
     ]
-    needs = fitness_needs(Inventory([each for each in SAMPLE if each.key != R1.key] + shared))
+    needs = health_requirements(Inventory([each for each in SAMPLE if each.key != R1.key] + shared))
     assert needs["r1"] == needs["r2"]
     assert len(needs["r1"].routes) == 2
-    assert isinstance(needs["r1"], Need)
+    assert isinstance(needs["r1"], Requirements)
 
 
 def test_workloads_are_next_hops_by_their_ports_where_others_could_take_over():

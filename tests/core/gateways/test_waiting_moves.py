@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ovenbird.controller.gateways.waiting_moves import AT_ONCE, WaitingMoves
+from ovenbird.controller.gateways.waiting_moves import BATCH_SIZE, WaitingMoves
 from ovenbird.model.objects import Key
 from ovenbird.plan.gateways.rebalance import Move
 
@@ -19,23 +19,23 @@ def names(moves: tuple[Move, ...]) -> list[str]:
 
 
 def test_all_are_taken_once_and_few_at_a_time() -> None:
-    legs = [f"r{number:03}" for number in range(2 * AT_ONCE + 3)]
+    legs = [f"r{number:03}" for number in range(2 * BATCH_SIZE + 3)]
     waiting_moves = filled(*reversed(legs))
     turns = [names(waiting_moves.take(lambda _: "g2")) for _ in range(4)]
-    assert turns == [legs[:AT_ONCE], legs[AT_ONCE : 2 * AT_ONCE], legs[2 * AT_ONCE :], []]
+    assert turns == [legs[:BATCH_SIZE], legs[BATCH_SIZE : 2 * BATCH_SIZE], legs[2 * BATCH_SIZE :], []]
     assert not waiting_moves.routers
 
 
 def test_legs_of_one_router_are_not_parted() -> None:
-    legs = [*(f"r{number:03}" for number in range(AT_ONCE - 1)), "x", "x_b", "x_c"]
+    legs = [*(f"r{number:03}" for number in range(BATCH_SIZE - 1)), "x", "x_b", "x_c"]
     waiting_moves = filled(*legs)
-    assert names(waiting_moves.take(lambda _: "g2")) == legs[: AT_ONCE - 1]
+    assert names(waiting_moves.take(lambda _: "g2")) == legs[: BATCH_SIZE - 1]
     assert waiting_moves.routers == {Key("Router", "x")}
     assert names(waiting_moves.take(lambda _: "g2")) == ["x", "x_b", "x_c"]
 
 
 def test_one_router_with_more_legs_than_a_turn_has_is_moved_all_the_same() -> None:
-    legs = [f"x_{number:03}" for number in range(AT_ONCE + 2)]
+    legs = [f"x_{number:03}" for number in range(BATCH_SIZE + 2)]
     assert names(filled(*legs).take(lambda _: "g2")) == legs
 
 

@@ -9,7 +9,7 @@ from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import UserError
-from ovenbird.plan.admission.admit import Surroundings, admit
+from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.rows import Gateway, Placement
 from ovenbird.plan.gateways.placement import RouterNeed, schedule
@@ -44,7 +44,7 @@ def admitted(*zones: str) -> Inventory:
             physnets=frozenset({"ext"}),
             underlay_mtu=1500,
             revision=1,
-            around=Surroundings(zones=frozenset({"east", "west"})),
+            around=AdmissionContext(zones=frozenset({"east", "west"})),
         )
         for change in admission.changes:
             if change.new:

@@ -10,16 +10,16 @@ from hypothesis import strategies as st
 from tests.core.health.test_health import DEAD_G1, A, D, F, L, U, chassis, database, healthy, router, told
 from tests.core.health.test_health_pacemaker import FINE
 
-from ovenbird.plan.health.advice import ALIKE, Matter, advise
-from ovenbird.plan.health.health import judge
+from ovenbird.plan.health.advice import MAX_SIMILAR, Diagnosis, advise
+from ovenbird.plan.health.health import evaluate_health
 from ovenbird.plan.health.observation import Contact, Northd, Reach, Snapshot
-from ovenbird.plan.health.verdict import Verdict
+from ovenbird.plan.health.verdict import HealthStatus
 
 ADDRESSES = {"g1": "10.0.0.11", "c3": "10.0.0.3"}
 
 
-def matters(snapshot: Snapshot) -> tuple[Matter, ...]:
-    return advise(snapshot, judge(snapshot), ADDRESSES)
+def matters(snapshot: Snapshot) -> tuple[Diagnosis, ...]:
+    return advise(snapshot, evaluate_health(snapshot), ADDRESSES)
 
 
 def test_a_healthy_cluster_has_none():
@@ -53,7 +53,7 @@ def test_a_central_host_whose_agent_still_writes_is_busy_and_not_off():
 def test_that_a_lost_host_may_have_a_later_copy_is_said():
     """Who overlooks it loses what only that copy has."""
     views = tuple(
-        replace(database(name, (A, U)), has_backups=True, why_not_here="c2 may have a later copy")
+        replace(database(name, (A, U)), is_active_backup=True, promotion_blocker="c2 may have a later copy")
         for name in ("nb", "sb", "ovenbird")
     )
     northds = (healthy().northds[0], Northd(host="c2", why="silent"))
@@ -66,7 +66,7 @@ def test_without_a_majority_there_is_one_matter_that_says_whom_to_bring_back():
     views = tuple(database(name, (D, U, U)) for name in ("nb", "sb", "ovenbird"))
     chassis = tuple(replace(one, heartbeat_age_s=99.0) for one in healthy().chassis)
     (matter,) = matters(healthy(databases=views, chassis=chassis, routers=None))
-    assert (matter.verdict, matter.title) == (Verdict.DOWN, "nb, sb, ovenbird have no majority")
+    assert (matter.verdict, matter.title) == (HealthStatus.DOWN, "nb, sb, ovenbird have no majority")
     assert matter.steps[0].startswith("Bring one of them back: c2, c3")
     assert "`ping 10.0.0.3` tells whether c3 answers at all" in matter.steps
     assert matter.steps[-1] == "Only if they are gone for good: `ovenbird recover` on c1"
@@ -81,8 +81,8 @@ def test_a_drained_standby_says_which_command_ends_it():
 def test_a_thousand_routers_with_the_same_trouble_are_one_matter():
     lonely = tuple(router(f"r{number}", active="", gateways=()) for number in range(1000))
     (matter,) = matters(healthy(routers=lonely))
-    assert (matter.verdict, len(matter.effects)) == (Verdict.DOWN, ALIKE + 1)
-    assert matter.effects[-1] == f"and {999 - ALIKE} more like it"
+    assert (matter.verdict, len(matter.effects)) == (HealthStatus.DOWN, MAX_SIMILAR + 1)
+    assert matter.effects[-1] == f"and {999 - MAX_SIMILAR} more like it"
 
 
 @given(st.sets(st.sampled_from(["g1", "g2", "n1", "n2"])), st.sets(st.sampled_from(["g1", "g2"])))
@@ -90,14 +90,16 @@ def test_no_reason_is_lost(silent: set[str], drained: set[str]) -> None:
     chassis = tuple(replace(one, heartbeat_age_s=99.0) if one.name in silent else one for one in healthy().chassis)
     snapshot = healthy(chassis=chassis, drained=frozenset(drained))
     text = " ".join(text for each in matters(snapshot) for text in (each.title, *each.effects, *each.signs))
-    assert [reason.message for reason in judge(snapshot).reasons if reason.message not in text] == []
+    assert [reason.message for reason in evaluate_health(snapshot).reasons if reason.message not in text] == []
 
 
 def test_a_fence_that_failed_is_told_before_all_that_follows_from_it():
     well = healthy()
     states = {"c1": A, "c2": U}
     views = tuple(
-        replace(view, has_backups=True, members=tuple(replace(one, state=states[one.host]) for one in view.members[:2]))
+        replace(
+            view, is_active_backup=True, members=tuple(replace(one, state=states[one.host]) for one in view.members[:2])
+        )
         for view in well.databases
     )
     report = replace(FINE, online=("c1",), offline=("c2",), failed_fencing="c2 at noon: no route")

@@ -10,17 +10,17 @@ import pytest
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import CertificateReport
 from ovenbird.plan.health.certificates import (
-    COURSE_MARK,
+    CA_ROTATION_MARK,
     DAY_S,
     MARK,
-    course_of,
-    ends,
-    follows,
-    is_late,
-    ordered,
-    source_of,
-    troubles,
-    why_renew,
+    ca_rotation,
+    ca_source,
+    certificate_problems,
+    describe_expiry,
+    is_renewal_overdue,
+    is_rotated,
+    renewal_reason,
+    requested_serial,
 )
 
 NOW_S = 20_000 * DAY_S
@@ -55,20 +55,20 @@ def of_days(left: int, *, life: int = 372, signs: bool = False) -> CertificateRe
 def test_a_certificate_is_renewed_in_time_and_whenever_it_does_not_fit(
     certificate: CertificateReport, host: Host, order: str, why: str
 ) -> None:
-    found = why_renew(certificate, host, NOW_S, ordered=order)
+    found = renewal_reason(certificate, host, NOW_S, ordered=order)
     assert why in found
     assert bool(why) == bool(found)
 
 
 def test_people_hear_of_it_only_when_renewing_has_failed_for_long() -> None:
-    assert [left for left in (365, 123, 61, 59, -1) if is_late(of_days(left), NOW_S)] == [59, -1]
-    assert ends(of_days(1), NOW_S) == "ends in 1 day"
+    assert [left for left in (365, 123, 61, 59, -1) if is_renewal_overdue(of_days(left), NOW_S)] == [59, -1]
+    assert describe_expiry(of_days(1), NOW_S) == "ends in 1 day"
 
 
 @pytest.mark.parametrize("mark", ["", "[]", "{", '{"h1": "ab"}'])
 def test_an_order_is_for_one_host_and_one_certificate(mark: str) -> None:
-    assert ordered({MARK: mark}, "h2") == ""
-    assert ordered({MARK: json.dumps({"h2": "ab"})}, "h2") == "ab"
+    assert requested_serial({MARK: mark}, "h2") == ""
+    assert requested_serial({MARK: json.dumps({"h2": "ab"})}, "h2") == "ab"
 
 
 def trusting(*authorities: str, signed_by: str = "") -> CertificateReport:
@@ -85,18 +85,18 @@ def trusting(*authorities: str, signed_by: str = "") -> CertificateReport:
     ],
 )
 def test_hosts_follow_the_course_to_another_authority(certificate: CertificateReport, why: str) -> None:
-    course = course_of({COURSE_MARK: '{"at": "c1", "trusted": ["new", "old"]}'})
-    found = why_renew(certificate, COMPUTE, NOW_S, course=course)
+    course = ca_rotation({CA_ROTATION_MARK: '{"at": "c1", "trusted": ["new", "old"]}'})
+    found = renewal_reason(certificate, COMPUTE, NOW_S, course=course)
     assert why in found
-    assert bool(found) == bool(why) == (not follows(certificate, ("new", "old")))
-    assert source_of(certificate, COMPUTE, course) == ("c1" if "replaced" in why else "")
-    assert source_of(certificate, replace(COMPUTE, name="c1"), course) == "", "the others have it from there"
+    assert bool(found) == bool(why) == (not is_rotated(certificate, ("new", "old")))
+    assert ca_source(certificate, COMPUTE, course) == ("c1" if "replaced" in why else "")
+    assert ca_source(certificate, replace(COMPUTE, name="c1"), course) == "", "the others have it from there"
 
 
 @pytest.mark.parametrize("mark", ["", "[]", '{"at": "c1"}', '{"trusted": ["new"]}'])
 def test_what_is_no_course_changes_nothing(mark: str) -> None:
-    assert course_of({COURSE_MARK: mark}) is None
-    assert why_renew(trusting("old"), COMPUTE, NOW_S, course=None) == ""
+    assert ca_rotation({CA_ROTATION_MARK: mark}) is None
+    assert renewal_reason(trusting("old"), COMPUTE, NOW_S, course=None) == ""
 
 
 def test_a_host_that_waits_for_its_first_certificate_is_not_told_to_join_again():
@@ -104,6 +104,6 @@ def test_a_host_that_waits_for_its_first_certificate_is_not_told_to_join_again()
         "h1": CertificateReport(trouble="cannot be read"),
         "h2": CertificateReport(host="h2", trouble="files differ"),
     }
-    hints = {host: hint for _, host, _, hint in troubles(told, NOW_S)}
+    hints = {host: hint for _, host, _, hint in certificate_problems(told, NOW_S)}
     assert "`ovenbird join TOKEN` on h1" in hints["h1"]
     assert hints["h2"] == ""

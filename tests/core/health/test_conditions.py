@@ -8,28 +8,28 @@ import pytest
 from tests.core.health.test_health import BAD_GATEWAY, HELD_GATEWAY, F, L, U, bfd, chassis, healthy, nb, router
 from tests.core.samples import SAMPLE
 
-from ovenbird.api.page_tables import MOST_ROWS, tables
+from ovenbird.api.page_tables import MAX_ROWS, tables
 from ovenbird.model.facts import HostFacts, TaskReport
 from ovenbird.model.objects import FloatingIP
 from ovenbird.model.targets import Listener, ServiceMonitor, TargetView
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.health.conditions import BAD, CARE, UNKNOWN, WELL, Conditions
-from ovenbird.plan.health.health import Health, judge
+from ovenbird.plan.health.conditions import BAD, HEALTHY, UNKNOWN, WARNING, Conditions
+from ovenbird.plan.health.health import Health, evaluate_health
 from ovenbird.plan.health.load_balancers import LoadBalancerView
 from ovenbird.plan.health.observation import Contact, Controller, Reach, Report, Snapshot
 from ovenbird.plan.health.rules.load_balancers import load_balancer_health
-from ovenbird.plan.health.verdict import Verdict, degraded
-from ovenbird.plan.workloads.running import Fault, Kind, Running, State, Workload
+from ovenbird.plan.health.verdict import HealthStatus, degraded
+from ovenbird.plan.workloads.running import Fault, Kind, State, Workload, WorkloadInventory
 
 REPORTS = {name: Report(facts=HostFacts(), host_now_s=100.0) for name in ("g1", "g2", "n1", "n2")}
 VM1 = Workload(port="vm1", host="n1", kind=Kind.GUEST, state=State.ATTACHED)
 FLOATING = FloatingIP(network="public", port="vm1")
 
 
-def running(**changes) -> Running:
+def running(**changes) -> WorkloadInventory:
     """vm1 and vm2 run on n1; the changes are vm1's."""
     there = (replace(VM1, **changes), replace(VM1, port="vm2"))
-    return Running(by_host={"n1": there}, bound={each.port: "n1" for each in there})
+    return WorkloadInventory(by_host={"n1": there}, bound={each.port: "n1" for each in there})
 
 
 def measured(**changes) -> Snapshot:
@@ -56,35 +56,35 @@ def balanced(*, checked: bool = True, pending_s: float = 0.0, **online: bool | N
 
 
 def of(snapshot: Snapshot) -> Conditions:
-    return Conditions(snapshot, judge(snapshot))
+    return Conditions(snapshot, evaluate_health(snapshot))
 
 
 @pytest.mark.parametrize(
     ("snapshot", "state"),
     [
-        (measured(), WELL),
+        (measured(), HEALTHY),
         (measured(reports={}), UNKNOWN),
         (measured(reports={"g2": Report(facts=HostFacts(tasks={"a": TaskReport(error="x")}), host_now_s=1)}), UNKNOWN),
-        (measured(contacts={"g2": Contact(reach=Reach.REJECTED)}), CARE),
-        (measured(chassis=chassis("g2", connected=False).chassis), CARE),
-        (measured(routers=(router(lacking={"g2": "uplink"}),)), CARE),
+        (measured(contacts={"g2": Contact(reach=Reach.REJECTED)}), WARNING),
+        (measured(chassis=chassis("g2", connected=False).chassis), WARNING),
+        (measured(routers=(router(lacking={"g2": "uplink"}),)), WARNING),
     ],
 )
 def test_a_standby_is_well_only_when_it_is_known_to_be_fit(snapshot, state):
     leg = snapshot.routers[0]
     assert of(snapshot).gateway("g2", leg).state == state
-    assert of(snapshot).standbys(leg) == (["g2"] if state == WELL else [])
+    assert of(snapshot).standbys(leg) == (["g2"] if state == HEALTHY else [])
 
 
 @pytest.mark.parametrize(
     ("snapshot", "state"),
     [
-        (measured(), WELL),
+        (measured(), HEALTHY),
         (n1_down(measured()), UNKNOWN),
         (measured(running=replace(running(), down={"n1": "silent"})), UNKNOWN),
         (measured(running=replace(running(), unreadable="no quorum")), UNKNOWN),
-        (measured(chassis=chassis("n1", dead_daemons=("ovs-vswitchd",)).chassis), CARE),
-        (measured(running=running(fault=Fault.WRONG_MAC)), CARE),
+        (measured(chassis=chassis("n1", dead_daemons=("ovs-vswitchd",)).chassis), WARNING),
+        (measured(running=running(fault=Fault.WRONG_MAC)), WARNING),
         (measured(running=running(fault=Fault.CONTESTED)), BAD),
     ],
 )
@@ -96,17 +96,17 @@ def test_a_workload_and_its_floating_ip_are_no_better_than_their_host(snapshot, 
 def test_addresses_are_no_better_than_their_router():
     snapshot = replace(balanced(vm1=True), routers=(router(active=""),))
     assert of(snapshot).floating_ip("web", FLOATING, "r1").state == BAD
-    assert of(snapshot).floating_ip("web", FLOATING.model_copy(update={"distributed": True}), "r1").state == WELL
+    assert of(snapshot).floating_ip("web", FLOATING.model_copy(update={"distributed": True}), "r1").state == HEALTHY
     assert of(snapshot).load_balancer(*load_balancer_health(snapshot)).state == BAD
 
 
 @pytest.mark.parametrize(
     ("snapshot", "state"),
     [
-        (balanced(vm1=True, vm2=True), WELL),
+        (balanced(vm1=True, vm2=True), HEALTHY),
         (balanced(vm1=True, vm2=None), UNKNOWN),
         (balanced(checked=False, vm1=None), UNKNOWN),
-        (balanced(vm1=True, idle=False), CARE),
+        (balanced(vm1=True, idle=False), WARNING),
         (n1_down(balanced(vm1=True)), BAD),
     ],
 )
@@ -117,20 +117,20 @@ def test_a_load_balancer_is_well_only_when_all_targets_pass_a_check(snapshot, st
 def test_a_reason_marks_the_hosts_that_it_is_about_and_no_others():
     def marked(conditions: Conditions) -> dict[str, str]:
         found = {name: conditions.host(name).state for name in ("c1", "c2", "c3", "g1", "g2", "n1", "n2")}
-        return {name: state for name, state in found.items() if state != WELL}
+        return {name: state for name, state in found.items() if state != HEALTHY}
 
     assert marked(of(measured())) == {}
     assert marked(of(n1_down(measured()))) == {"n1": BAD}
     assert marked(of(nb(L, F, U))) == {"c3": UNKNOWN}
-    tunnel = Health(Verdict.DEGRADED, (degraded("tunnel.down", "n1-n2", "down"),))
-    assert marked(Conditions(measured(), tunnel)) == {"n1": CARE, "n2": CARE}
+    tunnel = Health(HealthStatus.DEGRADED, (degraded("tunnel.down", "n1-n2", "down"),))
+    assert marked(Conditions(measured(), tunnel)) == {"n1": WARNING, "n2": WARNING}
     assert len(marked(of(measured(controller=Controller())))) == 7
 
 
 def test_a_router_is_cut_off_by_a_failing_gateway_and_not_by_its_hold_down():
     leg = router(physnet="ext")
-    assert of(measured(routers=(leg,), fitness=(BAD_GATEWAY,))).cut_off(leg)
-    assert not of(measured(routers=(leg,), fitness=(HELD_GATEWAY,))).cut_off(leg)
+    assert of(measured(routers=(leg,), fitness=(BAD_GATEWAY,))).why_not_forwarding(leg)
+    assert not of(measured(routers=(leg,), fitness=(HELD_GATEWAY,))).why_not_forwarding(leg)
 
 
 def test_a_long_table_is_cut_and_has_the_worst_first():
@@ -138,5 +138,5 @@ def test_a_long_table_is_cut_and_has_the_worst_first():
     inventory = Inventory()
     for each in SAMPLE:
         inventory.put(each)
-    table = tables(of(measured(running=Running(by_host={"n1": many}))), inventory)[0]
-    assert (table["count"], len(table["shown"]), table["shown"][0]["name"]) == (1001, MOST_ROWS, "z")
+    table = tables(of(measured(running=WorkloadInventory(by_host={"n1": many}))), inventory)[0]
+    assert (table["count"], len(table["shown"]), table["shown"][0]["name"]) == (1001, MAX_ROWS, "z")

@@ -11,17 +11,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Host, Role
-from ovenbird.model.facts import CertificateReport, Finding, FitnessReport, HostFacts, State, TaskReport
+from ovenbird.model.facts import CertificateReport, Finding, GatewayHealthReport, HostFacts, State, TaskReport
 from ovenbird.plan.health.certificates import DAY_S
 from ovenbird.plan.health.health import (
     CONFIRM_STALE_S,
     HEARTBEAT_STALE_S,
     LAG_GRACE_S,
-    Verdict,
-    alive,
-    judge,
+    HealthStatus,
+    evaluate_health,
+    is_gateway_up,
     sessions_needed,
-    unfit,
+    why_unhealthy,
 )
 from ovenbird.plan.health.observation import (
     Autonomy,
@@ -30,9 +30,9 @@ from ovenbird.plan.health.observation import (
     Chassis,
     Contact,
     Controller,
-    CutOff,
+    CutOffFloatingIP,
     DatabaseView,
-    GatewayFitness,
+    GatewayHealthView,
     Member,
     MemberState,
     Northd,
@@ -155,8 +155,8 @@ def hung_northd():
     return replace(seen, northds=(*seen.northds[:2], replace(seen.northds[2], hangs=True)))
 
 
-BAD_GATEWAY = GatewayFitness(name="g1", physnet="ext", bad=("uplink: eth1 has no carrier",), unfit="uplink: ...")
-HELD_GATEWAY = GatewayFitness(name="g1", physnet="ext", unfit="uplink: eth1 has no carrier")
+BAD_GATEWAY = GatewayHealthView(name="g1", physnet="ext", bad=("uplink: eth1 has no carrier",), unfit="uplink: ...")
+HELD_GATEWAY = GatewayHealthView(name="g1", physnet="ext", unfit="uplink: eth1 has no carrier")
 
 
 def certificate(left_days, life_days=365, **changes):
@@ -173,81 +173,84 @@ def reporting(**facts):
 
 def unanswered(for_s, needed="next hop of public"):
     finding = Finding(State.UNKNOWN, "it has never answered", 100.0 - for_s)
-    seen = reporting(fitness=FitnessReport(physnets={"ext": {"next hop of public": finding}}))
+    seen = reporting(fitness=GatewayHealthReport(physnets={"ext": {"next hop of public": finding}}))
     return replace(seen, routers=(router(measured=frozenset({needed})),))
 
 
 TRIGGERS = {
-    "database.two_members": (healthy(databases=(database(states=(L, F)),)), Verdict.DEGRADED),
-    "agent.task_failed": (reporting(tasks={"switch": TaskReport(error="no such device")}), Verdict.DEGRADED),
-    "agent.task_stuck": (reporting(tasks={"switch": TaskReport(waits_for="bridges")}), Verdict.DEGRADED),
-    "host.unknown": (reporting(unknown={"flows": "not measured"}), Verdict.DEGRADED),
-    "host.no_flows": (reporting(switch={"flows": Finding(State.BAD)}), Verdict.DEGRADED),
-    "host.move_given_up": (reporting(switch={"move of eth0": Finding(State.BAD)}), Verdict.DEGRADED),
-    "host.uplink": (reporting(switch={"uplink of ext": Finding(State.BAD)}), Verdict.DEGRADED),
-    "host.certificate_rejected": (healthy(contacts={"n2": Contact(reach=Reach.REJECTED)}), Verdict.DEGRADED),
-    "host.no_upstream": (healthy(cut_off=(CutOff(host="n2", floating_ip="web", evidence="silent"),)), Verdict.DEGRADED),
-    "gateway.unknown": (unanswered(UNKNOWN_GRACE_S), Verdict.DEGRADED),
-    "database.no_quorum": (nb(D, A, A), Verdict.DOWN),
-    "database.cut_off": (nb(D, U, U), Verdict.DOWN),
-    "database.no_leader": (nb(F, F, F), Verdict.DEGRADED),
-    "database.two_leaders": (nb(L, L, F), Verdict.DEGRADED),
-    "database.two_clusters": (two_clusters(), Verdict.DEGRADED),
-    "database.member_missing": (nb(L, F, A), Verdict.DEGRADED),
-    "database.member_unknown": (nb(L, F, U), Verdict.DEGRADED),
-    "database.member_gone": (listed(FORMER), Verdict.DEGRADED),
-    "database.member_undeclared": (listed(STRANGER), Verdict.DEGRADED),
-    "database.inconsistent": (healthy(databases=(replace(database(), inconsistent=("c2",)),)), Verdict.DEGRADED),
+    "database.two_members": (healthy(databases=(database(states=(L, F)),)), HealthStatus.DEGRADED),
+    "agent.task_failed": (reporting(tasks={"switch": TaskReport(error="no such device")}), HealthStatus.DEGRADED),
+    "agent.task_stuck": (reporting(tasks={"switch": TaskReport(waits_for="bridges")}), HealthStatus.DEGRADED),
+    "host.unknown": (reporting(unknown={"flows": "not measured"}), HealthStatus.DEGRADED),
+    "host.no_flows": (reporting(switch={"flows": Finding(State.BAD)}), HealthStatus.DEGRADED),
+    "host.move_given_up": (reporting(switch={"move of eth0": Finding(State.BAD)}), HealthStatus.DEGRADED),
+    "host.uplink": (reporting(switch={"uplink of ext": Finding(State.BAD)}), HealthStatus.DEGRADED),
+    "host.certificate_rejected": (healthy(contacts={"n2": Contact(reach=Reach.REJECTED)}), HealthStatus.DEGRADED),
+    "host.no_upstream": (
+        healthy(cut_off=(CutOffFloatingIP(host="n2", floating_ip="web", evidence="silent"),)),
+        HealthStatus.DEGRADED,
+    ),
+    "gateway.unknown": (unanswered(UNKNOWN_GRACE_S), HealthStatus.DEGRADED),
+    "database.no_quorum": (nb(D, A, A), HealthStatus.DOWN),
+    "database.cut_off": (nb(D, U, U), HealthStatus.DOWN),
+    "database.no_leader": (nb(F, F, F), HealthStatus.DEGRADED),
+    "database.two_leaders": (nb(L, L, F), HealthStatus.DEGRADED),
+    "database.two_clusters": (two_clusters(), HealthStatus.DEGRADED),
+    "database.member_missing": (nb(L, F, A), HealthStatus.DEGRADED),
+    "database.member_unknown": (nb(L, F, U), HealthStatus.DEGRADED),
+    "database.member_gone": (listed(FORMER), HealthStatus.DEGRADED),
+    "database.member_undeclared": (listed(STRANGER), HealthStatus.DEGRADED),
+    "database.inconsistent": (healthy(databases=(replace(database(), inconsistent=("c2",)),)), HealthStatus.DEGRADED),
     "database.disk": (
         healthy(disks=(BadDisk(host="c1", directory="/var/lib/ovn", trouble="it is full"),)),
-        Verdict.DEGRADED,
+        HealthStatus.DEGRADED,
     ),
-    "northd.none_active": (northds(STANDBY, STOPPED, PAUSED), Verdict.DOWN),
-    "northd.taking_over": (northds(STANDBY, STANDBY, STOPPED, told_age_s=1.0), Verdict.DEGRADED),
-    "northd.unknown_active": (northds(STANDBY, STANDBY, NOT_ASKED), Verdict.DEGRADED),
-    "northd.two_active": (northds(ACTIVE, ACTIVE, STANDBY), Verdict.DEGRADED),
-    "northd.missing": (northds(ACTIVE, STANDBY, STOPPED), Verdict.DEGRADED),
-    "northd.unknown": (northds(ACTIVE, STANDBY, NOT_ASKED), Verdict.DEGRADED),
-    "northd.hangs": (hung_northd(), Verdict.DEGRADED),
-    "northd.behind": (healthy(nb_cfg=13, northd_silent_s=16.0), Verdict.DEGRADED),
-    "controller.none": (controller(holder=""), Verdict.DEGRADED),
-    "controller.unknown": (controller(holder=None), Verdict.DEGRADED),
-    "controller.fence": (controller(nb_epoch=6), Verdict.DEGRADED),
-    "controller.silent": (controller(confirmed_age_s=CONFIRM_STALE_S + 1), Verdict.DEGRADED),
-    "controller.behind": (controller(nb_revision=3), Verdict.DEGRADED),
-    "chassis.dead": (replace(told(**DEAD_G1), routers=(router(active="g2"),)), Verdict.DEGRADED),
-    "chassis.unregistered": (chassis("n2", registered=False), Verdict.DEGRADED),
-    "chassis.unknown": (chassis("n2", registered=None), Verdict.DEGRADED),
-    "chassis.agent_silent": (chassis("n2", heartbeat_age_s=HEARTBEAT_STALE_S + 1), Verdict.DEGRADED),
-    "chassis.agent_unknown": (chassis("n2", heartbeat_age_s=None), Verdict.DEGRADED),
-    "chassis.lagging": (chassis("n2", nb_cfg=11), Verdict.DEGRADED),
-    "chassis.daemon_dead": (chassis("n2", dead_daemons=("ovs-vswitchd",)), Verdict.DEGRADED),
-    "chassis.disconnected": (chassis("n2", connected=False), Verdict.DEGRADED),
-    "chassis.undeclared": (chassis("n2", declared=False), Verdict.DEGRADED),
-    "bfd.down": (told(g1_n1=False), Verdict.DEGRADED),
-    "bfd.unknown": (told(g1_g2=None, g2_g1=None), Verdict.DEGRADED),
-    "router.no_gateway": (healthy(routers=(router(active=""),)), Verdict.DOWN),
-    "router.unknown": (healthy(routers=(router(active=None),)), Verdict.DEGRADED),
-    "router.moved": (healthy(routers=(router(active="g2"),)), Verdict.DEGRADED),
-    "router.last_gateway": (told(g1_g2=False, n1_g2=False, g2_g1=False, g2_n1=False), Verdict.DEGRADED),
-    "router.drained_standby": (healthy(drained=frozenset({"g2"})), Verdict.DEGRADED),
-    "gateway.bad": (healthy(fitness=(BAD_GATEWAY,)), Verdict.DEGRADED),
-    "gateway.held_down": (healthy(fitness=(HELD_GATEWAY,)), Verdict.DEGRADED),
+    "northd.none_active": (northds(STANDBY, STOPPED, PAUSED), HealthStatus.DOWN),
+    "northd.taking_over": (northds(STANDBY, STANDBY, STOPPED, told_age_s=1.0), HealthStatus.DEGRADED),
+    "northd.unknown_active": (northds(STANDBY, STANDBY, NOT_ASKED), HealthStatus.DEGRADED),
+    "northd.two_active": (northds(ACTIVE, ACTIVE, STANDBY), HealthStatus.DEGRADED),
+    "northd.missing": (northds(ACTIVE, STANDBY, STOPPED), HealthStatus.DEGRADED),
+    "northd.unknown": (northds(ACTIVE, STANDBY, NOT_ASKED), HealthStatus.DEGRADED),
+    "northd.hangs": (hung_northd(), HealthStatus.DEGRADED),
+    "northd.behind": (healthy(nb_cfg=13, northd_silent_s=16.0), HealthStatus.DEGRADED),
+    "controller.none": (controller(holder=""), HealthStatus.DEGRADED),
+    "controller.unknown": (controller(holder=None), HealthStatus.DEGRADED),
+    "controller.fence": (controller(nb_epoch=6), HealthStatus.DEGRADED),
+    "controller.silent": (controller(confirmed_age_s=CONFIRM_STALE_S + 1), HealthStatus.DEGRADED),
+    "controller.behind": (controller(nb_revision=3), HealthStatus.DEGRADED),
+    "chassis.dead": (replace(told(**DEAD_G1), routers=(router(active="g2"),)), HealthStatus.DEGRADED),
+    "chassis.unregistered": (chassis("n2", registered=False), HealthStatus.DEGRADED),
+    "chassis.unknown": (chassis("n2", registered=None), HealthStatus.DEGRADED),
+    "chassis.agent_silent": (chassis("n2", heartbeat_age_s=HEARTBEAT_STALE_S + 1), HealthStatus.DEGRADED),
+    "chassis.agent_unknown": (chassis("n2", heartbeat_age_s=None), HealthStatus.DEGRADED),
+    "chassis.lagging": (chassis("n2", nb_cfg=11), HealthStatus.DEGRADED),
+    "chassis.daemon_dead": (chassis("n2", dead_daemons=("ovs-vswitchd",)), HealthStatus.DEGRADED),
+    "chassis.disconnected": (chassis("n2", connected=False), HealthStatus.DEGRADED),
+    "chassis.undeclared": (chassis("n2", declared=False), HealthStatus.DEGRADED),
+    "bfd.down": (told(g1_n1=False), HealthStatus.DEGRADED),
+    "bfd.unknown": (told(g1_g2=None, g2_g1=None), HealthStatus.DEGRADED),
+    "router.no_gateway": (healthy(routers=(router(active=""),)), HealthStatus.DOWN),
+    "router.unknown": (healthy(routers=(router(active=None),)), HealthStatus.DEGRADED),
+    "router.moved": (healthy(routers=(router(active="g2"),)), HealthStatus.DEGRADED),
+    "router.last_gateway": (told(g1_g2=False, n1_g2=False, g2_g1=False, g2_n1=False), HealthStatus.DEGRADED),
+    "router.drained_standby": (healthy(drained=frozenset({"g2"})), HealthStatus.DEGRADED),
+    "gateway.bad": (healthy(fitness=(BAD_GATEWAY,)), HealthStatus.DEGRADED),
+    "gateway.held_down": (healthy(fitness=(HELD_GATEWAY,)), HealthStatus.DEGRADED),
     "gateway.needs_central": (
         healthy(autonomy=(Autonomy(name="g1", works_alone=False, why="its relay holds nothing"),)),
-        Verdict.DEGRADED,
+        HealthStatus.DEGRADED,
     ),
-    "gateway.on_copy": (healthy(autonomy=(Autonomy(name="g1", works_alone=True, path="copy"),)), Verdict.DEGRADED),
-    "gateway.apart": (healthy(apart=frozenset({"partition g1 g2"})), Verdict.DEGRADED),
-    "certificate.unusable": (certificate(0, serial="", trouble="no such file"), Verdict.DEGRADED),
-    "certificate.ended": (certificate(-1), Verdict.DEGRADED),
-    "certificate.ending": (certificate(59), Verdict.DEGRADED),
-    "certificate.other_host": (certificate(300, host="n1"), Verdict.DEGRADED),
-    "problem": (healthy(problems=(Problem("Router/r1", "its name is taken"),)), Verdict.DEGRADED),
+    "gateway.on_copy": (healthy(autonomy=(Autonomy(name="g1", works_alone=True, path="copy"),)), HealthStatus.DEGRADED),
+    "gateway.apart": (healthy(apart=frozenset({"partition g1 g2"})), HealthStatus.DEGRADED),
+    "certificate.unusable": (certificate(0, serial="", trouble="no such file"), HealthStatus.DEGRADED),
+    "certificate.ended": (certificate(-1), HealthStatus.DEGRADED),
+    "certificate.ending": (certificate(59), HealthStatus.DEGRADED),
+    "certificate.other_host": (certificate(300, host="n1"), HealthStatus.DEGRADED),
+    "problem": (healthy(problems=(Problem("Router/r1", "its name is taken"),)), HealthStatus.DEGRADED),
 }
 
 NEAR_MISSES = {
-    "database.two_members": healthy(databases=(replace(database(states=(L, F)), has_backups=True),)),
+    "database.two_members": healthy(databases=(replace(database(states=(L, F)), is_active_backup=True),)),
     "agent.task_failed": reporting(tasks={"switch": TaskReport(waits_for="bridges")}),
     "agent.task_stuck": reporting(tasks={"switch": TaskReport(error="no such device")}),
     "host.unknown": reporting(switch={"flows": Finding(State.UNKNOWN)}),
@@ -307,27 +310,27 @@ NEAR_MISSES = {
     "certificate.unusable": certificate(300, trouble="no central host answers"),
     "certificate.ended": certificate(0.1),
     "certificate.ending": certificate(61),
-    "certificate.other_host": replace(certificate(300, host="CN of ovs-pki"), own_keys="/etc/ovenbird/tls"),
+    "certificate.other_host": replace(certificate(300, host="CN of ovs-pki"), manual_tls_dir="/etc/ovenbird/tls"),
     "problem": healthy(),
 }
 
 
 def test_everything_in_order_is_healthy():
-    assert judge(healthy()).reasons == ()
-    assert judge(healthy()).verdict is Verdict.HEALTHY
+    assert evaluate_health(healthy()).reasons == ()
+    assert evaluate_health(healthy()).verdict is HealthStatus.HEALTHY
 
 
 @pytest.mark.parametrize("rule", TRIGGERS)
 def test_rule_triggers(rule):
     snapshot, verdict = TRIGGERS[rule]
-    found = [reason for reason in judge(snapshot).reasons if reason.rule == rule]
+    found = [reason for reason in evaluate_health(snapshot).reasons if reason.rule == rule]
     assert [reason.verdict for reason in found] == [verdict] * len(found) != []
-    assert judge(snapshot).verdict is verdict
+    assert evaluate_health(snapshot).verdict is verdict
 
 
 @pytest.mark.parametrize("rule", NEAR_MISSES)
 def test_rule_keeps_quiet_at_a_near_miss(rule):
-    assert rule not in {reason.rule for reason in judge(NEAR_MISSES[rule]).reasons}
+    assert rule not in {reason.rule for reason in evaluate_health(NEAR_MISSES[rule]).reasons}
 
 
 def test_every_rule_is_documented_and_has_an_example_and_a_near_miss():
@@ -342,20 +345,20 @@ def test_every_rule_is_documented_and_has_an_example_and_a_near_miss():
 
 
 def test_a_next_hop_that_no_router_uses_may_stay_unknown():
-    assert "gateway.unknown" not in {one.rule for one in judge(unanswered(60, "next hop of other")).reasons}
+    assert "gateway.unknown" not in {one.rule for one in evaluate_health(unanswered(60, "next hop of other")).reasons}
 
 
 def test_a_chassis_that_confirms_nothing_is_found_while_changes_keep_coming():
     stuck = replace(chassis("n2", nb_cfg=3), sb_cfg_age_s=1.0, sb_cfg_due=4)
-    assert [(one.rule, one.subject) for one in judge(stuck).reasons] == [("chassis.lagging", "n2")]
-    assert judge(replace(stuck, sb_cfg_due=3)).reasons == ()
+    assert [(one.rule, one.subject) for one in evaluate_health(stuck).reasons] == [("chassis.lagging", "n2")]
+    assert evaluate_health(replace(stuck, sb_cfg_due=3)).reasons == ()
 
 
 def no_quorum(*states, former=0):
     """Return what is said of an NB without a quorum whose declared hosts' members are in these states."""
     view = database(states=states)
     view = replace(view, listed=(*view.members, *[FORMER] * former))
-    [reason] = [one for one in judge(healthy(databases=(view,))).reasons if one.verdict is Verdict.DOWN]
+    [reason] = [one for one in evaluate_health(healthy(databases=(view,))).reasons if one.verdict is HealthStatus.DOWN]
     return reason
 
 
@@ -368,48 +371,52 @@ def test_without_a_quorum_the_hosts_that_are_off_are_named_and_not_those_that_ru
 
 
 def test_a_former_member_is_told_with_the_command_that_removes_it():
-    [reason] = judge(listed(FORMER)).reasons
+    [reason] = evaluate_health(listed(FORMER)).reasons
     assert "nb counts 4 members, so that 3 must live" in reason.message
     assert f"`ovenbird host remove {FORMER.sid}`" in reason.hint
 
 
 def test_a_router_that_sb_has_no_gateways_for_is_not_said_to_have_none():
-    [reason] = [one for one in judge(healthy(routers=(router(active="", gateways=()),))).reasons if one.subject == "r1"]
+    [reason] = [
+        one
+        for one in evaluate_health(healthy(routers=(router(active="", gateways=()),))).reasons
+        if one.subject == "r1"
+    ]
     assert reason.hint == "SB has no gateway for it: see `ovenbird gateway list`"
 
 
 def test_one_stranded_router_of_two_degrades_and_all_of_them_are_down():
-    one = judge(healthy(routers=(router(), router("r2", active=""))))
-    both = judge(healthy(routers=(router(active=""), router("r2", active=""))))
-    assert (one.verdict, both.verdict) == (Verdict.DEGRADED, Verdict.DOWN)
+    one = evaluate_health(healthy(routers=(router(), router("r2", active=""))))
+    both = evaluate_health(healthy(routers=(router(active=""), router("r2", active=""))))
+    assert (one.verdict, both.verdict) == (HealthStatus.DEGRADED, HealthStatus.DOWN)
 
 
 def test_a_router_whose_gateway_everybody_sees_dead_is_stranded_until_the_standby_takes_over():
     before = told(**DEAD_G1)
     after = replace(before, routers=(router(active="g2"),))
-    assert "router.no_gateway" in {reason.rule for reason in judge(before).reasons}
-    rules = {reason.rule for reason in judge(after).reasons}
+    assert "router.no_gateway" in {reason.rule for reason in evaluate_health(before).reasons}
+    rules = {reason.rule for reason in evaluate_health(after).reasons}
     assert "router.no_gateway" not in rules
     assert {"router.moved", "router.last_gateway", "bfd.down"} <= rules
 
 
 def test_a_gateway_that_nobody_hears_is_dead_whatever_it_last_said_of_itself():
     snapshot = told(g2_g1=False, n1_g1=False)
-    assert alive(snapshot, "g1") is False
-    assert alive(told(g2_g1=False), "g1") is True
-    assert alive(told(g2_g1=None, n1_g1=None), "g1") is True
-    assert alive(replace(snapshot, bfd=()), "g1") is True
-    assert alive(replace(chassis("g1", heartbeat_age_s=None), bfd=()), "g1") is None
+    assert is_gateway_up(snapshot, "g1") is False
+    assert is_gateway_up(told(g2_g1=False), "g1") is True
+    assert is_gateway_up(told(g2_g1=None, n1_g1=None), "g1") is True
+    assert is_gateway_up(replace(snapshot, bfd=()), "g1") is True
+    assert is_gateway_up(replace(chassis("g1", heartbeat_age_s=None), bfd=()), "g1") is None
 
 
 def test_a_silent_agent_does_not_make_its_gateway_dead():
     snapshot = chassis("g1", heartbeat_age_s=3600.0)
-    assert {reason.rule for reason in judge(snapshot).reasons} == {"chassis.agent_silent"}
+    assert {reason.rule for reason in evaluate_health(snapshot).reasons} == {"chassis.agent_silent"}
 
 
 def test_bfd_that_was_told_long_ago_is_unknown():
     old = healthy(bfd=tuple(replace(b, age_s=HEARTBEAT_STALE_S + 1, up=False) for b in healthy().bfd))
-    assert {reason.rule for reason in judge(old).reasons} == {"bfd.unknown"}
+    assert {reason.rule for reason in evaluate_health(old).reasons} == {"bfd.unknown"}
 
 
 def test_groups_of_one_need_no_bfd_and_others_need_each_pair_once():
@@ -418,14 +425,14 @@ def test_groups_of_one_need_no_bfd_and_others_need_each_pair_once():
 
 
 def test_no_routers_need_neither_gateways_nor_bfd():
-    assert judge(healthy(routers=(), bfd=())).verdict is Verdict.HEALTHY
+    assert evaluate_health(healthy(routers=(), bfd=())).verdict is HealthStatus.HEALTHY
 
 
 def test_reasons_come_worst_first():
     snapshot = replace(nb(D, A, A), problems=(Problem("Router/r1", "x"),))
-    severities = [reason.verdict for reason in judge(snapshot).reasons]
-    assert severities == sorted(severities, key=[Verdict.DOWN, Verdict.DEGRADED].index)
-    assert set(severities) == {Verdict.DOWN, Verdict.DEGRADED}
+    severities = [reason.verdict for reason in evaluate_health(snapshot).reasons]
+    assert severities == sorted(severities, key=[HealthStatus.DOWN, HealthStatus.DEGRADED].index)
+    assert set(severities) == {HealthStatus.DOWN, HealthStatus.DEGRADED}
 
 
 members = st.sampled_from([L, F, U])
@@ -469,7 +476,7 @@ def partly_unknown(draw):
 
 @given(partly_unknown())
 def test_unknown_alone_is_never_down(snapshot):
-    assert judge(snapshot).verdict is not Verdict.DOWN
+    assert evaluate_health(snapshot).verdict is not HealthStatus.DOWN
 
 
 @given(partly_unknown())
@@ -483,21 +490,24 @@ def test_whatever_is_unknown_is_never_healthy(snapshot):
         and snapshot.routers == healthy().routers
     )
     if not asked:
-        assert judge(snapshot).verdict is not Verdict.HEALTHY
+        assert evaluate_health(snapshot).verdict is not HealthStatus.HEALTHY
 
 
 def test_a_gateway_with_something_bad_is_named_with_its_evidence():
-    found = judge(healthy(fitness=(BAD_GATEWAY,)))
+    found = evaluate_health(healthy(fitness=(BAD_GATEWAY,)))
     assert [(one.rule, one.subject) for one in found.reasons] == [("gateway.bad", "g1")]
     assert "eth1 has no carrier" in found.reasons[0].message
     unjudged = replace(BAD_GATEWAY, bad=(), unfit=None)
-    assert judge(healthy(fitness=(unjudged,))).verdict is Verdict.HEALTHY
+    assert evaluate_health(healthy(fitness=(unjudged,))).verdict is HealthStatus.HEALTHY
 
 
 def test_who_is_unfit_is_so_for_routers_of_that_physical_network_only():
-    seen = healthy(fitness=(GatewayFitness(name="g1", physnet="ext", bad=("uplink: dead",), unfit=None),))
-    assert unfit(seen, router(physnet="ext"), "g1") == "uplink: dead"
-    assert unfit(seen, router(physnet="other"), "g1") == ""
-    assert unfit(seen, router(physnet="ext"), "g2") == ""
+    seen = healthy(fitness=(GatewayHealthView(name="g1", physnet="ext", bad=("uplink: dead",), unfit=None),))
+    assert why_unhealthy(seen, router(physnet="ext"), "g1") == "uplink: dead"
+    assert why_unhealthy(seen, router(physnet="other"), "g1") == ""
+    assert why_unhealthy(seen, router(physnet="ext"), "g2") == ""
     needs_other = replace(router(physnet="ext"), lacking={"g2": "next hop of public: silent"})
-    assert (unfit(seen, needs_other, "g1"), unfit(seen, needs_other, "g2")) == ("", "next hop of public: silent")
+    assert (why_unhealthy(seen, needs_other, "g1"), why_unhealthy(seen, needs_other, "g2")) == (
+        "",
+        "next hop of public: silent",
+    )

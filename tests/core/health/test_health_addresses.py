@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from ovenbird.model.address_facts import AddressConflict, AddressesReport, Unchecked
 from ovenbird.model.cluster import Host, Role
-from ovenbird.model.facts import Finding, FitnessReport, HostFacts, State, read_facts
+from ovenbird.model.facts import Finding, GatewayHealthReport, HostFacts, State, read_facts
 from ovenbird.plan.health.observation import Report, Snapshot
 from ovenbird.plan.health.rules.addresses import address_rules
 from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S, Reason
@@ -48,5 +48,5 @@ def test_a_gateway_that_does_not_probe_is_unknown_unless_its_fault_is_known() ->
     assert judged(g1=unchecked(UNKNOWN_GRACE_S - 1)) == []
     (reason,) = judged(g1=unchecked(UNKNOWN_GRACE_S + 1))
     assert (reason.rule, reason.subject, reason.is_unknown) == ("address.unchecked", "g1", True)
-    broken = FitnessReport(physnets={"ext": {"uplink": Finding(State.BAD)}})
+    broken = GatewayHealthReport(physnets={"ext": {"uplink": Finding(State.BAD)}})
     assert judged(g1=replace(unchecked(60), fitness=broken)) == []

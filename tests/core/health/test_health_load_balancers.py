@@ -8,10 +8,10 @@ import pytest
 from tests.core.health.test_conditions import balanced, n1_down, running
 from tests.core.health.test_health import chassis
 
-from ovenbird.plan.health.health import judge
+from ovenbird.plan.health.health import evaluate_health
 from ovenbird.plan.health.observation import Snapshot
 from ovenbird.plan.health.rules.load_balancers import (
-    MOST_WARNINGS,
+    MAX_WARNINGS,
     load_balancer_health,
     load_balancer_rules,
     target_warnings,
@@ -49,7 +49,7 @@ def test_targets_and_reasons(snapshot, states, rules):
 
 def test_stopped_guests_are_warnings_and_many_are_cut_short():
     stopped = balanced(vm1=False, idle=False)
-    assert judge(stopped).reasons == ()
+    assert evaluate_health(stopped).reasons == ()
     assert len(target_warnings(stopped)) == 3
     assert target_warnings(balanced(vm1=True)) == []
-    assert len(target_warnings(balanced(**{f"idle{n}": False for n in range(100)}))) == MOST_WARNINGS + 1
+    assert len(target_warnings(balanced(**{f"idle{n}": False for n in range(100)}))) == MAX_WARNINGS + 1

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ovenbird.plan.health.loss import Fate, consequences
+from ovenbird.plan.health.loss import Impact, consequences
 from ovenbird.plan.health.observation import Bfd, Chassis, DatabaseView, Member, MemberState, RouterView, Snapshot
-from ovenbird.plan.workloads.running import Kind, Running, State, Workload
+from ovenbird.plan.workloads.running import Kind, State, Workload, WorkloadInventory
 
 CENTRALS = ("c1", "c2", "c3")
 
@@ -15,7 +15,7 @@ def database(*living: str, expected: tuple[str, ...] = CENTRALS, has_backups: bo
     members = tuple(
         Member(host=name, remote="", state=states.get(name, MemberState.UNKNOWN), sid=name) for name in expected
     )
-    return DatabaseView(name="nb", members=members, has_backups=has_backups)
+    return DatabaseView(name="nb", members=members, is_active_backup=has_backups)
 
 
 def told(host: str, *views: DatabaseView, routers: tuple[RouterView, ...] = (), **more: object) -> dict[str, str]:
@@ -70,5 +70,7 @@ def test_routers_go_to_who_lives():
 def test_who_does_nothing_is_missed_by_nobody():
     assert told("n1", database(*CENTRALS)) == {"everything: it carries nothing now": "goes on"}
     there = tuple(Workload(port=port, host="n1", kind=Kind.GUEST, state=State.ATTACHED) for port in ("vm1", "vm2"))
-    lost = consequences(Snapshot(cluster="", observer="", at_s=0, running=Running(by_host={"n1": there})), "n1")
-    assert [(each.fate, each.text) for each in lost] == [(Fate.STOPS, "2 workloads on it: vm1, vm2")]
+    lost = consequences(
+        Snapshot(cluster="", observer="", at_s=0, running=WorkloadInventory(by_host={"n1": there})), "n1"
+    )
+    assert [(each.fate, each.text) for each in lost] == [(Impact.STOPS, "2 workloads on it: vm1, vm2")]

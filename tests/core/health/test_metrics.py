@@ -28,18 +28,18 @@ from tests.core.health.test_health import (
     told,
 )
 
-from ovenbird.api.metrics import Seen, exposed
+from ovenbird.api.metrics import CentralCollector, render_metrics
 from ovenbird.api.monitors import Failovers
-from ovenbird.api.own_host import OwnHost
+from ovenbird.api.own_host import LocalStats
 from ovenbird.controller.declared.records import GatewayChangeRecord
-from ovenbird.plan.health.health import judge
-from ovenbird.plan.health.observation import Autonomy, Controller, GatewayFitness, Problem, Snapshot
+from ovenbird.plan.health.health import evaluate_health
+from ovenbird.plan.health.observation import Autonomy, Controller, GatewayHealthView, Problem, Snapshot
 from ovenbird.plan.health.outage_estimate import Estimate
-from ovenbird.plan.workloads.running import GatewayPort, Running
+from ovenbird.plan.workloads.running import GatewayPort, WorkloadInventory
 
 ROOT = Path(__file__).parents[3]
 GATEWAYS = (Autonomy(name="g1", works_alone=True), Autonomy(name="g2", works_alone=True))
-OWN = OwnHost(
+OWN = LocalStats(
     name="c1",
     file_bytes={"nb": 1000},
     free_bytes={"nb": 5_000_000},
@@ -48,10 +48,10 @@ OWN = OwnHost(
 )
 
 
-def seen_of(snapshot: Snapshot) -> Seen:
-    return Seen(
+def seen_of(snapshot: Snapshot) -> CentralCollector:
+    return CentralCollector(
         snapshot=snapshot,
-        health=judge(snapshot),
+        health=evaluate_health(snapshot),
         own=OWN,
         failovers={},
         outage_ms={"failover": 1500},
@@ -63,7 +63,7 @@ def seen_of(snapshot: Snapshot) -> Seen:
 def read(snapshot: Snapshot, **changes) -> dict[str, float]:
     """Return every sample as Prometheus reads it: `name{label,...}`, the labels' values alone."""
     seen = seen_of(snapshot)
-    families = text_string_to_metric_families(exposed(replace(seen, **changes)).decode())
+    families = text_string_to_metric_families(render_metrics(replace(seen, **changes)).decode())
     return {
         f"{sample.name}{{{','.join(sample.labels.values())}}}": sample.value
         for family in families
@@ -130,17 +130,17 @@ def test_a_healthy_cluster_in_numbers():
         ),
         (healthy(autonomy=GATEWAYS), {"gateway_unfit{g2}": None, "router_standbys{r1}": 0}),  # nothing is measured
         (
-            measured(running=Running(gateway_ports=(GatewayPort(port="p", router="r", host="g1"),))),
+            measured(running=WorkloadInventory(gateway_ports=(GatewayPort(port="p", router="r", host="g1"),))),
             {"foreign_gateway_ports{g1}": 1},
         ),
-        (measured(running=Running(unreadable="no quorum")), {"workloads{attached}": None}),
+        (measured(running=WorkloadInventory(unreadable="no quorum")), {"workloads{attached}": None}),
         (
             replace(told(g2_g1=False, g2_n1=False, g1_g2=False, n1_g2=False), reports=REPORTS),
             {"router_standbys{r1}": 0},
         ),
         (measured(drained=frozenset({"g2"}), autonomy=GATEWAYS), {"gateway_drained{g2}": 1, "router_standbys{r1}": 0}),
         (
-            measured(fitness=(GatewayFitness(name="g1", physnet="ext", bad=("uplink",)),), autonomy=GATEWAYS),
+            measured(fitness=(GatewayHealthView(name="g1", physnet="ext", bad=("uplink",)),), autonomy=GATEWAYS),
             {"gateway_unfit{g1}": 1, "gateway_unfit{g2}": 0},
         ),
         (healthy(problems=(Problem("Router/r1", "no room"),)), {"problems{}": 1}),
@@ -198,12 +198,12 @@ def test_failovers_are_counted_once_whatever_the_database_forgets():
         return {(one.at_ms, one.router): one for one in records}
 
     failovers = Failovers(began_ms=100)
-    failovers.look(changes((50, "failover"), (150, "failover")))
+    failovers.update(changes((50, "failover"), (150, "failover")))
     assert failovers.counts == {"r1": 1}
-    failovers.look(changes((150, "failover"), (160, "failback"), (170, "drain"), (180, "unfit")))
+    failovers.update(changes((150, "failover"), (160, "failback"), (170, "drain"), (180, "unfit")))
     assert failovers.counts == {"r1": 2}
-    failovers.look(changes((180, "unfit")))
-    failovers.look({})
+    failovers.update(changes((180, "unfit")))
+    failovers.update({})
     assert failovers.counts == {"r1": 2}
 
 
@@ -214,12 +214,12 @@ def test_an_outage_is_counted_once_its_length_is_known():
 
     failovers = Failovers(began_ms=100)
     for outage_ms, total_ms in ((None, 0), (700, 700), (700, 700)):
-        failovers.look(changes(outage_ms))
+        failovers.update(changes(outage_ms))
         assert failovers.outage_ms["failover"] == total_ms
 
 
 def families() -> list[Metric]:
-    return list(text_string_to_metric_families(exposed(seen_of(balanced(vm1=True))).decode()))
+    return list(text_string_to_metric_families(render_metrics(seen_of(balanced(vm1=True))).decode()))
 
 
 def name_of(family: Metric) -> str:

@@ -11,10 +11,10 @@ from tests.core.samples import SAMPLE, declared
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.objects import Network
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.health.conditions import BAD, CARE, DRAINED, UNKNOWN, WELL, Conditions
-from ovenbird.plan.health.health import judge
-from ovenbird.plan.health.observation import GatewayFitness, Snapshot
-from ovenbird.plan.health.picture import MOST, Link, Picture, draw
+from ovenbird.plan.health.conditions import BAD, DRAINED, HEALTHY, UNKNOWN, WARNING, Conditions
+from ovenbird.plan.health.health import evaluate_health
+from ovenbird.plan.health.observation import GatewayHealthView, Snapshot
+from ovenbird.plan.health.picture import MAX_NODES, Diagram, Link, draw
 from ovenbird.plan.workloads.running import Kind, State
 
 GATEWAYS = tuple(
@@ -23,14 +23,14 @@ GATEWAYS = tuple(
 )
 
 
-def drawn(snapshot: Snapshot, *more) -> Picture:
+def drawn(snapshot: Snapshot, *more) -> Diagram:
     inventory = Inventory()
     for each in (*SAMPLE, *more):
         inventory.put(each)
-    return draw(Conditions(snapshot, judge(snapshot)), GATEWAYS, inventory)
+    return draw(Conditions(snapshot, evaluate_health(snapshot)), GATEWAYS, inventory)
 
 
-def states(picture: Picture) -> dict[str, str]:
+def states(picture: Diagram) -> dict[str, str]:
     return {node.id: node.state for layer in picture.layers for node in layer.nodes}
 
 
@@ -39,7 +39,7 @@ def test_all_is_in_its_layer_and_the_active_gateway_is_seen():
     assert {node.id for layer in picture.layers for node in layer.nodes} == {
         *("outside public", "gateway g1", "gateway g2", "router r1", "network blue", "workloads blue n1")
     }
-    assert set(states(picture).values()) == {WELL}
+    assert set(states(picture).values()) == {HEALTHY}
     assert {each for each in picture.links if "router r1" in (each.one, each.other)} == {
         Link("gateway g1", "router r1", "carries"),
         Link("gateway g2", "router r1", "stands by"),
@@ -56,10 +56,10 @@ def test_nothing_moves_when_something_breaks():
 
 def test_drained_and_unfit_gateways_and_lost_workloads_are_marked():
     assert states(drawn(measured(drained=frozenset({"g2"}))))["gateway g2"] == DRAINED
-    unfit = measured(fitness=(GatewayFitness(name="g1", physnet="ext", bad=("uplink: no carrier",)),))
-    assert states(drawn(unfit))["gateway g1"] == CARE
+    unfit = measured(fitness=(GatewayHealthView(name="g1", physnet="ext", bad=("uplink: no carrier",)),))
+    assert states(drawn(unfit))["gateway g1"] == WARNING
     assert Link("outside public", "gateway g1", "broken") in drawn(unfit).links
-    assert states(drawn(measured(running=running(state=State.PENDING))))["workloads blue n1"] == CARE
+    assert states(drawn(measured(running=running(state=State.PENDING))))["workloads blue n1"] == WARNING
     assert states(drawn(n1_down(measured())))["workloads blue n1"] == UNKNOWN
 
 
@@ -82,6 +82,6 @@ def test_a_broken_tunnel_between_gateways_that_live_is_drawn():
 def test_of_many_the_first_are_drawn_and_those_that_are_not_well():
     many = [declared(f"net{number:03}", Network(cidr=f"10.0.{number}.0/24")) for number in range(100)]
     layer = drawn(measured(), *many).layers[3]
-    assert (len(layer.nodes), layer.more) == (MOST, 101 - MOST)
+    assert (len(layer.nodes), layer.more) == (MAX_NODES, 101 - MAX_NODES)
     routers = measured(routers=(router(),))
     assert drawn(routers).layers[2].more == 0

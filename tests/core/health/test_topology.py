@@ -11,7 +11,7 @@ from tests.core.health.test_health import FORMER, listed
 
 from ovenbird.model.cluster import Access, Cluster, Host, Role
 from ovenbird.model.facts import AccessReport, CertificateReport
-from ovenbird.plan.health.topology import ChassisSight, GatewayPort, Severity, SwitchSight, Topology, findings
+from ovenbird.plan.health.topology import ChassisView, GatewayPort, Severity, SwitchView, Topology, findings
 
 DECLARED = applied("""\
 kind: ExternalNetwork
@@ -39,8 +39,8 @@ def cluster(centrals: int = 3, gateways: int = 2, *, compute_uplink: bool = True
     return Cluster(name="t", hosts=(*hosts, host("n1", Role.COMPUTE, uplink=compute_uplink)))
 
 
-def sight(name: str, *encapsulations: str, **mappings: str) -> ChassisSight:
-    return ChassisSight(name=name, mappings=mappings, encapsulations=frozenset(encapsulations or ("geneve",)))
+def sight(name: str, *encapsulations: str, **mappings: str) -> ChassisView:
+    return ChassisView(name=name, mappings=mappings, encapsulations=frozenset(encapsulations or ("geneve",)))
 
 
 CHASSIS = {name: sight(name, ext="br-ext") for name in ("g1", "g2", "n1")}
@@ -50,7 +50,7 @@ SAFE = Topology(
     inventory=DECLARED,
     chassis=CHASSIS,
     ports=(PORT,),
-    switches=(SwitchSight(name="public", physnets=("ext",)),),
+    switches=(SwitchView(name="public", physnets=("ext",)),),
     places={"vm1": "n1"},
     next_hops={"public": {"g1": "aa:aa", "g2": "aa:aa"}},
 )
@@ -105,7 +105,7 @@ CASES = {
         ),
         cluster=cluster(compute_uplink=False),
     ),
-    "loop.two_localnets": replace(SAFE, switches=(SwitchSight(name="joined", physnets=("dmz", "ext")),)),
+    "loop.two_localnets": replace(SAFE, switches=(SwitchView(name="joined", physnets=("dmz", "ext")),)),
     "loop.one_bridge": replace(SAFE, chassis={**CHASSIS, "n1": sight("n1", ext="br-ext", dmz="br-ext")}),
     "obsolete.redirect_chassis": replace(
         SAFE, ports=(GatewayPort(name="old", router="theirs", redirect_chassis="g1"),)

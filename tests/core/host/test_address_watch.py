@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.host.wire.arp_probe import Target, reply, request
-from ovenbird.plan.host.address_watch import MOST_SUSPECTS, PER_TURN, UNSPECIFIED, AddressWatch, Probe
-from ovenbird.plan.host.announcing import LATELY_S, Announcement, Ingress, Owner
+from ovenbird.plan.host.address_watch import MAX_SUSPECTS, PER_ROUND, UNSPECIFIED, AddressWatch, Probe
+from ovenbird.plan.host.announcing import RECENT_S, Announcement, Ingress, Owner
 
 MAC, FLOATING_MAC, FOREIGN, PROXY = (f"0a:00:00:00:00:0{number}" for number in range(1, 5))
 ADDRESS = "172.16.0.1"
@@ -46,7 +46,7 @@ class Gateway:
         seen = set()
         for _ in range(seconds):
             self.watch.watch(self.owners, self.now_s)
-            self.defended |= self.watch.hear(self._answers, self.now_s)
+            self.defended |= self.watch.handle_replies(self._answers, self.now_s)
             self.sent.append(self.watch.due(self.now_s))
             self._answers = [(probe, mac) for probe in self.sent[-1] for mac in network(probe)]
             seen |= {(each.address, each.other_mac) for each in self.watch.conflicts}
@@ -73,7 +73,7 @@ def test_the_overlap_of_a_move_is_no_conflict(phase_s: int) -> None:
 def test_a_router_is_not_probed_just_after_a_takeover_and_forgotten_when_it_leaves() -> None:
     gateway = Gateway(owned(ADDRESS))
     assert gateway.run(20, has(MAC, ADDRESS))
-    assert not any(gateway.sent[: int(LATELY_S)])
+    assert not any(gateway.sent[: int(RECENT_S)])
     gateway.owners = {}
     assert gateway.run(1) == set()
 
@@ -94,10 +94,10 @@ def test_an_arp_proxy_is_no_conflict_and_hides_none() -> None:
 def test_probes_and_facts_are_bounded_and_every_address_has_its_turn() -> None:
     addresses = many(1000)
     gateway = Gateway(owned(*addresses))
-    gateway.run(int(LATELY_S) + len(addresses) // PER_TURN)
+    gateway.run(int(RECENT_S) + len(addresses) // PER_ROUND)
     assert {probe.address for turn in gateway.sent for probe in turn} == set(addresses)
-    assert len(gateway.run(20, has(FOREIGN, *addresses))) == MOST_SUSPECTS
-    assert max(map(len, gateway.sent)) <= PER_TURN + MOST_SUSPECTS + 4
+    assert len(gateway.run(20, has(FOREIGN, *addresses))) == MAX_SUSPECTS
+    assert max(map(len, gateway.sent)) <= PER_ROUND + MAX_SUSPECTS + 4
 
 
 def test_a_probe_has_no_sender_address() -> None:

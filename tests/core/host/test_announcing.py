@@ -9,8 +9,8 @@ from itertools import pairwise
 from ovenbird.host.wire.announcement import frame
 from ovenbird.host.wire.openflow import Change, flow_changes
 from ovenbird.plan.host.announcing import (
-    LATELY_S,
     OFFSETS_S,
+    RECENT_S,
     REFRESH_S,
     Announcement,
     Binding,
@@ -88,7 +88,7 @@ def test_an_address_follows_the_flow_of_its_own_datapath_and_port() -> None:
 
 def test_announcements_begin_at_once_repeat_and_go_on() -> None:
     schedule = Schedule()
-    assert schedule.want(frozenset({one()}), 100.0) == {one()}
+    assert schedule.set_addresses(frozenset({one()}), 100.0) == {one()}
     moments = []
     while len(moments) < len(OFFSETS_S) + 3:
         now_s = schedule.next_s
@@ -102,27 +102,27 @@ def test_announcements_begin_at_once_repeat_and_go_on() -> None:
 
 def test_what_is_not_carried_any_more_is_never_due_and_begins_anew_when_it_is_back() -> None:
     schedule = Schedule()
-    schedule.want(frozenset({one(), one("172.16.0.2")}), 0.0)
+    schedule.set_addresses(frozenset({one(), one("172.16.0.2")}), 0.0)
     schedule.due(0.0)
-    assert schedule.want(frozenset({one("172.16.0.2")}), 0.01) == frozenset()
+    assert schedule.set_addresses(frozenset({one("172.16.0.2")}), 0.01) == frozenset()
     assert schedule.due(10.0) == [one("172.16.0.2")]
-    assert schedule.want(frozenset({one()}), 20.0) == {one()}
+    assert schedule.set_addresses(frozenset({one()}), 20.0) == {one()}
     assert schedule.due(20.0) == [one()]
-    assert schedule.want(frozenset(), 20.1) == frozenset()
+    assert schedule.set_addresses(frozenset(), 20.1) == frozenset()
     assert schedule.due(1000.0) == []
 
 
 def test_what_was_taken_lately_is_told() -> None:
     schedule = Schedule()
-    schedule.want(frozenset({one()}), 0.0)
-    schedule.want(frozenset({one(), one("172.16.0.2")}), LATELY_S)
-    assert schedule.fresh(LATELY_S) == {one(), one("172.16.0.2")}
-    assert schedule.fresh(LATELY_S + 0.1) == {one("172.16.0.2")}
+    schedule.set_addresses(frozenset({one()}), 0.0)
+    schedule.set_addresses(frozenset({one(), one("172.16.0.2")}), RECENT_S)
+    assert schedule.recent(RECENT_S) == {one(), one("172.16.0.2")}
+    assert schedule.recent(RECENT_S + 0.1) == {one("172.16.0.2")}
 
 
 def test_announcements_that_were_missed_are_not_sent_all_at_once() -> None:
     schedule = Schedule()
-    schedule.want(frozenset({one()}), 0.0)
+    schedule.set_addresses(frozenset({one()}), 0.0)
     assert schedule.due(3.0) == [one()]
     assert schedule.due(3.0) == []
     assert schedule.next_s == 4.0
@@ -134,20 +134,20 @@ def test_announcements_that_were_missed_are_not_sent_all_at_once() -> None:
 def test_what_another_may_have_announced_as_well_is_announced_again_and_then_as_before() -> None:
     schedule, calm = Schedule(), Schedule()
     for each in (schedule, calm):
-        each.want(frozenset({one()}), 100.0)
+        each.set_addresses(frozenset({one()}), 100.0)
         assert each.due(110.0)
     next_s = calm.next_s
     assert next_s > 112.0
-    schedule.again(112.0)
+    schedule.send_now(112.0)
     assert schedule.due(112.0) == [one()]
     assert schedule.next_s == next_s
 
 
 def test_new_ones_come_before_those_that_are_only_repeated() -> None:
     schedule = Schedule()
-    schedule.want(frozenset({one()}), 0.0)
+    schedule.set_addresses(frozenset({one()}), 0.0)
     schedule.due(0.0)
-    schedule.want(frozenset({one(), one("172.16.0.9", mac=OTHER)}), 0.05)
+    schedule.set_addresses(frozenset({one(), one("172.16.0.9", mac=OTHER)}), 0.05)
     assert schedule.due(0.05) == [one("172.16.0.9", mac=OTHER), one()]
 
 
@@ -209,10 +209,10 @@ def test_only_a_flow_that_lets_packets_in_by_the_routers_port_tells_who_carries_
 def test_what_was_taken_lately_is_announced_anew_when_its_last_carrier_has_let_go() -> None:
     schedule = Schedule()
     old, new = one("172.16.0.1"), one("172.16.0.2")
-    schedule.want(frozenset({old}), 100.0)
-    schedule.want(frozenset({old, new}), 200.0)
+    schedule.set_addresses(frozenset({old}), 100.0)
+    schedule.set_addresses(frozenset({old, new}), 200.0)
     assert set(schedule.due(200.3)) == {old, new}
     assert schedule.next_s > 200.4
-    schedule.repeat(200.4)
+    schedule.restart_recent(200.4)
     assert schedule.due(200.4) == [new]
     assert schedule.next_s == 200.4 + OFFSETS_S[1]

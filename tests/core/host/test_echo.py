@@ -6,8 +6,8 @@ import struct
 
 import pytest
 
-from ovenbird.host.wire.echo import question, request
-from ovenbird.host.wire.echo_ear import answers, arrivals
+from ovenbird.host.wire.echo import dns_query, request
+from ovenbird.host.wire.echo_ear import arrival_filters, reply_filters
 from ovenbird.host.wire.ip_packet import ETHERNET, checksum, frame
 from ovenbird.model.echoes import CLOSED, OPEN, Echo
 
@@ -43,7 +43,7 @@ def test_what_is_sent_has_its_size_and_a_right_checksum(ends: tuple[str, str], p
 def test_a_datagram_is_known_by_what_answers_it_and_where_it_arrives(ends: tuple[str, str]) -> None:
     one, is_ipv6 = echo(ends, udp=53), ":" in ends[0]
     sent = request(one, IDENTIFIER, 1, "order")
-    (_, reply), (_, refusal) = answers([one], IDENTIFIER)
+    (_, reply), (_, refusal) = reply_filters([one], IDENTIFIER)
     back = {"to_mac": MACS["from_mac"], "from_mac": MACS["to_mac"], "source": ends[1], "target": ends[0]}
     served = frame(**back, protocol=17, body=struct.pack("!HHHH", 53, IDENTIFIER, 9, 0) + b"x")
     kind, code = (1, 4) if is_ipv6 else (3, 3)
@@ -51,7 +51,7 @@ def test_a_datagram_is_known_by_what_answers_it_and_where_it_arrives(ends: tuple
         **back, protocol=58 if is_ipv6 else 1, body=struct.pack("!BBHI", kind, code, 0, 0) + sent[ETHERNET:]
     )
     assert (reply(served), refusal(refused)) == ((7, OPEN), (7, CLOSED))
-    ((_, arrival),) = arrivals([one], "order")
+    ((_, arrival),) = arrival_filters([one], "order")
     assert arrival(sent) == (7, OPEN)
     assert arrival(request(one, IDENTIFIER, 1, "another")) is None
     for read, whole in ((reply, served), (refusal, refused), (arrival, sent)):
@@ -60,4 +60,4 @@ def test_a_datagram_is_known_by_what_answers_it_and_where_it_arrives(ends: tuple
 
 
 def test_a_question_is_one_that_dns_servers_answer_at_once() -> None:
-    assert b"\x12connectivity-check\x08ovenbird\x07invalid\0" in question("0123456789ab", 399)
+    assert b"\x12connectivity-check\x08ovenbird\x07invalid\0" in dns_query("0123456789ab", 399)

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from ovenbird.model.cluster import Host, Role
-from ovenbird.model.facts import DaemonReport, Finding, FitnessReport, HostFacts, SouthboundReport, State
+from ovenbird.model.facts import DaemonReport, Finding, GatewayHealthReport, HostFacts, SouthboundReport, State
 from ovenbird.plan.host.evidence import Grace, missing_evidence
 
 OK, RUNS = Finding(State.OK), DaemonReport(pid=1, alive=True)
@@ -17,7 +17,7 @@ COMPLETE = HostFacts(
     daemons={"ovs-vswitchd": RUNS, "ovn-controller": RUNS},
     controller="connected",
     switch={"flows": OK, "uplink of ext": OK},
-    fitness=FitnessReport(physnets={"ext": {"uplink": OK, "bridge": OK}}),
+    fitness=GatewayHealthReport(physnets={"ext": {"uplink": OK, "bridge": OK}}),
     southbound=SouthboundReport(works_alone=True),
 )
 
@@ -31,7 +31,7 @@ COMPLETE = HostFacts(
         (COMPUTE, {"controller": "unknown"}, {"ovn-controller"}),
         (COMPUTE, {"switch": {}}, {"flows", "uplink of ext"}),
         (COMPUTE, {"switch": {"flows": OK, "uplink of ext": Finding(State.BAD)}}, set()),
-        (GATEWAY, {"fitness": FitnessReport()}, {"uplink of ext", "bridge of ext"}),
+        (GATEWAY, {"fitness": GatewayHealthReport()}, {"uplink of ext", "bridge of ext"}),
         (GATEWAY, {"southbound": None}, {"failover without the central hosts"}),
     ],
 )

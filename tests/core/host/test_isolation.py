@@ -10,13 +10,13 @@ from hypothesis import strategies as st
 from ovenbird.plan.host.isolation import (
     ALONE_S,
     FAILS_S,
-    LONGEST_S,
+    MAX_RECOVERY_S,
     SETTLED_S,
     WORKS_S,
     Isolation,
-    judge,
-    left_behind,
+    evaluate,
     muted,
+    stale_addresses,
 )
 
 GATEWAYS = ("g2", "g3")
@@ -29,12 +29,12 @@ ALL: Sessions = {**CUT, "g2": True, "g3": True}
 def last(*looks: tuple[float, Sessions, bool | None], fresh: bool = True) -> Isolation:
     known = Isolation()
     for now_s, sessions, works in looks:
-        known = judge(sessions, GATEWAYS, works, known, now_s, fresh=fresh)
+        known = evaluate(sessions, GATEWAYS, works, known, now_s, fresh=fresh)
     return known
 
 
 def silent(*looks: tuple[float, Sessions, bool | None]) -> bool:
-    return last(*looks).silent
+    return last(*looks).blocked
 
 
 def test_cut_off_with_a_controller_that_hangs() -> None:
@@ -54,8 +54,8 @@ def test_a_controller_that_works_sees_to_it_itself() -> None:
 def test_one_tunnel_is_enough_and_no_tunnel_proves_nothing() -> None:
     for sessions in (ONE, {**CUT, "g2": None}, {}):
         found = last((0, sessions, False), (60, sessions, False))
-        assert not found.silent
-        assert not found.wary
+        assert not found.blocked
+        assert not found.restricted
 
 
 def test_released_by_the_first_tunnel_or_by_a_controller_that_has_worked_for_a_while() -> None:
@@ -70,28 +70,28 @@ CUT_OFF = ((0.0, CUT, True), (ALONE_S, CUT, True))
 
 
 def test_wary_until_all_gateways_have_been_in_sight_for_a_moment() -> None:
-    assert not last((0, CUT, True), (ALONE_S / 2, CUT, True)).wary
-    assert not last((0, CUT, True), (ALONE_S / 2, CUT, True), (9, ONE, True)).wary, "a blink: it was not replaced"
-    assert last(*CUT_OFF, (60, CUT, True)).wary
-    assert last(*CUT_OFF, (60, ONE, True)).returning
+    assert not last((0, CUT, True), (ALONE_S / 2, CUT, True)).restricted
+    assert not last((0, CUT, True), (ALONE_S / 2, CUT, True), (9, ONE, True)).restricted, "a blink: it was not replaced"
+    assert last(*CUT_OFF, (60, CUT, True)).restricted
+    assert last(*CUT_OFF, (60, ONE, True)).recovering
     seen = (60.5, ALL, True)
-    assert last(*CUT_OFF, (60, ONE, True), seen).wary, "n1 is no gateway, and ovn-controller has still to compute"
-    assert not last(*CUT_OFF, (60, ONE, True), seen, (60.5 + SETTLED_S, ALL, True)).wary
-    assert last(*CUT_OFF, (60, ALL, True), (60.2, ONE, True), (60 + SETTLED_S, ALL, True)).wary, "without a break"
+    assert last(*CUT_OFF, (60, ONE, True), seen).restricted, "n1 is no gateway, and ovn-controller has still to compute"
+    assert not last(*CUT_OFF, (60, ONE, True), seen, (60.5 + SETTLED_S, ALL, True)).restricted
+    assert last(*CUT_OFF, (60, ALL, True), (60.2, ONE, True), (60 + SETTLED_S, ALL, True)).restricted, "without a break"
 
 
 def test_one_that_does_not_come_back_is_not_waited_for_long() -> None:
-    assert last(*CUT_OFF, (60, ONE, True), (60 + LONGEST_S - 0.1, ONE, True)).wary
-    assert not last(*CUT_OFF, (60, ONE, True), (60 + LONGEST_S, ONE, True)).wary
-    again = last(*CUT_OFF, (60, ONE, True), (61, CUT, True), (62, ONE, True), (60 + LONGEST_S, ONE, True))
-    assert again.wary, "cut off again: counted anew"
+    assert last(*CUT_OFF, (60, ONE, True), (60 + MAX_RECOVERY_S - 0.1, ONE, True)).restricted
+    assert not last(*CUT_OFF, (60, ONE, True), (60 + MAX_RECOVERY_S, ONE, True)).restricted
+    again = last(*CUT_OFF, (60, ONE, True), (61, CUT, True), (62, ONE, True), (60 + MAX_RECOVERY_S, ONE, True))
+    assert again.restricted, "cut off again: counted anew"
 
 
 def test_what_sb_said_before_is_not_trusted() -> None:
     looks = (*CUT_OFF, (60.0, ALL, True), (60 + SETTLED_S, ALL, True))
-    assert last(*looks, fresh=False).wary
-    assert last(*CUT_OFF, (60, ALL, False), (60 + SETTLED_S, ALL, False)).wary
-    assert not last(*looks).wary
+    assert last(*looks, fresh=False).restricted
+    assert last(*CUT_OFF, (60, ALL, False), (60 + SETTLED_S, ALL, False)).restricted
+    assert not last(*looks).restricted
 
 
 def test_muted_is_what_was_not_carried_and_it_stays_so_while_the_sight_is_narrow() -> None:
@@ -105,17 +105,17 @@ def test_muted_is_what_was_not_carried_and_it_stays_so_while_the_sight_is_narrow
     assert muted(known, known, frozenset({"other"}), returning) == {"other"}
     assert muted(known, known, known, last(*CUT_OFF, (60, ALL, True), (61, ALL, True))) == nobody
     hangs = last(*CUT_OFF, (10, CUT, False), (10 + FAILS_S, CUT, False))
-    assert hangs.silent
+    assert hangs.blocked
     assert muted(known, known, nobody, hangs) == known, "what it says that it carries says nothing"
 
 
 def test_what_others_claim_is_left_behind_by_an_ovn_controller_that_does_not_work_and_by_no_other() -> None:
     carried, elsewhere = frozenset({"moved", "kept"}), frozenset({"moved", "never here"})
-    first = left_behind(carried, elsewhere, False, {}, 10.0)
+    first = stale_addresses(carried, elsewhere, False, {}, 10.0)
     assert first == {"moved": 10.0}, "what nobody else claims is better carried here than nowhere"
-    assert left_behind(carried, elsewhere, False, first, 11.0) == {"moved": 10.0}
-    assert left_behind(frozenset(), elsewhere, False, first, 11.0) == {}
-    assert left_behind(carried, elsewhere, True, first, 11.0) == {}, "one that works lets go by itself"
+    assert stale_addresses(carried, elsewhere, False, first, 11.0) == {"moved": 10.0}
+    assert stale_addresses(frozenset(), elsewhere, False, first, 11.0) == {}
+    assert stale_addresses(carried, elsewhere, True, first, 11.0) == {}, "one that works lets go by itself"
 
 
 looks = st.lists(
@@ -133,8 +133,8 @@ def test_a_host_that_sees_somebody_is_never_silent_and_not_wary_for_long(
 ) -> None:
     known, sees = Isolation(), 0
     for at, (sessions, works) in enumerate(given_looks):
-        known = judge(sessions, GATEWAYS, works, known, float(at))
+        known = evaluate(sessions, GATEWAYS, works, known, float(at))
         alone = bool(sessions) and not any(up is not False for up in sessions.values())
-        assert not known.silent or alone
+        assert not known.blocked or alone
         sees = 0 if alone else sees + 1
-        assert sees <= LONGEST_S or not known.wary
+        assert sees <= MAX_RECOVERY_S or not known.restricted

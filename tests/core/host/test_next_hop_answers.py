@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import struct
 
-from ovenbird.host.wire.announcement import question
+from ovenbird.host.wire.announcement import next_hop_request
 from ovenbird.host.wire.arp_probe import Target, reply
-from ovenbird.model.facts import OutsideReport
+from ovenbird.model.facts import AnnouncementsReport
 from ovenbird.model.lenient_json import to_json
 from ovenbird.plan.host.announcing import LATE_OFFSETS_S, OFFSETS_S, Announcement, Schedule
-from ovenbird.plan.host.next_hop_answers import LOST_S, PATIENCE_S, TOLD_S, Claims, Upstream
+from ovenbird.plan.host.next_hop_answers import LOST_S, REPLY_TIMEOUT_S, REPORT_FOR_S, Claims, Upstream
 
 MAC, OTHER, HOP = "0a:00:00:00:00:01", "0a:00:00:00:00:02", "02:00:00:00:00:fe"
 UPSTREAM = Upstream(physnet="ext", vlan=7, address="172.16.0.254", cidr="172.16.0.0/24", mac=HOP)
@@ -22,14 +22,14 @@ def one(address: str = "172.16.0.1", *, mac: str = MAC, vlan: int = 7) -> Announ
 
 def carrying(*held: Announcement, lost: dict[str, float] | None = None) -> Claims:
     claims = Claims()
-    assert claims.carry(held, lost or {}, 100.0, 5000)
+    assert claims.set_served(held, lost or {}, 100.0, 5000)
     return claims
 
 
 def asked(claims: Claims, each: Announcement, now_s: float) -> bool:
-    upstream = claims.whom(each, [UPSTREAM], now_s)
+    upstream = claims.next_hop_to_probe(each, [UPSTREAM], now_s)
     if upstream is not None:
-        claims.asked(each, upstream, now_s)
+        claims.note_request(each, upstream, now_s)
     return upstream is not None
 
 
@@ -38,7 +38,7 @@ def state(claims: Claims, now_s: float, mac: str = MAC) -> str:
 
 
 def test_a_question_goes_to_the_next_hop_in_the_address_s_own_name_and_tag() -> None:
-    frame = question(one(), "172.16.0.254", HOP)
+    frame = next_hop_request(one(), "172.16.0.254", HOP)
     assert frame[:6].hex(":") == HOP
     assert frame[6:12].hex(":") == MAC
     assert struct.unpack("!HHH", frame[12:18]) == (0x8100, 7, 0x0806)
@@ -48,14 +48,14 @@ def test_a_question_goes_to_the_next_hop_in_the_address_s_own_name_and_tag() -> 
 
 
 def test_only_a_reply_is_an_answer() -> None:
-    asks = question(one(vlan=0), "172.16.0.254", HOP)
+    asks = next_hop_request(one(vlan=0), "172.16.0.254", HOP)
     assert reply(asks) is None
     answers = (
         bytes.fromhex(MAC.replace(":", "")) + asks[6:20] + b"\0\2" + b"\2\0\0\0\0\xfe" + b"\xac\x10\0\xfe" + bytes(18)
     )
     heard = reply(answers, 7)
     assert heard is not None
-    assert heard.who == Target("172.16.0.254", 7)
+    assert heard.responder == Target("172.16.0.254", 7)
     assert heard.destination.hex(":") == MAC
     assert reply(answers[:41]) is None
 
@@ -64,9 +64,9 @@ def test_each_mac_is_asked_for_once_a_round_until_it_is_answered() -> None:
     claims = carrying(one(), one("172.16.0.102"))
     assert asked(claims, one(), 100.0)
     assert not asked(claims, one("172.16.0.102"), 100.0)
-    assert claims.asking(100.0) == {"ext"}
+    assert claims.awaited_physnets(100.0) == {"ext"}
     assert asked(claims, one("172.16.0.102"), 100.05)
-    assert claims.hear(MAC, "172.16.0.254", 7, 100.06)
+    assert claims.handle_reply(MAC, "172.16.0.254", 7, 100.06)
     assert to_json(claims.report(100.1).claims[MAC]) == {
         "address": "172.16.0.102",
         "taken_ms": 5000,
@@ -75,17 +75,17 @@ def test_each_mac_is_asked_for_once_a_round_until_it_is_answered() -> None:
         "answered_ms": 60,
     }
     assert not asked(claims, one(), 100.1)
-    assert claims.unlearnt == claims.asking(100.1) == frozenset()
+    assert claims.unconfirmed == claims.awaited_physnets(100.1) == frozenset()
 
 
 def test_only_who_was_asked_answers() -> None:
     claims = carrying(one())
-    assert not claims.hear(MAC, "172.16.0.254", 7, 100.0)  # nobody was asked
+    assert not claims.handle_reply(MAC, "172.16.0.254", 7, 100.0)  # nobody was asked
     assert asked(claims, one(), 100.0)
-    assert not claims.hear(MAC, "172.16.0.253", 7, 100.0)
-    assert not claims.hear(MAC, "172.16.0.254", 8, 100.0)
-    assert not claims.hear(OTHER, "172.16.0.254", 7, 100.0)
-    assert claims.hear(MAC, "172.16.0.254", 7, 100.0)
+    assert not claims.handle_reply(MAC, "172.16.0.253", 7, 100.0)
+    assert not claims.handle_reply(MAC, "172.16.0.254", 8, 100.0)
+    assert not claims.handle_reply(OTHER, "172.16.0.254", 7, 100.0)
+    assert claims.handle_reply(MAC, "172.16.0.254", 7, 100.0)
 
 
 def test_who_is_not_on_the_network_of_the_next_hop_is_not_asked_for() -> None:
@@ -97,49 +97,49 @@ def test_who_is_not_on_the_network_of_the_next_hop_is_not_asked_for() -> None:
 def test_silence_proves_something_only_of_a_next_hop_that_lives_and_has_answered_such_a_question() -> None:
     claims = carrying(one(), one("172.16.0.2", mac=OTHER))
     assert asked(claims, one(), 100.0)
-    assert not claims.look([UPSTREAM], 100.0 + PATIENCE_S / 2)
-    assert claims.look([UPSTREAM], 100.0 + PATIENCE_S)
+    assert not claims.expire([UPSTREAM], 100.0 + REPLY_TIMEOUT_S / 2)
+    assert claims.expire([UPSTREAM], 100.0 + REPLY_TIMEOUT_S)
     assert state(claims, 106.0) == "unknown"
     assert asked(claims, one("172.16.0.2", mac=OTHER), 106.0)
-    assert claims.hear(OTHER, "172.16.0.254", 7, 106.0)
-    assert claims.look([UPSTREAM], 107.0)
+    assert claims.handle_reply(OTHER, "172.16.0.254", 7, 106.0)
+    assert claims.expire([UPSTREAM], 107.0)
     assert state(claims, 107.0) == "silent"
-    assert claims.look([SILENT_UPSTREAM], 108.0)
+    assert claims.expire([SILENT_UPSTREAM], 108.0)
     assert state(claims, 108.0) == "unknown"
-    assert claims.hear(MAC, "172.16.0.254", 7, 109.0)
+    assert claims.handle_reply(MAC, "172.16.0.254", 7, 109.0)
     assert state(claims, 109.0) == "answered"
 
 
 def test_what_was_let_go_and_what_was_lost_before_is_told_for_a_while() -> None:
     claims = carrying(one(), lost={"g1": 99.4, "g3": 99.0 - LOST_S})
     assert claims.report(100.0).claims[MAC].lost == {"g1": 600}
-    assert claims.carry([], {}, 101.0, 6000)
-    assert claims.report(101.0) == OutsideReport(released={MAC: 6000})
-    assert claims.look([], 102.0 + TOLD_S)
-    assert claims.report(102.0 + TOLD_S) == OutsideReport()
+    assert claims.set_served([], {}, 101.0, 6000)
+    assert claims.report(101.0) == AnnouncementsReport(released={MAC: 6000})
+    assert claims.expire([], 102.0 + REPORT_FOR_S)
+    assert claims.report(102.0 + REPORT_FOR_S) == AnnouncementsReport()
 
 
 def test_it_is_asked_again_when_the_old_gateway_has_let_go_and_the_first_answer_stays_told() -> None:
     claims = carrying(one(), one("172.16.0.2", mac=OTHER))
     for each in (one(), one("172.16.0.2", mac=OTHER)):
         assert asked(claims, each, 100.0)
-    assert claims.hear(MAC, "172.16.0.254", 7, 100.02)
-    claims.doubt(100.4, 5.0)
-    assert claims.unlearnt == {MAC, OTHER}
-    assert not claims.hear(MAC, "172.16.0.254", 7, 100.41), "nobody has asked since"
+    assert claims.handle_reply(MAC, "172.16.0.254", 7, 100.02)
+    claims.reconfirm(100.4, 5.0)
+    assert claims.unconfirmed == {MAC, OTHER}
+    assert not claims.handle_reply(MAC, "172.16.0.254", 7, 100.41), "nobody has asked since"
     assert asked(claims, one(), 100.45)
-    assert claims.look([UPSTREAM], 100.4 + PATIENCE_S)
+    assert claims.expire([UPSTREAM], 100.4 + REPLY_TIMEOUT_S)
     assert (state(claims, 105.5), state(claims, 105.5, OTHER)) == ("silent", "silent")
-    assert claims.hear(MAC, "172.16.0.254", 7, 105.5)
+    assert claims.handle_reply(MAC, "172.16.0.254", 7, 105.5)
     told = to_json(claims.report(105.5).claims[MAC])
     assert (told["state"], told["answered_ms"]) == ("answered", 20)
-    claims.doubt(200.0, 5.0)
-    assert MAC not in claims.unlearnt, "it was taken long ago"
+    claims.reconfirm(200.0, 5.0)
+    assert MAC not in claims.unconfirmed, "it was taken long ago"
 
 
 def test_announcements_go_on_longer_while_nobody_is_known_to_have_learnt() -> None:
     schedule = Schedule()
-    schedule.want(frozenset({one()}), 100.0)
+    schedule.set_addresses(frozenset({one()}), 100.0)
     moments = []
     while len(moments) < len(OFFSETS_S) + len(LATE_OFFSETS_S):
         now_s = schedule.next_s

@@ -10,7 +10,7 @@ from ovenbird.model.objects import ExternalNetwork, Network, Router
 from ovenbird.plan.gateways.fitness import State
 from ovenbird.plan.host.announcing import Announcement
 from ovenbird.plan.host.bird import Session, configuration, read_sessions, uplink_finding
-from ovenbird.plan.host.routed import CarriedRoute, RoutedNetwork, carried_routes, changes, routed_networks, rules
+from ovenbird.plan.host.routed import AdvertisedRoute, RoutedNetwork, advertised_routes, changes, routed_networks, rules
 
 NET = RoutedNetwork(
     name="net",
@@ -28,24 +28,27 @@ def carried(*addresses: str, physnet: str = "routed", vlan: int = 0) -> list[Ann
 
 
 def test_what_is_carried_has_a_route_and_with_a_router_go_the_networks_behind_it() -> None:
-    assert carried_routes(carried(R1, FLOATING), [NET]) == {CarriedRoute(R1, BRIDGE), CarriedRoute(FLOATING, BRIDGE)}
-    assert carried_routes(carried(R9), [NET]) == {
-        CarriedRoute(R9, BRIDGE),
-        CarriedRoute("10.1.0.0/24", BRIDGE, R9),
-        CarriedRoute("10.2.0.0/24", BRIDGE, R9),
+    assert advertised_routes(carried(R1, FLOATING), [NET]) == {
+        AdvertisedRoute(R1, BRIDGE),
+        AdvertisedRoute(FLOATING, BRIDGE),
     }
-    assert carried_routes([], [NET]) == frozenset()
+    assert advertised_routes(carried(R9), [NET]) == {
+        AdvertisedRoute(R9, BRIDGE),
+        AdvertisedRoute("10.1.0.0/24", BRIDGE, R9),
+        AdvertisedRoute("10.2.0.0/24", BRIDGE, R9),
+    }
+    assert advertised_routes([], [NET]) == frozenset()
 
 
 def test_nothing_is_routed_that_lies_elsewhere() -> None:
     elsewhere = [*carried(R1, physnet="ext"), *carried(R1, vlan=7), *carried("192.0.2.1", "2001:db8::1", "")]
-    assert carried_routes(elsewhere, [NET]) == frozenset()
-    assert carried_routes(carried(R1), []) == frozenset()
+    assert advertised_routes(elsewhere, [NET]) == frozenset()
+    assert advertised_routes(carried(R1), []) == frozenset()
 
 
 def test_new_routes_come_before_old_ones_go_and_what_stays_is_left_alone() -> None:
-    there = {CarriedRoute(R1, BRIDGE), CarriedRoute("10.1.0.0/24", BRIDGE, R9)}
-    wanted = {CarriedRoute(R1, BRIDGE), CarriedRoute(FLOATING, BRIDGE)}
+    there = {AdvertisedRoute(R1, BRIDGE), AdvertisedRoute("10.1.0.0/24", BRIDGE, R9)}
+    wanted = {AdvertisedRoute(R1, BRIDGE), AdvertisedRoute(FLOATING, BRIDGE)}
     assert changes(wanted, wanted) == ()
     assert changes(wanted, there) == (
         f"route replace {FLOATING} dev {BRIDGE} proto 111 table 111",
@@ -54,7 +57,7 @@ def test_new_routes_come_before_old_ones_go_and_what_stays_is_left_alone() -> No
 
 
 def test_a_prefix_that_moves_to_another_router_is_replaced_and_not_deleted() -> None:
-    before, after = (CarriedRoute("10.1.0.0/24", BRIDGE, via) for via in (R9, R1))
+    before, after = (AdvertisedRoute("10.1.0.0/24", BRIDGE, via) for via in (R9, R1))
     assert changes({after}, {before}) == (
         f"route replace 10.1.0.0/24 via {R1} dev {BRIDGE} proto 111 table 111 onlink",
     )

@@ -5,11 +5,11 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ovenbird.plan.host.southbound_path import BACK_S, LOST_S, Path, Seen, Step, next_step, works_alone
+from ovenbird.plan.host.southbound_path import BACK_S, LOST_S, Path, SouthboundState, Step, next_step, works_alone
 
 
-def seen(path: Path = Path.MEMBERS, **known: object) -> Seen:
-    return Seen(**{"path": path, "members": False, "for_s": 60.0, **known})  # type: ignore[arg-type]
+def seen(path: Path = Path.MEMBERS, **known: object) -> SouthboundState:
+    return SouthboundState(**{"path": path, "members": False, "for_s": 60.0, **known})  # type: ignore[arg-type]
 
 
 def test_members_that_work_are_kept() -> None:
@@ -46,7 +46,7 @@ def test_whether_a_gateway_works_alone() -> None:
 
 @given(
     st.builds(
-        Seen,
+        SouthboundState,
         path=st.sampled_from(Path),
         members=st.booleans(),
         for_s=st.floats(0, 100),
@@ -54,7 +54,7 @@ def test_whether_a_gateway_works_alone() -> None:
         copy_on_disk=st.booleans(),
     )
 )
-def test_every_step_is_possible_where_it_is_taken(there: Seen) -> None:
+def test_every_step_is_possible_where_it_is_taken(there: SouthboundState) -> None:
     step = next_step(there)
     if step in (Step.TAKE_COPY, Step.SERVE_OLD_COPY):
         assert there.path is Path.MEMBERS

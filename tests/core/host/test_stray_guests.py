@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from ovenbird.plan.host.stray_guests import Guest, looked
+from ovenbird.plan.host.stray_guests import Guest, update_guests
 
 
 def strays(*looks: tuple[float, dict[str, str]]) -> set[str]:
     """Return the strays after the last of these looks."""
     guests: dict[str, Guest] = {}
     for now_s, in_force in looks:
-        guests = looked(guests, in_force, now_s)
-    return {port for port, guest in guests.items() if guest.is_stray(looks[-1][0])}
+        guests = update_guests(guests, in_force, now_s)
+    return {port for port, guest in guests.items() if guest.is_unstable(looks[-1][0])}
 
 
 def test_a_guest_may_wait_for_its_port_for_a_while() -> None:

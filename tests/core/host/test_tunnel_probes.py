@@ -84,7 +84,7 @@ def test_many_peers_that_never_answer_do_not_hide_one_that_stops(are_used: bool)
     unused = () if are_used else prober.tunnels.keys() - {"h99"}
     prober.run(12, lambda peer: 1500 if peer == "h99" else 0, unused)
     assert prober.run(14, lambda _: 0, unused)[0] == TunnelFault(peer="h99")
-    assert len(prober.run(200, lambda _: 0, unused)) == (plan.MOST_FAULTS if are_used else 1)
+    assert len(prober.run(200, lambda _: 0, unused)) == (plan.MAX_FAULTS if are_used else 1)
 
 
 def test_a_reply_is_known_by_its_token_and_a_request_is_none() -> None:

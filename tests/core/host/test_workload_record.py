@@ -12,12 +12,12 @@ from ovenbird.model.errors import Refused
 
 def test_another_cluster_counts_when_it_has_all_that_is_attached_here(tmp_path: Path):
     record = Record.load(tmp_path / "attachments.json")
-    record.belong_to("old", ["web"])
+    record.bind_to_cluster("old", ["web"])
     record.add("web", "namespace", "")
     record.add("db", "namespace", "")
-    record.belong_to("old", [])
+    record.bind_to_cluster("old", [])
     with pytest.raises(Refused, match="db"):
-        record.belong_to("new", ["web"])
+        record.bind_to_cluster("new", ["web"])
     assert Record.load(record.path).cluster_id == "old"
-    record.belong_to("new", ["web", "db", "more"])
+    record.bind_to_cluster("new", ["web", "db", "more"])
     assert Record.load(record.path).cluster_id == "new"

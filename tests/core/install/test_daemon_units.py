@@ -19,7 +19,7 @@ FILES = files("/usr/bin/python3")
 
 @pytest.mark.parametrize("spec", [daemons.ovs_database(Layout()), daemons.vswitchd(Layout(), Datapath.SYSTEM)])
 def test_a_unit_that_starts_at_boot_has_the_agents_command_line(spec, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv(unit.ASKED_BY, "1")
+    monkeypatch.setenv(unit.ENABLE_VARIABLE, "1")
     text = FILES[UNITS / unit.unit_of(spec.name)].replace("\\\n", "")
     assert spec.name in unit.STARTED_AT_BOOT
     assert re.findall(r"^ExecStart=/usr/bin/env (.*)", text, re.M)[0].split() == list(spec.command_line())

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from ovenbird.install.service import lacking
+from ovenbird.install.service import not_ready_reason
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.errors import UserError
 from ovenbird.model.facts import read_facts
@@ -27,7 +27,7 @@ TOKEN = Token(cluster="blue", host="h2", doors=("10.0.0.1",), authority="ab" * 3
     ],
 )
 def test_a_host_is_up_when_all_it_is_for_works(roles, facts, lacks):
-    found = lacking(Host(name="h", address="10.0.0.1", roles=frozenset(roles)), read_facts(json.dumps(facts)))
+    found = not_ready_reason(Host(name="h", address="10.0.0.1", roles=frozenset(roles)), read_facts(json.dumps(facts)))
     assert lacks in found
     assert bool(lacks) == bool(found)
 

@@ -9,22 +9,22 @@ from typing import Any
 import pytest
 from hypothesis import given
 from tests.controller_bench import CLUSTER
-from tests.core.odd_facts import FACTS, MAC, NOW_S, ODD_TEXTS, TOO_DEEP, USUAL_ODDITIES, places, with_odd
+from tests.core.odd_facts import FACTS, MAC, NOW_S, ODD_TEXTS, TOO_DEEP, USUAL_ODDITIES, json_paths, with_odd
 
 from ovenbird.controller.declared.acting import problems_in
 from ovenbird.controller.declared.records import read_node
 from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import Events
-from ovenbird.controller.gateways.fitness import GatewayFitness, sights
-from ovenbird.controller.gateways.silent_hops import workload_seen
+from ovenbird.controller.gateways.fitness import GatewayHealth, gateway_measurements
+from ovenbird.controller.gateways.silent_hops import observed_workload_state
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.model import foreign_json
 from ovenbird.model.cluster import Database
 from ovenbird.model.facts import NO_FACTS, ClaimReport, Finding, HostFacts, State, read_facts
 from ovenbird.model.strain_facts import Flap
 from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
-from ovenbird.plan.health.outage_estimate import Seen, estimate
+from ovenbird.plan.health.outage_estimate import FailoverEvidence, estimate
 
 ROW: Mapping[str, Any] = {
     "address": "192.0.2.11",
@@ -62,7 +62,7 @@ def test_whatever_one_host_tells_nobody_stops_and_the_others_count(facts: str) -
 
 
 def test_the_usual_oddities_in_any_place_stop_nobody() -> None:
-    for place in places():
+    for place in json_paths():
         for odd in USUAL_ODDITIES:
             everybody_reads(with_odd(place, odd))
 
@@ -71,30 +71,30 @@ def everybody_reads(facts: str) -> None:
     """Have all who read facts look at what g1 tells, and check what they make of the others."""
     STORE.state.feed([("Node", row("g1", ""), row("g1", facts))])
     seen, nodes = SIGHT, STORE.state.nodes
-    assert {host: strain.waited_ms for host, strain in seen.strains().items()} | {"g1": 0} == {
+    assert {host: strain.waited_ms for host, strain in seen.cpu_pressure().items()} | {"g1": 0} == {
         "c1": 75,
         "g1": 0,
         "g2": 75,
         "h1": 75,
     }
-    assert "BFD of g2 with h1 flapped" in "\n".join(warnings(CLUSTER, seen.strains(), NOW_S))
-    assert bfd_timers(CLUSTER, seen.strains(), NOW_S).detect_ms <= 4 * CLUSTER.bfd.detect_ms
-    seen.look()
+    assert "BFD of g2 with h1 flapped" in "\n".join(warnings(CLUSTER, seen.cpu_pressure(), NOW_S))
+    assert bfd_timers(CLUSTER, seen.cpu_pressure(), NOW_S).detect_ms <= 4 * CLUSTER.bfd.detect_ms
+    seen.observe()
     assert {host.name: host.bfd for host in seen.hosts()}["h1"] == {"g2": True, "h1": False}
-    fitness = GatewayFitness(CLUSTER, EVENTS)
-    fitness.judge(STORE.state, 0.0, anew=True)
-    fitness.judge(STORE.state, 10.0, anew=True)
-    assert sights(CLUSTER, nodes, NOW_S)[1].physnets["ext"]["uplink"].evidence == "eth1: no carrier"
+    fitness = GatewayHealth(CLUSTER, EVENTS)
+    fitness.evaluate(STORE.state, 0.0, anew=True)
+    fitness.evaluate(STORE.state, 10.0, anew=True)
+    assert gateway_measurements(CLUSTER, nodes, NOW_S)[1].physnets["ext"]["uplink"].evidence == "eth1: no carrier"
     told = nodes["g1"].facts.acting
     problems_in(told)
-    fitness.lacking(STORE.state, told.unfit if told else {})
-    assert workload_seen(STORE.state, (), NOW_S, "vm1") is State.OK
+    fitness.failed_checks(STORE.state, told.unfit if told else {})
+    assert observed_workload_state(STORE.state, (), NOW_S, "vm1") is State.OK
     told_by_one = nodes["g1"].facts
     assert read_facts(told_by_one.to_text()) == told_by_one
     claim, released_ms = told_by_one.outside.claims.get(MAC), told_by_one.outside.released.get(MAC)
     for cause in ("failover", "drain", "preempted"):
         when = {"at_ms": 1000 * NOW_S, "before": "g2", "cause": cause, "detect_ms": 600}
-        found = estimate(Seen(claim=claim, released_ms=released_ms, **when))  # type: ignore[arg-type]
+        found = estimate(FailoverEvidence(claim=claim, released_ms=released_ms, **when))  # type: ignore[arg-type]
         assert foreign_json.read_object(json.dumps(found.to_json())) == found.to_json()
 
 
@@ -107,7 +107,7 @@ def test_what_nobody_could_work_with_is_left_out_and_the_rest_counts() -> None:
     text = f'{{"a": NaN, "b": [1, Infinity, {2**70}, 2], "c": {{"d": -1e999}}, "e": "\\ud800", "f": true, "g": null}}'
     assert foreign_json.read_object(text) == {"b": [1, 2], "c": {}, "e": "\ufffd", "f": True, "g": None}
     deep = foreign_json.read_object('{"a": ' * 50 + "1" + "}" * 50)
-    assert str(deep).count("a") == foreign_json.DEEPEST - 1
+    assert str(deep).count("a") == foreign_json.MAX_DEPTH - 1
 
 
 def test_a_flap_that_cannot_be_read_is_left_out_and_the_others_count() -> None:

@@ -15,7 +15,7 @@ from ovenbird.model.decoding import decoded
 from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.objects import Network, Port
-from ovenbird.model.problems import SHOWN, counted, shortened
+from ovenbird.model.problems import MAX_SIMILAR, collapse_similar, count_text
 from ovenbird.model.yaml_text import yaml_documents, yaml_text
 
 PORT = "kind: Port\nname: vm1\nspec: {network: blue}\n"
@@ -185,9 +185,9 @@ def test_like_problems_are_counted_and_others_are_shown() -> None:
     with pytest.raises(UserError) as caught:
         parse_documents(f"{lines}---\nkind: Port\nname: last\nspec: {{}}\n", "f.yaml")
     assert caught.value.message == "5001 problems in f.yaml"
-    assert len(caught.value.problems) == SHOWN + 2
+    assert len(caught.value.problems) == MAX_SIMILAR + 2
     *_, counted_ones, other = caught.value.problems
-    assert counted_ones.message == f"and {5000 - SHOWN} more like it"
+    assert counted_ones.message == f"and {5000 - MAX_SIMILAR} more like it"
     assert other.message == "'network' is missing"
-    assert counted(caught.value.problems) == "5001 problems"
-    assert shortened(caught.value.problems) == list(caught.value.problems)
+    assert count_text(caught.value.problems) == "5001 problems"
+    assert collapse_similar(caught.value.problems) == list(caught.value.problems)

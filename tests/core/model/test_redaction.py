@@ -11,8 +11,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from ovenbird.model.layout import Layout
-from ovenbird.model.redaction import HIDDEN, SHORTEST, redacted, secrets_in
-from ovenbird.process.own_secrets import own_secrets
+from ovenbird.model.redaction import HIDDEN, MIN_SECRET_LENGTH, redacted, secrets_in
+from ovenbird.process.own_secrets import local_secrets
 
 KEY = "-----BEGIN EC PRIVATE KEY-----\nMHcCAQEEIB\nAwEHoUQD\n-----END EC PRIVATE KEY-----"
 
@@ -79,7 +79,7 @@ def test_a_password_that_looks_like_json_changes_only_its_field(password: str):
     assert json.loads(nested["facts"]) == document(HIDDEN)
 
 
-@given(st.text(min_size=SHORTEST).filter(lambda text: len(text.strip()) >= SHORTEST))
+@given(st.text(min_size=MIN_SECRET_LENGTH).filter(lambda text: len(text.strip()) >= MIN_SECRET_LENGTH))
 @example("65001")
 @example('say "a\\b"')
 def test_any_password_is_hidden_within_a_string_of_json(password: str):
@@ -109,4 +109,4 @@ def test_passwords_of_the_cluster_file_are_known_as_they_are_written(tmp_path: P
     layout = Layout(tmp_path)
     layout.cluster_file.parent.mkdir(parents=True)
     layout.cluster_file.write_text("neighbors: [{password: 0123}, {password: true}, {password: 1.50}]")
-    assert list(own_secrets(layout)) == ["0123", "true", "1.50"]
+    assert list(local_secrets(layout)) == ["0123", "true", "1.50"]

@@ -23,7 +23,7 @@ from ovenbird.model.objects import (
     Target,
 )
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.rows import HOME, NAMESPACE, OWNER, NbRow, Placement, row_uuid
+from ovenbird.plan.declared.rows import NAMESPACE, OWNER, PREFERRED_KEY, NbRow, Placement, row_uuid
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.view import WATCHED_COLUMNS, ActualRow
 
@@ -55,7 +55,7 @@ def test_every_row_is_marked_hangs_under_its_parent_and_is_watched():
     for row in rows:
         assert ActualRow(row.table, row.uuid, row.columns).owner == row.owner
         marks = dict(row.columns.get("external_ids", {OWNER: str(row.owner)}))
-        home = marks.pop(HOME, None)
+        home = marks.pop(PREFERRED_KEY, None)
         assert home == ("gw1" if row.table == "HA_Chassis_Group" else None)
         assert marks == {OWNER: str(row.owner)}
         assert row.columns.keys() <= set(WATCHED_COLUMNS[row.table])

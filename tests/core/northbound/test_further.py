@@ -14,9 +14,9 @@ from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import UserError
 from ovenbird.model.objects import Key
 from ovenbird.model.schema import json_schema
-from ovenbird.plan.admission.admit import Surroundings, admit
+from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.legs import legs_of
+from ovenbird.plan.declared.legs import gateway_ports_of
 from ovenbird.plan.declared.rows import NbRow, Placement
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.dirty import dirty
@@ -52,7 +52,7 @@ PLACED = CompileContext(
 
 
 def addresses(inventory: Inventory, name: str = "r1") -> dict[str, str]:
-    return {leg.network: leg.address for leg in legs_of(the(inventory, "Router", name))}
+    return {leg.network: leg.address for leg in gateway_ports_of(the(inventory, "Router", name))}
 
 
 def rows(inventory: Inventory, kind: str, name: str, table: str) -> list[NbRow]:
@@ -193,7 +193,7 @@ def test_a_leg_that_nobody_carries_or_takes_over_is_warned_of(gateways: dict[str
         physnets=frozenset({"ext", "dmz"}),
         underlay_mtu=1500,
         revision=9,
-        around=Surroundings(gateways=gateways),
+        around=AdmissionContext(gateways=gateways),
     )
     assert [warning.message for warning in admission.warnings] == [message]
 

@@ -15,7 +15,7 @@ from ovenbird.host.wire.arp_probe import Target, reply, request
 from ovenbird.host.wire.icmpv6 import unsolicited_advertisement
 from ovenbird.model.addresses6 import (
     derived_address6,
-    is_for_hosts,
+    is_assignable6,
     is_within,
     parse_address6,
     parse_next_hop6,
@@ -65,9 +65,9 @@ def test_an_address_follows_from_a_prefix_and_a_mac() -> None:
 
 
 def test_only_what_does_not_follow_from_a_mac_may_be_chosen() -> None:
-    assert is_for_hosts("2001:db8::1")
-    assert not is_for_hosts("2001:db8::")
-    assert not is_for_hosts(derived_address6("2001:db8::/64", "0a:00:00:00:00:01"))
+    assert is_assignable6("2001:db8::1")
+    assert not is_assignable6("2001:db8::")
+    assert not is_assignable6(derived_address6("2001:db8::/64", "0a:00:00:00:00:01"))
 
 
 def test_text_becomes_canonical() -> None:
@@ -360,7 +360,7 @@ def test_an_answer_names_its_address_and_only_a_whole_one_of_this_link_counts() 
     mac, own = bytes.fromhex("0a0000000001"), IPv6Address("2001:db8::fe").packed
     answer = unsolicited_advertisement(mac, own)
     found = reply(answer, vlan=7)
-    assert found is not None and (found.who, found.mac) == (Target("2001:db8::fe", 7), mac)
+    assert found is not None and (found.responder, found.mac) == (Target("2001:db8::fe", 7), mac)
     passed_on = answer[:21] + b"\xfe" + answer[22:]
     assert reply(passed_on) is None, "its hop limit says that it came over a router"
     assert reply(answer[:70]) is None

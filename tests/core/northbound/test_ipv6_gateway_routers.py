@@ -21,7 +21,7 @@ from tests.core.samples import BLUE, FIP1, FIP2, PUBLIC, R1, WEB
 from ovenbird.model.addresses6 import derived_address6
 from ovenbird.model.objects import Declared, Key, Route, RouterExternal, RouterGateways
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.legs import legs_of
+from ovenbird.plan.declared.legs import gateway_ports_of
 from ovenbird.plan.declared.rows import ANNOUNCED6, NbRow, Placement
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.dirty import dirty
@@ -87,7 +87,7 @@ def test_each_gateway_router_of_several_translates_to_an_address_of_its_own_and_
     router = in_mode("active-active", external=asked, routes=(Route(to=FAR6, via=HOME),))
     objects = {**DUAL, R1.key: router, FIP1.key: changed(FIP1_6, distributed=False)}
     found = all_rows(objects)
-    second = next(each for each in legs_of(router) if each.number == 2)
+    second = next(each for each in gateway_ports_of(router) if each.number == 2)
     other = derived_address6(PUBLIC6, second.mac)
     snats = {row.columns["external_ip"] for row in found if row.table == "NAT" and row.columns["logical_ip"] == BLUE6}
     assert snats == {"2001:db8::9", other}

@@ -11,7 +11,7 @@ from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.rows import NbRow, Plan, Update
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.diff import audit, diff
-from ovenbird.plan.northbound.map_keys import DEFAULTS, IDS, OURS, PREFIX, merged
+from ovenbird.plan.northbound.map_keys import DEFAULTS, IDS, OWNED_KEYS, PREFIX, merged
 
 LR = ("Logical_Router", "options")
 
@@ -27,7 +27,7 @@ def test_whatever_others_add_to_any_map_of_a_row_of_ours_stays():
     added = 0
     for row in rows():
         for column, value in row.columns.items():
-            if isinstance(value, Mapping) and (column == IDS or (row.table, column) in OURS):
+            if isinstance(value, Mapping) and (column == IDS or (row.table, column) in OWNED_KEYS):
                 there = nb.rows[row.table][row.uuid][column]
                 nb.execute(Plan((Update(row.table, row.uuid, {column: {**there, "theirs": "1"}}),)))
                 added += 1
@@ -40,7 +40,7 @@ def test_every_key_that_is_compiled_is_known_as_ours():
         for column, value in row.columns.items():
             if isinstance(value, Mapping) and column != "vips":
                 place = (row.table, column)
-                known = OURS.get(place, frozenset()) | DEFAULTS.get(place, {}).keys()
+                known = OWNED_KEYS.get(place, frozenset()) | DEFAULTS.get(place, {}).keys()
                 assert all(key.startswith(PREFIX) if column == IDS else key in known for key in value), place
 
 

@@ -11,11 +11,11 @@ from tests.core.samples import BLUE, CONTEXT, PUBLIC, R1, VM1, VM2, declared
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.documents import Document
 from ovenbird.model.objects import Declared, Network, Port, Route, Router
-from ovenbird.plan.admission.replugging import Plugged, left_to_machines, misplaced
+from ovenbird.plan.admission.replugging import PortLocation, manual_change_warnings, misplaced_ports
 from ovenbird.plan.declared.change import change_of
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.port_settings import PortSettings, declared_settings
-from ovenbird.plan.health.realised import ChassisFacts, Realised, SouthboundFacts, judge_realised
+from ovenbird.plan.health.realised import ChassisFacts, Realised, SouthboundFacts, evaluate_realised
 from ovenbird.plan.host.attaching import why_not_interface
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.dirty import dirty
@@ -99,17 +99,20 @@ def test_a_port_cannot_move_where_its_host_does_not_reach():
     racks = declared("racks", Network(cidr="192.168.9.0/24", physnet="racks", vlan=9))
     moved = replace(VM1, spec=Port(network="racks"))
     old, new = Inventory([PUBLIC, R1, BLUE, racks, VM1]), Inventory([PUBLIC, R1, BLUE, racks, moved])
-    there, document = Plugged(host=HOST, node="h1", interface=""), Document("Port", "vm1", moved.spec, line=3)
-    (problem,) = misplaced([change_of(VM1.key, VM1, moved)], [document], {"vm1": there}.get, new)
+    there, document = PortLocation(host=HOST, node="h1", interface=""), Document("Port", "vm1", moved.spec, line=3)
+    (problem,) = misplaced_ports([change_of(VM1.key, VM1, moved)], [document], {"vm1": there}.get, new)
     assert problem.message.startswith("is attached to h1 and cannot be there any more: h1 has no uplink to racks")
-    assert not list(misplaced([change_of(VM1.key, VM1, VM1)], [document], {"vm1": there}.get, old))
+    assert not list(misplaced_ports([change_of(VM1.key, VM1, VM1)], [document], {"vm1": there}.get, old))
 
 
 def test_people_are_told_what_a_machine_must_take_of_a_changed_network():
     wider = declared("blue", Network(cidr="192.168.1.0/24", router="r1", gateway="192.168.1.254", mtu=1400))
     old, new = Inventory([R1, BLUE, VM1, VM2]), Inventory([R1, wider, VM1, VM2])
-    where = {"vm1": Plugged(host=HOST, node="h1", interface="tap7"), "vm2": Plugged(host=HOST, node="h1", interface="")}
-    (warning,) = left_to_machines([change_of(BLUE.key, BLUE, wider)], where.get, old, new, 1500)
+    where = {
+        "vm1": PortLocation(host=HOST, node="h1", interface="tap7"),
+        "vm2": PortLocation(host=HOST, node="h1", interface=""),
+    }
+    (warning,) = manual_change_warnings([change_of(BLUE.key, BLUE, wider)], where.get, old, new, 1500)
     assert (warning.kind, warning.name) == BLUE.key
     assert warning.message == (
         "the machine behind tap7 on h1 (Port/vm1) must take the gateway 192.168.1.254 (it has 192.168.1.1), "
@@ -131,7 +134,7 @@ def test_settings_survive_being_told_and_odd_ones_are_none():
 def test_a_chassis_is_done_when_its_workloads_are():
     def state(**known: object) -> Realised:
         facts = ChassisFacts(name="n1", registered=True, nb_cfg=5, workloads_behind=("vm1 lacks something",), **known)
-        verdict = judge_realised(5, SouthboundFacts(sb_cfg=5, waiting_s=1), [facts])
+        verdict = evaluate_realised(5, SouthboundFacts(sb_cfg=5, waiting_s=1), [facts])
         assert verdict.chassis[0].detail.startswith("vm1 lacks something")
         return verdict.state
 

@@ -15,7 +15,7 @@ from ovenbird.plan.declared.rows import ConflictKind, Insert, Mutate, Plan, row_
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.diff import audit, diff
 from ovenbird.plan.northbound.security_group import rules_by_acl
-from ovenbird.plan.packet.rules import rules_in_words
+from ovenbird.plan.packet.rules import describe_rules
 
 FOREIGN = "00000000-0000-0000-0000-000000000001"
 ANYTHING_OUT = ("from-lport", 1000, "inport == @sg_web_1 && ip", "allow-related")
@@ -176,4 +176,4 @@ def test_every_acl_of_a_rule_is_known_by_its_name_and_what_always_works_by_none(
     assert sorted(found.values()) == ["in 1", "in 2", "in 2", "in dropped", "out 1", "out dropped"]
     assert {uuid for uuid in rows if "udp.src" in rows[uuid]["match"]} == rows.keys() - found.keys()
     assert {rows[uuid]["action"] for uuid, rule in found.items() if rule.endswith("dropped")} == {"drop"}
-    assert set(found.values()) < {name for name, _ in rules_in_words(item.spec)}
+    assert set(found.values()) < {name for name, _ in describe_rules(item.spec)}

@@ -13,7 +13,7 @@ from ovenbird.model.objects import Declared, ExternalNetwork, Key, Network, Port
 from ovenbird.plan.admission.admit import admit
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.packet_sizes import internal_gateway_mtu
-from ovenbird.plan.declared.reach import why_not_on
+from ovenbird.plan.declared.reach import attachment_blocker
 from ovenbird.plan.declared.rows import Gateway, NbRow, Placement
 from ovenbird.plan.gateways.placement import schedule
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
@@ -180,21 +180,23 @@ def host(*roles: Role, **uplinks: str) -> Host:
 def test_a_workloads_host_needs_the_uplinks_that_its_packets_take():
     racks, both = host(Role.COMPUTE, racks="e1"), host(Role.COMPUTE, racks="e1", ext="e2")
     overlay, bridged = Inventory([PUBLIC, OVERLAY, RED, VM]), Inventory([PUBLIC, BRIDGED, RED, VM])
-    assert why_not_on(host(Role.COMPUTE, ext="e2"), "vm", overlay) == (
+    assert attachment_blocker(host(Role.COMPUTE, ext="e2"), "vm", overlay) == (
         "h has no uplink to racks",
         "Network/red is VLAN 201 of racks",
     )
-    assert why_not_on(racks, "vm", overlay) is None
-    assert (why_not_on(racks, "vm", bridged) or ("",))[0] == "h has no uplink to ext"
-    assert why_not_on(both, "vm", bridged) is None
+    assert attachment_blocker(racks, "vm", overlay) is None
+    assert (attachment_blocker(racks, "vm", bridged) or ("",))[0] == "h has no uplink to ext"
+    assert attachment_blocker(both, "vm", bridged) is None
     # With the mapping that a standby gateway lacks, its workloads would speak with the active gateway's address.
-    assert (why_not_on(host(Role.GATEWAY, Role.COMPUTE, racks="e1", ext="e2"), "vm", bridged) or ("",))[
+    assert (attachment_blocker(host(Role.GATEWAY, Role.COMPUTE, racks="e1", ext="e2"), "vm", bridged) or ("",))[
         0
     ] == "h is a gateway"
-    assert why_not_on(host(Role.GATEWAY, Role.COMPUTE, racks="e1", ext="e2"), "vm", overlay) is None
+    assert attachment_blocker(host(Role.GATEWAY, Role.COMPUTE, racks="e1", ext="e2"), "vm", overlay) is None
     blue = declared("blue", Network(cidr="192.168.1.0/24", router="r1"))
     assert (
-        why_not_on(host(Role.COMPUTE), "vm", Inventory([PUBLIC, OVERLAY, blue, declared("vm", Port(network="blue"))]))
+        attachment_blocker(
+            host(Role.COMPUTE), "vm", Inventory([PUBLIC, OVERLAY, blue, declared("vm", Port(network="blue"))])
+        )
         is None
     )
 

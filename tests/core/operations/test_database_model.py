@@ -9,15 +9,15 @@ import pytest
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.plan.operations.database_model import (
     RAFT,
-    Change,
+    Conversion,
     Convert,
     Done,
-    Retire,
-    Return,
+    RemoveCentralRole,
+    RestoreCentralRole,
     Settle,
-    change_of,
+    conversion_warnings,
+    current_conversion,
     next_step,
-    reminders,
     with_model,
 )
 
@@ -35,9 +35,9 @@ def changed(before: Cluster, step: object, to: str) -> Cluster:
     match step:
         case Convert():
             return replace(before, databases=to)
-        case Retire(names):
+        case RemoveCentralRole(names):
             roles = {Role.COMPUTE}
-        case Return(names):
+        case RestoreCentralRole(names):
             roles = BOTH
     return replace(
         before,
@@ -45,7 +45,7 @@ def changed(before: Cluster, step: object, to: str) -> Cluster:
     )
 
 
-def steps(there: Cluster, change: Change) -> tuple[list[object], Cluster]:
+def steps(there: Cluster, change: Conversion) -> tuple[list[object], Cluster]:
     taken: list[object] = []
     while not isinstance(step := next_step(there, change, ""), Done):
         taken.append(step)
@@ -55,33 +55,40 @@ def steps(there: Cluster, change: Change) -> tuple[list[object], Cluster]:
 
 
 def test_one_host_keeps_the_databases_while_they_change():
-    to_backups = Change(to="active-backup", at="h1", hosts=HOSTS)
+    to_backups = Conversion(to="active-backup", at="h1", hosts=HOSTS)
     taken, there = steps(cluster("raft"), to_backups)
-    assert taken == [Retire(("h3",)), Retire(("h2",)), Convert(), Return(("h2", "h3"))]
+    assert taken == [
+        RemoveCentralRole(("h3",)),
+        RemoveCentralRole(("h2",)),
+        Convert(),
+        RestoreCentralRole(("h2", "h3")),
+    ]
     taken, again = steps(there, replace(to_backups, to="raft"))
-    assert taken == [Retire(("h2", "h3")), Convert(), Return(("h2", "h3"))]
+    assert taken == [RemoveCentralRole(("h2", "h3")), Convert(), RestoreCentralRole(("h2", "h3"))]
     assert again == cluster("raft")
 
 
 @pytest.mark.parametrize("after", range(4))
 def test_it_can_be_taken_back_after_each_step(after: int):
-    change, there = Change(to="active-backup", at="h1", hosts=HOSTS), cluster("raft")
+    change, there = Conversion(to="active-backup", at="h1", hosts=HOSTS), cluster("raft")
     for _ in range(after):
         there = changed(there, next_step(there, change, ""), change.to)
     assert steps(there, replace(change, to="raft"))[1] == cluster("raft")
 
 
 def test_nothing_is_done_before_the_databases_are_as_declared():
-    change = Change(to="active-backup", at="h1", hosts=HOSTS)
+    change = Conversion(to="active-backup", at="h1", hosts=HOSTS)
     assert next_step(cluster("raft"), change, "nb of h2") == Settle("nb of h2")
 
 
 def test_what_is_under_way_is_read_from_its_mark():
-    assert change_of({":databases": '{"to":"raft","at":"h1","hosts":["h1"],"new":1}'}) == Change(
+    assert current_conversion({":databases": '{"to":"raft","at":"h1","hosts":["h1"],"new":1}'}) == Conversion(
         to="raft", at="h1", hosts=("h1",)
     )
-    assert change_of({}) is None
-    (told,) = reminders({":databases": '{"to":"active-backup","at":"h1","hosts":["h1"],"address":"10.0.0.9"}'})
+    assert current_conversion({}) is None
+    (told,) = conversion_warnings(
+        {":databases": '{"to":"active-backup","at":"h1","hosts":["h1"],"address":"10.0.0.9"}'}
+    )
     assert "`ovenbird databases active-backup --address 10.0.0.9` there" in told
 
 

@@ -5,7 +5,16 @@ from __future__ import annotations
 from dataclasses import replace
 
 from ovenbird.model.cluster import Cluster, Database, Host, Role
-from ovenbird.plan.operations.encryption import Certify, Done, Encrypt, Restart, Settle, Step, is_same, next_step
+from ovenbird.plan.operations.encryption import (
+    AwaitCertificates,
+    Done,
+    Encrypt,
+    Restart,
+    Settle,
+    Step,
+    is_same_config,
+    next_step,
+)
 
 CENTRALS = ("c1", "c2", "c3")
 HOSTS = tuple(
@@ -30,7 +39,7 @@ def test_one_thing_is_done_at_a_time_until_nothing_speaks_tcp() -> None:
 
 
 def test_nothing_is_begun_before_all_have_keys_and_all_members_serve() -> None:
-    assert next_step(BEGUN, ALL - {"n1"}, frozenset(), "nb of c2") == Certify(("n1",))
+    assert next_step(BEGUN, ALL - {"n1"}, frozenset(), "nb of c2") == AwaitCertificates(("n1",))
     assert next_step(BEGUN, ALL, frozenset(), "nb of c2") == Settle("nb of c2")
     last = replace(BEGUN, unencrypted=())
     assert next_step(last, ALL, frozenset(), "sb of c3") == Settle("sb of c3")
@@ -56,5 +65,5 @@ def test_clients_know_both_ways_to_a_member_that_is_about_to_be_encrypted() -> N
 
 
 def test_a_file_with_other_hosts_is_another_one() -> None:
-    assert is_same(replace(BEGUN, hosts=HOSTS[::-1]), PLAIN)
-    assert not is_same(replace(BEGUN, hosts=HOSTS[:3]), PLAIN)
+    assert is_same_config(replace(BEGUN, hosts=HOSTS[::-1]), PLAIN)
+    assert not is_same_config(replace(BEGUN, hosts=HOSTS[:3]), PLAIN)

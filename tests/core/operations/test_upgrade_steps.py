@@ -8,20 +8,20 @@ import pytest
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import MEMBER, DaemonReport, HostFacts, MemberReport, PackagesReport
-from ovenbird.model.upgrading import MARK, Upgrading, upgrading_in
+from ovenbird.model.upgrading import MARK, Upgrading, read_upgrading
 from ovenbird.plan.operations.upgrade_steps import (
-    HostNow,
+    HostUpgradeState,
     Stage,
-    costs,
-    in_order,
-    in_the_way,
-    is_at_work,
     is_behind,
-    newest,
+    is_operational,
+    newest_versions,
+    order_reason,
     ovn_path,
     stage_of,
-    untried_jump,
-    why_here,
+    unsupported_upgrade,
+    upgrade_blockers,
+    upgrade_impact,
+    upgrade_order,
 )
 
 OLD = {"ovenbird": "0.1.0", "ovn": "23.03.1", "ovs": "3.1.0"}
@@ -30,9 +30,9 @@ LEADS = {"nb": MemberReport(status=MEMBER, role="leader")}
 ALL = frozenset(Role)
 
 
-def host(name: str, roles: frozenset[Role] = ALL, **now: object) -> HostNow:
+def host(name: str, roles: frozenset[Role] = ALL, **now: object) -> HostUpgradeState:
     facts = {"versions": OLD} | {key: now.pop(key) for key in ("versions", "databases") if key in now}
-    return HostNow(host=Host(name=name, address="192.0.2.1", roles=roles), facts=HostFacts(**facts), **now)
+    return HostUpgradeState(host=Host(name=name, address="192.0.2.1", roles=roles), facts=HostFacts(**facts), **now)
 
 
 COMPUTE = frozenset({Role.COMPUTE})
@@ -46,32 +46,32 @@ def test_hosts_without_databases_come_first_and_who_leads_or_forwards_comes_late
         host("h4"),
         host("n1", COMPUTE, workloads=("vm1",)),
     ]
-    ordered = in_order(hosts)
+    ordered = upgrade_order(hosts)
     assert [one.host.name for one in ordered] == ["n1", "h4", "h3", "h1", "h2"]
-    assert [why_here(one) for one in ordered] == [
+    assert [order_reason(one) for one in ordered] == [
         "it has no databases",
         "it has databases, and leads and carries nothing",
         "it has databases, and carries r1",
         "it has databases, and leads nb",
         "it has databases, and has the acting controller",
     ]
-    assert [len(list(costs(one))) for one in ordered] == [1, 0, 1, 1, 1]
+    assert [len(list(upgrade_impact(one))) for one in ordered] == [1, 0, 1, 1, 1]
 
 
 def test_only_one_host_at_a_time_may_be_away() -> None:
     hosts = [host("h1"), host("h2", is_heard=False), host("h3")]
     under_way = Upgrading(host="h2", boot_id="a", since_s=1)
-    assert list(in_the_way(hosts[0], hosts, under_way)) == ["h2 is being upgraded", "the agent of h2 is silent"]
+    assert list(upgrade_blockers(hosts[0], hosts, under_way)) == ["h2 is being upgraded", "the agent of h2 is silent"]
     ended = replace(under_way, ended_s=2)
-    assert list(in_the_way(hosts[0], hosts, ended)) == ["the agent of h2 is silent"]
+    assert list(upgrade_blockers(hosts[0], hosts, ended)) == ["the agent of h2 is silent"]
 
 
 def test_a_host_with_databases_waits_for_those_without() -> None:
     hosts = [host("h1"), host("n1", COMPUTE), host("n2", COMPUTE, versions=NEW)]
-    assert [is_behind(one, newest(hosts)) for one in hosts] == [True, True, False]
-    (why,) = in_the_way(hosts[0], hosts, None)
+    assert [is_behind(one, newest_versions(hosts)) for one in hosts] == [True, True, False]
+    (why,) = upgrade_blockers(hosts[0], hosts, None)
     assert why.startswith("n1 must have the newer packages first")
-    assert not list(in_the_way(hosts[1], hosts, None))
+    assert not list(upgrade_blockers(hosts[1], hosts, None))
 
 
 @pytest.mark.parametrize(
@@ -98,8 +98,8 @@ def test_a_host_is_back_when_all_that_it_runs_works() -> None:
     works = HostFacts(
         daemons={"ovs-vswitchd": DaemonReport(pid=1, alive=True)}, databases=LEADS, controller="connected"
     )
-    assert is_at_work(works)
-    assert not is_at_work(HostFacts())
+    assert is_operational(works)
+    assert not is_operational(HostFacts())
     for change in (
         {"daemons": {"ovs-vswitchd": DaemonReport(pid=0, alive=False)}},
         {"databases": {"nb": MemberReport(status="joining cluster")}},
@@ -109,14 +109,14 @@ def test_a_host_is_back_when_all_that_it_runs_works() -> None:
         {"packages": PackagesReport(outdated=True)},
         {"packages": PackagesReport(half_upgraded=True)},
     ):
-        assert not is_at_work(replace(works, **change)), change
+        assert not is_operational(replace(works, **change)), change
 
 
 def test_the_mark_is_read_as_it_was_written() -> None:
     there = Upgrading(host="h1", boot_id="a", since_s=1, was_drained=True)
-    assert upgrading_in({MARK: there.to_text()}) == there
-    assert upgrading_in({MARK: "odd"}) is None
-    assert upgrading_in(None) is None
+    assert read_upgrading({MARK: there.to_text()}) == there
+    assert read_upgrading({MARK: "odd"}) is None
+    assert read_upgrading(None) is None
 
 
 @pytest.mark.parametrize(
@@ -139,10 +139,10 @@ def test_the_mark_is_read_as_it_was_written() -> None:
 )
 def test_only_supported_or_tried_jumps_of_ovn_are_followed(old: str, new: str, is_refused: bool) -> None:
     hosts = [host("h1", versions={"ovn": old}), host("n1", COMPUTE, versions={"ovn": new})]
-    assert [bool(list(untried_jump(one, hosts))) for one in hosts] == [is_refused, False]
+    assert [bool(list(unsupported_upgrade(one, hosts))) for one in hosts] == [is_refused, False]
 
 
 def test_a_host_that_missed_upgrades_may_catch_up() -> None:
     hosts = [host("h1", versions={"ovn": "26.03.2"}), host("n1", COMPUTE)]
-    assert not list(untried_jump(hosts[1], hosts))
+    assert not list(unsupported_upgrade(hosts[1], hosts))
     assert ovn_path(hosts) == "from 26.03 to any release up to 28.03 (supported by OVN)"

@@ -11,7 +11,7 @@ from tests.core.pacemaker.test_resources import EMPTY, ids, value
 from tests.core.pacemaker.test_site import TWO
 
 from ovenbird.model.errors import UserError
-from ovenbird.pacemaker.fences import fence
+from ovenbird.pacemaker.fences import configure_fencing
 from ovenbird.plan.pacemaker.fences import IPMI, Fence, fenced, fenced_hosts, packages_of, without_fence
 from ovenbird.plan.pacemaker.resources import merged
 
@@ -80,10 +80,10 @@ def test_debian_13_has_a_package_for_each_kind_of_card() -> None:
 
 def test_all_that_is_in_the_way_is_told_at_once_and_nothing_is_asked() -> None:
     with pytest.raises(UserError) as error:
-        asyncio.run(fence(TWO, "h1", Fence(host="h1", agent="rm", options={})))
+        asyncio.run(configure_fencing(TWO, "h1", Fence(host="h1", agent="rm", options={})))
     told = "; ".join(problem.message for problem in error.value.problems)
     assert "h1 is this host, which cannot end itself" in told
     assert "'rm' is no fence agent" in told
     with pytest.raises(UserError) as error:
-        asyncio.run(fence(TWO, "h1", Fence(host="h9", options={})))
+        asyncio.run(configure_fencing(TWO, "h1", Fence(host="h9", options={})))
     assert "h9 is no central host" in error.value.problems[-1].message

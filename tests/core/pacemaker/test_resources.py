@@ -7,7 +7,7 @@ from xml.etree.ElementTree import fromstring
 
 from tests.core.pacemaker.test_site import TWO
 
-from ovenbird.plan.pacemaker.resources import merged, without
+from ovenbird.plan.pacemaker.resources import merged, without_our_resources
 
 OTHERS = """<cib epoch="7"><configuration><crm_config><cluster_property_set id="cib-bootstrap-options">\
 <nvpair id="x" name="stonith-enabled" value="true"/></cluster_property_set></crm_config><nodes/>\
@@ -39,8 +39,8 @@ def test_what_others_have_is_never_touched():
         "ovenbird-databases-clone", "ovenbird-address", "ovenbird-address-with-active", "ovenbird-address-after-active",
     }  # fmt: skip
     assert value(cib, "no-quorum-policy") is None
-    assert ids(without(cib)) == ids(OTHERS)
-    assert without(OTHERS) == OTHERS
+    assert ids(without_our_resources(cib)) == ids(OTHERS)
+    assert without_our_resources(OTHERS) == OTHERS
 
 
 def test_settings_that_people_added_stay_and_changed_ones_come_back():

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from tests.core.pacemaker.test_site import THREE, TWO
 
-from ovenbird.plan.pacemaker.ring import corosync_conf, is_nobodys, is_ours
+from ovenbird.plan.pacemaker.ring import corosync_conf, is_ours, is_unconfigured
 
 SAMPLE = "nodelist {\n\tnode {\n\t\tname: node1\n\t\tnodeid: 1\n\t\tring0_addr: 127.0.0.1\n\t}\n}\n"
 
@@ -39,9 +39,9 @@ def test_only_two_hosts_without_a_witness_need_not_agree_with_anybody():
 
 def test_a_cluster_of_others_is_told_from_the_packages_sample():
     assert is_ours(corosync_conf(TWO))
-    assert not is_nobodys(corosync_conf(TWO))
-    assert is_nobodys(SAMPLE)
-    assert is_nobodys("")
+    assert not is_unconfigured(corosync_conf(TWO))
+    assert is_unconfigured(SAMPLE)
+    assert is_unconfigured("")
     others = SAMPLE.replace("127.0.0.1", "10.0.0.1")
-    assert not is_nobodys(others)
+    assert not is_unconfigured(others)
     assert not is_ours(others)

@@ -28,7 +28,7 @@ def test_two_hosts_need_a_witness_or_an_accepted_risk():
 def test_one_host_needs_nothing_and_three_have_a_majority():
     check(replace(TWO, hosts={"h1": "10.0.0.1"}))
     check(THREE)
-    assert not replace(THREE, witness="10.0.0.9").asks_witness
+    assert not replace(THREE, witness="10.0.0.9").uses_witness
 
 
 def test_four_hosts_are_too_many():

@@ -10,22 +10,31 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from ovenbird.model.errors import Refused, UserError
-from ovenbird.plan.pacemaker.succession import Seen, Standing, Step, Term, go_on_without, look, read_standing, read_term
+from ovenbird.plan.pacemaker.succession import (
+    PromotionDecision,
+    PromotionState,
+    ReplicaStatus,
+    Term,
+    decide_promotion,
+    force_promotion,
+    read_replica_status,
+    read_term,
+)
 
 HOSTS = ("h1", "h2")
 LOOKS = st.sampled_from((0, 4))
 
 
-def told(text: str) -> Standing:
-    return read_standing(text)
+def told(text: str) -> ReplicaStatus:
+    return read_replica_status(text)
 
 
-def seen_by(host: str, record: str, **others: str) -> Seen:
+def seen_by(host: str, record: str, **others: str) -> PromotionState:
     """Return what a host sees whose databases follow nobody."""
-    return Seen(
+    return PromotionState(
         host=host,
         record=read_term(record),
-        others={name: read_standing(text) for name, text in others.items()},
+        others={name: read_replica_status(text) for name, text in others.items()},
         acts=False,
         followed=0,
         replicates=False,
@@ -34,16 +43,16 @@ def seen_by(host: str, record: str, **others: str) -> Seen:
     )
 
 
-def verdict(seen: Seen, *, was_heir: bool = False) -> tuple[int | None, str]:
-    step = look(seen, was_heir=was_heir)
+def verdict(seen: PromotionState, *, was_heir: bool = False) -> tuple[int | None, str]:
+    step = decide_promotion(seen, was_heir=was_heir)
     return step.score, step.why
 
 
 def test_what_hosts_tell_is_read_as_it_is_written():
-    term = Term(number=7, active="h1", heirs=frozenset({"h1", "h2"}))
-    for standing in (Standing(), Standing(term=term, acts=True), Standing(term=term, in_sync=True)):
-        assert read_standing(str(standing)) == standing
-    assert read_standing("") == read_standing("x y z") == Standing()
+    term = Term(number=7, active="h1", successors=frozenset({"h1", "h2"}))
+    for standing in (ReplicaStatus(), ReplicaStatus(term=term, acts=True), ReplicaStatus(term=term, in_sync=True)):
+        assert read_replica_status(str(standing)) == standing
+    assert read_replica_status("") == read_replica_status("x y z") == ReplicaStatus()
 
 
 def test_the_last_active_host_goes_on_alone_if_nobody_was_its_heir():
@@ -68,7 +77,7 @@ def test_new_databases_have_no_active_host():
 
 def test_where_two_were_active_the_one_that_pacemaker_keeps_begins_a_later_term():
     kept = replace(seen_by("h1", "7 h1 h1 h2", h2="- 8 h2 h2"), acts=True)
-    assert str(look(kept, was_heir=False).standing.term) == "9 h1 h1"
+    assert str(decide_promotion(kept, was_heir=False).standing.term) == "9 h1 h1"
 
 
 @dataclass
@@ -85,7 +94,7 @@ class Machine:
     replicates: bool = False
     is_heir: bool = False
     score: int | None = None
-    standing: Standing = field(default_factory=Standing)
+    standing: ReplicaStatus = field(default_factory=ReplicaStatus)
 
 
 class Successions(RuleBasedStateMachine):
@@ -100,8 +109,8 @@ class Successions(RuleBasedStateMachine):
         self.hosts = {name: Machine() for name in HOSTS}
         first = self.hosts["h1"]
         first.on = first.acts = True
-        first.record = Term(number=1, active="h1", heirs=frozenset({"h1"}))
-        first.standing = Standing(term=first.record, acts=True)
+        first.record = Term(number=1, active="h1", successors=frozenset({"h1"}))
+        first.standing = ReplicaStatus(term=first.record, acts=True)
         self.written = 0
 
     def together(self, name: str) -> dict[str, Machine]:
@@ -125,7 +134,7 @@ class Successions(RuleBasedStateMachine):
         host = self.hosts[name]
         self.break_off(name)
         host.on, host.apart, host.acts, host.is_heir, host.followed = not host.on, False, False, False, 0
-        host.score, host.standing = None, Standing(term=host.record)
+        host.score, host.standing = None, ReplicaStatus(term=host.record)
         self.look_around(looks)
 
     @rule(name=st.sampled_from(HOSTS), looks=LOOKS)
@@ -153,10 +162,10 @@ class Successions(RuleBasedStateMachine):
         if self.hosts[name].on:
             self.follow(name, self.see(name))
 
-    def see(self, name: str) -> Step:
+    def see(self, name: str) -> PromotionDecision:
         host = self.hosts[name]
         others = {other: one.standing for other, one in self.together(name).items() if other != name}
-        seen = Seen(
+        seen = PromotionState(
             host=name,
             record=host.record,
             others=others,
@@ -166,16 +175,16 @@ class Successions(RuleBasedStateMachine):
             has_majority=not host.apart,
             is_settled=not host.apart,
         )
-        step = look(seen, was_heir=host.is_heir)
+        step = decide_promotion(seen, was_heir=host.is_heir)
         host.record, host.standing, host.is_heir, host.score = (
             step.standing.term,
             step.standing,
-            step.is_heir,
+            step.is_successor,
             step.score,
         )
         return step
 
-    def follow(self, name: str, step: Step) -> None:
+    def follow(self, name: str, step: PromotionDecision) -> None:
         host, active = self.hosts[name], self.active
         if step.follow and active in self.together(name) and not (host.followed == step.follow and host.replicates):
             host.followed = step.follow
@@ -196,8 +205,8 @@ class Successions(RuleBasedStateMachine):
         host = self.hosts[name]
         if host.on and not host.apart and host.score is not None:
             host.acts, host.replicates = True, False
-            host.record = Term(number=host.record.number + 1, active=name, heirs=frozenset({name}))
-            host.standing = Standing(term=host.record, acts=True)
+            host.record = Term(number=host.record.number + 1, active=name, successors=frozenset({name}))
+            host.standing = ReplicaStatus(term=host.record, acts=True)
             for other in self.hosts.values():
                 other.replicates = False
             for other in self.together(
@@ -254,8 +263,8 @@ TestSuccessions.settings = settings(max_examples=150, stateful_step_count=60, de
 )
 def test_no_host_goes_on_while_another_one_may_have_more(record, others, gone, why):
     with pytest.raises((Refused, UserError), match=why):
-        go_on_without("h2", read_term(record), {name: told(text) for name, text in others.items()}, gone)
+        force_promotion("h2", read_term(record), {name: told(text) for name, text in others.items()}, gone)
 
 
 def test_a_host_goes_on_without_one_that_is_gone_for_good():
-    assert str(go_on_without("h2", read_term("7 h1 h1 h2"), {}, ["h1"])) == "8 h2 h2"
+    assert str(force_promotion("h2", read_term("7 h1 h1 h2"), {}, ["h1"])) == "8 h2 h2"

@@ -6,12 +6,12 @@ import pytest
 from tests.core.samples import BLUE, FIP1, PUBLIC, R1, declared
 
 from ovenbird.model.addresses6 import derived_address6
-from ovenbird.model.echoes import Echo, EchoOrder
-from ovenbird.model.host_orders import read_order
+from ovenbird.model.echoes import Echo, EchoBatchRequest
+from ovenbird.model.host_orders import read_request
 from ovenbird.model.objects import ExternalNetwork, Network, Port, Router, RouterExternal
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.packet_sizes import CompileContext
-from ovenbird.plan.packet.connectivity import MOST_WORKLOADS, chosen, pings_of
+from ovenbird.plan.packet.connectivity import MAX_WORKLOADS, pings_of, sample_ports
 
 GREEN = declared("green", Network(cidr="192.168.2.0/24", router="r1", mtu=1300))
 
@@ -25,8 +25,8 @@ def port(number: int, network: str = "blue") -> object:
 def test_of_many_workloads_every_network_on_every_host_has_one() -> None:
     many = {f"vm{number}": f"n{number % 3}" for number in range(1, 100)}
     view = Inventory([BLUE, GREEN, *(port(number) for number in range(1, 99)), port(99, "green")])  # type: ignore[list-item]
-    found = chosen(many, view)
-    assert len(found) == MOST_WORKLOADS
+    found = sample_ports(many, view)
+    assert len(found) == MAX_WORKLOADS
     assert "vm99" in found
     assert {many[name] for name in found[:4]} == {"n0", "n1", "n2"}
 
@@ -69,6 +69,6 @@ def test_an_order_is_read_as_it_was_written_and_anything_else_is_none() -> None:
     echo = Echo(
         number=1, host="n1", port="vm1", from_mac="a", to_mac="b", source="1.1.1.1", target="2.2.2.2", sizes=(84, 1442)
     )
-    order = EchoOrder(id="x", until_s=5, echoes=(echo,))
-    assert read_order(EchoOrder, order.to_text()) == order
-    assert [read_order(EchoOrder, text) for text in ("", "{}", '{"id": 3}', "null")] == [None] * 4
+    order = EchoBatchRequest(id="x", until_s=5, echoes=(echo,))
+    assert read_request(EchoBatchRequest, order.to_text()) == order
+    assert [read_request(EchoBatchRequest, text) for text in ("", "{}", '{"id": 3}', "null")] == [None] * 4

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.plan.packet.tunnels import blame, crossings
+from ovenbird.plan.packet.tunnels import crossings, find_failing_tunnel
 
 
 def test_a_path_crosses_a_tunnel_where_its_host_changes_except_on_an_external_network() -> None:
@@ -17,5 +17,5 @@ def test_a_path_crosses_a_tunnel_where_its_host_changes_except_on_an_external_ne
     ("path_mtu", "is_small", "rule"), [(0, False, "tunnel_down"), (1400, True, "tunnel_mtu"), (1400, False, None)]
 )
 def test_a_small_mtu_does_not_excuse_a_guest_that_answers_nothing(path_mtu: int, is_small: bool, rule: str) -> None:
-    stop = blame([("n1", "g1"), ("g1", "n2")], {("g1", "n2"): path_mtu}, 1500, is_small=is_small)
+    stop = find_failing_tunnel([("n1", "g1"), ("g1", "n2")], {("g1", "n2"): path_mtu}, 1500, is_small=is_small)
     assert (stop and stop.rule) == rule

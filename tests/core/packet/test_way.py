@@ -8,10 +8,10 @@ from tests.core.samples import BLUE, FIP1, PUBLIC, R1, VM1, VM2, declared
 from ovenbird.model.errors import UserError
 from ovenbird.model.objects import Key, Network, Port, SecurityGroup
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.packet.ends import End, source_of, target_of
-from ovenbird.plan.packet.flow import Flow, Protocol, Stop, flow_of
-from ovenbird.plan.packet.output import steps_of
-from ovenbird.plan.packet.way import Places, Verdict, bindings_of, way_of
+from ovenbird.plan.packet.ends import Endpoint, resolve_source, resolve_target
+from ovenbird.plan.packet.flow import DropReason, Flow, Protocol, flow_of
+from ovenbird.plan.packet.output import parse_trace
+from ovenbird.plan.packet.way import Bindings, TraceResult, bindings_of, packet_path
 
 GROUP = declared(
     "web-servers",
@@ -57,11 +57,11 @@ TO_WEB = Flow(
 
 @pytest.mark.parametrize("text", [DROPPED_23_03, DROPPED_LATER])
 def test_a_drop_by_rules_names_group_and_rules(text: str) -> None:
-    steps = steps_of(text)
+    steps = parse_trace(text)
     assert bindings_of(steps) == {"vm1", "web"}
-    way = way_of(steps, TO_WEB, Places({"vm1": "n1", "web": "n2"}), VIEW)
-    assert way.verdict is Verdict.DROPPED
-    assert way.why == Stop(
+    way = packet_path(steps, TO_WEB, Bindings({"vm1": "n1", "web": "n2"}), VIEW)
+    assert way.verdict is TraceResult.DROPPED
+    assert way.why == DropReason(
         "security_group",
         "no rule of SecurityGroup/web-servers lets Port/web receive tcp 22 from 192.168.1.11: "
         "it may receive tcp 80, 8000-8010 with ops",
@@ -72,38 +72,38 @@ def test_a_drop_by_rules_names_group_and_rules(text: str) -> None:
 
 def test_an_acl_of_others_is_not_taken_for_a_group() -> None:
     text = DROPPED_23_03.replace("@sg_web_servers && ip", '"web" && tcp.dst == 22')
-    why = way_of(steps_of(text), TO_WEB, Places({"vm1": "n1", "web": "n2"}), VIEW).why
+    why = packet_path(parse_trace(text), TO_WEB, Bindings({"vm1": "n1", "web": "n2"}), VIEW).why
     assert why is not None
     assert (why.rule, "tcp.dst == 22" in why.message) == ("foreign_acl", True)
 
 
 def test_a_dead_host_drops_a_packet_before_a_later_rule_does() -> None:
-    places = Places({"vm1": "n1", "web": "n2"}, away={"n1": "its agent is silent for 30 s"})
-    way = way_of(steps_of(DROPPED_23_03), TO_WEB, places, VIEW)
+    places = Bindings({"vm1": "n1", "web": "n2"}, away={"n1": "its agent is silent for 30 s"})
+    way = packet_path(parse_trace(DROPPED_23_03), TO_WEB, places, VIEW)
     assert way.why is not None
     assert (way.why.rule, len(way.hops)) == ("host_dead", 1)
 
 
 def test_what_the_tracer_does_not_follow_is_never_called_delivered() -> None:
-    assert way_of([], TO_WEB, Places({}), VIEW).verdict is Verdict.DROPPED
+    assert packet_path([], TO_WEB, Bindings({}), VIEW).verdict is TraceResult.DROPPED
 
 
 def test_an_address_is_that_of_the_senders_own_network() -> None:
     """vm2 and far have the same one, in networks that don't meet."""
-    vm1 = source_of("vm1", VIEW)
-    assert target_of("192.168.1.12", vm1, VIEW) == End(Key("Port", "vm2"), "192.168.1.12")
-    stop = flow_of(vm1, target_of("far", vm1, VIEW), Protocol(), VIEW)
-    assert isinstance(stop, Stop)
+    vm1 = resolve_source("vm1", VIEW)
+    assert resolve_target("192.168.1.12", vm1, VIEW) == Endpoint(Key("Port", "vm2"), "192.168.1.12")
+    stop = flow_of(vm1, resolve_target("far", vm1, VIEW), Protocol(), VIEW)
+    assert isinstance(stop, DropReason)
     assert stop.rule == "same_addresses"
     with pytest.raises(UserError, match="2 networks have an address"):
-        source_of("192.168.1.12", VIEW)
+        resolve_source("192.168.1.12", VIEW)
 
 
 def test_from_outside_a_port_is_reached_by_its_floating_ip() -> None:
-    target = target_of("vm1", source_of("8.8.8.8", VIEW), VIEW)
-    flow = flow_of(End(None, "8.8.8.8"), target, Protocol("tcp", 80), VIEW)
+    target = resolve_target("vm1", resolve_source("8.8.8.8", VIEW), VIEW)
+    flow = flow_of(Endpoint(None, "8.8.8.8"), target, Protocol("tcp", 80), VIEW)
     assert isinstance(flow, Flow)
-    assert target == End(Key("FloatingIP", "fip1"), "172.16.0.101")
+    assert target == Endpoint(Key("FloatingIP", "fip1"), "172.16.0.101")
     assert flow.microflow() == (
         'inport == "public_localnet" && eth.src == 0a:e6:7f:d6:38:56 && eth.dst == 0a:00:00:00:00:21 && '
         "ip4.src == 8.8.8.8 && ip4.dst == 172.16.0.101 && ip.ttl == 64 && tcp && tcp.src == 40000 && tcp.dst == 80"
@@ -122,4 +122,4 @@ def test_from_outside_a_port_is_reached_by_its_floating_ip() -> None:
 )
 def test_ends_that_cannot_be_are_refused(source: str, target: str, said: str) -> None:
     with pytest.raises(UserError, match=said):
-        target_of(target, source_of(source, VIEW), VIEW)
+        resolve_target(target, resolve_source(source, VIEW), VIEW)

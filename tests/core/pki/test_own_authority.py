@@ -15,7 +15,7 @@ from cryptography.x509.oid import NameOID
 
 from ovenbird.model.errors import UserError
 from ovenbird.pki.authority import new_key, request
-from ovenbird.pki.own_authority import own_authority
+from ovenbird.pki.own_authority import external_ca
 
 PEM = serialization.Encoding.PEM
 RSA_KEY = rsa.generate_private_key(65537, 2048)
@@ -69,7 +69,7 @@ def verified(directory: Path, *options: str) -> str:
 
 def test_hosts_and_the_rest_of_the_site_both_verify_a_host(tmp_path: Path) -> None:
     its = site()
-    authority = own_authority(its.intermediate, pem(RSA_KEY))
+    authority = external_ca(its.intermediate, pem(RSA_KEY))
     certificate = authority.sign(request(new_key(), "h1"), "h1", "10.0.0.1")
     texts = {"ca": authority.certificate, "root": its.root, "between": its.intermediate, "host": certificate}
     for name, text in texts.items():
@@ -96,7 +96,7 @@ def test_hosts_and_the_rest_of_the_site_both_verify_a_host(tmp_path: Path) -> No
 )
 def test_a_bad_authority_is_refused_with_all_that_is_wrong(certificate: str, key: str, why: list[str]) -> None:
     with pytest.raises(UserError) as refused:
-        own_authority(certificate, key)
+        external_ca(certificate, key)
     said = [problem.message for problem in refused.value.problems]
     assert len(said) == len(why)
     assert all(part in message for part, message in zip(why, said, strict=True)), said
@@ -137,10 +137,10 @@ def test_a_chain_is_refused_exactly_when_openssl_finds_it_too_weak(tmp_path: Pat
     (tmp_path / "host.pem").write_text(certificates)
     assert bool(verified(tmp_path, "-auth_level", "2", "-CAfile", "root.pem")) == (not weak)
     if not weak:
-        own_authority(certificates, key)
+        external_ca(certificates, key)
         return
     with pytest.raises(UserError) as refused:
-        own_authority(certificates, key)
+        external_ca(certificates, key)
     assert [problem.message.partition(" is too weak")[0] for problem in refused.value.problems] == [
         f"the {part}" for part in weak
     ]

@@ -11,9 +11,9 @@ import pytest
 
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Refused
-from ovenbird.pki.authority import Authority, new_key, request
-from ovenbird.pki.key_files import write_authority, write_host
-from ovenbird.pki.renewal import look, renew
+from ovenbird.pki.authority import CertificateAuthority, new_key, request
+from ovenbird.pki.key_files import write_cas, write_host
+from ovenbird.pki.renewal import inspect_certificate, renew
 
 FAKETIME = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"
 ROOT = Path(__file__).parents[3]
@@ -21,10 +21,10 @@ HOST = Host(name="c1", address="10.0.0.1", roles=frozenset({Role.CENTRAL}))
 CLUSTER = Cluster(name="blue", hosts=(HOST,), declared=True)
 
 
-def central(keys: Path) -> Authority:
+def central(keys: Path) -> CertificateAuthority:
     """Write what a central host has; return its authority."""
-    authority, key = Authority.new("blue"), new_key()
-    write_authority(keys, authority)
+    authority, key = CertificateAuthority.new("blue"), new_key()
+    write_cas(keys, authority)
     certificate = authority.sign(request(key, "c1"), "c1", "10.0.0.9")
     write_host(keys, key=key, certificate=certificate, trusted=authority.certificate)
     return authority
@@ -32,9 +32,9 @@ def central(keys: Path) -> Authority:
 
 def test_a_central_host_renews_its_certificate_without_anybody(tmp_path):
     authority = central(tmp_path)
-    before = look(tmp_path)
+    before = inspect_certificate(tmp_path)
     renew(CLUSTER, HOST, tmp_path)
-    after = look(tmp_path)
+    after = inspect_certificate(tmp_path)
     assert after.serial != before.serial
     assert after.addresses == ("10.0.0.1",), "as it is declared"
     assert authority.has_signed((tmp_path / "host.pem").read_text())
@@ -42,7 +42,7 @@ def test_a_central_host_renews_its_certificate_without_anybody(tmp_path):
 
 def test_a_clock_that_is_years_off_replaces_nothing(tmp_path):
     central(tmp_path)
-    before = look(tmp_path)
+    before = inspect_certificate(tmp_path)
     script = (
         "import sys; from pathlib import Path; from tests.core.pki.test_renewal import *\n"
         "try: renew(CLUSTER, HOST, Path(sys.argv[1]))\n"
@@ -53,14 +53,14 @@ def test_a_clock_that_is_years_off_replaces_nothing(tmp_path):
     told = subprocess.run(words, env=variables, capture_output=True, text=True, check=True, cwd=ROOT).stdout
     assert told.startswith("clock by this host's clock, the cluster's authority does not count: it begins later")
     assert "2001-01-01 00:00" in told
-    assert look(tmp_path) == before
+    assert inspect_certificate(tmp_path) == before
 
 
 def test_a_certificate_without_its_key_is_told(tmp_path):
     central(tmp_path)
     (tmp_path / "host-key.pem").write_text(new_key())
     with pytest.raises(Refused, match=r"host\.pem is not for the key in .*host-key\.pem"):
-        look(tmp_path)
+        inspect_certificate(tmp_path)
     (tmp_path / "host.pem").unlink()
     with pytest.raises(Refused, match="cannot be read"):
-        look(tmp_path)
+        inspect_certificate(tmp_path)

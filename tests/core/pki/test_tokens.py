@@ -8,11 +8,11 @@ import json
 import pytest
 
 from ovenbird.model.errors import UserError
-from ovenbird.pki.login import Login, read_login
+from ovenbird.pki.login import LoginToken, read_login
 from ovenbird.pki.token import Token, read_token
 
 HOSTS = Token(cluster="blue", host="h2", doors=("10.0.0.1",), authority="ab", secret="s3cret")
-PERSONS = Login(cluster="blue", name="anna", doors=("10.0.0.1", "10.0.0.2"), authorities=("ab",), secret="s3cret")
+PERSONS = LoginToken(cluster="blue", name="anna", doors=("10.0.0.1", "10.0.0.2"), authorities=("ab",), secret="s3cret")
 
 
 def test_a_token_survives_terminals_and_is_not_shown():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from ovenbird.agent.parts import keep_part
+from ovenbird.agent.parts import supervise_task
 
 
 async def test_a_part_whose_task_group_has_failed_outlives_its_next_timeout() -> None:
@@ -22,5 +22,5 @@ async def test_a_part_whose_task_group_has_failed_outlives_its_next_timeout() ->
             async with asyncio.timeout(0):
                 await asyncio.Event().wait()
 
-    await asyncio.wait([asyncio.create_task(keep_part("part", part))], timeout=30)
+    await asyncio.wait([asyncio.create_task(supervise_task("part", part))], timeout=30)
     assert tries == [0, 1, 2]

@@ -19,7 +19,7 @@ from ovenbird.plan.raft.bootstrap import (
     Move,
     Observation,
     Peer,
-    PeerAnswer,
+    PeerResponse,
     Refuse,
     Serve,
     Wait,
@@ -31,7 +31,7 @@ CID = "11111111-2222-3333-4444-555555555555"
 OTHER_CID = "99999999-2222-3333-4444-555555555555"
 
 
-def peer(number: int, answer: PeerAnswer, cid: str = "") -> Peer:
+def peer(number: int, answer: PeerResponse, cid: str = "") -> Peer:
     return Peer(name=f"c{number}", raft_remote=f"tcp:10.0.0.{number}:6643", answer=answer, cid=cid, detail="timed out")
 
 
@@ -39,7 +39,7 @@ def seen(
     *peers: Peer, file: DatabaseFile | None = None, permitted: bool = False, alike: int = CONFIRMATIONS
 ) -> Observation:
     return Observation(
-        database=Database.NB, raft_remote=HERE, file=file, permitted=permitted, peers=peers, seen_alike=alike
+        database=Database.NB, raft_remote=HERE, file=file, permitted=permitted, peers=peers, confirmations=alike
     )
 
 
@@ -48,9 +48,9 @@ def a_file(**changes: object) -> DatabaseFile:
     return DatabaseFile(**whole)  # type: ignore[arg-type]
 
 
-EMPTY = [peer(2, PeerAnswer.NO_SERVER), peer(3, PeerAnswer.NO_SERVER)]
-ONE_UNKNOWN = [peer(2, PeerAnswer.NO_SERVER), peer(3, PeerAnswer.UNKNOWN)]
-ONE_CLUSTER = [peer(2, PeerAnswer.UNKNOWN), peer(3, PeerAnswer.CLUSTER, CID)]
+EMPTY = [peer(2, PeerResponse.NO_SERVER), peer(3, PeerResponse.NO_SERVER)]
+ONE_UNKNOWN = [peer(2, PeerResponse.NO_SERVER), peer(3, PeerResponse.UNKNOWN)]
+ONE_CLUSTER = [peer(2, PeerResponse.UNKNOWN), peer(3, PeerResponse.CLUSTER, CID)]
 
 
 def test_the_permitted_host_creates_once_all_peers_said_that_they_have_nothing():
@@ -82,7 +82,9 @@ def test_a_cluster_that_answers_is_joined_even_with_permission_to_create(permitt
 
 
 def test_two_clusters_are_a_persons_business():
-    decision = decide(seen(peer(2, PeerAnswer.CLUSTER, CID), peer(3, PeerAnswer.CLUSTER, OTHER_CID), permitted=True))
+    decision = decide(
+        seen(peer(2, PeerResponse.CLUSTER, CID), peer(3, PeerResponse.CLUSTER, OTHER_CID), permitted=True)
+    )
     assert isinstance(decision, Refuse)
     assert decision.code == "two_clusters"
     assert CID in decision.reason
@@ -119,15 +121,15 @@ def test_the_member_of_a_host_with_a_new_address_moves_unless_its_file_is_a_copy
 
 
 def test_by_cluster_files_the_old_member_is_given_up_only_once_its_cluster_has_let_it_go():
-    moved = replace(seen(file=a_file(raft_remote="tcp:10.0.0.9:6643")), is_removed=True, seen_alike=2)
+    moved = replace(seen(file=a_file(raft_remote="tcp:10.0.0.9:6643")), is_removed=True, confirmations=2)
     assert decide(moved) == Archive()
-    assert isinstance(decide(replace(moved, seen_alike=1)), Wait)
+    assert isinstance(decide(replace(moved, confirmations=1)), Wait)
     assert isinstance(decide(replace(moved, is_removed=False)), Refuse)
 
 
-ANSWERS = st.sampled_from(list(PeerAnswer))
+ANSWERS = st.sampled_from(list(PeerResponse))
 PEERS = st.lists(ANSWERS, max_size=6).map(
-    lambda answers: [peer(i + 2, a, CID if a is PeerAnswer.CLUSTER else "") for i, a in enumerate(answers)]
+    lambda answers: [peer(i + 2, a, CID if a is PeerResponse.CLUSTER else "") for i, a in enumerate(answers)]
 )
 
 
@@ -136,7 +138,7 @@ def test_creation_needs_permission_and_every_peers_word(peers: list[Peer], permi
     decision = decide(seen(*peers, permitted=permitted, alike=alike))
     if isinstance(decision, Create):
         assert permitted
-        assert all(one.answer is PeerAnswer.NO_SERVER for one in peers)
+        assert all(one.answer is PeerResponse.NO_SERVER for one in peers)
         assert not peers or alike >= CONFIRMATIONS
-    if any(one.answer is PeerAnswer.CLUSTER for one in peers):
+    if any(one.answer is PeerResponse.CLUSTER for one in peers):
         assert isinstance(decision, Join)

@@ -8,7 +8,7 @@ import pytest
 
 from ovenbird.model.facts import MEMBER, MemberReport
 from ovenbird.model.raft_status import Member, RaftStatus
-from ovenbird.plan.raft.consistency import may_join_anew
+from ovenbird.plan.raft.consistency import may_rejoin
 
 GOOD = MemberReport(status=MEMBER, role="follower", cid="c", is_consistent=True)
 LEADS = replace(GOOD, role="leader")
@@ -31,6 +31,4 @@ BAD = replace(GOOD, is_consistent=False)
 def test_one_goes_at_a_time_and_only_beside_a_consistent_majority(told, going):
     own = RaftStatus(cid="c", members=(Member(nickname="", address=""),) * len(told))
     said = {f"c{number}": one for number, one in enumerate(told, 1) if one}
-    assert [
-        host for host, one in said.items() if one.is_consistent is False and may_join_anew(host, own, said)
-    ] == going
+    assert [host for host, one in said.items() if one.is_consistent is False and may_rejoin(host, own, said)] == going

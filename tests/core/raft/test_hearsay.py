@@ -11,12 +11,12 @@ from ovenbird.plan.raft.hearsay import (
     FRESH_S,
     NO_FILE,
     Reports,
-    gone,
-    heard,
+    fresh_reports,
     is_listed,
+    lost_members,
     may_be_listed,
-    report,
-    unwanted,
+    member_report,
+    retired_members,
 )
 
 HOSTS = {f"tcp:10.0.0.{n}:6643": f"c{n}" for n in (1, 2, 3)}
@@ -29,27 +29,34 @@ NOW_S = 1000.0
 def said(files: dict[str, dict[str, str]], age_s: int = 0, **statuses: RaftStatus) -> Reports:
     """Return what hosts tell whose cluster files have these central hosts."""
     facts = {
-        name: HostFacts(databases={"nb": report(statuses.get(name, LEADER), hosts)}) for name, hosts in files.items()
+        name: HostFacts(databases={"nb": member_report(statuses.get(name, LEADER), hosts)})
+        for name, hosts in files.items()
     }
-    return heard([(name, int(NOW_S) - age_s, one.to_text()) for name, one in facts.items()], Database.NB, NOW_S)
+    return fresh_reports([(name, int(NOW_S) - age_s, one.to_text()) for name, one in facts.items()], Database.NB, NOW_S)
 
 
 def test_a_member_whose_host_has_no_file_is_gone() -> None:
-    assert gone(LEADER, HOSTS, said({"c2": HOSTS}, c2=RaftStatus(status=NO_FILE))) == {"2222": "c2 has lost its file"}
-    assert gone(LEADER, HOSTS, said({"c2": HOSTS})) == {}
-    assert gone(LEADER, HOSTS, said({"c2": HOSTS}, age_s=int(FRESH_S) + 1, c2=RaftStatus(status=NO_FILE))) == {}
+    assert lost_members(LEADER, HOSTS, said({"c2": HOSTS}, c2=RaftStatus(status=NO_FILE))) == {
+        "2222": "c2 has lost its file"
+    }
+    assert lost_members(LEADER, HOSTS, said({"c2": HOSTS})) == {}
+    assert lost_members(LEADER, HOSTS, said({"c2": HOSTS}, age_s=int(FRESH_S) + 1, c2=RaftStatus(status=NO_FILE))) == {}
 
 
 def test_a_member_that_cluster_files_have_no_more_is_gone_by_a_majority_of_them() -> None:
-    assert list(gone(LEADER, FEWER, said({"c1": FEWER, "c2": FEWER}))) == ["3333"]
-    assert gone(LEADER, FEWER, said({"c1": FEWER, "c2": HOSTS})) == {}, "the file is not on every host yet"
-    assert gone(LEADER, HOSTS, said({"c1": HOSTS, "c2": FEWER, "c3": FEWER})) == {}, "the leader's own file has it"
+    assert list(lost_members(LEADER, FEWER, said({"c1": FEWER, "c2": FEWER}))) == ["3333"]
+    assert lost_members(LEADER, FEWER, said({"c1": FEWER, "c2": HOSTS})) == {}, "the file is not on every host yet"
+    assert lost_members(LEADER, HOSTS, said({"c1": HOSTS, "c2": FEWER, "c3": FEWER})) == {}, (
+        "the leader's own file has it"
+    )
 
 
 def test_a_living_member_is_unwanted_when_no_central_host_knows_its_host() -> None:
-    assert list(unwanted(LEADER, FEWER, said({"c1": FEWER, "c2": FEWER}))) == ["3333"]
-    assert unwanted(LEADER, FEWER, said({"c1": FEWER, "c3": HOSTS})) == {}, "c3 is new, and c1 has not heard of it yet"
-    assert unwanted(LEADER, FEWER, {}) == {}, "nobody tells"
+    assert list(retired_members(LEADER, FEWER, said({"c1": FEWER, "c2": FEWER}))) == ["3333"]
+    assert retired_members(LEADER, FEWER, said({"c1": FEWER, "c3": HOSTS})) == {}, (
+        "c3 is new, and c1 has not heard of it yet"
+    )
+    assert retired_members(LEADER, FEWER, {}) == {}, "nobody tells"
 
 
 def test_only_the_leader_of_the_same_cluster_says_who_is_listed() -> None:
@@ -64,7 +71,7 @@ def test_only_the_leader_of_the_same_cluster_says_who_is_listed() -> None:
 
 def test_a_former_member_may_be_listed_until_the_leader_says_no_unless_the_cluster_is_new() -> None:
     def may_be(cid: str, address: str, age_s: int = 0) -> bool:
-        facts = HostFacts(databases={"nb": report(LEADER, HOSTS)}).to_text()
+        facts = HostFacts(databases={"nb": member_report(LEADER, HOSTS)}).to_text()
         return may_be_listed([("c1", int(NOW_S) - age_s, facts)], Database.NB, cid, address, NOW_S)
 
     here, elsewhere = "tcp:10.0.0.3:6643", "tcp:10.0.0.9:6643"
@@ -77,6 +84,6 @@ def test_a_former_member_may_be_listed_until_the_leader_says_no_unless_the_clust
 def test_facts_of_an_agent_that_tells_less_or_nonsense_say_nothing() -> None:
     rows = [("c1", 1000, '{"databases": {"nb": {"role": "leader", "status": "cluster member", "cid": "c"}}}')]
     rows += [("c2", 1000, "[]"), ("c3", 1000, "")]
-    known = heard(rows, Database.NB, NOW_S)
+    known = fresh_reports(rows, Database.NB, NOW_S)
     assert is_listed(known, "c", sid="9999-x") is None
-    assert gone(LEADER, FEWER, known) == {}
+    assert lost_members(LEADER, FEWER, known) == {}

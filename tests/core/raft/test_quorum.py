@@ -10,33 +10,33 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from ovenbird.model.raft_status import Member, RaftStatus
 from ovenbird.plan.raft.quorum import (
-    Life,
-    Pause,
-    Seat,
-    Step,
+    Liveness,
+    MemberRemoval,
+    MemberRestart,
+    Voter,
+    count_up,
     has_quorum,
-    living,
     majority,
     next_removal,
     remedy,
-    seats_seen_by_leader,
+    voters_seen_by_leader,
 )
 
 HOSTS = {f"tcp:10.0.0.{n}:6643": f"c{n}" for n in range(1, 6)}
-LIVES, AWAY, UNKNOWN, GONE, LEAVING = Life.LIVES, Life.AWAY, Life.UNKNOWN, Life.GONE, Life.LEAVING
+LIVES, AWAY, UNKNOWN, GONE, LEAVING = Liveness.UP, Liveness.DOWN, Liveness.UNKNOWN, Liveness.GONE, Liveness.LEAVING
 
 
 def heard(sid: str, host: int, ms: int | None = 100, *, is_self: bool = False) -> Member:
     return Member(nickname=sid, sid=sid, address=f"tcp:10.0.0.{host}:6643", last_message_ms=ms, is_self=is_self)
 
 
-def seen(*members: Member, timer_ms: int = 1000, lost: dict[str, str] | None = None) -> dict[str, Life]:
+def seen(*members: Member, timer_ms: int = 1000, lost: dict[str, str] | None = None) -> dict[str, Liveness]:
     status = RaftStatus(role="leader", election_timer_ms=timer_ms, members=members)
-    return {seat.sid: seat.life for seat in seats_seen_by_leader(status, HOSTS, lost)}
+    return {seat.sid: seat.life for seat in voters_seen_by_leader(status, HOSTS, lost)}
 
 
-def seats(*lives: Life) -> tuple[Seat, ...]:
-    return tuple(Seat(sid=f"{n:04x}", address=f"a{n}", host=f"c{n}", life=life) for n, life in enumerate(lives, 1))
+def seats(*lives: Liveness) -> tuple[Voter, ...]:
+    return tuple(Voter(sid=f"{n:04x}", address=f"a{n}", host=f"c{n}", life=life) for n, life in enumerate(lives, 1))
 
 
 def test_a_member_whose_address_another_one_serves_is_gone_and_one_that_is_merely_silent_is_not() -> None:
@@ -79,18 +79,18 @@ def test_a_dead_member_is_removed_only_while_a_majority_lives() -> None:
     step = next_removal(seats(LIVES, GONE, LIVES, LIVES))
     assert step is not None
     assert step.leaving.sid == "0002"
-    assert step.arithmetic == "3 of 4 members live, a majority is 3; after this step 3 of 3, a majority is 2"
+    assert step.quorum_check == "3 of 4 members live, a majority is 3; after this step 3 of 3, a majority is 2"
     assert next_removal(seats(LIVES, GONE, LIVES, AWAY)) is None
     assert next_removal(seats(LIVES, AWAY, LIVES, LIVES)) is None
 
 
 def test_a_living_member_is_to_leave_where_nobody_wants_it_and_does_when_no_other_is_missing() -> None:
     status = RaftStatus(role="leader", members=(heard("aaaa", 1, None, is_self=True), heard("bbbb", 2)))
-    seen_leaving = seats_seen_by_leader(status, HOSTS, unwanted={"bbbb": "no central host"})
+    seen_leaving = voters_seen_by_leader(status, HOSTS, unwanted={"bbbb": "no central host"})
     assert [seat.life for seat in seen_leaving] == [LIVES, LEAVING]
     step = next_removal(seen_leaving)
     assert step is not None
-    assert step.arithmetic == "2 of 2 members live, a majority is 2; after this step 1 of 1, a majority is 1"
+    assert step.quorum_check == "2 of 2 members live, a majority is 2; after this step 1 of 1, a majority is 1"
     assert next_removal(seats(LIVES, LIVES, LIVES, LEAVING, AWAY)) is None
     first_the_dead = next_removal(seats(LIVES, LIVES, LEAVING, GONE))
     assert first_the_dead is not None
@@ -109,42 +109,42 @@ def test_two_dead_members_go_one_after_the_other() -> None:
 
 def test_a_living_member_stays_where_the_others_would_be_too_few_and_the_hosts_to_bring_back_are_named() -> None:
     three = seats(LIVES, LIVES, AWAY)
-    step = Step(three, three[1])
+    step = MemberRemoval(three, three[1])
     assert not step.is_safe
-    assert step.bring_back == ("c3",)
+    assert step.hosts_to_restore == ("c3",)
     whole = seats(LIVES, LIVES, LIVES)
-    assert Step(whole, whole[0]).is_safe
-    assert not Step(whole[:1], whole[0]).is_safe, "the last member never goes"
+    assert MemberRemoval(whole, whole[0]).is_safe
+    assert not MemberRemoval(whole[:1], whole[0]).is_safe, "the last member never goes"
 
 
 def test_a_member_pauses_only_beside_a_majority_and_the_hosts_to_bring_back_are_named() -> None:
     whole = seats(LIVES, LIVES, LIVES)
-    assert Pause(whole, whole[0]).is_safe
-    assert Pause(whole, whole[0]).arithmetic == "3 of 3 members live, a majority is 2; without c1 2 of 3"
+    assert MemberRestart(whole, whole[0]).is_safe
+    assert MemberRestart(whole, whole[0]).quorum_check == "3 of 3 members live, a majority is 2; without c1 2 of 3"
     missing = seats(LIVES, LIVES, AWAY)
-    two_left = Pause(missing, missing[0])
+    two_left = MemberRestart(missing, missing[0])
     assert not two_left.is_safe
     assert remedy(two_left.rest) == "bring back first: c3"
-    assert not Pause(whole[:1], whole[0]).is_safe
+    assert not MemberRestart(whole[:1], whole[0]).is_safe
 
 
-@given(st.lists(st.sampled_from(Life), min_size=1, max_size=7))
-def test_a_permitted_pause_never_costs_the_quorum(lives: list[Life]) -> None:
+@given(st.lists(st.sampled_from(Liveness), min_size=1, max_size=7))
+def test_a_permitted_pause_never_costs_the_quorum(lives: list[Liveness]) -> None:
     these = seats(*lives)
     for seat in these:
         meanwhile = tuple(replace(one, life=AWAY) if one is seat else one for one in these)
-        if Pause(these, seat).is_safe:
+        if MemberRestart(these, seat).is_safe:
             assert has_quorum(meanwhile)
 
 
-@given(st.lists(st.sampled_from(Life), min_size=1, max_size=7))
-def test_removing_the_dead_never_needs_more_living_members_than_before(lives: list[Life]) -> None:
+@given(st.lists(st.sampled_from(Liveness), min_size=1, max_size=7))
+def test_removing_the_dead_never_needs_more_living_members_than_before(lives: list[Liveness]) -> None:
     these = seats(*lives)
     for seat in these:
-        step = Step(these, seat)
+        step = MemberRemoval(these, seat)
         if seat.life not in (LIVES, LEAVING) and has_quorum(these) and step.rest:
             assert step.is_safe
-            assert living(step.rest) - majority(len(step.rest)) >= living(these) - majority(len(these))
+            assert count_up(step.rest) - majority(len(step.rest)) >= count_up(these) - majority(len(these))
 
 
 class Membership(RuleBasedStateMachine):
@@ -152,19 +152,19 @@ class Membership(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.seats: tuple[Seat, ...] = ()
+        self.seats: tuple[Voter, ...] = ()
         self.made = 0
         self.lost_by_a_step = False
 
-    def _new(self, host: str) -> Seat:
+    def _new(self, host: str) -> Voter:
         self.made += 1
-        return Seat(sid=f"{self.made:04x}", address=host, host=host, life=LIVES)
+        return Voter(sid=f"{self.made:04x}", address=host, host=host, life=LIVES)
 
-    def _step(self, after: tuple[Seat, ...]) -> None:
+    def _step(self, after: tuple[Voter, ...]) -> None:
         self.lost_by_a_step |= has_quorum(self.seats) and not has_quorum(after)
         self.seats = after
 
-    def _turn(self, host: str, was: Life, life: Life) -> None:
+    def _turn(self, host: str, was: Liveness, life: Liveness) -> None:
         self.seats = tuple(
             replace(seat, life=life) if seat.host == host and seat.life is was else seat for seat in self.seats
         )
@@ -203,7 +203,7 @@ class Membership(RuleBasedStateMachine):
 
     @rule(at=st.integers(0, 9))
     def an_operator_removes(self, at: int) -> None:
-        if at < len(self.seats) and (step := Step(self.seats, self.seats[at])).is_safe:
+        if at < len(self.seats) and (step := MemberRemoval(self.seats, self.seats[at])).is_safe:
             self._step(step.rest)
 
     @invariant()
@@ -212,7 +212,7 @@ class Membership(RuleBasedStateMachine):
 
     @invariant()
     def no_step_that_is_permitted_now_would_lose_it(self) -> None:
-        steps = [Step(self.seats, seat) for seat in self.seats]
+        steps = [MemberRemoval(self.seats, seat) for seat in self.seats]
         after = [step.rest for step in (*steps, next_removal(self.seats)) if step is not None and step.is_safe]
         assert all(2 * sum(seat.life in (LIVES, LEAVING) for seat in rest) > len(rest) for rest in after)
 

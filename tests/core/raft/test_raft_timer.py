@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from ovenbird.plan.election.election import Timers
 from ovenbird.plan.raft.raft_timer import (
-    LONGEST_MS,
+    MAX_TIMER_MS,
     Sample,
-    client_silence_ms,
+    client_inactivity_ms,
     needed_ms,
     next_election_timer_ms,
     wanted_timer_ms,
@@ -21,13 +21,13 @@ DECLARED_BYTES, NB_BYTES = 1_500_000, 3_600_000
 
 
 def test_a_small_database_keeps_the_clusters_own_value():
-    samples = [Sample(at_s=1, coming_bytes=50_000), Sample(at_s=2, busy_ms=0)]
+    samples = [Sample(at_s=1, upstream_bytes=50_000), Sample(at_s=2, busy_ms=0)]
     assert wanted_timer_ms(needed_ms(30_000, samples), 1000, 1000) == 1000
 
 
 @pytest.mark.parametrize(("coming_bytes", "timer_ms"), [(DECLARED_BYTES, 16_000), (NB_BYTES, 64_000)])
 def test_what_comes_is_prepared_for(coming_bytes: int, timer_ms: int):
-    assert wanted_timer_ms(needed_ms(0, [Sample(at_s=1, coming_bytes=coming_bytes)]), 1000, 1000) == timer_ms
+    assert wanted_timer_ms(needed_ms(0, [Sample(at_s=1, upstream_bytes=coming_bytes)]), 1000, 1000) == timer_ms
 
 
 def test_a_server_that_was_busy_gets_three_times_as_long():
@@ -43,7 +43,7 @@ def test_it_comes_back_but_not_for_a_little_less():
 
 @pytest.mark.parametrize(("timers_ms", "silence_ms"), [((1000, 1000), 10_000), ((8000, 64_000), 64_000)])
 def test_clients_may_be_silent_for_as_long_as_a_leader_but_no_less_than_by_themselves(timers_ms, silence_ms):
-    assert client_silence_ms(timers_ms) == silence_ms
+    assert client_inactivity_ms(timers_ms) == silence_ms
 
 
 def test_what_the_cluster_file_says_is_the_least():
@@ -55,7 +55,7 @@ def test_what_the_cluster_file_says_is_the_least():
 @given(needed=st.floats(0, 1e9), now_ms=st.integers(100, 600_000), least_ms=st.integers(100, 600_000))
 def test_steps_lead_to_a_timer_that_stays(needed: float, now_ms: int, least_ms: int):
     wanted_ms = wanted_timer_ms(needed, now_ms, least_ms)
-    assert least_ms <= wanted_ms <= max(LONGEST_MS, least_ms)
+    assert least_ms <= wanted_ms <= max(MAX_TIMER_MS, least_ms)
     steps = 0
     while (step_ms := next_election_timer_ms(now_ms, wanted_ms)) is not None:
         assert step_ms <= 2 * now_ms
@@ -65,7 +65,7 @@ def test_steps_lead_to_a_timer_that_stays(needed: float, now_ms: int, least_ms: 
 
 
 def test_controllers_are_as_patient_as_much_is_declared():
-    small, great = Timers().with_declared(500), Timers().with_declared(10_000)
+    small, great = Timers().scaled_for(500), Timers().scaled_for(10_000)
     assert small == Timers()
     assert (great.deadline_s, great.pulse.doubt_s, great.pulse.grace_s) == (15, 6, 3)
     assert (great.heartbeat_s, great.pulse.beat_s) == (Timers().heartbeat_s, Timers().pulse.beat_s)

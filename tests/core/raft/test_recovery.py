@@ -6,27 +6,30 @@ import pytest
 
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Refused, UserError
-from ovenbird.plan.raft.recovery import Copies, Copy, to_recover
+from ovenbird.plan.raft.recovery import DatabaseCopies, MemberCopy, databases_to_recover
 
 
-def alone(host: str, index: int = 5) -> Copy:
-    return Copy(host=host, answers=True, index=index)
+def alone(host: str, index: int = 5) -> MemberCopy:
+    return MemberCopy(host=host, answers=True, index=index)
 
 
-def together(host: str) -> Copy:
-    return Copy(host=host, answers=True, has_majority=True, index=5)
+def together(host: str) -> MemberCopy:
+    return MemberCopy(host=host, answers=True, has_majority=True, index=5)
 
 
-def silent(host: str) -> Copy:
-    return Copy(host=host)
+def silent(host: str) -> MemberCopy:
+    return MemberCopy(host=host)
 
 
-def seen(*members: Copy) -> list[Copies]:
-    return [Copies(Database.NB, members), Copies(Database.SB, (together("c1"), together("c2"), silent("c3")))]
+def seen(*members: MemberCopy) -> list[DatabaseCopies]:
+    return [
+        DatabaseCopies(Database.NB, members),
+        DatabaseCopies(Database.SB, (together("c1"), together("c2"), silent("c3"))),
+    ]
 
 
 def test_only_databases_without_a_majority_are_recovered():
-    assert to_recover("c1", ["c2", "c3"], seen(alone("c1"), silent("c2"), silent("c3"))) == (Database.NB,)
+    assert databases_to_recover("c1", ["c2", "c3"], seen(alone("c1"), silent("c2"), silent("c3"))) == (Database.NB,)
 
 
 @pytest.mark.parametrize(
@@ -42,11 +45,11 @@ def test_only_databases_without_a_majority_are_recovered():
 )
 def test_refusals_say_what_to_do(members, gone, code, hint):
     with pytest.raises(Refused) as refused:
-        to_recover("c1", gone, seen(*members))
+        databases_to_recover("c1", gone, seen(*members))
     assert refused.value.code == code
     assert hint in refused.value.hint
 
 
 def test_a_host_that_answers_is_not_gone():
     with pytest.raises(UserError, match="c2 is not gone"):
-        to_recover("c1", ["c2", "c3"], seen(alone("c1"), alone("c2"), silent("c3")))
+        databases_to_recover("c1", ["c2", "c3"], seen(alone("c1"), alone("c2"), silent("c3")))

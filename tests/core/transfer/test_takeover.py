@@ -8,8 +8,8 @@ import pytest
 
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Refused
-from ovenbird.plan.transfer.takeover import Content, take_over
-from ovenbird.plan.transfer.unserved import unserved
+from ovenbird.plan.transfer.takeover import Content, plan_import
+from ovenbird.plan.transfer.unserved import missing_host_warnings
 
 MANY = {"type": {"key": {"type": "uuid", "refTable": "Logical_Switch_Port"}, "min": 0, "max": "unlimited"}}
 TEXTS = {"type": {"key": "string", "value": "string", "min": 0, "max": "unlimited"}}
@@ -37,7 +37,7 @@ def nb(**tables: dict[str, dict[str, Any]]) -> Content:
 
 def in_the_way(theirs: Content, ours: Content) -> dict[str, str]:
     with pytest.raises(Refused) as refused:
-        take_over(theirs, ours)
+        plan_import(theirs, ours)
     return {f"{one.kind}/{one.name}": one.message for one in refused.value.problems}
 
 
@@ -51,7 +51,7 @@ def test_rows_come_as_they_are_and_those_of_the_server_stay():
         Logical_Switch={"s": switch("old", "p")},
         Logical_Switch_Port={"p": {"name": "vm"}},
     )
-    found = take_over(theirs, nb(NB_Global={"here": {}}))
+    found = plan_import(theirs, nb(NB_Global={"here": {}}))
     assert [(one["op"], one["uuid"], one["row"]) for one in found.operations] == [
         ("insert", "s", switch("old", "p")),
         ("insert", "p", {"name": "vm"}),
@@ -64,17 +64,17 @@ def test_a_row_that_is_here_is_left_alone_and_gets_what_is_missing_in_its_set():
         Logical_Switch={"s": switch("old", "p", "q")}, Logical_Switch_Port={"p": {"name": "a"}, "q": {"name": "b"}}
     )
     ours = nb(Logical_Switch={"s": switch("renamed", "p")}, Logical_Switch_Port={"p": {"name": "a"}})
-    insert, hang = take_over(theirs, ours).operations
+    insert, hang = plan_import(theirs, ours).operations
     assert (insert["op"], insert["uuid"]) == ("insert", "q")
     assert hang["mutations"] == [["ports", "insert", ["set", [["uuid", "q"]]]]]
-    assert take_over(ours, ours).operations == ()
+    assert plan_import(ours, ours).operations == ()
 
 
 def test_rows_of_another_ovenbird_stay_there_and_must_be_declared_here_where_others_hang_on_them():
     port = {"p": {"name": "by-hand"}}
     theirs = nb(Logical_Switch={"b": switch("blue", "p", **OVENBIRD)}, Logical_Switch_Port=port)
     assert in_the_way(theirs, nb()) == {"Network/blue": "rows of others hang on it, and it is not declared here"}
-    found = take_over(theirs, nb(Logical_Switch={"b": switch("blue", **OVENBIRD)}))
+    found = plan_import(theirs, nb(Logical_Switch={"b": switch("blue", **OVENBIRD)}))
     assert (found.left_out, found.coming, len(found.operations)) == (1, {"Logical_Switch_Port": 1}, 2)
 
 
@@ -117,13 +117,13 @@ def test_everything_in_the_way_is_told_at_once():
 )
 def test_a_port_keeps_the_mac_address_that_its_northd_chose(addresses, wanted):
     port = {"name": "vm", "addresses": addresses, "dynamic_addresses": "0a:00:00:00:00:01 10.0.0.2"}
-    (insert,) = take_over(nb(Logical_Switch_Port={"p": port}), nb()).operations
+    (insert,) = plan_import(nb(Logical_Switch_Port={"p": port}), nb()).operations
     assert insert["row"]["addresses"] == wanted
 
 
 def test_hosts_and_uplinks_that_are_missing_are_told():
     options = ["map", [["network_name", "physnet1"]]]
-    found = take_over(
+    found = plan_import(
         nb(
             Logical_Switch_Port={"p": {"name": "out", "type": "localnet", "options": options}},
             Logical_Router={"r": {"name": "r", "options": ["map", [["chassis", "gw1"]]]}},
@@ -131,9 +131,9 @@ def test_hosts_and_uplinks_that_are_missing_are_told():
         Content({**SCHEMA, "tables": {**SCHEMA["tables"], **_with_options()}}, {}),
     )
     gateway = Host(name="gw1", address="10.0.0.1", roles=frozenset({Role.GATEWAY}), uplinks={"physnet1": "eth1"})
-    hosts, physnets = unserved(found, Cluster(name="c", hosts=()))
+    hosts, physnets = missing_host_warnings(found, Cluster(name="c", hosts=()))
     assert ("gw1" in hosts, "physnet1" in physnets) == (True, True)
-    assert unserved(found, Cluster(name="c", hosts=(gateway,))) == ()
+    assert missing_host_warnings(found, Cluster(name="c", hosts=(gateway,))) == ()
 
 
 def _with_options() -> dict[str, Any]:
@@ -156,5 +156,5 @@ def _with_options() -> dict[str, Any]:
 def test_a_port_keeps_its_vlan_where_northd_clears_unrequested_tags(version, port, tag_request):
     columns = dict.fromkeys(("name", "tag", "tag_request", "parent_name"), TEXTS)
     ours = Content({"version": version, "tables": {"Logical_Switch_Port": {"columns": columns}}}, {})
-    (insert,) = take_over(nb(Logical_Switch_Port={"p": {"name": "p", **port}}), ours).operations
+    (insert,) = plan_import(nb(Logical_Switch_Port={"p": {"name": "p", **port}}), ours).operations
     assert (insert["row"].get("tag"), insert["row"].get("tag_request")) == (port.get("tag"), tag_request)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ovenbird.model.cluster import Cluster, Host, Role
-from ovenbird.model.declared_cluster import objects_of
+from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import parse_documents
 from ovenbird.model.objects import Declared
 from ovenbird.model.workload_facts import WorkloadsReport
@@ -16,12 +16,12 @@ from ovenbird.plan.admission.admit import admit
 from ovenbird.plan.declared.change import Admission
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.reach import uplinks_needed
-from ovenbird.plan.health.observation import GatewayFitness, Snapshot
+from ovenbird.plan.health.observation import GatewayHealthView, Snapshot
 from ovenbird.plan.health.rules.workloads import workload_rules
 from ovenbird.plan.workloads.cutting_off import attach_refusal, change_refusal, removal_refusal
-from ovenbird.plan.workloads.running import Fault, GatewayPort, Kind, Running, State, Workload
+from ovenbird.plan.workloads.running import Fault, GatewayPort, Kind, State, Workload, WorkloadInventory
 from ovenbird.plan.workloads.running_on_host import Binding, Evidence, workloads_on
-from ovenbird.plan.workloads.threats import threats_of
+from ovenbird.plan.workloads.threats import disruptions_of
 
 G1 = Host(name="g1", address="10.0.0.1", roles=frozenset({Role.CENTRAL, Role.GATEWAY}), uplinks={"ext": "eth1"})
 N1 = Host(name="n1", address="10.0.0.2", roles=frozenset({Role.COMPUTE}))
@@ -44,7 +44,7 @@ def admitted(inventory: Inventory, lines: str) -> Admission:
 
 def declared() -> Inventory:
     inventory = Inventory()
-    for key, spec in objects_of(CLUSTER).items():
+    for key, spec in objects_from_cluster(CLUSTER).items():
         inventory.put(Declared(kind=key.kind, name=key.name, spec=spec))
     for change in admitted(inventory, DECLARED).changes:
         assert change.new is not None
@@ -56,12 +56,12 @@ def on(host: Host, **seen: Any) -> tuple[Workload, ...]:
     return workloads_on(Evidence(host=host, **seen), declared(), uplinks_needed(declared()))
 
 
-def running(**more: Any) -> Running:
+def running(**more: Any) -> WorkloadInventory:
     by_host = {"n1": on(N1, bindings={"web": Binding()}), "n2": on(N2, bindings={"tagged": Binding()})}
-    return replace(Running(by_host=by_host), **more)
+    return replace(WorkloadInventory(by_host=by_host), **more)
 
 
-def rules(seen: Running, **more: Any) -> list[tuple[str, str]]:
+def rules(seen: WorkloadInventory, **more: Any) -> list[tuple[str, str]]:
     snapshot = Snapshot(cluster="blue", observer="g1", at_s=0, running=seen, **more)
     return [(each.rule, each.subject) for each in workload_rules(snapshot)]
 
@@ -105,7 +105,7 @@ def test_state_and_fault_follow_from_the_evidence(seen: dict[str, Any], state: S
     assert (workload.state, workload.fault) == (state, fault)
     degrades = fault is not None and fault not in (Fault.NO_PORT, Fault.WRONG_MAC)
     expected = [(f"workload.{fault.value}", workload.port)] if fault and degrades else []
-    assert rules(Running(by_host={"n1": (workload,)})) == expected
+    assert rules(WorkloadInventory(by_host={"n1": (workload,)})) == expected
 
 
 def test_a_stopped_guest_whose_port_is_still_bound_is_no_workload() -> None:
@@ -121,18 +121,20 @@ def test_a_host_that_is_down_gives_one_reason_and_an_unreadable_sb_one_after_the
 
 def test_others_gateway_ports_need_a_gateway_with_a_good_uplink() -> None:
     port = GatewayPort(port="cr", router="theirs", host="g1", physnet="ext")
-    bad = GatewayFitness(name="g1", physnet="ext", bad=("link: down",))
-    assert rules(Running(gateway_ports=(port,)), fitness=(replace(bad, physnet="other"),)) == []
-    assert rules(Running(gateway_ports=(port,)), fitness=(bad,)) == [("foreign_router.bad_gateway", "g1")]
-    assert rules(Running(gateway_ports=(replace(port, is_mapped=False),))) == [("foreign_router.bad_gateway", "g1")]
-    assert rules(Running(gateway_ports=(replace(port, host="", unclaimed_s=5),))) == []
+    bad = GatewayHealthView(name="g1", physnet="ext", bad=("link: down",))
+    assert rules(WorkloadInventory(gateway_ports=(port,)), fitness=(replace(bad, physnet="other"),)) == []
+    assert rules(WorkloadInventory(gateway_ports=(port,)), fitness=(bad,)) == [("foreign_router.bad_gateway", "g1")]
+    assert rules(WorkloadInventory(gateway_ports=(replace(port, is_mapped=False),))) == [
+        ("foreign_router.bad_gateway", "g1")
+    ]
+    assert rules(WorkloadInventory(gateway_ports=(replace(port, host="", unclaimed_s=5),))) == []
     unclaimed = replace(port, host="", unclaimed_s=20)
-    assert rules(Running(gateway_ports=(unclaimed,))) == [("foreign_router.no_gateway", "theirs")]
+    assert rules(WorkloadInventory(gateway_ports=(unclaimed,))) == [("foreign_router.no_gateway", "theirs")]
 
 
-def refusal(change: str, seen: Running, namespaces: tuple[str, ...] = ()) -> str:
+def refusal(change: str, seen: WorkloadInventory, namespaces: tuple[str, ...] = ()) -> str:
     inventory = declared()
-    found = change_refusal(threats_of(admitted(inventory, change), inventory, CLUSTER, namespaces), seen, CLUSTER)
+    found = change_refusal(disruptions_of(admitted(inventory, change), inventory, CLUSTER, namespaces), seen, CLUSTER)
     return found.code if found else ""
 
 
@@ -156,8 +158,8 @@ READDRESSED = "{kind: Port, name: web, spec: {network: blue, address: 192.168.1.
 )
 def test_a_change_that_cuts_off_is_refused_only_while_something_runs(change: str) -> None:
     assert refusal(change, running()) == "cuts_off_workloads"
-    assert refusal(change, Running()) == ""
-    assert refusal(change, Running(unreadable="gone")) == "workloads_unknown"
+    assert refusal(change, WorkloadInventory()) == ""
+    assert refusal(change, WorkloadInventory(unreadable="gone")) == "workloads_unknown"
 
 
 @pytest.mark.parametrize(
@@ -177,12 +179,12 @@ def test_a_harmless_change_passes(change: str) -> None:
 
 def test_namespaces_and_guests_without_a_network_may_be_readdressed() -> None:
     assert refusal(READDRESSED, running(), namespaces=("web",)) == ""
-    assert refusal(READDRESSED, Running(by_host={"n1": on(N1, **STRAY)})) == ""
+    assert refusal(READDRESSED, WorkloadInventory(by_host={"n1": on(N1, **STRAY)})) == ""
 
 
 def test_a_hosts_own_report_stands_in_for_sb() -> None:
     def code(**seen: Any) -> str:
-        found = removal_refusal("n1", Running(**seen), CLUSTER)
+        found = removal_refusal("n1", WorkloadInventory(**seen), CLUSTER)
         return found.code if found else ""
 
     assert code(unreadable="gone") == code(unreadable="gone", plugged={"n1": 1}) == "workloads_unknown"

@@ -64,9 +64,9 @@ def breakable(whole: Site) -> Iterator[Site]:
     try:
         heal(whole.lab)
         whole.lab.up()
-        whole.forgiven()
+        whole.reset_hold_downs()
         whole.settled(within_s=60)
-        eventually_sync(whole.is_at_home, within_s=60)
+        eventually_sync(whole.is_on_preferred, within_s=60)
     except Exception:
         name = whole.lab.name
         remove(name)

@@ -229,7 +229,7 @@ class Site:
     # Packets.
 
     @contextlib.contextmanager
-    def unheard(self, frames: str) -> Iterator[None]:
+    def upstream_drops(self, frames: str) -> Iterator[None]:
         """Have the upstream router not hear frames that match (nft(8)), as when a switch on the way drops them.
 
         What is untagged reaches it through the bridge of its own Open vSwitch.
@@ -267,13 +267,13 @@ class Site:
         with Capture(self.lab.node(node), interface, expression) as running:
             yield running
 
-    def is_at_home(self, *routers: str) -> bool:
+    def is_on_preferred(self, *routers: str) -> bool:
         """Whether routers (all, unless named) are where they belong: only from there do they come back to it."""
         shown = self.api.get("/v1/gateways")["routers"]
         chosen = [one for one in shown if not routers or one["name"] in routers]
         return all(one["active"] == one["home"] == one["order"][0] for one in chosen)
 
-    def forgiven(self) -> None:
+    def reset_hold_downs(self) -> None:
         """Let a controller act that holds nothing against a gateway, if one is unfit: its hold-down may be long."""
         routers = self.status()["routers"] or ()
         if any(gateway["unfit"] for router in routers for gateway in router["gateways"]):

@@ -102,7 +102,7 @@ async def test_the_outside_is_asked_until_its_answer_comes_here(site: Site) -> N
     in_vlan = site.api.get("/v1/objects/Router/tenant")["assigned"]["mac"]
     await eventually(lambda: claim(site, site.active("tenant"), in_vlan).get("state") == "answered", within_s=30)
     assert claim(site, site.active("tenant"), in_vlan)["next_hop"] == OUTSIDE_VLAN
-    with site.unheard(f"ether type arp arp saddr ether {mac}"):
+    with site.upstream_drops(f"ether type arp arp saddr ether {mac}"):
         assert site.cli("gateway", "move", "r1", "--to", before, "--wait").status == 0
 
         def is_missed() -> bool:

@@ -183,7 +183,7 @@ def test_ours_have_one_form_of_list_and_its_members_are_registered_and_mapped(si
     ],
 )
 def test_a_wrong_gateway_is_refused_with_the_reason(site: Site, to: str, code: int, why: str) -> None:
-    eventually_sync(site.is_at_home, within_s=60)  # what an earlier test did to gateways may still be under way
+    eventually_sync(site.is_on_preferred, within_s=60)  # what an earlier test did to gateways may still be under way
     before = site.nb("HA_Chassis", "_uuid", "chassis_name", "priority")
     done = site.cli("gateway", "move", "r1", "--to", to, "-o", "json")
     assert done.status == code

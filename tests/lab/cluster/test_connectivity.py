@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from tests.lab.cluster.site import ADDRESS, DISTRIBUTED, FLOATING, HOME, OUTSIDE, OUTSIDE_VLAN, Site
-from tests.lab.listening import hearing_datagrams, serving
+from tests.lab.listening import serving, udp_sink
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import Degraded, UserError
@@ -74,7 +74,7 @@ def test_connections_to_a_port_are_begun_and_never_made(site: Site) -> None:
 
 
 def test_datagrams_are_told_by_the_host_where_they_arrive(site: Site) -> None:
-    with hearing_datagrams(site.workload("vm2"), 5353):
+    with udp_sink(site.workload("vm2"), 5353):
         done = site.cli("check", "connectivity", "vm1", "vm2", "vm3", "--udp", "5353", "-o", "json")
     states = {(ping["from"], ping["to"]): ping["state"] for ping in done.json["pings"]}
     assert states["Port/vm1", f"Port/vm2 ({ADDRESS['vm2']})"] == "arrived"

@@ -12,7 +12,7 @@ from tests.lab.cluster.site import Site
 from ovenbird_lab.drill.catalogue.all import BY_NAME
 from ovenbird_lab.drill.catalogue.script import Hold
 from ovenbird_lab.drill.judge import verdicts
-from ovenbird_lab.drill.judge.invariants import HONEST_STATUS, check
+from ovenbird_lab.drill.judge.invariants import HEALTHY_MEANS_TRAFFIC, check
 from ovenbird_lab.drill.record.record import STATUS_SAMPLED
 from ovenbird_lab.drill.run import runner
 from ovenbird_lab.drill.watch import status_watch
@@ -22,7 +22,7 @@ DROP_UDP = "table ip lossy { chain input { type filter hook input priority 0; ip
 
 @pytest.mark.quiet  # status must be HEALTHY while the drill loads the machine
 def test_a_loss_that_status_cannot_see_violates_the_invariant(breakable: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(status_watch, "SILENT_S", 2.0)
+    monkeypatch.setattr(status_watch, "DEAD_S", 2.0)
     monkeypatch.setattr(verdicts, "DEAD_S", 3)
     monkeypatch.setattr(verdicts, "RECOVERY_S", 0)
     noop = BY_NAME["noop"]
@@ -38,4 +38,4 @@ def test_a_loss_that_status_cannot_see_violates_the_invariant(breakable: Site, m
 
         record = asyncio.run(runner.run(breakable.lab, drill, progress=drop_udp_upstream))
     samples = [event.what for event in record.timeline if event.kind == STATUS_SAMPLED]
-    assert ["snat-udp" in violation.what for violation in check(record, [HONEST_STATUS])] == [True], samples
+    assert ["snat-udp" in violation.what for violation in check(record, [HEALTHY_MEANS_TRAFFIC])] == [True], samples

@@ -39,7 +39,7 @@ def test_a_runner_whose_fault_does_not_bite_proves_nothing(breakable: Site, monk
     verdict = judge(record, drill.expect)
     assert verdict.outcome is Outcome.INVALID
     assert any("could not verify" in reason for reason in verdict.reasons)
-    assert verdict.figures.outage_ms is None
+    assert verdict.measurements.outage_ms is None
 
 
 def test_what_a_killed_runner_left_is_healed(breakable: Site, tmp_path: Path) -> None:

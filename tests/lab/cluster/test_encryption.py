@@ -6,7 +6,7 @@ import pytest
 from tests.lab.cluster.site import Site
 
 from ovenbird.model.cluster import Cluster, Database
-from ovenbird.pki.authority import Authority, new_key, request
+from ovenbird.pki.authority import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 
 pytestmark = pytest.mark.lab
@@ -30,7 +30,7 @@ def test_a_database_answers_hosts_of_the_cluster_alone(site: Site, database: Dat
     assert database.value in databases_at(site, remote, cluster.tls)
     assert databases_at(site, plain.remote(central.address, database)) == ""
 
-    stranger, key = Authority.new(cluster.name), new_key()
+    stranger, key = CertificateAuthority.new(cluster.name), new_key()
     certificate = stranger.sign(request(key, gateway.name), gateway.name, gateway.address)
     trusted = site.lab.node("g1").disk(f"{cluster.tls}/ca.pem").read_text()
     write_host(site.lab.node("g1").disk("/etc/stranger"), key=key, certificate=certificate, trusted=trusted)

@@ -102,7 +102,7 @@ async def test_a_gateway_without_a_way_out_loses_its_routers_and_gets_them_back_
     breakable: Site, kind: str, what: str
 ) -> None:
     site = breakable
-    await eventually(lambda: site.is_at_home("r1"), within_s=60)
+    await eventually(lambda: site.is_on_preferred("r1"), within_s=60)
     active, standby = site.active("r1"), site.standby("r1")
     fault: Fault = (
         LinkDown(lab=site.lab, node=active, interface="eth1")

@@ -18,8 +18,8 @@ from tests.lab.cluster.site import CENTRALS, R1, Capture, Site, seconds_of
 from tests.lab.cluster.test_failover import outages_ms, passed, traffic
 from tests.waiting import eventually, eventually_sync
 
-from ovenbird.host.gateway.announcer import SILENT_S
-from ovenbird.host.gateway.bridge_rules import LASTS_S, LED_IN
+from ovenbird.host.gateway.announcer import SUPPRESS_S
+from ovenbird.host.gateway.bridge_rules import LIFETIME_S, STEERED
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Replica, Transaction
 from ovenbird.plan.declared.rows import row_uuid
@@ -291,7 +291,7 @@ async def test_who_waits_and_is_let_go_by_nobody_goes_on_by_itself(site: Site, r
     async with asked_to_wait(site, node):
         if role == "gateway":
             # For some seconds what comes in for its routers is handed in, whatever its bridge has learnt.
-            told = node.run(["ovs-ofctl", "dump-flows", "br-ext", f"cookie={LED_IN}/-1"], timeout_s=10).checked()
+            told = node.run(["ovs-ofctl", "dump-flows", "br-ext", f"cookie={STEERED}/-1"], timeout_s=10).checked()
             mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
             assert f"dl_dst={mac} actions=output:" in told.stdout, told.stdout
         await works_again(node)
@@ -299,7 +299,7 @@ async def test_who_waits_and_is_let_go_by_nobody_goes_on_by_itself(site: Site, r
 
 def led_in_for_s(site: Site, mac: str) -> float:
     """Return since when frames for this address are handed in on a gateway, in seconds; 0.0 if they are nowhere."""
-    show = ["ovs-ofctl", "dump-flows", "br-ext", f"cookie={LED_IN}/-1,dl_dst={mac}"]
+    show = ["ovs-ofctl", "dump-flows", "br-ext", f"cookie={STEERED}/-1,dl_dst={mac}"]
     told = "".join(site.lab.node(node).run(show, timeout_s=10).checked().stdout for node in ("g1", "g2"))
     return max(map(float, re.findall(r"duration=([0-9.]+)s", told)), default=0.0)
 
@@ -319,7 +319,7 @@ def test_nothing_is_handed_in_any_more_for_a_router_that_is_gone(site: Site) -> 
         while led_s := led_in_for_s(site, mac):
             longest_s = led_s
             assert time.monotonic() < deadline_s
-        if before_s and longest_s < LASTS_S - 1:  # on a busy machine they may have ended by themselves
+        if before_s and longest_s < LIFETIME_S - 1:  # on a busy machine they may have ended by themselves
             return
     pytest.fail(f"it was handed in for {longest_s} s")
 
@@ -356,13 +356,13 @@ async def test_who_is_about_to_lose_a_router_does_not_draw_its_traffic_and_does_
     with asked_from_outside(site), site.capture(node.name, "eth1", *out) as seen:
         for _ in range(TRIES):
             async with asked_to_wait(site, node) as request:
-                until_s = time.time() + 0.75 * SILENT_S
+                until_s = time.time() + 0.75 * SUPPRESS_S
                 await request.silence(mac)
                 silent_s = time.time() + FLOWS_S
             await works_again(node)
             # It keeps the router: what others may have said of it meanwhile is put right.
             await is_announced(seen, until_s)
-            if until_s - silent_s > 0.25 * SILENT_S:
+            if until_s - silent_s > 0.25 * SUPPRESS_S:
                 break
         during = [line for line in seen.lines if silent_s < seconds_of(line) < until_s]
     assert any("ICMP echo reply" in line for line in during), "it forwards"

@@ -410,7 +410,7 @@ def test_a_gateway_that_does_not_reach_the_ipv6_next_hop_loses_its_routers(dual:
     active, standby = eventually_sync(lambda: site.active("r1"), within_s=10), site.standby("r1")
     shown = site.lab.node(active).run(["cat", "/sys/class/net/br-ext/address"], timeout_s=10).checked().stdout
     # Its IPv4 goes on.
-    with site.unheard(f"ether saddr {shown.strip()} icmpv6 type nd-neighbor-solicit"):
+    with site.upstream_drops(f"ether saddr {shown.strip()} icmpv6 type nd-neighbor-solicit"):
         eventually_sync(lambda: site.active("r1") == standby, within_s=15)
         state = {"next hop of public": "ok", "next hop of public by IPv6": "bad"}
         eventually_sync(lambda: state.items() <= found_by(site, active).items(), within_s=5)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from tests.faces.test_api import ask
 from tests.lab.cluster.site import CENTRALS, GATEWAYS, Site
-from tests.lab.prometheus import EXAMPLES, asked, configure, firing, prometheus, unanswered
+from tests.lab.prometheus import EXAMPLES, configure, firing, prometheus, query_labels, scrape_errors
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import Partition
@@ -45,16 +45,16 @@ def test_faults_raise_their_alerts_and_no_others(breakable: Site, tmp_path: Path
     configure(site.lab, watcher, hastened)
 
     def all_healthy() -> bool:
-        seen = asked(watcher, "ovenbird_verdict == 0")
+        seen = query_labels(watcher, "ovenbird_verdict == 0")
         assert len(seen) == len(CENTRALS), (
-            f"{unanswered(watcher)}, {asked(watcher, 'ovenbird_reasons')}, {site.status()['reasons']}"
+            f"{scrape_errors(watcher)}, {query_labels(watcher, 'ovenbird_reasons')}, {site.status()['reasons']}"
         )
         return True
 
     with prometheus(watcher, tmp_path / "log"):
         eventually_sync(all_healthy, within_s=20)
         eventually_sync(
-            lambda: {one["host"] for one in asked(watcher, "ovenbird_info")} == set(site.lab.nodes), within_s=20
+            lambda: {one["host"] for one in query_labels(watcher, "ovenbird_info")} == set(site.lab.nodes), within_s=20
         )
         leader = site.status()["databases"]["nb"]["leader"]
         lost = next(name for name in CENTRALS if name not in (leader, "c1"))
@@ -62,7 +62,8 @@ def test_faults_raise_their_alerts_and_no_others(breakable: Site, tmp_path: Path
         assert firing(watcher) == set()
         asked_by = list(panels())
         eventually_sync(
-            lambda: {title for title, asks in asked_by if not asked(watcher, asks)} == EMPTY_WHEN_WELL, within_s=20
+            lambda: {title for title, asks in asked_by if not query_labels(watcher, asks)} == EMPTY_WHEN_WELL,
+            within_s=20,
         )
         sockets = site.lab.central_sockets()
         assert sorted(ask(each, "GET", "/health/northd/active")[0] for each in sockets) == [200, 503, 503]

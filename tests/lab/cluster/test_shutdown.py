@@ -28,7 +28,7 @@ BFD_MS = 600
 def shut_down(site: Site, host: str) -> PowerOff:
     """Do what the package's units do at a shutdown, then cut the power."""
     node = site.lab.node(host)
-    node.run(["touch", str(LAYOUT.shutdown_order)], timeout_s=10).checked()
+    node.run(["touch", str(LAYOUT.shutdown_request)], timeout_s=10).checked()
     eventually_sync(lambda: node.path(str(LAYOUT.handed_over)).exists(), within_s=20)
     return PowerOff(lab=site.lab, node=host)
 

@@ -6,19 +6,19 @@ import asyncio
 import ssl
 from collections.abc import Sequence
 
-from ovenbird.model.cluster import DOOR_PORT, Cluster, Database, Host
+from ovenbird.model.cluster import JOIN_PORT, Cluster, Database, Host
 from ovenbird.ovsdb.remotes import describe
 from ovenbird.plan.health.observation import Contact, Reach
 from ovenbird.process.keys import tls_of
 
 CONNECT_S = 1.0
-MOST_HOSTS = 32
+MAX_HOSTS = 32
 """Hosts that are contacted for one status: when more are silent, the cause is not in their certificates."""
 
 
 async def contact_hosts(cluster: Cluster, hosts: Sequence[Host]) -> dict[str, Contact]:
     """Connect to the agent's port of each host; takes at most `CONNECT_S`."""
-    asked, tls = hosts[:MOST_HOSTS], tls_of(cluster)
+    asked, tls = hosts[:MAX_HOSTS], tls_of(cluster)
     try:
         context = tls.context() if tls is not None and asked else None
     except OSError:  # this host's own keys cannot be read, which another rule reports
@@ -29,7 +29,7 @@ async def contact_hosts(cluster: Cluster, hosts: Sequence[Host]) -> dict[str, Co
 
 async def _contact(host: Host, context: ssl.SSLContext | None) -> Contact:
     """Return the most telling answer. Without a quorum, a central host listens only at its databases' ports."""
-    ports = (DOOR_PORT, Database.OVENBIRD.client_port) if host.is_central else (DOOR_PORT,)
+    ports = (JOIN_PORT, Database.OVENBIRD.client_port) if host.is_central else (JOIN_PORT,)
     found = await asyncio.gather(*(_connect(host.address, port, context) for port in ports))
     return max(found, key=lambda contact: (contact.reach is Reach.REJECTED, contact.reach is Reach.REACHABLE))
 

@@ -18,46 +18,46 @@ from starlette.requests import Request
 from ovenbird import __version__
 from ovenbird.api import bodies
 from ovenbird.api.boundary import field, json_body
-from ovenbird.api.calls import Call, Right
-from ovenbird.api.hosts.copies import active_hosts, with_copies
-from ovenbird.api.hosts.door import described
-from ovenbird.api.hosts.members import ask_members, unsettled
+from ovenbird.api.calls import Call, Permission
+from ovenbird.api.hosts.copies import active_hosts, with_replicas
+from ovenbird.api.hosts.door import declared_cluster
+from ovenbird.api.hosts.members import first_unsettled_member, probe_members
 from ovenbird.central.backups import Backups
 from ovenbird.controller.declared.orders import drop_mark, put_mark
 from ovenbird.controller.service import ControllerService
 from ovenbird.install.system_part import install, missing
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
-from ovenbird.model.declared_cluster import objects_of
+from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.layout import Layout
-from ovenbird.pacemaker.host import PACKAGES, is_others
-from ovenbird.pacemaker.look import look, own_addresses
+from ovenbird.pacemaker.host import PACKAGES, is_externally_managed
+from ovenbird.pacemaker.look import own_addresses, query_pacemaker
 from ovenbird.pacemaker.shared import new_shared, read_shared, write_shared
 from ovenbird.plan.health.health import HEARTBEAT_STALE_S
 from ovenbird.plan.health.observation import MemberState
 from ovenbird.plan.operations.database_model import (
     MARK,
     RAFT,
-    Change,
+    Conversion,
     Convert,
     Done,
-    Retire,
-    Return,
+    RemoveCentralRole,
+    RestoreCentralRole,
     Settle,
     Step,
-    change_of,
+    current_conversion,
     next_step,
     with_model,
 )
-from ovenbird.plan.pacemaker.site import RISK, obstacles, prefix_length, site_of
+from ovenbird.plan.pacemaker.site import RISK, prefix_length, site_of, site_problems
 
 READY_S = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wanted:
+class ConversionRequest:
     """What somebody asks for."""
 
     databases: str
@@ -72,7 +72,7 @@ class DatabaseModel:
         self._service = service
         self._layout = layout
 
-    async def step(self, wanted: Wanted, *, dry_run: bool) -> dict[str, Any]:
+    async def step(self, wanted: ConversionRequest, *, dry_run: bool) -> dict[str, Any]:
         """Take the next step; return what was done, or what is waited for."""
         service = self._service
         await service.store.ready(READY_S)
@@ -80,13 +80,13 @@ class DatabaseModel:
             hint = "`ovenbird cert encrypt` makes its hosts declared objects"
             message = f"the hosts of {service.cluster.name} are described in a file"
             raise Refused(message, code="described_by_file", subject=service.cluster.name, hint=hint)
-        cluster, change = described(service), self._change()
+        cluster, change = declared_cluster(service), self._change()
         if cluster != service.cluster:
-            return _told(f"the agent of {service.node} begins anew", waits=True)
+            return _step_response(f"the agent of {service.node} begins anew", waits=True)
         if change is None and cluster.databases == wanted.databases:
             there = f", at {cluster.address}" if cluster.address else ""
-            return {**_told(f"the databases are {wanted.databases} already{there}"), "is_over": True}
-        if change is not None and change.at != service.node and self._is_heard(change.at):
+            return {**_step_response(f"the databases are {wanted.databases} already{there}"), "is_over": True}
+        if change is not None and change.at != service.node and self._is_reporting(change.at):
             message = f"{change.at} changes the databases"
             raise Refused(message, code="busy", subject=change.at, hint=f"type the same command on {change.at}")
         if change is not None and change.to == wanted.databases and change.address != wanted.address:
@@ -95,29 +95,31 @@ class DatabaseModel:
         if change is None or change.to != wanted.databases or change.at != service.node:
             return await self._begin(cluster, wanted, change, dry_run=dry_run)
         if dry_run:
-            return _told(f"the databases are on their way to {change.to}; the same command goes on")
-        return await self._take(next_step(cluster, change, await self._unsettled(cluster, change)), cluster, change)
+            return _step_response(f"the databases are on their way to {change.to}; the same command goes on")
+        return await self._run_step(next_step(cluster, change, await self._unsettled(cluster, change)), cluster, change)
 
-    async def _begin(self, cluster: Cluster, wanted: Wanted, before: Change | None, *, dry_run: bool) -> dict[str, Any]:
+    async def _begin(
+        self, cluster: Cluster, wanted: ConversionRequest, before: Conversion | None, *, dry_run: bool
+    ) -> dict[str, Any]:
         """Look at all that could be in the way, make a backup, and note what is wanted."""
         hosts = before.hosts if before is not None else tuple(host.name for host in cluster.centrals)
         target = _target(cluster, wanted, hosts)
-        problems = [*self._obstacles(cluster, target, hosts), *await self._bad_address(target)]
+        problems = [*self._blockers(cluster, target, hosts), *await self._address_problems(target)]
         if problems:
             raise Refused("nothing was changed", code="not_ready", subject=cluster.name, problems=problems)
         parse_cluster(render_cluster(target))
-        if cluster.has_backups and (active := await active_hosts(self._service)) != {self._service.node}:
+        if cluster.is_active_backup and (active := await active_hosts(self._service)) != {self._service.node}:
             there = ", ".join(sorted(active)) or "no host"
             hint = f"type the same command on {there}"
             raise Refused(f"{there} has the active databases", code="not_active", subject=cluster.name, hint=hint)
         if before is None and (why := await self._unsettled(cluster, None)):
             raise Refused(f"the databases are not whole: {why}", code="not_ready", subject=cluster.name)
         if dry_run:
-            return _told(f"the databases of {', '.join(hosts)} would become {wanted.databases}")
-        if target.has_backups:
-            await asyncio.to_thread(_have_packages)
+            return _step_response(f"the databases of {', '.join(hosts)} would become {wanted.databases}")
+        if target.is_active_backup:
+            await asyncio.to_thread(_install_packages)
         file, about = await self._backups().make()
-        change = Change(
+        change = Conversion(
             to=wanted.databases,
             at=self._service.node,
             hosts=hosts,
@@ -128,23 +130,23 @@ class DatabaseModel:
         store = self._service.store
         comment = f"changes the databases to {change.to}"
         await store.write(lambda: put_mark(store.state, MARK, dumps(asdict(change)), comment))
-        return _told(f"all is well; {file} is a backup")
+        return _step_response(f"all is well; {file} is a backup")
 
-    async def _take(self, step: Step, cluster: Cluster, change: Change) -> dict[str, Any]:
+    async def _run_step(self, step: Step, cluster: Cluster, change: Conversion) -> dict[str, Any]:
         match step:
             case Settle(why):
-                return _told(f"the databases settle: {why}", waits=True)
-            case Retire(hosts):
+                return _step_response(f"the databases settle: {why}", waits=True)
+            case RemoveCentralRole(hosts):
                 await self._declare_roles(cluster, hosts, is_central=False)
-                return _told(f"{', '.join(hosts)}: has no databases for now; {change.at} has all")
+                return _step_response(f"{', '.join(hosts)}: has no databases for now; {change.at} has all")
             case Convert():
-                if change.to != RAFT and not is_others() and read_shared() is None:
+                if change.to != RAFT and not is_externally_managed() and read_shared() is None:
                     write_shared(new_shared())
                 await self._declare(with_model(cluster, change.to, change.address, change.accepted_risk))
-                return _told(f"{change.at}: its databases become {change.to}")
-            case Return(hosts):
+                return _step_response(f"{change.at}: its databases become {change.to}")
+            case RestoreCentralRole(hosts):
                 await self._declare_roles(cluster, hosts, is_central=True)
-                return _told(f"{', '.join(hosts)}: gets databases again")
+                return _step_response(f"{', '.join(hosts)}: gets databases again")
             case Done():
                 _, about = await self._backups().make()
                 store = self._service.store
@@ -152,15 +154,15 @@ class DatabaseModel:
                 await store.write(lambda: drop_mark(store.state, MARK, comment))
                 counts = ", ".join(f"{name} {count} ({change.had.get(name, 0)})" for name, count in about.rows.items())
                 text = f"the databases are {change.to}; objects, ports and bindings now (and before): {counts}"
-                return {**_told(text), "is_over": True}
+                return {**_step_response(text), "is_over": True}
 
     async def _declare(self, cluster: Cluster) -> None:
         """Declare settings and hosts as a description has them, as far as they differ."""
         inventory = self._service.store.inventory
-        there = {key: inventory.get(key) for key in objects_of(cluster)}
+        there = {key: inventory.get(key) for key in objects_from_cluster(cluster)}
         changed = [
             Document(key.kind, key.name, spec)
-            for key, spec in objects_of(cluster).items()
+            for key, spec in objects_from_cluster(cluster).items()
             if (one := there[key]) is None or one.spec != spec
         ]
         await self._service.store.apply(changed)
@@ -168,7 +170,7 @@ class DatabaseModel:
     async def _declare_roles(self, cluster: Cluster, names: Collection[str], *, is_central: bool) -> None:
         await self._declare(_with_roles(cluster, names, is_central=is_central))
 
-    def _obstacles(self, cluster: Cluster, target: Cluster, names: Sequence[str]) -> Iterator[Problem]:
+    def _blockers(self, cluster: Cluster, target: Cluster, names: Sequence[str]) -> Iterator[Problem]:
         """Yield what would keep hosts from following."""
         state = self._service.store.state
         if state.cluster is None or state.cluster.marks is None:
@@ -181,7 +183,7 @@ class DatabaseModel:
         for name in names:
             node, host = state.nodes.get(name), cluster.host(name)
             version = node.facts.versions.get("ovenbird", "") if node is not None else ""
-            if not self._is_heard(name):
+            if not self._is_reporting(name):
                 hint = f"`systemctl status ovenbird` on {name}"
                 yield Problem(message="its agent is silent", kind="Host", name=name, hint=hint)
             elif version != __version__:
@@ -193,15 +195,15 @@ class DatabaseModel:
             if name != self._service.node and host is not None and host.roles == {Role.CENTRAL}:
                 hint = "give it the role compute, too: it does without `central` for a minute"
                 yield Problem(message="it has the role central alone", kind="Host", name=name, hint=hint)
-        if target.has_backups:
-            yield from _unsafe(target)
+        if target.is_active_backup:
+            yield from _safety_problems(target)
         elif len(names) == 2:
             hint = "give another host the role central; a new one: `ovenbird join TOKEN --roles central,compute`"
             yield Problem(message="of two hosts none may fail with RAFT: a third one is needed first", hint=hint)
 
-    async def _bad_address(self, target: Cluster) -> list[Problem]:
+    async def _address_problems(self, target: Cluster) -> list[Problem]:
         """Return why the common address cannot be that."""
-        if not target.has_backups or not target.address:
+        if not target.is_active_backup or not target.address:
             return []
         try:
             prefix_length(target.address, [host.address for host in target.centrals], await own_addresses())
@@ -209,35 +211,35 @@ class DatabaseModel:
             return [Problem(message=error.message, hint=error.hint)]
         return []
 
-    def _is_heard(self, host: str) -> bool:
+    def _is_reporting(self, host: str) -> bool:
         age_s = self._service.realisation.heartbeat_age_s(host)
         return age_s is not None and age_s <= HEARTBEAT_STALE_S
 
-    async def _unsettled(self, cluster: Cluster, change: Change | None) -> str:
+    async def _unsettled(self, cluster: Cluster, change: Conversion | None) -> str:
         """Return why the databases are not as declared, or ""."""
-        if not cluster.has_backups:
-            return await unsettled(cluster, self._service.node, self._layout)
-        views = with_copies(await ask_members(cluster), self._service.store.nodes(), self._layout, time.time())
+        if not cluster.is_active_backup:
+            return await first_unsettled_member(cluster, self._service.node, self._layout)
+        views = with_replicas(await probe_members(cluster), self._service.store.nodes(), self._layout, time.time())
         leaves = change is not None and change.to != cluster.databases  # then the copies are given up anyway
         serving = (MemberState.LEADER, MemberState.FOLLOWER)
         away = [f"{view.name} of {one.host}" for view in views for one in view.members if one.state not in serving]
         if away := [one for one in away if change is None or not leaves or one.endswith(f" {change.at}")]:
             return away[0]
-        report = await look()
+        report = await query_pacemaker()
         if report is None:
             return "Pacemaker does not answer"
         known, centrals = set(change.hosts if change is not None else ()), {one.name for one in cluster.centrals}
         left = set(report.online) & known - centrals
         return f"{min(left)} leaves Pacemaker" if left else ""
 
-    def _change(self) -> Change | None:
-        return change_of(self._service.store.state.marks)
+    def _change(self) -> Conversion | None:
+        return current_conversion(self._service.store.state.marks)
 
     def _backups(self) -> Backups:
         return Backups(self._service.cluster.name, self._service.node, self._layout)
 
 
-def _target(cluster: Cluster, wanted: Wanted, hosts: Collection[str]) -> Cluster:
+def _target(cluster: Cluster, wanted: ConversionRequest, hosts: Collection[str]) -> Cluster:
     """Return the description that is to come of it."""
     target = with_model(cluster, wanted.databases, wanted.address, wanted.accepted_risk)
     return _with_roles(target, hosts, is_central=True)
@@ -251,19 +253,19 @@ def _with_roles(cluster: Cluster, names: Collection[str], *, is_central: bool) -
     return replace(cluster, hosts=tuple(map(changed, cluster.hosts)))
 
 
-def _unsafe(target: Cluster) -> Iterator[Problem]:
+def _safety_problems(target: Cluster) -> Iterator[Problem]:
     """Yield what speaks against running databases so; a witness can only come afterwards."""
-    for problem in obstacles(site_of(target)):
+    for problem in site_problems(site_of(target)):
         hint = f"--accept-risk {RISK}; afterwards `ovenbird host add NAME --witness` gives a third machine the vote"
         yield replace(problem, hint=hint) if len(target.centrals) == 2 else problem
 
 
-def _have_packages() -> None:
+def _install_packages() -> None:
     if lacking := tuple(missing(PACKAGES)):
         install(lacking)
 
 
-def _told(text: str, *, waits: bool = False) -> dict[str, Any]:
+def _step_response(text: str, *, waits: bool = False) -> dict[str, Any]:
     return {"text": text, "waits": waits, "is_over": False}
 
 
@@ -275,7 +277,7 @@ def database_model_calls(service: ControllerService, layout: Layout) -> list[Cal
     async def step(request: Request) -> Any:
         """Take the next step towards the other model of databases."""
         body = await json_body(request)
-        wanted = Wanted(
+        wanted = ConversionRequest(
             databases=field(body, "databases", str),
             address=field(body, "address", str, default=""),
             accepted_risk=field(body, "accepted_risk", str, default=""),
@@ -284,4 +286,4 @@ def database_model_calls(service: ControllerService, layout: Layout) -> list[Cal
         async with under_way:
             return await model.step(wanted, dry_run=dry_run)
 
-    return [Call("/v1/databases", step, Right.CENTRAL, timeout_s=None, method="POST", takes=bodies.Databases)]
+    return [Call("/v1/databases", step, Permission.CENTRAL, timeout_s=None, method="POST", takes=bodies.Databases)]

@@ -18,40 +18,40 @@ from starlette.requests import Request
 from ovenbird import __version__
 from ovenbird.api import bodies
 from ovenbird.api.boundary import field, json_body
-from ovenbird.api.calls import Call, Right
-from ovenbird.api.hosts.certificates import told_certificates
-from ovenbird.api.hosts.door import described, signing
-from ovenbird.api.hosts.members import unsettled
-from ovenbird.api.hosts.planned_work import planned
-from ovenbird.controller.declared.invitations import invite
+from ovenbird.api.calls import Call, Permission
+from ovenbird.api.hosts.certificates import reported_certificates
+from ovenbird.api.hosts.door import declared_cluster, signing_ca
+from ovenbird.api.hosts.members import first_unsettled_member
+from ovenbird.api.hosts.planned_work import run_maintenance
+from ovenbird.controller.declared.invitations import store_token
 from ovenbird.controller.declared.orders import put_mark
-from ovenbird.controller.declared.records import InvitationRecord
+from ovenbird.controller.declared.records import JoinTokenRecord
 from ovenbird.controller.service import ControllerService
-from ovenbird.install.encrypted import begin, goes_by_file
+from ovenbird.install.encrypted import begin, uses_cluster_file
 from ovenbird.model.cluster import Cluster
-from ovenbird.model.declared_cluster import objects_of
+from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import Key
 from ovenbird.pki.authority import fingerprint
-from ovenbird.pki.token import hidden, new_secret
+from ovenbird.pki.token import hash_secret, new_secret
 from ovenbird.plan.health.health import HEARTBEAT_STALE_S
 from ovenbird.plan.operations.encryption import (
     MARK,
-    Certify,
+    AwaitCertificates,
     Done,
     Encrypt,
-    Offer,
     Restart,
     Settle,
     Step,
+    TlsMigration,
     next_step,
-    offer_of,
+    tls_migration,
 )
 
 READY_S = 10.0
-INVITED_S = 24 * 3600
+TOKEN_LIFETIME_S = 24 * 3600
 
 
 class Encryption:
@@ -65,70 +65,72 @@ class Encryption:
         """Take the next step; return what was done, or what is waited for."""
         await self._service.store.ready(READY_S)
         if not self._service.cluster.declared:
-            return await self._first(dry_run=dry_run)
+            return await self._first_step(dry_run=dry_run)
         if self._service.store.inventory.get(Key("Cluster", self._service.cluster.name)) is None:
-            return _told(f"{self._service.node}: its hosts become declared objects", waits=True)
-        cluster, offer = described(self._service), self._offer()
+            return _step_response(f"{self._service.node}: its hosts become declared objects", waits=True)
+        cluster, offer = declared_cluster(self._service), self._offer()
         if not cluster.tls:
-            raise _not_ours(cluster)
-        told = frozenset(name for name, one in told_certificates(self._service).items() if one.serial)
+            raise _unsupported_error(cluster)
+        told = frozenset(name for name, one in reported_certificates(self._service).items() if one.serial)
         restarted = frozenset(offer.restarted if offer is not None else ())
         step = next_step(
             cluster,
             told,
             restarted,
-            await unsettled(cluster, self._service.node, self._layout) if offer is not None else "",
+            await first_unsettled_member(cluster, self._service.node, self._layout) if offer is not None else "",
         )
         if dry_run and not isinstance(step, Done):
-            return _told(f"{len(cluster.unencrypted)} central hosts still speak plain TCP; the same command goes on")
-        return await self._take(step, cluster, restarted)
+            return _step_response(
+                f"{len(cluster.unencrypted)} central hosts still speak plain TCP; the same command goes on"
+            )
+        return await self._run_step(step, cluster, restarted)
 
-    async def _take(self, step: Step, cluster: Cluster, restarted: frozenset[str]) -> dict[str, Any]:
+    async def _run_step(self, step: Step, cluster: Cluster, restarted: frozenset[str]) -> dict[str, Any]:
         match step:
-            case Certify(hosts):
+            case AwaitCertificates(hosts):
                 return await self._certify(hosts)
             case Settle(why):
-                return _told(f"the databases settle: {why}", waits=True)
+                return _step_response(f"the databases settle: {why}", waits=True)
             case Restart(host):
-                await planned(self._service, self._layout, host, (), restarts=True, dry_run=False)
-                await self._note((*sorted(restarted), host))
-                return _told(f"{host}: its database servers have keys")
+                await run_maintenance(self._service, self._layout, host, (), restarts=True, dry_run=False)
+                await self._record_progress((*sorted(restarted), host))
+                return _step_response(f"{host}: its database servers have keys")
             case Encrypt(host):
                 await self._encrypt(cluster, host)
-                return _told(f"{host}: its members join again, encrypted")
+                return _step_response(f"{host}: its members join again, encrypted")
             case Done():
                 if self._offer() is not None:
                     store = self._service.store
                     await store.write(lambda: put_mark(store.state, MARK, "", "encrypted all databases"))
-                return {**_told("all databases speak TLS, and nothing else"), "is_over": True}
+                return {**_step_response("all databases speak TLS, and nothing else"), "is_over": True}
 
-    async def _first(self, *, dry_run: bool) -> dict[str, Any]:
+    async def _first_step(self, *, dry_run: bool) -> dict[str, Any]:
         """Give this host keys; its agent then begins anew, with declared hosts."""
         cluster, offer = self._service.cluster, self._offer()
-        if self._layout.known_cluster.exists() and not goes_by_file(self._layout):
-            return _told(f"{self._service.node}: its agent begins anew", waits=True)
-        if cluster.tls or cluster.has_backups:
-            raise _not_ours(cluster)
-        if offer is not None and offer.at != self._service.node and self._is_heard(offer.at):
+        if self._layout.cached_cluster_file.exists() and not uses_cluster_file(self._layout):
+            return _step_response(f"{self._service.node}: its agent begins anew", waits=True)
+        if cluster.tls or cluster.is_active_backup:
+            raise _unsupported_error(cluster)
+        if offer is not None and offer.at != self._service.node and self._is_reporting(offer.at):
             hint = f"type the same command on {offer.at}"
             raise Refused(f"{offer.at} gives out the keys of this cluster", code="busy", subject=offer.at, hint=hint)
-        if problems := [*self._obstacles(cluster)]:
+        if problems := [*self._blockers(cluster)]:
             raise Refused("nothing was changed", code="not_ready", subject=cluster.name, problems=problems)
-        if why := await unsettled(cluster, self._service.node, self._layout):
+        if why := await first_unsettled_member(cluster, self._service.node, self._layout):
             raise Refused(f"the databases are not whole: {why}", code="not_ready", subject=cluster.name)
         if dry_run:
-            return _told(
+            return _step_response(
                 f"{len(cluster.hosts)} hosts would get keys, {len(cluster.centrals)} of them encrypted databases"
             )
         host = cluster.host(self._service.node)
         assert host is not None
         await asyncio.to_thread(begin, cluster, host, self._layout)
-        return _told(f"{host.name}: has the cluster's authority, and keys")
+        return _step_response(f"{host.name}: has the cluster's authority, and keys")
 
-    def _obstacles(self, cluster: Cluster) -> Iterator[Problem]:
+    def _blockers(self, cluster: Cluster) -> Iterator[Problem]:
         """Yield what would keep hosts from following."""
         state = self._service.store.state
-        if not goes_by_file(self._layout):
+        if not uses_cluster_file(self._layout):
             yield Problem(message=f"the agent of this host does not go by {self._layout.cluster_file}")
         if state.cluster is None or state.cluster.marks is None:
             hint = "it is converted once all central hosts have this version of Ovenbird"
@@ -136,7 +138,7 @@ class Encryption:
         for host in cluster.hosts:
             node = state.nodes.get(host.name)
             version = node.facts.versions.get("ovenbird", "") if node is not None else ""
-            if not self._is_heard(host.name):
+            if not self._is_reporting(host.name):
                 hint = f"`systemctl status ovenbird` on {host.name}"
                 yield Problem(message="its agent is silent", kind="Host", name=host.name, hint=hint)
             elif version != __version__:
@@ -146,7 +148,7 @@ class Encryption:
                 )
                 yield Problem(message=message, kind="Host", name=host.name, hint=hint)
 
-    def _is_heard(self, host: str) -> bool:
+    def _is_reporting(self, host: str) -> bool:
         age_s = self._service.realisation.heartbeat_age_s(host)
         return age_s is not None and age_s <= HEARTBEAT_STALE_S
 
@@ -154,44 +156,44 @@ class Encryption:
         """Offer keys to hosts that have none."""
         store, now_s = self._service.store, int(time.time())
         for name in hosts:
-            there = store.state.invitations.get(name)
+            there = store.state.join_tokens.get(name)
             if there is None or there.expires_s < now_s:
                 # One that was used is only extended: it stays reserved for the key of the interrupted host.
                 used = there if there is not None and there.key else None
-                fresh = used or InvitationRecord(host=name, secret=hidden(new_secret()), expires_s=0)
-                fresh = replace(fresh, expires_s=now_s + INVITED_S)
-                await store.write(lambda: invite(store.state, fresh))  # noqa: B023
-        await self._note()
-        told = told_certificates(self._service)
+                fresh = used or JoinTokenRecord(host=name, secret=hash_secret(new_secret()), expires_s=0)
+                fresh = replace(fresh, expires_s=now_s + TOKEN_LIFETIME_S)
+                await store.write(lambda: store_token(store.state, fresh))  # noqa: B023
+        await self._record_progress()
+        told = reported_certificates(self._service)
         said = [f"{name} ({told[name].trouble})" if name in told else name for name in hosts]
-        return _told(f"these hosts get keys: {', '.join(said)}", waits=True)
+        return _step_response(f"these hosts get keys: {', '.join(said)}", waits=True)
 
-    async def _note(self, restarted: tuple[str, ...] | None = None) -> None:
+    async def _record_progress(self, restarted: tuple[str, ...] | None = None) -> None:
         """Tell all hosts that this one gives out keys, and remember how far it is."""
         service = self._service
         before, host = self._offer(), service.cluster.host(service.node)
         assert host is not None
-        authority = fingerprint(signing(service.cluster).certificate)
+        authority = fingerprint(signing_ca(service.cluster).certificate)
         done = restarted if restarted is not None else before.restarted if before is not None else ()
-        offer = Offer(at=host.name, address=host.address, authority=authority, restarted=done)
+        offer = TlsMigration(at=host.name, address=host.address, authority=authority, restarted=done)
         store = service.store
         await store.write(lambda: put_mark(store.state, MARK, dumps(asdict(offer)), "gives the hosts keys"))
 
     async def _encrypt(self, cluster: Cluster, host: str) -> None:
         left = tuple(name for name in cluster.unencrypted if name != host)
         key = Key("Cluster", cluster.name)
-        spec = objects_of(replace(cluster, unencrypted=left))[key]
+        spec = objects_from_cluster(replace(cluster, unencrypted=left))[key]
         await self._service.store.apply([Document(key.kind, key.name, spec)])
 
-    def _offer(self) -> Offer | None:
-        return offer_of(self._service.store.state.marks)
+    def _offer(self) -> TlsMigration | None:
+        return tls_migration(self._service.store.state.marks)
 
 
-def _told(text: str, *, waits: bool = False) -> dict[str, Any]:
+def _step_response(text: str, *, waits: bool = False) -> dict[str, Any]:
     return {"text": text, "waits": waits, "is_over": False}
 
 
-def _not_ours(cluster: Cluster) -> Refused:
+def _unsupported_error(cluster: Cluster) -> Refused:
     return Refused(
         f"the databases of {cluster.name} speak TLS already, by keys that you keep yourself"
         if cluster.tls
@@ -212,4 +214,4 @@ def encryption_routes(service: ControllerService, layout: Layout) -> list[Call]:
         async with under_way:
             return await encryption.step(dry_run=dry_run)
 
-    return [Call("/v1/encryption", step, Right.CENTRAL, timeout_s=None, method="POST", takes=bodies.Plain)]
+    return [Call("/v1/encryption", step, Permission.CENTRAL, timeout_s=None, method="POST", takes=bodies.Plain)]

@@ -14,12 +14,12 @@ from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
-from ovenbird.api.hosts.certificates import told_certificates
+from ovenbird.api.hosts.certificates import reported_certificates
 from ovenbird.api.hosts.removals import removing
 from ovenbird.api.running import require_safe
 from ovenbird.controller.declared import joins
 from ovenbird.controller.declared.invitations import TABLE as INVITATION
-from ovenbird.controller.declared.journal import Deed
+from ovenbird.controller.declared.journal import ChangeSummary
 from ovenbird.controller.declared.records import CLUSTER_UUID, gateway_uuid, object_uuid
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.unpacking import unpack_first
@@ -30,7 +30,7 @@ from ovenbird.model.errors import Refused, Timeout
 from ovenbird.model.objects import Host, Key
 from ovenbird.model.removed_hosts import MARK, with_removed
 from ovenbird.ovsdb import Transaction
-from ovenbird.pki.key_files import read_authority
+from ovenbird.pki.key_files import read_ca
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.plan.workloads.cutting_off import removal_refusal
 
@@ -41,7 +41,7 @@ POLL_S = 0.2
 _log = logging.getLogger(__name__)
 
 
-async def leave(service: ControllerService, name: str, *, dry_run: bool, force: bool) -> dict[str, Any]:
+async def remove_host(service: ControllerService, name: str, *, dry_run: bool, force: bool) -> dict[str, Any]:
     """Take a host out; return what it carried. Raises Refused while workloads are on it, unless forced."""
     store = service.store
     if not force:
@@ -57,16 +57,16 @@ async def leave(service: ControllerService, name: str, *, dry_run: bool, force: 
             await operations.drain(name, force=not carried, dry_run=dry_run)  # the last one may go if nobody needs it
         if dry_run:
             return told
-        await await_drained(operations, name)
-        await store.write(lambda: _forget(store.state, name))
+        await wait_until_drained(operations, name)
+        await store.write(lambda: _propose_host_deletion(store.state, name))
     _log.warning(HOST_LEFT, extra={"host": name, "routers": carried})
     return told
 
 
 def _check_ca_key(service: ControllerService, name: str) -> None:
     """Raise Refused if no other host has the CA key: a removed host deletes its copy."""
-    holders = {host for host, certificate in told_certificates(service).items() if certificate.signs}
-    if holders == {name} and (name == service.node or read_authority(Path(service.cluster.tls)) is None):
+    holders = {host for host, certificate in reported_certificates(service).items() if certificate.signs}
+    if holders == {name} and (name == service.node or read_ca(Path(service.cluster.tls)) is None):
         raise Refused(
             f"only {name} has the CA key, and a removed host deletes it",
             code="last_ca_key",
@@ -75,17 +75,17 @@ def _check_ca_key(service: ControllerService, name: str) -> None:
         )
 
 
-async def await_drained(operations: GatewayOperations, name: str) -> None:
+async def wait_until_drained(operations: GatewayOperations, name: str) -> None:
     """Return once others carry all of a host's routers. Raises Timeout."""
     deadline_s = time.monotonic() + DRAINED_S
-    while any(router.carrier == name for router in (await operations.view()).routers):
+    while any(router.active == name for router in (await operations.view()).routers):
         if time.monotonic() > deadline_s:
             hint = "`ovenbird gateway list` says why; the same command goes on from here"
             raise Timeout(f"{name} still carries routers after {DRAINED_S:g} s", subject=name, hint=hint)
         await asyncio.sleep(POLL_S)
 
 
-def _forget(state: DeclaredState, name: str) -> Proposal[None]:
+def _propose_host_deletion(state: DeclaredState, name: str) -> Proposal[None]:
     """Propose that the host is no part of what is declared, nor anything that was wanted of it."""
     key = Key("Host", name)
     host = state.inventory.spec(Host, name)
@@ -107,5 +107,5 @@ def _forget(state: DeclaredState, name: str) -> Proposal[None]:
         txn.mutate("Cluster", "marks", "delete", (MARK,), uuid=CLUSTER_UUID)
         removed = with_removed(marks, host.address, time.time())
         txn.mutate("Cluster", "marks", "insert", {MARK: removed}, uuid=CLUSTER_UUID)
-    deed = Deed(text=f"removed {name} from the cluster", subject=str(key), revision=revision)
-    return Proposal(None, txn, lambda: state.inventory.get(key) is None, rows=4, deed=deed)
+    deed = ChangeSummary(text=f"removed {name} from the cluster", subject=str(key), revision=revision)
+    return Proposal(None, txn, lambda: state.inventory.get(key) is None, rows=4, summary=deed)

@@ -9,11 +9,11 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api.boundary import BAD_REQUEST, Handler, field, json_body, let_come
+from ovenbird.api.boundary import BAD_REQUEST, Handler, drain_body, field, json_body
 from ovenbird.api.connections import PEER
-from ovenbird.api.monitor_token import ADDRESS_BURST, ADDRESS_RATE, SLOWED_S, address_of
-from ovenbird.api.rates import Rates
-from ovenbird.controller.declared.journal import Asker, asker
+from ovenbird.api.monitor_token import ADDRESS_BURST, ADDRESS_RATE, REFUSAL_DELAY_S, client_address
+from ovenbird.api.rates import RateLimiter
+from ovenbird.controller.declared.journal import Requester, current_requester
 from ovenbird.model.errors import Refused, Unavailable, UserError
 from ovenbird.model.names import NAME_PATTERN
 
@@ -31,28 +31,28 @@ class Limits:
     """Limits each address's requests, and slows down and logs those that are refused."""
 
     def __init__(self) -> None:
-        self._requests = Rates(ADDRESS_RATE, ADDRESS_BURST)
-        self._logged = Rates(LOG_RATE, LOG_BURST)
+        self._requests = RateLimiter(ADDRESS_RATE, ADDRESS_BURST)
+        self._logged = RateLimiter(LOG_RATE, LOG_BURST)
 
-    def around(self, handler: Handler) -> Handler:
+    def wrap(self, handler: Handler) -> Handler:
         """Return a handler within the limits."""
 
         async def limited(request: Request) -> Any:
-            address = address_of(request)
-            asker.set(None)
+            address = client_address(request)
+            current_requester.set(None)
             try:
-                self._requests.take(address)
+                self._requests.acquire(address)
             except Unavailable:
-                await let_come(request)
+                await drain_body(request)
                 raise
             try:
                 return await handler(request)
             except Refused as error:
-                if (by := asker.get()) is not None:
-                    if self._logged.has(address):
+                if (by := current_requester.get()) is not None:
+                    if self._logged.try_acquire(address):
                         fields = {"host": by.name, "address": address, "shown": getattr(request.state, PEER)}
                         _log.warning(HOST_NOT_CERTIFIED, extra={**fields, "error": error.message})
-                    await asyncio.sleep(SLOWED_S)
+                    await asyncio.sleep(REFUSAL_DELAY_S)
                 raise
 
         return limited
@@ -68,5 +68,5 @@ def claimed_host(request: Request, body: dict[str, Any]) -> str:
     name: str = field(body, "host", str)
     if not _HOST_NAME.fullmatch(name):
         raise UserError('"host" of the request is not a valid host name', code=BAD_REQUEST)
-    asker.set(Asker(name=name, address=address_of(request)))
+    current_requester.set(Requester(name=name, address=client_address(request)))
     return name

@@ -8,21 +8,21 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api.asking import Asking, ask_hosts
-from ovenbird.api.calls import Call, Right
+from ovenbird.api.asking import RequestKind, request_from_hosts
+from ovenbird.api.calls import Call, Permission
 from ovenbird.controller.service import ControllerService
-from ovenbird.model.log_requests import MARK, LogOrder, LogReport, unpack
+from ovenbird.model.log_requests import MARK, LogReport, LogRequest, unpack
 
 READY_S = 4.0
 ANSWER_S = 15.0
 """How long a host has; it needs one second."""
-AT_ONCE = 8
+BATCH_SIZE = 8
 """Hosts whose answers every central host keeps at the same time."""
-ASKING = Asking(
+LOG_REQUEST = RequestKind(
     mark=MARK,
-    does="had hosts send their logs",
-    is_over="hosts have sent their logs",
-    busy="somebody else makes a bundle just now",
+    started_text="had hosts send their logs",
+    finished_text="hosts have sent their logs",
+    busy_message="somebody else makes a bundle just now",
 )
 
 
@@ -33,22 +33,24 @@ def log_calls(service: ControllerService) -> list[Call]:
         """Have the other hosts send the ends of their logs."""
         store = service.store
         await store.ready(READY_S)
-        found: dict[str, Any] = {host: {"logs": {}, "why": why} for host, why in service.gateways.away().items()}
+        found: dict[str, Any] = {host: {"logs": {}, "why": why} for host, why in service.gateways.unreachable().items()}
         there = sorted(store.state.nodes.keys() - found.keys() - {service.node})
-        for hosts in _turns(there):
-            order = partial(LogOrder, hosts=hosts)
-            reports = await ask_hosts(store, ASKING, order, hosts, lambda facts: facts.logs, timeout_s=ANSWER_S)
-            found |= {host: _told(report) for host, report in reports.items()}
+        for hosts in _batches(there):
+            order = partial(LogRequest, hosts=hosts)
+            reports = await request_from_hosts(
+                store, LOG_REQUEST, order, hosts, lambda facts: facts.logs, timeout_s=ANSWER_S
+            )
+            found |= {host: _logs_json(report) for host, report in reports.items()}
         return {"hosts": found}
 
-    return [Call("/v1/hosts/logs", logs, Right.CENTRAL, timeout_s=None, method="POST")]
+    return [Call("/v1/hosts/logs", logs, Permission.CENTRAL, timeout_s=None, method="POST")]
 
 
-def _turns(hosts: Sequence[str]) -> Iterator[tuple[str, ...]]:
-    return (tuple(hosts[at : at + AT_ONCE]) for at in range(0, len(hosts), AT_ONCE))
+def _batches(hosts: Sequence[str]) -> Iterator[tuple[str, ...]]:
+    return (tuple(hosts[at : at + BATCH_SIZE]) for at in range(0, len(hosts), BATCH_SIZE))
 
 
-def _told(report: LogReport | None) -> dict[str, Any]:
+def _logs_json(report: LogReport | None) -> dict[str, Any]:
     """Return a host's logs by name, and why there are none."""
     if report is None:
         return {"logs": {}, "why": "did not answer"}

@@ -28,10 +28,10 @@ Terms = Mapping[tuple[str, Database], tuple[int, float]]
 """(host, database) -> (RAFT term, its age in seconds): told by control sockets and agents, as `_Server` does not."""
 
 
-async def ask_members(cluster: Cluster, timeout_s: float = PROBE_TIMEOUT_S) -> tuple[DatabaseView, ...]:
+async def probe_members(cluster: Cluster, timeout_s: float = PROBE_TIMEOUT_S) -> tuple[DatabaseView, ...]:
     """Return every database with each expected member's state; takes at most `timeout_s`."""
     asked = [(database, host) for database in Database for host in cluster.centrals]
-    members = await asyncio.gather(*(ask_member(cluster, database, host, timeout_s) for database, host in asked))
+    members = await asyncio.gather(*(probe_member(cluster, database, host, timeout_s) for database, host in asked))
     return tuple(
         DatabaseView(
             name=database.short,
@@ -41,7 +41,7 @@ async def ask_members(cluster: Cluster, timeout_s: float = PROBE_TIMEOUT_S) -> t
     )
 
 
-async def ask_again(
+async def reprobe_slow_members(
     views: tuple[DatabaseView, ...], cluster: Cluster, alive: Collection[str]
 ) -> tuple[DatabaseView, ...]:
     """Give members that did not answer a second, longer try if their hosts are `alive`: a busy host is no fault."""
@@ -49,7 +49,7 @@ async def ask_again(
 
     async def member(database: Database, one: Member) -> Member:
         is_slow = one.state is MemberState.UNKNOWN and one.host in hosts
-        return await ask_member(cluster, database, hosts[one.host], SECOND_TRY_S) if is_slow else one
+        return await probe_member(cluster, database, hosts[one.host], SECOND_TRY_S) if is_slow else one
 
     async def view(database: Database, first: DatabaseView) -> DatabaseView:
         return replace(first, members=tuple(await asyncio.gather(*(member(database, one) for one in first.members))))
@@ -57,7 +57,7 @@ async def ask_again(
     return tuple(await asyncio.gather(*map(view, Database, views)))
 
 
-async def ask_member(cluster: Cluster, database: Database, host: Host, timeout_s: float = PROBE_TIMEOUT_S) -> Member:
+async def probe_member(cluster: Cluster, database: Database, host: Host, timeout_s: float = PROBE_TIMEOUT_S) -> Member:
     """Return what one member says of itself."""
     return await _probe(cluster, database, host.name, host.address, timeout_s)
 
@@ -78,7 +78,7 @@ async def _probe(
     return Member(host=name, remote=remote, state=state, why=why, cid=cid, sid=sid)
 
 
-async def ask_own(layout: Layout) -> Statuses:
+async def local_raft_statuses(layout: Layout) -> Statuses:
     """Ask this host's own members by their control sockets, for what `_Server` does not tell: terms and lists."""
 
     async def status(database: Database) -> RaftStatus | None:
@@ -94,7 +94,9 @@ async def ask_own(layout: Layout) -> Statuses:
     return {database: one for database, one in zip(Database, found, strict=True) if one is not None}
 
 
-async def with_lists(views: tuple[DatabaseView, ...], cluster: Cluster, own: Statuses) -> tuple[DatabaseView, ...]:
+async def with_raft_membership(
+    views: tuple[DatabaseView, ...], cluster: Cluster, own: Statuses
+) -> tuple[DatabaseView, ...]:
     """Return the databases with the members that they have by their own lists, as this host's members know them."""
     lists = {database.short: (database, status.members) for database, status in own.items()}
 
@@ -103,18 +105,23 @@ async def with_lists(views: tuple[DatabaseView, ...], cluster: Cluster, own: Sta
             return view
         database, members = lists[view.name]
         return replace(
-            view, listed=tuple(await asyncio.gather(*(_listed(database, view, cluster, one) for one in members)))
+            view,
+            listed=tuple(
+                await asyncio.gather(*(_resolve_listed_member(database, view, cluster, one) for one in members))
+            ),
         )
 
     return tuple(await asyncio.gather(*(filled(view) for view in views)))
 
 
-async def _listed(database: Database, view: DatabaseView, cluster: Cluster, listed: ListedMember) -> Member:
+async def _resolve_listed_member(
+    database: Database, view: DatabaseView, cluster: Cluster, listed: ListedMember
+) -> Member:
     """Return what a member on the list is: a declared host's, a former one of such a host, or a stranger."""
     own = next((one for one in view.members if one.sid.startswith(listed.sid)), None)
-    address = _inner(listed.address)
+    address = _ip_of(listed.address)
     if own is not None:
-        has_moved = _inner(own.remote) != address
+        has_moved = _ip_of(own.remote) != address
         return replace(own, why=f"is about to leave its old address {address}") if has_moved else own
     host = next((each for each in cluster.centrals if each.address == address), None)
     if host is None:
@@ -127,14 +134,14 @@ async def _listed(database: Database, view: DatabaseView, cluster: Cluster, list
     return Member(host=host.name, remote=there.remote, state=MemberState.GONE, why=why, sid=listed.sid)
 
 
-def _inner(remote: str) -> str:
+def _ip_of(remote: str) -> str:
     """Return the IP address of `ssl:ADDRESS:PORT`."""
     return remote.partition(":")[2].rpartition(":")[0].strip("[]")
 
 
-async def unsettled(cluster: Cluster, node: str, layout: Layout) -> str:
+async def first_unsettled_member(cluster: Cluster, node: str, layout: Layout) -> str:
     """Return which database has not exactly the declared members, all alive; "" for none. `node`: this host."""
-    own, views = await ask_own(layout), await ask_members(cluster)
+    own, views = await local_raft_statuses(layout), await probe_members(cluster)
     for database, view in zip(Database, views, strict=True):
         status = own.get(database)
         declared = {cluster.raft_remote(host, database) for host in cluster.centrals}
@@ -148,11 +155,11 @@ async def unsettled(cluster: Cluster, node: str, layout: Layout) -> str:
     return ""
 
 
-def counts(view: DatabaseView) -> dict[str, Any]:
+def quorum_json(view: DatabaseView) -> dict[str, Any]:
     """Return what a database's own list of members means for its majority, as JSON."""
     strangers = [
         {"host": one.host, "remote": one.remote, "state": one.state.value, "why": one.why, "sid": one.sid}
-        for one in view.strangers
+        for one in view.stale_members
     ]
     return {"counted": len(view.voters), "majority": view.quorum, "strangers": strangers}
 

@@ -12,55 +12,55 @@ from starlette.requests import Request
 
 from ovenbird.api import bodies
 from ovenbird.api.boundary import field, json_body
-from ovenbird.api.calls import Call, Right
-from ovenbird.api.hosts.copies import move_away
-from ovenbird.api.hosts.seats import PATIENT_S, ask_seats, check_known
+from ovenbird.api.calls import Call, Permission
+from ovenbird.api.hosts.copies import switch_over
+from ovenbird.api.hosts.seats import MAINTENANCE_PROBE_S, check_membership_known, probe_voters
 from ovenbird.api.hosts.unknown import unknown_host
-from ovenbird.api.hosts.worker import STEP_S, judged, step_of
-from ovenbird.controller.declared.orders import Order, give, go_on, order_of
+from ovenbird.api.hosts.worker import STEP_S, check_pause, step_json
+from ovenbird.controller.declared.orders import MaintenanceRequest, latest_request, propose_progress, propose_request
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database, Host
 from ovenbird.model.errors import Refused, Timeout, UserError, from_json
 from ovenbird.model.layout import Layout
 
 READY_S = 4.0
-SILENT_S = 15.0
+AGENT_TIMEOUT_S = 15.0
 """Three heartbeats of an agent."""
 
 
-async def planned(
+async def run_maintenance(
     service: ControllerService, layout: Layout, name: str, databases: Collection[str], *, restarts: bool, dry_run: bool
 ) -> dict[str, Any]:
     """Have others lead a host's databases, and restart them if asked to; return each step when all is done."""
     await service.store.ready(READY_S)
-    host = _central(service, name)
+    host = _central_host(service, name)
     if unknown := set(databases) - {database.short for database in Database}:
         known = [database.short for database in Database]
         raise UserError(f"there is no database {min(unknown)}", subject=min(unknown), hint=f"{', '.join(known)}")
-    if service.cluster.has_backups:
-        return await _with_backups(service, layout, name, databases, restarts=restarts, dry_run=dry_run)
-    seats = await ask_seats(service.cluster, layout, PATIENT_S)
-    check_known(seats, service.node)
+    if service.cluster.is_active_backup:
+        return await _run_active_backup(service, layout, name, databases, restarts=restarts, dry_run=dry_run)
+    seats = await probe_voters(service.cluster, layout, MAINTENANCE_PROBE_S)
+    check_membership_known(seats, service.node)
     chosen = [database for database in Database if not databases or database.short in databases]
-    pauses = {database: judged(seats, database, name, restarts=restarts) for database in chosen}
+    pauses = {database: check_pause(seats, database, name, restarts=restarts) for database in chosen}
     told = {"host": host.name, "restarts": restarts, "dry_run": dry_run}
     if dry_run:
-        return told | {"steps": [step_of(database, pause) for database, pause in pauses.items()]}
+        return told | {"steps": [step_json(database, pause) for database, pause in pauses.items()]}
     age_s = service.realisation.heartbeat_age_s(name)
-    if age_s is None or age_s > SILENT_S:
+    if age_s is None or age_s > AGENT_TIMEOUT_S:
         hint = f"`systemctl status ovenbird` on {name}"
         raise Refused(f"the agent of {name} is silent, and it does the work", code="no_agent", subject=name, hint=hint)
-    order = Order(
+    order = MaintenanceRequest(
         id=uuid4().hex[:8],
         host=name,
         restarts=restarts,
         databases=tuple(database.short for database in chosen),
         until_s=int(time.time() + STEP_S),
     )
-    return told | {"steps": await _carried_out(service, order)}
+    return told | {"steps": await _submit_and_wait(service, order)}
 
 
-async def _with_backups(
+async def _run_active_backup(
     service: ControllerService, layout: Layout, name: str, databases: Collection[str], *, restarts: bool, dry_run: bool
 ) -> dict[str, Any]:
     """Have another host's copies become the active ones: Pacemaker does that, and all three move together."""
@@ -69,10 +69,10 @@ async def _with_backups(
         raise Refused("only databases that a majority keeps restart one by one", code="has_backups", hint=hint)
     if len(databases) not in (0, len(Database)):
         raise Refused("active-backup databases move together", code="has_backups", hint="leave out --database")
-    return await move_away(service, layout, name, dry_run=dry_run)
+    return await switch_over(service, layout, name, dry_run=dry_run)
 
 
-def _central(service: ControllerService, name: str) -> Host:
+def _central_host(service: ControllerService, name: str) -> Host:
     host = service.cluster.host(name)
     if host is None:
         raise unknown_host(name, (each.name for each in service.cluster.centrals))
@@ -86,22 +86,22 @@ def _central(service: ControllerService, name: str) -> Host:
     return host
 
 
-async def _carried_out(service: ControllerService, order: Order) -> list[Mapping[str, Any]]:
+async def _submit_and_wait(service: ControllerService, order: MaintenanceRequest) -> list[Mapping[str, Any]]:
     """Give an order, and return what was done when it is over."""
     store = service.store
-    earlier, now = order_of(store.state), order
-    await store.write(lambda: give(store.state, order, time.time()))
+    earlier, now = latest_request(store.state), order
+    await store.write(lambda: propose_request(store.state, order, time.time()))
     while not now.is_over:
         try:
-            await store.wait_for(lambda: order_of(store.state) not in (None, earlier, now), timeout_s=STEP_S)  # noqa: B023
+            await store.wait_for(lambda: latest_request(store.state) not in (None, earlier, now), timeout_s=STEP_S)  # noqa: B023
         except TimeoutError:
-            await store.write(lambda: go_on(store.state, replace(now, is_over=True)))  # noqa: B023
+            await store.write(lambda: propose_progress(store.state, replace(now, is_over=True)))  # noqa: B023
             raise Timeout(
                 f"{order.host} has not gone on with its databases for {STEP_S:g} s",
                 subject=order.host,
                 hint=f"its agent's log says why: `journalctl -u ovenbird` on {order.host}",
             ) from None
-        there = order_of(store.state)
+        there = latest_request(store.state)
         if there is None or there.id != order.id:
             raise Refused("another order has taken its place", code="busy", subject=order.host, hint="ask again")
         now = there
@@ -110,21 +110,25 @@ async def _carried_out(service: ControllerService, order: Order) -> list[Mapping
     return list(now.done)
 
 
-def planned_routes(service: ControllerService, layout: Layout) -> list[Call]:
+def maintenance_routes(service: ControllerService, layout: Layout) -> list[Call]:
     """Return the endpoints for planned work on central hosts."""
 
     async def restart(request: Request) -> Any:
         body = await json_body(request)
         dry_run = field(body, "dry_run", bool, default=False)
-        return await planned(service, layout, field(body, "host", str), (), restarts=True, dry_run=dry_run)
+        return await run_maintenance(service, layout, field(body, "host", str), (), restarts=True, dry_run=dry_run)
 
     async def move_leader(request: Request) -> Any:
         body = await json_body(request)
         databases = [str(each) for each in field(body, "databases", list, default=[])]
         dry_run = field(body, "dry_run", bool, default=False)
-        return await planned(service, layout, field(body, "host", str), databases, restarts=False, dry_run=dry_run)
+        return await run_maintenance(
+            service, layout, field(body, "host", str), databases, restarts=False, dry_run=dry_run
+        )
 
     return [
-        Call("/v1/hosts/restart", restart, Right.OPERATE, timeout_s=None, method="POST", takes=bodies.OfHost),
-        Call("/v1/hosts/move-leader", move_leader, Right.OPERATE, timeout_s=None, method="POST", takes=bodies.Lead),
+        Call("/v1/hosts/restart", restart, Permission.OPERATE, timeout_s=None, method="POST", takes=bodies.OfHost),
+        Call(
+            "/v1/hosts/move-leader", move_leader, Permission.OPERATE, timeout_s=None, method="POST", takes=bodies.Lead
+        ),
     ]

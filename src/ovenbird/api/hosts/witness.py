@@ -22,48 +22,48 @@ from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.explain import explain
 from ovenbird.model.objects import Cluster as Settings
 from ovenbird.pacemaker.shared import read_shared, write_shared
-from ovenbird.pacemaker.witness import accept, ask
-from ovenbird.pki.token import Purpose, Scope, hidden
+from ovenbird.pacemaker.witness import create_request, import_certificate
+from ovenbird.pki.token import Purpose, Scope, hash_secret
 
-WITNESS_TAKEN_IN = "witness.taken_in"
-TAKE_S = 300.0
+WITNESS_REGISTERED = "witness.taken_in"
+REGISTER_TIMEOUT_S = 300.0
 """Corosync's tools may have to be installed first."""
 
 _log = logging.getLogger(__name__)
 
 
-async def take_witness(service: ControllerService, request: Request) -> Any:
+async def register_witness(service: ControllerService, request: Request) -> Any:
     """Take in a witness."""
     body = await small_body(request)
     name, secret = claimed_host(request, body), field(body, "secret", str)
     address, authority = field(body, "address", str), field(body, "authority", str)
     certificate = field(body, "certificate", str, default="")
     cluster, store = service.cluster, service.store
-    key = hidden(authority)
+    key = hash_secret(authority)
 
     def propose() -> Proposal[None]:
-        invitation = invitations.valid(store.state, name, hidden(secret), key)
+        invitation = invitations.valid(store.state, name, hash_secret(secret), key)
         Scope.of(secret).check(name, Purpose.WITNESS)
         _settings(service, address)  # a witness that is refused keeps its token
         return invitations.use(store.state, invitation, key)
 
-    await store.ready(TAKE_S)
+    await store.ready(REGISTER_TIMEOUT_S)
     await store.write(propose)
     if not certificate:
-        return {"request": await ask(authority, cluster.name)}
+        return {"request": await create_request(authority, cluster.name)}
     shared = read_shared()
     if shared is None:
         raise Refused("this host has no key of Corosync", code="no_key", hint="ask another central host: --server")
-    write_shared(await accept(shared, address, authority, certificate))
+    write_shared(await import_certificate(shared, address, authority, certificate))
     await store.apply([Document("Cluster", cluster.name, _settings(service, address))])
-    _log.info(WITNESS_TAKEN_IN, extra={"witness": name, "address": address})
+    _log.info(WITNESS_REGISTERED, extra={"witness": name, "address": address})
     return {"cluster": cluster.name, "witness": address}
 
 
 def _settings(service: ControllerService, address: str) -> Settings:
     """Return the cluster's settings with that witness. Raises Refused or UserError where it cannot be one."""
     cluster = service.cluster
-    if not cluster.has_backups:
+    if not cluster.is_active_backup:
         hint = "a third central host gives such databases a majority"
         raise Refused("only active-backup databases have a witness", code="no_backups", subject=cluster.name, hint=hint)
     if address == cluster.address or any(host.address == address and host.is_central for host in cluster.hosts):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import asdict
 
-from ovenbird.controller.declared.journal import Deed
+from ovenbird.controller.declared.journal import ChangeSummary
 from ovenbird.controller.declared.records import AccessRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.writer import Proposal
@@ -16,7 +16,7 @@ from ovenbird.plan.declared.rows import row_uuid
 TABLE = "Access"
 
 
-def give(state: DeclaredState, access: AccessRecord) -> Proposal[None]:
+def grant(state: DeclaredState, access: AccessRecord) -> Proposal[None]:
     """Propose to give a person access; what the same person had counts no more."""
     uuid, before = row_uuid(TABLE, access.name), state.access.get(access.name)
     txn = Transaction(f"access of {access.name}")
@@ -26,15 +26,17 @@ def give(state: DeclaredState, access: AccessRecord) -> Proposal[None]:
     else:
         txn.wait_exists(TABLE, uuid=uuid, where=[("secret", "==", before.secret)])
         txn.update(TABLE, asdict(access), uuid=uuid)
-    deed = Deed(text=f"gave {access.name} access with the role {access.role}")
-    return Proposal(None, txn, lambda: state.access.get(access.name) == access, rows=1, deed=deed)
+    deed = ChangeSummary(text=f"gave {access.name} access with the role {access.role}")
+    return Proposal(None, txn, lambda: state.access.get(access.name) == access, rows=1, summary=deed)
 
 
-def take_back(state: DeclaredState, name: str) -> Proposal[None]:
+def revoke(state: DeclaredState, name: str) -> Proposal[None]:
     """Propose that a person has access no more. Raises UserError `not_found`."""
     if name not in state.access:
         hint = did_you_mean(name, state.access) or "`ovenbird access list` shows who has"
         raise UserError(f"{name} has no access that could be taken back", code="not_found", subject=name, hint=hint)
     txn = Transaction(f"no access for {name}")
     txn.delete(TABLE, uuid=row_uuid(TABLE, name))
-    return Proposal(None, txn, lambda: name not in state.access, rows=1, deed=Deed(text=f"took back {name}'s access"))
+    return Proposal(
+        None, txn, lambda: name not in state.access, rows=1, summary=ChangeSummary(text=f"took back {name}'s access")
+    )

@@ -18,7 +18,7 @@ from ovenbird.model.objects import Declared, Key
 from ovenbird.plan.declared.change import Change
 from ovenbird.plan.declared.rows import row_uuid
 
-LEAST_OBJECTS = 500
+MIN_OBJECTS = 500
 """A smaller change is written as rows at once: the leader needs 0.03 s for them."""
 PART_OBJECTS = 1000
 """Objects of one row: unpacking them holds the server up for some 0.05 s."""
@@ -47,7 +47,7 @@ class Entry(NamedTuple):
     assigned: str
     stored: Stored
 
-    def says(self, row: Mapping[str, Any], revision: int) -> bool:
+    def matches(self, row: Mapping[str, Any], revision: int) -> bool:
         """Whether that row of the table Object is what this one unpacks to."""
         return bool((row["spec"], row["assigned"], row["revision"]) == (self.spec, self.assigned, revision))
 
@@ -88,7 +88,7 @@ class Batch(NamedTuple):
 def pack(changes: Sequence[Change], revision: int, *, part_objects: int = PART_OBJECTS) -> list[Batch]:
     """Return the batches of one change."""
     parts = (changes[at : at + part_objects] for at in range(0, len(changes), part_objects))
-    return [_packed((revision, number), [_entry(change) for change in part]) for number, part in enumerate(parts)]
+    return [_make_batch((revision, number), [_entry(change) for change in part]) for number, part in enumerate(parts)]
 
 
 def _entry(change: Change) -> Entry:
@@ -99,7 +99,7 @@ def _entry(change: Change) -> Entry:
     return Entry(operation, change.key, row["spec"], row["assigned"], change.new)
 
 
-def _packed(identity: BatchId, entries: Sequence[Entry]) -> Batch:
+def _make_batch(identity: BatchId, entries: Sequence[Entry]) -> Batch:
     # Neither names nor JSON have a tab or a line's end in them. JSON in JSON would be quoted once more.
     lines = [f"{op.value}\t{key.kind}\t{key.name}\t{spec}\t{assigned}" for op, key, spec, assigned, _ in entries]
     return Batch(identity, entries, "\n".join(lines))
@@ -175,16 +175,16 @@ class Batches:
         if row is None:
             self._rows[key] = None
         else:  # nearly always the row that the batch is unpacked to
-            self._rows[key] = entry.stored if entry.says(row, revision) else read_stored(row)
+            self._rows[key] = entry.stored if entry.matches(row, revision) else read_stored(row)
 
-    def lay(self, batch: Batch, rows: Iterable[Stored]) -> None:
+    def overlay(self, batch: Batch, rows: Iterable[Stored]) -> None:
         """Lay a batch over what its objects' rows say."""
         self._batches[batch.id] = batch
         for entry, stored in zip(batch.entries, rows, strict=True):
             self._entries[entry.key] = entry, batch.revision
             self._rows[entry.key] = stored
 
-    def lift(self, identity: BatchId) -> list[tuple[Key, Stored, Stored]]:
+    def remove(self, identity: BatchId) -> list[tuple[Key, Stored, Stored]]:
         """Take a batch away; return its objects with what it said and what their rows say."""
         batch = self._batches.pop(identity, None)
         found = []

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from ovenbird.controller.declared.fence import is_passing
+from ovenbird.controller.declared.fence import is_transient
 from ovenbird.ovsdb import Client, Transaction, TransactionError
 
 
@@ -33,11 +33,11 @@ async def commit_traced(client: Client, txn: Transaction, trace: Trace, *, timeo
     try:
         await client.transact(txn, timeout_s=timeout_s)
     except TransactionError as error:
-        if is_passing(error) or not await _is_there(client, trace, timeout_s):
+        if is_transient(error) or not await _trace_exists(client, trace, timeout_s):
             raise
 
 
-async def _is_there(client: Client, trace: Trace, timeout_s: float) -> bool:
+async def _trace_exists(client: Client, trace: Trace, timeout_s: float) -> bool:
     txn = Transaction()
     txn.select(trace.table, where=[("_uuid", "==", trace.uuid)], columns=tuple(trace.columns))
     rows = (await client.transact(txn, timeout_s=timeout_s)).rows(0)

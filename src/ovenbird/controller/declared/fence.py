@@ -8,7 +8,7 @@ from __future__ import annotations
 from ovenbird.controller.declared.records import CLUSTER_UUID
 from ovenbird.ovsdb import Canceled, OvsdbError, Transaction, TransactionError
 from ovenbird.plan.election.election import CONTROL_NAME, CONTROL_TABLE, CONTROL_UUID, EPOCH, Claim, Control
-from ovenbird.plan.election.heartbeat import Pulse
+from ovenbird.plan.election.heartbeat import ControllerHeartbeat
 
 FENCE_INDEX = 0
 """Index of the fence among a leader's operations."""
@@ -22,8 +22,8 @@ def raise_epoch(claim: Claim, holder: str, *, beats: bool, taken: str = "") -> T
     One that robs fails if the heartbeat has moved. `beats`: whether there is a place for heartbeats.
     """
     txn = begin_in_store(claim.store_epoch, f"{holder} claims epoch {claim.epoch}")
-    if claim.robbed is not None:
-        _while_still(txn, claim.robbed)
+    if claim.preempted is not None:
+        _require_unchanged_pulse(txn, claim.preempted)
     txn.update("Cluster", {"epoch": claim.epoch, "holder": holder}, uuid=CLUSTER_UUID)
     if beats:
         txn.delete(PULSE_TABLE, where=[])
@@ -38,18 +38,18 @@ def beat_in_store(epoch: int, beat: int) -> Transaction:
     return txn
 
 
-def doubt_in_store(pulse: Pulse, name: str) -> Transaction:
+def write_probe_in_store(pulse: ControllerHeartbeat, name: str) -> Transaction:
     """Return the transaction by which a candidate finds out whether the database takes writes at all.
 
     It fails if the heartbeat has moved. It changes a row, for else no other member would be asked.
     """
     txn = begin_in_store(pulse.epoch, f"{name} doubts {pulse.holder}")
-    _while_still(txn, pulse)
+    _require_unchanged_pulse(txn, pulse)
     txn.mutate(PULSE_TABLE, "doubts", "+=", 1, where=[])
     return txn
 
 
-def _while_still(txn: Transaction, pulse: Pulse) -> None:
+def _require_unchanged_pulse(txn: Transaction, pulse: ControllerHeartbeat) -> None:
     row = {"epoch": pulse.epoch, "beat": pulse.beat}
     txn.wait(PULSE_TABLE, where=[], columns=tuple(row), rows=(row,))
 
@@ -92,6 +92,6 @@ def stamp(txn: Transaction, control: Control) -> None:
     txn.update(CONTROL_TABLE, {"external_ids": control.external_ids()}, uuid=CONTROL_UUID)
 
 
-def is_passing(error: OvsdbError) -> bool:
+def is_transient(error: OvsdbError) -> bool:
     """Whether a refusal says nothing about the transaction itself: an election of RAFT came between, or a cancel."""
     return isinstance(error, Canceled) or (isinstance(error, TransactionError) and error.tag == "cluster error")

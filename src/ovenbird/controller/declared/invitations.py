@@ -12,7 +12,7 @@ from hmac import compare_digest
 from typing import Any
 
 from ovenbird.controller.declared import joins
-from ovenbird.controller.declared.records import InvitationRecord
+from ovenbird.controller.declared.records import JoinTokenRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.model.errors import Refused
@@ -24,16 +24,16 @@ TABLE = "Invitation"
 NOTHING = Proposal(None, None)
 
 
-def invite(state: DeclaredState, invitation: InvitationRecord) -> Proposal[None]:
+def store_token(state: DeclaredState, invitation: JoinTokenRecord) -> Proposal[None]:
     """Propose to invite a host; this revokes its earlier invitation."""
     txn = Transaction(f"invited {invitation.host}")
     _put(txn, state, invitation)
-    return Proposal(None, txn, lambda: state.invitations.get(invitation.host) == invitation, rows=1)
+    return Proposal(None, txn, lambda: state.join_tokens.get(invitation.host) == invitation, rows=1)
 
 
-def valid(state: DeclaredState, host: str, secret_hash: str, key: str) -> InvitationRecord:
+def valid(state: DeclaredState, host: str, secret_hash: str, key: str) -> JoinTokenRecord:
     """Return the invitation of a host. Raises Refused if this key may not use it."""
-    found, join = state.invitations.get(host), joins.latest(state, host)
+    found, join = state.join_tokens.get(host), joins.latest(state, host)
     hint = f"`ovenbird host add {host}` on a central host prints a new one"
     if found is None or not compare_digest(found.secret, secret_hash):
         if join is not None and join.id == joins.id_of(secret_hash):
@@ -46,17 +46,17 @@ def valid(state: DeclaredState, host: str, secret_hash: str, key: str) -> Invita
     return found
 
 
-def use(state: DeclaredState, invitation: InvitationRecord, key: str) -> Proposal[None]:
+def use(state: DeclaredState, invitation: JoinTokenRecord, key: str) -> Proposal[None]:
     """Propose to reserve a `valid` invitation for the key of a witness."""
     if invitation.key == key:
         return NOTHING
     used, txn = replace(invitation, key=key), Transaction(f"{invitation.host} used its token")
     _put(txn, state, used)
-    return Proposal(None, txn, lambda: state.invitations.get(used.host) == used, rows=1)
+    return Proposal(None, txn, lambda: state.join_tokens.get(used.host) == used, rows=1)
 
 
 def use_to_join(
-    state: DeclaredState, invitation: InvitationRecord, key: str, change: Proposal[Any] = NOTHING
+    state: DeclaredState, invitation: JoinTokenRecord, key: str, change: Proposal[Any] = NOTHING
 ) -> Proposal[Any]:
     """Propose to reserve a `valid` invitation for the key of a host, and to record the join.
 
@@ -68,10 +68,10 @@ def use_to_join(
     txn = change.txn if change.txn is not None else Transaction(f"{used.host} used its token")
     _put(txn, state, used)
     joins.record(txn, state, used, time.time())
-    return replace(change, txn=txn, is_applied=lambda: change.is_applied() and state.invitations.get(used.host) == used)
+    return replace(change, txn=txn, is_applied=lambda: change.is_applied() and state.join_tokens.get(used.host) == used)
 
 
-def delete(state: DeclaredState, invitations: Iterable[InvitationRecord]) -> Proposal[None]:
+def delete(state: DeclaredState, invitations: Iterable[JoinTokenRecord]) -> Proposal[None]:
     """Propose to delete invitations, except those that have been replaced meanwhile."""
     done = list(invitations)
     if not done:
@@ -79,17 +79,17 @@ def delete(state: DeclaredState, invitations: Iterable[InvitationRecord]) -> Pro
     txn = Transaction(f"deleted the join tokens of {first_few([each.host for each in done])}")
     for each in done:
         txn.delete(TABLE, where=[("host", "==", each.host), ("secret", "==", each.secret)])
-    return Proposal(None, txn, lambda: all(state.invitations.get(each.host) != each for each in done), rows=len(done))
+    return Proposal(None, txn, lambda: all(state.join_tokens.get(each.host) != each for each in done), rows=len(done))
 
 
-def finished(state: DeclaredState) -> list[InvitationRecord]:
+def finished(state: DeclaredState) -> list[JoinTokenRecord]:
     """Return the invitations whose hosts have reported the certificate that they got for them."""
-    return [each for each in state.invitations.values() if joins.is_reported(state, each)]
+    return [each for each in state.join_tokens.values() if joins.is_reported(state, each)]
 
 
-def _put(txn: Transaction, state: DeclaredState, invitation: InvitationRecord) -> None:
+def _put(txn: Transaction, state: DeclaredState, invitation: JoinTokenRecord) -> None:
     """Have a transaction replace a host's row, and fail if that has changed meanwhile."""
-    uuid, before = row_uuid(TABLE, invitation.host), state.invitations.get(invitation.host)
+    uuid, before = row_uuid(TABLE, invitation.host), state.join_tokens.get(invitation.host)
     if before is None:
         txn.wait(TABLE, where=[("_uuid", "==", uuid)])
         txn.insert(TABLE, asdict(invitation), uuid=uuid)

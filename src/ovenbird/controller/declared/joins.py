@@ -9,12 +9,12 @@ from __future__ import annotations
 import json
 from dataclasses import asdict, dataclass
 
-from ovenbird.controller.declared.records import CLUSTER_UUID, InvitationRecord
+from ovenbird.controller.declared.records import CLUSTER_UUID, JoinTokenRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.model.foreign_json import read_object
 from ovenbird.model.lenient_json import from_json
 from ovenbird.ovsdb import Transaction
-from ovenbird.pki.authority import EARLY, join_id_of, read_certificate
+from ovenbird.pki.authority import BACKDATE, join_id_of, read_certificate
 
 MARK = ":join:"
 """Followed by the host's name; the value is a `Join` as JSON."""
@@ -44,10 +44,10 @@ def latest(state: DeclaredState, host: str) -> Join | None:
     return from_json(Join, read_object(state.marks.get(MARK + host, "")))
 
 
-def record(txn: Transaction, state: DeclaredState, invitation: InvitationRecord, now_s: float) -> None:
+def record(txn: Transaction, state: DeclaredState, invitation: JoinTokenRecord, now_s: float) -> None:
     """Have a transaction record a join in place of the host's previous one."""
     if _has_marks(state):
-        join = Join(id=id_of(invitation.secret), begins_s=int(now_s - EARLY.total_seconds()))
+        join = Join(id=id_of(invitation.secret), begins_s=int(now_s - BACKDATE.total_seconds()))
         forget(txn, state, invitation.host)
         txn.mutate("Cluster", "marks", "insert", {MARK + invitation.host: json.dumps(asdict(join))}, uuid=CLUSTER_UUID)
 
@@ -83,7 +83,7 @@ def is_superseded(state: DeclaredState, certificate: str) -> bool:
     return (int(joined_s) if joined_s.isdecimal() else found.begins_s or 0) <= join.begins_s
 
 
-def is_reported(state: DeclaredState, invitation: InvitationRecord) -> bool:
+def is_reported(state: DeclaredState, invitation: JoinTokenRecord) -> bool:
     """Whether a host has joined with this invitation, and has reported a certificate issued since."""
     join, node = latest(state, invitation.host), state.nodes.get(invitation.host)
     if join is None or join.id != id_of(invitation.secret) or node is None or node.facts.certificate is None:

@@ -22,16 +22,16 @@ CHANGE = "change"
 """Kind of an event that somebody asked for."""
 REFUSED = "refused"
 """Kind of an event that somebody asked for, and a safety rule refused."""
-KEPT = 3000
+MAX_CHANGE_EVENTS = 3000
 """Rows of changes that somebody asked for; each central host has them in memory, with about 1 kB each."""
-KEPT_OTHERS = 2000
+MAX_OTHER_EVENTS = 2000
 """Rows of what happened by itself."""
-LONGEST_TEXT = 300
+MAX_TEXT_LENGTH = 300
 _PAST = {"create": "created", "update": "updated", "delete": "deleted"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Asker:
+class Requester:
     """Somebody who asks for a change."""
 
     name: str
@@ -41,12 +41,12 @@ class Asker:
     may_change: bool = True
 
 
-asker: ContextVar[Asker | None] = ContextVar("asker", default=None)
+current_requester: ContextVar[Requester | None] = ContextVar("asker", default=None)
 """On whose behalf this task works."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Deed:
+class ChangeSummary:
     """What a change does, in words."""
 
     text: str
@@ -57,14 +57,16 @@ class Deed:
     kind: str = CHANGE
 
 
-def declared(changes: Sequence[Change], revision: int) -> Deed:
+def summarize(changes: Sequence[Change], revision: int) -> ChangeSummary:
     """Return what changes of declared objects are, in a line."""
     names = {action: [str(each.key) for each in changes if each.action == action] for action in _PAST}
     text = "; ".join(f"{_PAST[action]} {first_few(found)}" for action, found in names.items() if found)
-    return Deed(text=text, subject=str(changes[0].key) if len(changes) == 1 else "", revision=revision)
+    return ChangeSummary(text=text, subject=str(changes[0].key) if len(changes) == 1 else "", revision=revision)
 
 
-def note(txn: Transaction, deed: Deed, by: Asker, host: str, there: Sequence[EventRecord]) -> None:
+def record_change(
+    txn: Transaction, deed: ChangeSummary, by: Requester, host: str, there: Sequence[EventRecord]
+) -> None:
     """Have a transaction note who makes it, through which host. The oldest of what is `there` makes room."""
     event = EventRecord(
         at_ms=int(1000 * time.time()),
@@ -76,20 +78,20 @@ def note(txn: Transaction, deed: Deed, by: Asker, host: str, there: Sequence[Eve
         address=by.address,
         revision=deed.revision,
     )
-    tell(txn, [event], there)
+    append(txn, [event], there)
 
 
-def happened(kind: str, subject: str, text: str, host: str, at_ms: int) -> EventRecord:
+def system_event(kind: str, subject: str, text: str, host: str, at_ms: int) -> EventRecord:
     """Return something that happened by itself, as a host tells of it."""
     return EventRecord(at_ms=at_ms, host=host, kind=kind, subject=subject, text=text, by="", address="", revision=0)
 
 
-def tell(txn: Transaction, events: Sequence[EventRecord], there: Sequence[EventRecord]) -> None:
+def append(txn: Transaction, events: Sequence[EventRecord], there: Sequence[EventRecord]) -> None:
     """Have a transaction tell of events. The oldest of what is `there` makes room."""
     for event in events:
-        text = event.text if len(event.text) <= LONGEST_TEXT else f"{event.text[: LONGEST_TEXT - 3]}..."
+        text = event.text if len(event.text) <= MAX_TEXT_LENGTH else f"{event.text[: MAX_TEXT_LENGTH - 3]}..."
         txn.insert(TABLE, {**asdict(event), "text": text})
-    for are, kept in (("==", KEPT), ("!=", KEPT_OTHERS)):
+    for are, kept in (("==", MAX_CHANGE_EVENTS), ("!=", MAX_OTHER_EVENTS)):
         new, old = ([each for each in some if (each.kind == CHANGE) == (are == "==")] for some in (events, there))
         too_many = len(old) + len(new) - kept
         if new and old and too_many > 0:

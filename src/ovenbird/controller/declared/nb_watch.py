@@ -9,10 +9,10 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from ovenbird.controller.declared.store import BULK_OPERATIONS, PATIENT_PROBE_MS, SOON
+from ovenbird.controller.declared.store import BULK_OPERATIONS, FAST_BACKOFF, LONG_PROBE_MS
 from ovenbird.controller.declared.watch import Watch
 from ovenbird.controller.events import Events
-from ovenbird.controller.waiting import Changing
+from ovenbird.controller.waiting import ChangeNotifier
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.objects import Key
 from ovenbird.ovsdb import ChangeSet, Client, DeadlineExceeded, Replica
@@ -23,7 +23,7 @@ from ovenbird.plan.northbound.view import WATCHED_COLUMNS
 from ovenbird.process.keys import tls_of
 
 GLOBAL_COLUMNS = ("nb_cfg", "sb_cfg", "hv_cfg", "nb_cfg_timestamp", "sb_cfg_timestamp", "options")
-TOLD_TIMEOUT_S = 10.0
+UPDATE_TIMEOUT_S = 10.0
 SLICE_ROWS = 500
 """Rows that are taken in between two pauses: about 10 ms."""
 SETTLE_TURNS = 8
@@ -51,8 +51,8 @@ class NbWatch(Watch[[NbChange]]):
             tuple(remotes or cluster.remotes(Database.NB)),
             tls=tls_of(cluster),
             leader_only=True,
-            probe_interval_ms=PATIENT_PROBE_MS,
-            backoff=SOON,
+            probe_interval_ms=LONG_PROBE_MS,
+            backoff=FAST_BACKOFF,
             bulk_operations=BULK_OPERATIONS,
         )
         replica = Replica(
@@ -67,7 +67,7 @@ class NbWatch(Watch[[NbChange]]):
         self._loaded = False
         self._control: Control | None = None
         self._capabilities = Capabilities()
-        self.changing = Changing()
+        self.changing = ChangeNotifier()
 
     @property
     def synced(self) -> bool:
@@ -97,7 +97,7 @@ class NbWatch(Watch[[NbChange]]):
         A great commit is confirmed before NB tells what it changed. Raises DeadlineExceeded when that does not come.
         """
         try:
-            await self.changing.wait_for(lambda: self._shows(confirmed), timeout_s=TOLD_TIMEOUT_S)
+            await self.changing.wait_for(lambda: self._shows(confirmed), timeout_s=UPDATE_TIMEOUT_S)
         except TimeoutError:
             raise DeadlineExceeded(f"NB does not show commit {confirmed.beat} of epoch {confirmed.epoch}") from None
         for _ in range(SETTLE_TURNS):
@@ -114,10 +114,10 @@ class NbWatch(Watch[[NbChange]]):
         # From scratch: the first change set is the whole content.
         self.index, self._loaded = NbIndex(), False
         async for changes in self.replica.changes():
-            self._tell(await self._take(changes))
-            self.changing.tell()
+            self._notify(await self._apply(changes))
+            self.changing.notify()
 
-    async def _take(self, changes: ChangeSet) -> NbChange:
+    async def _apply(self, changes: ChangeSet) -> NbChange:
         """Take in a change set in one step; only the first, which nobody reads before it is whole, in slices."""
         version = self.replica.version
         touched: set[Key] = set()

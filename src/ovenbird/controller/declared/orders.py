@@ -22,7 +22,7 @@ MARK = ":order"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Order:
+class MaintenanceRequest:
     """Work on the databases of one host."""
 
     id: str
@@ -38,19 +38,19 @@ class Order:
     is_over: bool = False
 
 
-def order_of(state: DeclaredState) -> Order | None:
+def latest_request(state: DeclaredState) -> MaintenanceRequest | None:
     """Return the latest order; None where there is none that this version understands."""
     marks = state.cluster.marks if state.cluster is not None else None
     try:
         told = json.loads((marks or {}).get(MARK, "null"))
-        return Order(**{**told, "databases": tuple(told["databases"]), "done": tuple(told["done"])})
+        return MaintenanceRequest(**{**told, "databases": tuple(told["databases"]), "done": tuple(told["done"])})
     except (ValueError, TypeError, KeyError):
         return None
 
 
-def give(state: DeclaredState, order: Order, now_s: float) -> Proposal[None]:
+def propose_request(state: DeclaredState, order: MaintenanceRequest, now_s: float) -> Proposal[None]:
     """Propose an order. Raises Refused while another one is carried out."""
-    there = order_of(state)
+    there = latest_request(state)
     if state.cluster is None or state.cluster.marks is None:
         raise Refused(
             "this cluster's Ovenbird database is of an older version, and has no place for orders",
@@ -69,13 +69,13 @@ def give(state: DeclaredState, order: Order, now_s: float) -> Proposal[None]:
     return _put(state, order, f"{verb} {', '.join(order.databases)} of {order.host}")
 
 
-def go_on(state: DeclaredState, order: Order) -> Proposal[None]:
+def propose_progress(state: DeclaredState, order: MaintenanceRequest) -> Proposal[None]:
     """Propose to note how far an order is, unless another one has taken its place."""
-    there = order_of(state)
+    there = latest_request(state)
     return _put(state, order, "") if there is not None and there.id == order.id else Proposal(None, None)
 
 
-def _put(state: DeclaredState, order: Order, comment: str) -> Proposal[None]:
+def _put(state: DeclaredState, order: MaintenanceRequest, comment: str) -> Proposal[None]:
     comment = comment or f"databases of {order.host}: order {order.id}"
     return put_mark(state, MARK, json.dumps(asdict(order)), comment)
 

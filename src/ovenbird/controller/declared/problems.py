@@ -17,7 +17,7 @@ LAST_RETRY_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
-class Trouble:
+class ObjectProblem:
     """Why an object is not realised."""
 
     code: str
@@ -30,16 +30,16 @@ class Trouble:
         return {"code": self.code, "detail": self.detail}
 
 
-class Problems(Mapping[Key, tuple[Trouble, ...]]):
+class Problems(Mapping[Key, tuple[ObjectProblem, ...]]):
     """The present problems by object, and when each object is worth another try."""
 
     def __init__(self, events: Events) -> None:
         self._events = events
-        self._found: dict[Key, tuple[Trouble, ...]] = {}
+        self._found: dict[Key, tuple[ObjectProblem, ...]] = {}
         self._tries: dict[Key, int] = {}
         self._retry_at_s: dict[Key, float] = {}
 
-    def __getitem__(self, key: Key) -> tuple[Trouble, ...]:
+    def __getitem__(self, key: Key) -> tuple[ObjectProblem, ...]:
         return self._found[key]
 
     def __iter__(self) -> Iterator[Key]:
@@ -48,7 +48,7 @@ class Problems(Mapping[Key, tuple[Trouble, ...]]):
     def __len__(self) -> int:
         return len(self._found)
 
-    def judge(self, owners: Iterable[Key], found: Mapping[Key, tuple[Trouble, ...]], now_s: float) -> None:
+    def record(self, owners: Iterable[Key], found: Mapping[Key, tuple[ObjectProblem, ...]], now_s: float) -> None:
         """Take in what was found for these objects: nothing is a clean bill."""
         for key in owners:
             if troubles := found.get(key):
@@ -70,7 +70,7 @@ class Problems(Mapping[Key, tuple[Trouble, ...]]):
         """Return when the next one is."""
         return min(self._retry_at_s.values(), default=None)
 
-    def _raise(self, key: Key, troubles: tuple[Trouble, ...], now_s: float) -> None:
+    def _raise(self, key: Key, troubles: tuple[ObjectProblem, ...], now_s: float) -> None:
         if self._found.get(key) != troubles:
             self._events.emit(PROBLEM_RAISED, object=str(key), problems=[trouble.to_json() for trouble in troubles])
         self._found[key] = troubles

@@ -18,9 +18,9 @@ from ovenbird.controller.declared.records import (
     CLUSTER_UUID,
     AttachmentRecord,
     attachment_uuid,
-    home_uuid,
     object_row,
     object_uuid,
+    preferred_gateway_uuid,
 )
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.unpacking import unpack_first
@@ -31,16 +31,16 @@ from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.objects import Key, Port, Router
 from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import Transaction
-from ovenbird.plan.admission.admit import Surroundings, admit, admit_delete
+from ovenbird.plan.admission.admit import AdmissionContext, admit, admit_delete
 from ovenbird.plan.admission.hosts import check_hosts
-from ovenbird.plan.admission.probed import Probed
-from ovenbird.plan.admission.replugging import Plugged, left_to_machines, misplaced, unknown_hosts
+from ovenbird.plan.admission.probed import ProbeResults
+from ovenbird.plan.admission.replugging import PortLocation, manual_change_warnings, misplaced_ports, unknown_hosts
 from ovenbird.plan.admission.routed import routed_physnets
-from ovenbird.plan.capabilities import LEAST, Capabilities
+from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.declared.change import Admission, Change
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import leg_names, router_of
-from ovenbird.plan.declared.reach import why_not_on
+from ovenbird.plan.declared.legs import gateway_port_names, router_of
+from ovenbird.plan.declared.reach import attachment_blocker
 from ovenbird.plan.host.attaching import why_not_interface
 
 Guard = Callable[[Admission], None]
@@ -51,7 +51,7 @@ Guard = Callable[[Admission], None]
 class Observed:
     """What exists, as far as an apply is checked against it; None: that check is left out."""
 
-    probed: Probed | None = None
+    probed: ProbeResults | None = None
     interfaces: Mapping[str, Collection[str] | None] | None = None
     """By host: those that could be uplinks."""
     guard: Guard | None = None
@@ -82,7 +82,7 @@ def apply(
     dry_run: bool,
     batched: bool = False,
     joining: Collection[str] = (),
-    capabilities: Capabilities = LEAST,
+    capabilities: Capabilities = BASELINE,
     observed: Observed = NOTHING_OBSERVED,
 ) -> Proposal[ApplyOutcome]:
     """Propose to declare these documents.
@@ -95,7 +95,7 @@ def apply(
         physnets=cluster.physnets,
         underlay_mtu=cluster.underlay_mtu,
         revision=state.revision + 1,
-        around=Surroundings(
+        around=AdmissionContext(
             gateways=gateways_by_physnet(cluster),
             zones=cluster.gateway_zones,
             routed=routed_physnets(cluster),
@@ -111,7 +111,7 @@ def apply(
     admission = _with_attached(state, cluster, documents, admission)
     if observed.guard is not None:
         observed.guard(admission)
-    return _objects(state, admission, dry_run=dry_run, comment="apply", batched=batched)
+    return _propose_objects(state, admission, dry_run=dry_run, comment="apply", batched=batched)
 
 
 def _with_attached(
@@ -121,7 +121,7 @@ def _with_attached(
     if admission.view is None:
         return admission
 
-    def where(port: str) -> Plugged | None:
+    def where(port: str) -> PortLocation | None:
         return where_plugged(state, cluster, port)
 
     changes = admission.effective
@@ -129,13 +129,13 @@ def _with_attached(
         unknown_hosts(changes, documents, frozenset(host.name for host in cluster.hosts if host.is_chassis))
     )
     if state.attachments:
-        problems += misplaced(changes, documents, where, admission.view)
+        problems += misplaced_ports(changes, documents, where, admission.view)
     if problems:
         files = {document.file for document in documents}
         raise bad_input(files.pop() if len(files) == 1 else "", problems)
     if not state.attachments:
         return admission
-    left = left_to_machines(changes, where, state.inventory, admission.view, cluster.underlay_mtu)
+    left = manual_change_warnings(changes, where, state.inventory, admission.view, cluster.underlay_mtu)
     return replace(admission, warnings=(*admission.warnings, *left))
 
 
@@ -166,10 +166,10 @@ def delete(
         raise Refused(
             f"cannot be deleted while attached: {names}", code="attached", hint="detach first", problems=problems
         )
-    return _objects(state, admission, dry_run=dry_run, comment="delete", batched=batched, detached=ports)
+    return _propose_objects(state, admission, dry_run=dry_run, comment="delete", batched=batched, detached=ports)
 
 
-def _objects(
+def _propose_objects(
     state: DeclaredState,
     admission: Admission,
     *,
@@ -191,15 +191,15 @@ def _objects(
     txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("revision", "==", state.revision)])
     for port in detached:
         txn.wait("Attachment", where=[("_uuid", "==", attachment_uuid(port))])
-    if batched and len(changes) >= batches.LEAST_OBJECTS:
+    if batched and len(changes) >= batches.MIN_OBJECTS:
         _write_batches(txn, state, changes, revision)
     else:
         _write_rows(txn, state, changes)
-    for leg in _lost_legs(state, changes):
-        txn.delete("Home", uuid=home_uuid(leg))
+    for leg in _deleted_gateway_ports(state, changes):
+        txn.delete("Home", uuid=preferred_gateway_uuid(leg))
     txn.update("Cluster", {"revision": revision}, uuid=CLUSTER_UUID)
-    deed = journal.declared(changes, revision)
-    return Proposal(outcome, txn, lambda: _is_applied(state, changes, revision), rows=len(changes), deed=deed)
+    deed = journal.summarize(changes, revision)
+    return Proposal(outcome, txn, lambda: _is_applied(state, changes, revision), rows=len(changes), summary=deed)
 
 
 def _write_rows(txn: Transaction, state: DeclaredState, changes: Sequence[Change]) -> None:
@@ -222,14 +222,14 @@ def _write_batches(txn: Transaction, state: DeclaredState, changes: Sequence[Cha
     state.expect({}, packed)
 
 
-def _lost_legs(state: DeclaredState, changes: Sequence[Change]) -> list[str]:
+def _deleted_gateway_ports(state: DeclaredState, changes: Sequence[Change]) -> list[str]:
     """Return the legs for which a home was asked and that go with these changes."""
     routers = {change.key.name: change.new for change in changes if change.key.kind == "Router"}
     left = {
         leg
         for name, new in routers.items()
         if new is not None and isinstance(new.spec, Router)
-        for leg in leg_names(name, new.spec)
+        for leg in gateway_port_names(name, new.spec)
     }
     return sorted(leg for leg in state.homes if router_of(leg) in routers and leg not in left)
 
@@ -262,7 +262,7 @@ def check_attachable(inventory: InventoryView, cluster: Cluster, port: str, node
     if host is None or not host.is_chassis:
         chassis = ", ".join(host.name for host in cluster.hosts if host.is_chassis)
         raise UserError(f"{node} is not a host that runs workloads", code="not_found", hint=f"there are: {chassis}")
-    if reason := why_not_on(host, port, inventory):
+    if reason := attachment_blocker(host, port, inventory):
         wanders = bool((spec_of := inventory.spec(Port, port)) and spec_of.holders)
         raise Refused(
             f"Port/{port} cannot be on {node}: {reason[0]}",

@@ -19,7 +19,7 @@ from ovenbird.model.facts import NO_FACTS, HostFacts, read_facts
 from ovenbird.model.objects import KINDS, Assigned, Declared, Key
 from ovenbird.plan.declared.rows import row_uuid
 from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.health.outage_estimate import NO_ESTIMATE, Estimate, read
+from ovenbird.plan.health.outage_estimate import NO_ESTIMATE, Estimate, read_estimate
 
 _ASSIGNED = TypeAdapter(Assigned)
 CLUSTER_UUID = row_uuid("Cluster", "")
@@ -80,7 +80,7 @@ class AttachmentRecord:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HomeRecord:
+class PreferredGatewayRecord:
     """The home gateway that an operator asked for."""
 
     router: str
@@ -132,7 +132,7 @@ _DECIDED_BY = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class InvitationRecord:
+class JoinTokenRecord:
     """A host that may join."""
 
     host: str
@@ -183,7 +183,7 @@ def gateway_uuid(name: str) -> str:
     return row_uuid("Gateway", name)
 
 
-def home_uuid(router: str) -> str:
+def preferred_gateway_uuid(router: str) -> str:
     """Return the UUID of the row of a router's home."""
     return row_uuid("Home", router)
 
@@ -279,9 +279,9 @@ def read_attachment(row: Mapping[str, Any]) -> AttachmentRecord:
     )
 
 
-def read_invitation(row: Mapping[str, Any]) -> InvitationRecord:
+def read_join_token(row: Mapping[str, Any]) -> JoinTokenRecord:
     """Return an invitation."""
-    return InvitationRecord(**{column: row[column] for column in ("host", "secret", "expires_s", "key")})
+    return JoinTokenRecord(**{column: row[column] for column in ("host", "secret", "expires_s", "key")})
 
 
 def read_access(row: Mapping[str, Any]) -> AccessRecord:
@@ -294,10 +294,10 @@ def read_event(row: Mapping[str, Any]) -> EventRecord:
     return EventRecord(**{column: row[column] for column in EventRecord.__slots__})
 
 
-def read_home(row: Mapping[str, Any]) -> HomeRecord:
+def read_preferred_gateway(row: Mapping[str, Any]) -> PreferredGatewayRecord:
     """Return a router's home; an unknown cause reads as a move."""
     cause = Cause(row["cause"]) if row["cause"] in {each.value for each in Cause} else Cause.MOVE
-    return HomeRecord(router=row["router"], gateway=row["gateway"], cause=cause, request=row["request"])
+    return PreferredGatewayRecord(router=row["router"], gateway=row["gateway"], cause=cause, request=row["request"])
 
 
 def read_handover(row: Mapping[str, Any]) -> HandoverRecord:
@@ -314,5 +314,5 @@ def read_gateway_change(row: Mapping[str, Any]) -> GatewayChangeRecord:
         after=row["after"],
         cause=row["cause"],
         # A database that an older version has made lacks the column.
-        estimate=read(foreign_json.read_object(row.get("estimate", ""))),
+        estimate=read_estimate(foreign_json.read_object(row.get("estimate", ""))),
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
-from ovenbird.controller.declared.sb_watch import CARRIERS
+from ovenbird.controller.declared.sb_watch import GATEWAY_BINDING_TYPES
 from ovenbird.ovsdb import Client, Replica, Row
 from ovenbird.plan.declared.rows import OWNER
 from ovenbird.plan.workloads.running import GatewayPort
@@ -28,7 +28,9 @@ def router_ports(client: Client) -> Replica:
         BINDINGS: ("logical_port", "type", "chassis", "datapath", "options", "external_ids"),
         DATAPATHS: ("external_ids",),
     }
-    return Replica(client, tables, where={BINDINGS: [("type", "==", one) for one in (*CARRIERS, "patch", "localnet")]})
+    return Replica(
+        client, tables, where={BINDINGS: [("type", "==", one) for one in (*GATEWAY_BINDING_TYPES, "patch", "localnet")]}
+    )
 
 
 def by_chassis(bound: Replica) -> dict[str, list[Row]]:
@@ -74,7 +76,7 @@ def foreign_gateway_ports(routers: Replica, chassis: Mapping[str, Row]) -> Itera
     by_name, physnets = {row["logical_port"]: row for row in rows}, localnets(routers)
     by_router = defaultdict[str, list[tuple[Row, str]]](list)
     for row in rows:
-        if row["type"] in CARRIERS and row["datapath"] in datapaths and OWNER not in row["external_ids"]:
+        if row["type"] in GATEWAY_BINDING_TYPES and row["datapath"] in datapaths and OWNER not in row["external_ids"]:
             port = by_name.get(row["options"].get("distributed-port"), row)
             peer = by_name.get(port["options"].get("peer"))
             by_router[row["datapath"]].append((row, min(physnets.get(peer["datapath"], [""])) if peer else ""))

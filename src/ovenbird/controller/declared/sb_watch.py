@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from ovenbird.controller.declared.watch import Watch
 from ovenbird.controller.events import Events
-from ovenbird.controller.waiting import Changing
+from ovenbird.controller.waiting import ChangeNotifier
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.targets import ServiceMonitor
 from ovenbird.ovsdb import Client, Replica, Row
@@ -24,7 +24,7 @@ TABLES: Mapping[str, tuple[str, ...]] = {
     "HA_Chassis_Group": ("name", "ref_chassis"),
     "Service_Monitor": ("ip", "port", "protocol", "logical_port", "status"),
 }
-CARRIERS = ("chassisredirect", "l3gateway")
+GATEWAY_BINDING_TYPES = ("chassisredirect", "l3gateway")
 """Types of the port bindings that say which chassis carries a router's leg (ovn-sb(5), Port_Binding): a distributed
 gateway port's, a gateway router's."""
 
@@ -35,9 +35,9 @@ class SbWatch(Watch[[]]):
     def __init__(self, cluster: Cluster, events: Events, *, remotes: Sequence[str] | None = None) -> None:
         members = tuple(remotes or cluster.central_remotes(Database.SB))
         self.client = Client(Database.SB.value, members, tls=tls_of(cluster), leader_only=False)
-        where = {"Port_Binding": tuple(("type", "==", each) for each in CARRIERS)}
+        where = {"Port_Binding": tuple(("type", "==", each) for each in GATEWAY_BINDING_TYPES)}
         super().__init__("sb-pump", Replica(self.client, TABLES, where=where), events, owned=self.client)
-        self.changing = Changing()
+        self.changing = ChangeNotifier()
         self._pending_since_s: dict[str, float] = {}
         """By Service_Monitor row without a status: when it was first seen so."""
 
@@ -107,5 +107,5 @@ class SbWatch(Watch[[]]):
                 for uuid, row in self.replica.table("Service_Monitor").items()
                 if row["status"] is None
             }
-            self._tell()
-            self.changing.tell()
+            self._notify()
+            self.changing.notify()

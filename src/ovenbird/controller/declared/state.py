@@ -18,9 +18,9 @@ from ovenbird.controller.declared.records import (
     EventRecord,
     GatewayChangeRecord,
     HandoverRecord,
-    HomeRecord,
-    InvitationRecord,
+    JoinTokenRecord,
     NodeRecord,
+    PreferredGatewayRecord,
     UnreadableRow,
     read_access,
     read_attachment,
@@ -28,9 +28,9 @@ from ovenbird.controller.declared.records import (
     read_event,
     read_gateway_change,
     read_handover,
-    read_home,
-    read_invitation,
+    read_join_token,
     read_node,
+    read_preferred_gateway,
 )
 from ovenbird.model.objects import Declared, Key
 from ovenbird.plan.declared.inventory import Inventory
@@ -68,11 +68,11 @@ class DeclaredState:
         self.cluster: ClusterRecord | None = None
         self.nodes: dict[str, NodeRecord] = {}
         self.attachments: dict[str, AttachmentRecord] = {}
-        self.invitations: dict[str, InvitationRecord] = {}
+        self.join_tokens: dict[str, JoinTokenRecord] = {}
         """By host."""
         self.drained: set[str] = set()
         """Gateways that operators want nothing carried by."""
-        self.homes: dict[str, HomeRecord] = {}
+        self.homes: dict[str, PreferredGatewayRecord] = {}
         """By router: homes that operators asked for."""
         self.handovers: dict[tuple[str, int], HandoverRecord] = {}
         """By gateway and request: what its agent says of going on with what it loses until that is taken over."""
@@ -122,7 +122,7 @@ class DeclaredState:
                 case "Node":
                     self._feed_node(old, new, change)
                 case "Invitation" | "Access" | "Event":
-                    self._feed_people(table, old, new, change)
+                    self._feed_tokens_and_events(table, old, new, change)
                 case "Attachment":
                     self._feed_attachment(old, new, change)
                 case "Gateway" | "Home" | "Handover" | "GatewayChange":
@@ -135,16 +135,16 @@ class DeclaredState:
 
     def _feed_object(self, old: Mapping[str, Any] | None, new: Mapping[str, Any] | None, change: StateChange) -> None:
         if new is None or (old is not None and _key(old) != _key(new)):
-            self._take(_key(old), None, change)
+            self._apply_row(_key(old), None, change)
         if new is not None:
-            self._take(_key(new), new, change)
+            self._apply_row(_key(new), new, change)
 
-    def _take(self, key: Key, row: Mapping[str, Any] | None, change: StateChange) -> None:
+    def _apply_row(self, key: Key, row: Mapping[str, Any] | None, change: StateChange) -> None:
         """Take in what an object's row says; a batch that is laid over it counts more."""
         if key in self.batches:
             self.batches.note_row(key, row)
         else:
-            self._show(key, self._read(key, row) if row is not None else None, change)
+            self._set_object(key, self._read(key, row) if row is not None else None, change)
 
     def _feed_batches(
         self, rows: Iterable[tuple[Mapping[str, Any] | None, Mapping[str, Any] | None]], change: StateChange
@@ -155,9 +155,9 @@ class DeclaredState:
             if old is None:
                 continue
             self.unreadable.pop(_batch_key(old), None)
-            for key, said, stored in self.batches.lift(batch_id(old)):
+            for key, said, stored in self.batches.remove(batch_id(old)):
                 if stored is not said:
-                    self._show(key, stored, change)
+                    self._set_object(key, stored, change)
         for _, new in rows:
             if new is None:
                 continue
@@ -166,15 +166,15 @@ class DeclaredState:
             except UnreadableRow as error:
                 self.unreadable[_batch_key(new)] = str(error)
                 continue
-            self.batches.lay(batch, [self._stored(entry.key) for entry in batch.entries])
+            self.batches.overlay(batch, [self._stored(entry.key) for entry in batch.entries])
             for entry in batch.entries:
-                self._show(entry.key, entry.stored, change)
+                self._set_object(entry.key, entry.stored, change)
 
     def _stored(self, key: Key) -> Stored:
         why = self.unreadable.get(key)
         return self.inventory.get(key) if why is None else UnreadableRow(why)
 
-    def _show(self, key: Key, stored: Stored, change: StateChange) -> None:
+    def _set_object(self, key: Key, stored: Stored, change: StateChange) -> None:
         """Have it said of an object."""
         if isinstance(stored, UnreadableRow):
             # It stays as it was last understood; nobody acts until it can be read (`Leadership`).
@@ -204,9 +204,9 @@ class DeclaredState:
     def _feed_node(self, old: Mapping[str, Any] | None, new: Mapping[str, Any] | None, change: StateChange) -> None:
         before = self.nodes.pop(old["name"], None) if old is not None else None
         if new is not None:
-            self.nodes[new["name"]] = _timed(read_node(new), before)
+            self.nodes[new["name"]] = _with_arrival_time(read_node(new), before)
         for row in (old, new):
-            if row is not None and (old is None or new is None or _substance(old) != _substance(new)):
+            if row is not None and (old is None or new is None or _without_heartbeat(old) != _without_heartbeat(new)):
                 change.nodes.add(row["name"])
 
     def _feed_gateways(
@@ -222,7 +222,7 @@ class DeclaredState:
                 case "Home":
                     self.homes.pop(row["router"], None)
                     if is_there:
-                        self.homes[row["router"]] = read_home(row)
+                        self.homes[row["router"]] = read_preferred_gateway(row)
                 case "Handover":
                     self.handovers.pop((row["gateway"], row["request"]), None)
                     if is_there:
@@ -232,14 +232,14 @@ class DeclaredState:
                     if is_there:
                         self.gateway_changes[row["at_ms"], row["router"]] = read_gateway_change(row)
 
-    def _feed_people(
+    def _feed_tokens_and_events(
         self, table: str, old: Mapping[str, Any] | None, new: Mapping[str, Any] | None, change: StateChange
     ) -> None:
         """Take in who may come, and what was done."""
         if old is not None:
             match table:
                 case "Invitation":
-                    self.invitations.pop(old["host"], None)
+                    self.join_tokens.pop(old["host"], None)
                 case "Access":
                     self.access.pop(old["name"], None)
                 case _:
@@ -247,7 +247,7 @@ class DeclaredState:
         if new is not None:
             match table:
                 case "Invitation":
-                    self.invitations[new["host"]] = read_invitation(new)
+                    self.join_tokens[new["host"]] = read_join_token(new)
                 case "Access":
                     self.access[new["name"]] = read_access(new)
                 case _:
@@ -274,7 +274,7 @@ def _batch_key(row: Mapping[str, Any]) -> Key:
     return Key("Batch", f"{row['revision']}/{row['part']}")
 
 
-def _timed(node: NodeRecord, before: NodeRecord | None) -> NodeRecord:
+def _with_arrival_time(node: NodeRecord, before: NodeRecord | None) -> NodeRecord:
     """Return a host's record with the time at which its heartbeat came."""
     if before is None:
         return node
@@ -283,5 +283,5 @@ def _timed(node: NodeRecord, before: NodeRecord | None) -> NodeRecord:
     return replace(node, came_s=time.monotonic(), clock_ahead_s=node.heartbeat_s - time.time())
 
 
-def _substance(row: Mapping[str, Any]) -> dict[str, Any]:
+def _without_heartbeat(row: Mapping[str, Any]) -> dict[str, Any]:
     return {column: value for column, value in row.items() if column != "heartbeat_s"}

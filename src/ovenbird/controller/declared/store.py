@@ -27,16 +27,16 @@ from ovenbird.controller.events import (
     Events,
 )
 from ovenbird.controller.supervisor import keep_running
-from ovenbird.controller.waiting import LOOK_AGAIN_S, Changing
+from ovenbird.controller.waiting import POLL_S, ChangeNotifier
 from ovenbird.model.cluster import Access, Cluster, Database
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
 from ovenbird.model.objects import Key
-from ovenbird.model.pause import pause_in
+from ovenbird.model.pause import current_pause
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction
-from ovenbird.plan.admission.probed import Probed
+from ovenbird.plan.admission.probed import ProbeResults
 from ovenbird.plan.capabilities import Capabilities
-from ovenbird.plan.declared.host_rights import RIGHTS_TABLES, impostors, right_rows
+from ovenbird.plan.declared.host_rights import RBAC_TABLES, rbac_rows, spoofed_nodes
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.operations.access import ACCESS_MARK
 from ovenbird.process.keys import tls_of
@@ -44,15 +44,15 @@ from ovenbird.process.keys import tls_of
 TABLES: Mapping[str, None] = dict.fromkeys(
     (
         *("Cluster", "Object", "Batch", "Node", "Attachment", "Gateway", "Home", "Handover", "GatewayChange"),
-        *("Invitation", "Access", journal.TABLE, *RIGHTS_TABLES),
+        *("Invitation", "Access", journal.TABLE, *RBAC_TABLES),
     )
 )
-FOUND_TIMEOUT_S = 5.0
-SOON = Backoff(cap_ms=500)
+INIT_TIMEOUT_S = 5.0
+FAST_BACKOFF = Backoff(cap_ms=500)
 """Central hosts are few, and everybody waits for their controllers: they ask often for a new leader."""
 BULK_OPERATIONS = 500
 """From so many operations on, a transaction's reply does not wait for the replica to be told what it changed."""
-PATIENT_PROBE_MS = 30_000
+LONG_PROBE_MS = 30_000
 """A leader that is silent while nobody else leads is busy: to leave it after 10 s would cost its locks, and a new copy
 of all that it holds. One that is lost is left within two seconds, for the next one."""
 T = TypeVar("T")
@@ -80,8 +80,8 @@ class Store:
             tuple(remotes or cluster.central_remotes(Database.OVENBIRD)),
             tls=tls_of(cluster),
             leader_only=True,
-            probe_interval_ms=PATIENT_PROBE_MS,
-            backoff=SOON,
+            probe_interval_ms=LONG_PROBE_MS,
+            backoff=FAST_BACKOFF,
             bulk_operations=BULK_OPERATIONS,
         )
         self.state = DeclaredState()
@@ -89,7 +89,7 @@ class Store:
         self._writer = Writer(self)
         self._replica = Replica(self.client, TABLES)
         self._subscribers: list[Callable[[StateChange], None]] = []
-        self._changing = Changing()
+        self._changing = ChangeNotifier()
         self._failure: OvenbirdError | None = None
         self._began_ms = int(1000 * time.time())
         self._fed_version = 0
@@ -101,7 +101,7 @@ class Store:
         await self._replica.__aenter__()
         self._tasks = [
             asyncio.create_task(keep_running("store-pump", self._pump, self.events)),
-            asyncio.create_task(self._found(), name="store-found"),
+            asyncio.create_task(self._create_cluster_row(), name="store-found"),
         ]
         return self
 
@@ -152,7 +152,7 @@ class Store:
         return self._replica.has("Access") and self._replica.has(journal.TABLE)
 
     @property
-    def has_rights(self) -> bool:
+    def has_rbac(self) -> bool:
         """Whether the database has a place for what hosts may write; one that an older version has made has none."""
         return self._replica.has("RBAC_Role")
 
@@ -172,19 +172,19 @@ class Store:
         record = self.state.cluster
         return record.marks.get(self.events.node, "") if record is not None and record.marks is not None else None
 
-    def sign(self, txn: Transaction, mark: str, deed: journal.Deed) -> None:
+    def sign(self, txn: Transaction, mark: str, deed: journal.ChangeSummary) -> None:
         """Have a transaction leave a mark by which it is known, however its answer gets lost, and note who wants it."""
         if self._replica.has("Cluster", "marks"):
             txn.mutate("Cluster", "marks", "delete", (self.events.node,), uuid=CLUSTER_UUID)
             txn.mutate("Cluster", "marks", "insert", {self.events.node: mark}, uuid=CLUSTER_UUID)
-        by = journal.asker.get()
+        by = journal.current_requester.get()
         if by is not None and self._replica.has(journal.TABLE):
-            journal.note(txn, deed, by, self.events.node, self.state.events)
+            journal.record_change(txn, deed, by, self.events.node, self.state.events)
 
     @property
     def paused(self) -> bool:
         """Whether people want everything left as it is."""
-        return self.state.cluster is not None and pause_in(self.state.cluster.marks, time.time()) is not None
+        return self.state.cluster is not None and current_pause(self.state.cluster.marks, time.time()) is not None
 
     @property
     def synced(self) -> bool:
@@ -194,7 +194,7 @@ class Store:
     def grant(self, txn: Transaction) -> bool:
         """Have a transaction write what hosts may do to this database, as far as it says otherwise; whether it does."""
         is_wrong = False
-        for table, uuid, columns in right_rows() if self.has_rights else ():
+        for table, uuid, columns in rbac_rows() if self.has_rbac else ():
             there = self._replica.table(table).get(uuid)
             if there is None:
                 txn.insert(table, columns, uuid=uuid)
@@ -207,7 +207,7 @@ class Store:
 
     def impostors(self) -> frozenset[str]:
         """Return the rows of hosts' reports that stand in the way of other hosts' own."""
-        return impostors({uuid: row["name"] for uuid, row in self._replica.table("Node").items()})
+        return spoofed_nodes({uuid: row["name"] for uuid, row in self._replica.table("Node").items()})
 
     def nodes(self) -> tuple[NodeRecord, ...]:
         """Return every host's record, by name."""
@@ -258,7 +258,7 @@ class Store:
         dry_run: bool = False,
         joining: Collection[str] = (),
         interfaces: Mapping[str, Collection[str] | None] | None = None,
-        probed: Probed | None = None,
+        probed: ProbeResults | None = None,
         guard: Guard | None = None,
         timeout_s: float = WRITE_TIMEOUT_S,
     ) -> ApplyOutcome:
@@ -334,12 +334,12 @@ class Store:
                 self.events.emit(STORE_OBJECT_UNREADABLE, object=str(key), why=self.state.unreadable[key])
             if change.cluster:
                 self._check_name()
-            self._tell(change.events)
+            self._log_changes(change.events)
             for subscriber in self._subscribers:
                 subscriber(change)
-            self._changing.tell()
+            self._changing.notify()
 
-    def _tell(self, events: Iterable[EventRecord]) -> None:
+    def _log_changes(self, events: Iterable[EventRecord]) -> None:
         """Log the changes that were made through this host since it has begun."""
         for each in events:
             if each.host == self.events.node and each.kind == journal.CHANGE and each.at_ms >= self._began_ms:
@@ -360,7 +360,7 @@ class Store:
         )
         self.events.emit(STORE_WRONG_CLUSTER, expected=self.cluster.name, found=record.name)
 
-    async def _found(self) -> None:
+    async def _create_cluster_row(self) -> None:
         """Make the cluster's singleton, once; whoever comes second finds it made."""
 
         def is_there() -> bool:
@@ -374,12 +374,12 @@ class Store:
                 self.grant(txn)
             # Refused (somebody was faster), lost or late: look, and try again if it is still not there.
             with contextlib.suppress(OvsdbError):
-                await self._replica.ready(timeout_s=FOUND_TIMEOUT_S)
+                await self._replica.ready(timeout_s=INIT_TIMEOUT_S)
                 if not self._replica.table("Cluster"):
-                    await self.client.transact(txn, timeout_s=FOUND_TIMEOUT_S)
+                    await self.client.transact(txn, timeout_s=INIT_TIMEOUT_S)
             # Only what ends the loop may end this wait early: a loop that never waits stops the whole process.
             with contextlib.suppress(TimeoutError):
-                await self.wait_for(is_there, timeout_s=LOOK_AGAIN_S)
+                await self.wait_for(is_there, timeout_s=POLL_S)
         self.events.emit(STORE_READY, cluster=self.cluster.name)
 
     def _unavailable(self, waited_s: float) -> Unavailable:

@@ -24,11 +24,11 @@ T = TypeVar("T")
 
 NB_FIRST_S = 2.0
 """For so long, and `ROW_S` more for each object, NB has the servers' time for itself."""
-LOOK_EVERY_S = 0.02
+POLL_S = 0.02
 RETRY_S = 0.5
 
 
-class Unpacked(Protocol):
+class BatchStore(Protocol):
     """Where there are batches."""
 
     state: DeclaredState
@@ -52,13 +52,13 @@ class Leader(Protocol):
 class Unpacking:
     """The acting controller's part. It costs nothing while there is no batch."""
 
-    def __init__(self, store: Unpacked, leader: Leader, events: Events) -> None:
+    def __init__(self, store: BatchStore, leader: Leader, events: Events) -> None:
         self._store = store
         self._leader = leader
         self._events = events
         self._woken = asyncio.Event()
 
-    def look(self) -> None:
+    def wake(self) -> None:
         """Look whether there is a batch. It does not block."""
         if self._store.state.batches:
             self._woken.set()
@@ -85,7 +85,7 @@ class Unpacking:
             leads = self._leader.is_leader
             if leads and (self._leader.committed_revision >= revision or time.monotonic() > until_s):
                 return True
-            await asyncio.sleep(LOOK_EVERY_S)
+            await asyncio.sleep(POLL_S)
         return False
 
     async def _unpack_all(self) -> None:

@@ -35,7 +35,7 @@ class Watch(ABC, Generic[P]):
             await self._life.enter_async_context(self._owned)
         await self._life.enter_async_context(self.replica)
         pump = asyncio.create_task(keep_running(self._name, self._pump, self._events))
-        self._life.push_async_callback(_end, pump)
+        self._life.push_async_callback(_cancel, pump)
         return self
 
     async def __aexit__(
@@ -47,7 +47,7 @@ class Watch(ABC, Generic[P]):
         """Have a function called after each change. It must not block."""
         self._subscribers.append(subscriber)
 
-    def _tell(self, *news: P.args, **more: P.kwargs) -> None:
+    def _notify(self, *news: P.args, **more: P.kwargs) -> None:
         for subscriber in self._subscribers:
             subscriber(*news, **more)
 
@@ -56,6 +56,6 @@ class Watch(ABC, Generic[P]):
         """Take in the replica's changes, and tell of them, for ever."""
 
 
-async def _end(task: asyncio.Task[None]) -> None:
+async def _cancel(task: asyncio.Task[None]) -> None:
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)

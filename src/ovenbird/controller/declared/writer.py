@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 from uuid import uuid4
 
-from ovenbird.controller.declared.fence import is_passing
-from ovenbird.controller.declared.journal import Deed
+from ovenbird.controller.declared.fence import is_transient
+from ovenbird.controller.declared.journal import ChangeSummary
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.events import APPLY_OUTCOME_RESOLVED, Events
 from ovenbird.model.errors import Bug, OvenbirdError, Timeout, Unavailable
@@ -42,11 +42,11 @@ T = TypeVar("T")
 WRITE_TIMEOUT_S = 10.0
 ROW_S = 0.002
 """Added to a deadline per row written."""
-NEWS_S = 0.5
+CONFLICT_WAIT_S = 0.5
 """How long to wait for the change that a conflict announced before trying again all the same."""
 THREAD_OBJECTS = 500
 """From so many objects on, judging them (30 us each) would hold the event loop for too long."""
-SEEN_S = 2.0
+READ_BACK_S = 2.0
 """How long a writer waits to see its own change here before it answers."""
 SECOND_RUN_S = 0.2
 """No server runs a transaction again before twice the shortest election timer, unless it loses the leadership."""
@@ -63,13 +63,13 @@ class Proposal(Generic[T]):
     is_applied: Callable[[], bool] = lambda: True
     """Whether the state is as this proposal leaves it. Two hosts may propose the same: see `Place.mark`."""
     rows: int = 0
-    deed: Deed | None = None
+    summary: ChangeSummary | None = None
     """What it does, in words; None: what the transaction says of itself."""
     is_final: bool = True
     """False: it only makes way, and is to be proposed upon anew when it is committed. It does no harm twice."""
 
 
-class Place(Protocol):
+class WriteTarget(Protocol):
     """Where a writer writes."""
 
     client: Client
@@ -86,7 +86,7 @@ class Place(Protocol):
     def mark(self) -> str | None:
         """The mark of the latest change of this place, as the state shows it; None: there is no room for marks."""
 
-    def sign(self, txn: Transaction, mark: str, deed: Deed) -> None:
+    def sign(self, txn: Transaction, mark: str, deed: ChangeSummary) -> None:
         """Have a transaction leave this mark, and note who wants what it does, as far as there is room for that."""
 
     async def ready(self, timeout_s: float) -> None:
@@ -102,7 +102,7 @@ class Place(Protocol):
 class Writer:
     """All writing of one process, so that its writers do not make each other start over."""
 
-    def __init__(self, place: Place) -> None:
+    def __init__(self, place: WriteTarget) -> None:
         self._place = place
         self._turn = asyncio.Lock()
 
@@ -135,7 +135,9 @@ class Writer:
 class _Attempt(Generic[T]):
     """One write, from its first proposal to its answer."""
 
-    def __init__(self, place: Place, propose: Callable[[], Proposal[T]], timeout_s: float, *, in_thread: bool) -> None:
+    def __init__(
+        self, place: WriteTarget, propose: Callable[[], Proposal[T]], timeout_s: float, *, in_thread: bool
+    ) -> None:
         self._place = place
         self._in_thread = in_thread
         self._propose = propose
@@ -157,7 +159,7 @@ class _Attempt(Generic[T]):
                 return committed.outcome
             version = self._place.state.version
             try:
-                proposal = await self._judged()
+                proposal = await self._make_proposal()
             except OvenbirdError:
                 if await self._is_newest(version):
                     raise
@@ -169,11 +171,11 @@ class _Attempt(Generic[T]):
             if await self._send(proposal, proposal.txn):
                 # So that the next writer here starts from this change, and the caller can read what it wrote.
                 with contextlib.suppress(TimeoutError):
-                    await self._place.wait_for(proposal.is_applied, timeout_s=SEEN_S + ROW_S * proposal.rows)
+                    await self._place.wait_for(proposal.is_applied, timeout_s=READ_BACK_S + ROW_S * proposal.rows)
                 if proposal.is_final:
                     return proposal.outcome
 
-    async def _judged(self) -> Proposal[T]:
+    async def _make_proposal(self) -> Proposal[T]:
         if not self._in_thread:
             return self._propose()
         began_s = self._clock()
@@ -189,11 +191,11 @@ class _Attempt(Generic[T]):
 
     async def _ready(self) -> None:
         if self._left_s <= 0:
-            raise self._too_late()
+            raise self._timeout_error()
         try:
             await self._place.ready(self._left_s)
         except Unavailable as error:
-            raise (self._too_late(error) if self._open else error) from None
+            raise (self._timeout_error(error) if self._open else error) from None
 
     def _committed(self) -> Proposal[T] | None:
         """Return the proposal that the state shows to be committed, though nobody has confirmed it."""
@@ -219,31 +221,31 @@ class _Attempt(Generic[T]):
         before, sent_s, mark = self._place.state.version, self._clock(), uuid4().hex
         session = self._place.client.session
         if proposal.is_final:
-            self._place.sign(txn, mark, proposal.deed or Deed(text=txn.purpose))
+            self._place.sign(txn, mark, proposal.summary or ChangeSummary(text=txn.purpose))
         # What a great change needs for itself does not count against the time for finding a server.
         self._deadline_s += ROW_S * proposal.rows
         try:
             await self._place.client.transact(txn, timeout_s=max(0.1, self._left_s))
         except TransactionError as error:
-            if not is_passing(error):
-                return await self._refused(proposal, mark, error, self._clock() - sent_s)
+            if not is_transient(error):
+                return await self._handle_rejection(proposal, mark, error, self._clock() - sent_s)
             # "lost leadership" and the like: the entry may be committed by the next leader all the same.
-            self._lost_sight(proposal, mark, error)
+            self._mark_unconfirmed(proposal, mark, error)
         except (ConnectionLost, DeadlineExceeded) as error:
-            self._lost_sight(proposal, mark, error)
+            self._mark_unconfirmed(proposal, mark, error)
         except NotConnected as error:
             self._last_error = str(error)
         except OvsdbError as error:
             raise Bug("a change does not fit the database's schema", evidence=str(error)) from error
         else:
             return True
-        return await self._news(before, session)
+        return await self._wait_for_update(before, session)
 
-    async def _refused(self, proposal: Proposal[T], mark: str, error: TransactionError, took_s: float) -> bool:
+    async def _handle_rejection(self, proposal: Proposal[T], mark: str, error: TransactionError, took_s: float) -> bool:
         """Find out whether what was refused is committed all the same; False, because nothing was confirmed."""
         self._last_error = str(error)
         if self._place.mark is not None or took_s >= SECOND_RUN_S:
-            self._lost_sight(proposal, mark, error)
+            self._mark_unconfirmed(proposal, mark, error)
         try:
             await self._place.catch_up(timeout_s=max(0.1, self._left_s))
         except OvsdbError:
@@ -260,22 +262,22 @@ class _Attempt(Generic[T]):
         self._conflicts += 1
         return False
 
-    def _lost_sight(self, proposal: Proposal[T], mark: str, error: OvsdbError) -> None:
+    def _mark_unconfirmed(self, proposal: Proposal[T], mark: str, error: OvsdbError) -> None:
         self._last_error = str(error)
         if proposal.is_final:
             self._open[mark] = proposal
 
-    async def _news(self, before: int, session: object) -> bool:
+    async def _wait_for_update(self, before: int, session: object) -> bool:
         """Wait a little for the state to move on, or the connection to change; False: nothing was confirmed."""
         place = self._place
         with contextlib.suppress(TimeoutError):
             await place.wait_for(
                 lambda: place.state.version != before or place.client.session is not session,
-                timeout_s=min(NEWS_S, max(0.0, self._left_s)),
+                timeout_s=min(CONFLICT_WAIT_S, max(0.0, self._left_s)),
             )
         return False
 
-    def _too_late(self, error: OvenbirdError | None = None) -> OvenbirdError:
+    def _timeout_error(self, error: OvenbirdError | None = None) -> OvenbirdError:
         evidence = "; ".join(text for text in (self._last_error, error.evidence if error else "") if text)
         if self._open:
             return Timeout(

@@ -18,7 +18,7 @@ from ovenbird.controller.declared.watch import Watch
 from ovenbird.controller.events import Events
 from ovenbird.ovsdb import Client, OvsdbError, Replica
 from ovenbird.ovsdb.session import Session
-from ovenbird.plan.election.heartbeat import Pulse, PulseTimers
+from ovenbird.plan.election.heartbeat import ControllerHeartbeat, HeartbeatTimers
 
 BEAT_TIMEOUT_S = 30.0
 """A beat that waits at a busy server is carried out when a candidate's doubt is. One that was given up is missing."""
@@ -28,14 +28,14 @@ class PulseWatch(Watch[[]]):
     """What this candidate sees of the heartbeat. An async context manager."""
 
     def __init__(
-        self, client: Client, events: Events, timers: PulseTimers, *, clock: Callable[[], float] = time.monotonic
+        self, client: Client, events: Events, timers: HeartbeatTimers, *, clock: Callable[[], float] = time.monotonic
     ) -> None:
         replica = Replica(client, {PULSE_TABLE: ("epoch", "holder", "beat", "taken")})
         super().__init__("pulse-watch", replica, events)
         self._client = client
         self._timers = timers
         self._clock = clock
-        self._pulse: Pulse | None = None
+        self._pulse: ControllerHeartbeat | None = None
         self._session: Session | None = None
         self._session_since_s = 0.0
         self._thefts: deque[float] = deque()
@@ -46,7 +46,7 @@ class PulseWatch(Watch[[]]):
         return self.replica.has(PULSE_TABLE)
 
     @property
-    def pulse(self) -> Pulse | None:
+    def pulse(self) -> ControllerHeartbeat | None:
         """The heartbeat; None while it is unknown, and when nobody has ever beaten."""
         session = self._client.session
         if session is not self._session:
@@ -59,7 +59,7 @@ class PulseWatch(Watch[[]]):
         return replace(self._pulse, since_s=self._session_since_s)
 
     @property
-    def last(self) -> Pulse | None:
+    def last(self) -> ControllerHeartbeat | None:
         """The heartbeat as it was last seen, current or not."""
         return self._pulse
 
@@ -74,21 +74,21 @@ class PulseWatch(Watch[[]]):
             before = self._pulse
             for row in changes.rows:
                 if row.new is not None:
-                    self._see(row.new["epoch"], row.new["holder"], row.new["beat"], row.new["taken"])
+                    self._observe(row.new["epoch"], row.new["holder"], row.new["beat"], row.new["taken"])
             if self._pulse is not before:
-                self._tell()
+                self._notify()
 
-    def _see(self, epoch: int, holder: str, beat: int, taken: str) -> None:
+    def _observe(self, epoch: int, holder: str, beat: int, taken: str) -> None:
         before = self._pulse
         if before is not None and (before.epoch, before.beat) == (epoch, beat):
             return
         if before is not None and before.epoch != epoch and taken and before.beat < self._timers.settled_beats:
             self._thefts.append(self._clock())
-        self._pulse = Pulse(epoch=epoch, holder=holder, beat=beat, since_s=self._clock(), taken=taken)
+        self._pulse = ControllerHeartbeat(epoch=epoch, holder=holder, beat=beat, since_s=self._clock(), taken=taken)
 
 
-async def beat_for_ever(
-    client: Client, watch: PulseWatch, timers: PulseTimers, epoch: Callable[[], int | None]
+async def send_heartbeats(
+    client: Client, watch: PulseWatch, timers: HeartbeatTimers, epoch: Callable[[], int | None]
 ) -> None:
     """Beat while this process acts; `epoch` says in which epoch it does."""
     beat, beaten = 0, None

@@ -14,9 +14,16 @@ from dataclasses import replace
 from typing import Any
 
 from ovenbird.controller.declared.committing import Trace, commit_traced
-from ovenbird.controller.declared.fence import FENCE_INDEX, begin_fenced, claim_nb, doubt_in_store, raise_epoch, stamp
+from ovenbird.controller.declared.fence import (
+    FENCE_INDEX,
+    begin_fenced,
+    claim_nb,
+    raise_epoch,
+    stamp,
+    write_probe_in_store,
+)
 from ovenbird.controller.declared.records import CLUSTER_UUID
-from ovenbird.controller.election.seen import NbSight, PulseSight, StoreSight
+from ovenbird.controller.election.seen import NbView, PulseView, StoreView
 from ovenbird.controller.election.watchdog import Watchdog
 from ovenbird.controller.events import (
     LEADERSHIP_CLAIM_FAILED,
@@ -30,20 +37,20 @@ from ovenbird.plan.election.election import (
     CONTROL_TABLE,
     CONTROL_UUID,
     Beat,
+    CandidateState,
     Claim,
     Control,
     Decision,
     Idle,
     Queue,
     Resign,
-    Sight,
+    ResignReason,
     Tenure,
     Timers,
-    Why,
     decide,
-    stand_again_s,
+    next_candidacy_s,
 )
-from ovenbird.plan.election.heartbeat import Ask, Doubt, Pulse, evidence
+from ovenbird.plan.election.heartbeat import ControllerHeartbeat, RecordSuspicion, Suspicion, takeover_evidence
 from ovenbird.plan.raft.consistency import INCONSISTENT
 
 LOCK = "ovenbird_controller"
@@ -63,9 +70,9 @@ class Leadership:
     def __init__(
         self,
         name: str,
-        store: StoreSight,
-        nb: NbSight,
-        pulses: PulseSight,
+        store: StoreView,
+        nb: NbView,
+        pulses: PulseView,
         events: Events,
         *,
         timers: Timers | None = None,
@@ -93,7 +100,7 @@ class Leadership:
         self._looked_s = clock()
         self._paused_s = 0.0
         """Time between the two latest looks."""
-        self._doubt: Doubt | None = None
+        self._doubt: Suspicion | None = None
         self._woken = asyncio.Event()
         self._writing = asyncio.Lock()
         self._jobs: dict[str, asyncio.Task[None]] = {}
@@ -102,7 +109,7 @@ class Leadership:
     @property
     def timers(self) -> Timers:
         """Times of leadership, for as much as is declared."""
-        return self._timers.with_declared(self._store.objects)
+        return self._timers.scaled_for(self._store.objects)
 
     @property
     def is_leader(self) -> bool:
@@ -139,14 +146,14 @@ class Leadership:
         try:
             while True:
                 self._woken.clear()
-                sight = self._sight()
+                sight = self._observe()
                 self._paused_s, self._looked_s = sight.now_s - self._looked_s, sight.now_s
                 await self._act(decide(sight, self.timers))
                 if self._drop_lock:
                     await self._release()
         finally:
             if self._tenure is not None:
-                self._resign(Why.STOPPED)
+                self._resign(ResignReason.STOPPED)
             for job in (watcher, *self._jobs.values()):
                 job.cancel()
             await asyncio.gather(watcher, *self._jobs.values(), return_exceptions=True)
@@ -198,7 +205,7 @@ class Leadership:
         except WaitFailed as error:
             if error.operation_index != FENCE_INDEX:
                 raise
-            self._resign(Why.FENCED)
+            self._resign(ResignReason.FENCED)
             raise LeadershipLost(str(error)) from error
 
     def _set_tenure(self, epoch: int, **fields: Any) -> None:
@@ -206,21 +213,21 @@ class Leadership:
             self._tenure = replace(self._tenure, **fields)
             self._woken.set()
 
-    def _sight(self) -> Sight:
-        return Sight(
+    def _observe(self) -> CandidateState:
+        return CandidateState(
             now_s=self._clock(),
             lock_held=self._lock.held,
             store_epoch=self._store.epoch,
             nb=self._nb.control,
             tenure=self._tenure,
-            stand_from_s=self._stand_from_s,
-            fit=self._store.is_readable,
-            is_in_place=self._is_in_place(),
+            eligible_from_s=self._stand_from_s,
+            can_read_all=self._store.is_readable,
+            may_lead=self._is_in_place(),
             busy_since_s=self.watchdog.busy_since_s,
-            looked_s=self._looked_s,
+            checked_s=self._looked_s,
             pulse=self._pulses.pulse,
             doubt=self._doubt,
-            thefts=self._pulses.thefts(),
+            takeovers=self._pulses.thefts(),
         )
 
     async def _act(self, decision: Decision) -> None:
@@ -236,8 +243,8 @@ class Leadership:
             case Queue(until_s=until_s):
                 self._start("queue", self._queue())
                 await self._sleep(until_s)
-            case Ask(pulse=pulse):
-                self._start("doubt", self._ask(pulse))
+            case RecordSuspicion(pulse=pulse):
+                self._start("doubt", self._probe_writes(pulse))
                 await self._sleep(None)
             case Idle(until_s=until_s):
                 await self._sleep(until_s)
@@ -268,21 +275,21 @@ class Leadership:
         try:
             await self.commit("heartbeat")
         except (LeadershipLost, OvsdbError) as error:
-            await _pause_if_lasting(error)
+            await _pause_if_persistent(error)
 
     async def _queue(self) -> None:
         with contextlib.suppress(OvsdbError):
             await self._store.client.wait_connected(timeout_s=self.timers.deadline_s)
             await self._lock.acquire()
 
-    async def _ask(self, pulse: Pulse) -> None:
+    async def _probe_writes(self, pulse: ControllerHeartbeat) -> None:
         """Find out whether the database takes writes though the heartbeat stands still."""
         try:
-            await self._store.client.transact(doubt_in_store(pulse, self.name), timeout_s=self.timers.deadline_s)
+            await self._store.client.transact(write_probe_in_store(pulse, self.name), timeout_s=self.timers.deadline_s)
         except OvsdbError:
-            await asyncio.sleep(self.timers.look_again_s)
+            await asyncio.sleep(self.timers.retry_s)
         else:
-            self._doubt = Doubt(epoch=pulse.epoch, beat=pulse.beat, at_s=self._clock())
+            self._doubt = Suspicion(epoch=pulse.epoch, beat=pulse.beat, at_s=self._clock())
 
     async def _watch_lock(self) -> None:
         while True:
@@ -290,34 +297,34 @@ class Leadership:
             self._woken.set()
 
     async def _claim(self, claim: Claim) -> None:
-        why = Why.STORE_HUNG
+        why = ResignReason.STORE_HUNG
         try:
             if not await self._raise_epoch(claim):
                 return
-            why = Why.NB_HUNG
+            why = ResignReason.NB_HUNG
             txn, control = claim_nb(claim, self.name)
             await commit_traced(self._nb.client, txn, _trace(control), timeout_s=self.timers.deadline_s)
         except DeadlineExceeded as error:
             self._events.emit(LEADERSHIP_CLAIM_FAILED, epoch=claim.epoch, error=str(error))
-            self._step_back(why)
+            self._back_off(why)
         except OvsdbError as error:
             # What was seen is out of date, somebody else was faster, or a server has just gone: look again.
             self._events.emit(LEADERSHIP_CLAIM_FAILED, epoch=claim.epoch, error=str(error))
-            await _pause_if_lasting(error)
-            await self._sleep(self._clock() + self.timers.courtesy_s)
+            await _pause_if_persistent(error)
+            await self._sleep(self._clock() + self.timers.holdoff_s)
         else:
             self._failures = 0
             self._control = self.confirmed = control
             self._tenure = Tenure(epoch=claim.epoch, confirmed_s=self._clock())
             self._events.emit(LEADERSHIP_WON, epoch=claim.epoch)
-            self._tell()
+            self._notify()
 
     async def _raise_epoch(self, claim: Claim) -> bool:
         """Become the holder in the Ovenbird database, with the lock; whether it came to that."""
-        robbed = claim.robbed
+        robbed = claim.preempted
         if robbed is not None and not await self._nb_answers():
             return False
-        taken = evidence(robbed, self._clock()) if robbed is not None else ""
+        taken = takeover_evidence(robbed, self._clock()) if robbed is not None else ""
         txn = raise_epoch(claim, self.name, beats=self._pulses.has_place, taken=taken)
         try:
             trace = Trace("Cluster", CLUSTER_UUID, {"epoch": claim.epoch, "holder": self.name})
@@ -326,7 +333,7 @@ class Leadership:
             if robbed is None:
                 raise
             # It lives, or another candidate was faster.
-            await self._sleep(self._clock() + self.timers.look_again_s)
+            await self._sleep(self._clock() + self.timers.retry_s)
             return False
         if robbed is not None:
             self._events.emit(LEADERSHIP_TAKEN, epoch=claim.epoch, evidence=taken)
@@ -338,26 +345,26 @@ class Leadership:
         try:
             await self._nb.client.echo(timeout_s=ANSWER_TIMEOUT_S)
         except OvsdbError:
-            await self._sleep(self._clock() + self.timers.look_again_s)
+            await self._sleep(self._clock() + self.timers.retry_s)
             return False
         return True
 
-    def _resign(self, why: Why) -> None:
+    def _resign(self, why: ResignReason) -> None:
         if self._tenure is not None:
             epoch, self._tenure = self._tenure.epoch, None
             fields: dict[str, Any] = {"epoch": epoch, "why": why.value}
-            if why is Why.PAUSED:
+            if why is ResignReason.PAUSED:
                 fields["paused_s"] = round(self._paused_s, 1)
             if (pulse := self._pulses.last) is not None and pulse.epoch > epoch:
                 fields |= {"by": pulse.holder, "taken": pulse.taken}
             self._events.emit(LEADERSHIP_LOST, **fields)
-            self._tell()
-        self._step_back(why)
+            self._notify()
+        self._back_off(why)
 
-    def _step_back(self, why: Why) -> None:
+    def _back_off(self, why: ResignReason) -> None:
         self._failures += why.is_hang
-        self._stand_from_s = stand_again_s(why, self._failures, self._clock(), self.timers)
-        self._drop_lock = why is not Why.LOCK_LOST
+        self._stand_from_s = next_candidacy_s(why, self._failures, self._clock(), self.timers)
+        self._drop_lock = why is not ResignReason.LOCK_LOST
         self._woken.set()
 
     async def _release(self) -> None:
@@ -369,12 +376,12 @@ class Leadership:
             async with asyncio.timeout(RELEASE_TIMEOUT_S):
                 await self._lock.release()
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         for listener in self._listeners:
             listener()
 
 
-async def _pause_if_lasting(error: Exception) -> None:
+async def _pause_if_persistent(error: Exception) -> None:
     """Wait after a refusal that the next try would meet, too: each try is itself news that wakes a candidate."""
     if isinstance(error, TransactionError) and INCONSISTENT in error.details:
         await asyncio.sleep(REFUSED_S)

@@ -6,10 +6,10 @@ from typing import Protocol
 
 from ovenbird.ovsdb import Client
 from ovenbird.plan.election.election import Control
-from ovenbird.plan.election.heartbeat import Pulse
+from ovenbird.plan.election.heartbeat import ControllerHeartbeat
 
 
-class StoreSight(Protocol):
+class StoreView(Protocol):
     """What a candidate needs to see of the Ovenbird database."""
 
     client: Client
@@ -27,7 +27,7 @@ class StoreSight(Protocol):
         """Whether this version can read everything that is declared."""
 
 
-class NbSight(Protocol):
+class NbView(Protocol):
     """What a candidate needs to see of NB."""
 
     client: Client
@@ -37,7 +37,7 @@ class NbSight(Protocol):
         """Our row there; None while unknown."""
 
 
-class PulseSight(Protocol):
+class PulseView(Protocol):
     """What a candidate needs to see of the acting controller's heartbeat."""
 
     @property
@@ -45,11 +45,11 @@ class PulseSight(Protocol):
         """Whether the database has a place for heartbeats."""
 
     @property
-    def pulse(self) -> Pulse | None:
+    def pulse(self) -> ControllerHeartbeat | None:
         """The heartbeat; None while unknown."""
 
     @property
-    def last(self) -> Pulse | None:
+    def last(self) -> ControllerHeartbeat | None:
         """The heartbeat as it was last seen, current or not."""
 
     def thefts(self) -> int:

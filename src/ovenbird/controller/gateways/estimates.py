@@ -17,19 +17,19 @@ from ovenbird.controller.declared.records import GatewayChangeRecord, NodeRecord
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import GATEWAY_CHANGE_UNTOLD, GATEWAY_OUTAGE, Events
-from ovenbird.controller.gateways.fitness import GatewayFitness
+from ovenbird.controller.gateways.fitness import GatewayHealth
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.model.facts import DaemonReport
 from ovenbird.ovsdb import OvsdbError, WaitFailed
-from ovenbird.plan.health.outage_estimate import Seen, completed, estimate
+from ovenbird.plan.health.outage_estimate import FailoverEvidence, estimate, merge_estimates
 from ovenbird.plan.host.switch import Datapath
 
-LOOK_S = 1.0
-OPEN_S = 90.0
+POLL_S = 1.0
+UPDATE_WINDOW_S = 90.0
 """So long after a change something new may be told of it. Agents tell of a claim for two minutes."""
 WRITE_TIMEOUT_S = 5.0
 SWITCH_NEAR_MS = 10_000
-Change = tuple[int, str]
+ChangeKey = tuple[int, str]
 """When, and which router: as the state has it."""
 
 
@@ -41,40 +41,40 @@ class GatewayEstimates:
         store: Store,
         leadership: Leadership,
         sight: GatewayView,
-        fitness: GatewayFitness,
+        fitness: GatewayHealth,
         events: Events,
         *,
         wall_clock: Callable[[], float] = time.time,
     ) -> None:
         self._store = store
         self._leadership = leadership
-        self._sight = sight
-        self._fitness = fitness
+        self._view = sight
+        self._health = fitness
         self._events = events
         self._wall_clock = wall_clock
-        self._bad: dict[Change, tuple[str, int]] = {}
-        self._switches = LostSwitches()
+        self._failed_checks: dict[ChangeKey, tuple[str, int]] = {}
+        self._switches = VswitchdFailures()
 
     def note(self, change: GatewayChangeRecord) -> None:
         """Keep what is known of a change only in the moment in which it is seen."""
-        if (bad := self._fitness.bad_for(change.router, change.before)) is not None:
-            self._bad[change.at_ms, change.router] = bad
+        if (bad := self._health.failed_check(change.router, change.before)) is not None:
+            self._failed_checks[change.at_ms, change.router] = bad
 
     async def run(self) -> None:
         """Complete for ever."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
             if self._leadership.is_leader and self._store.synced and self._store.keeps_estimates:
-                self._switches.look(self._store.state.nodes, int(1000 * self._wall_clock()))
-                found = list(self._completed())
+                self._switches.update(self._store.state.nodes, int(1000 * self._wall_clock()))
+                found = list(self._updated_changes())
                 if found:
                     await self._write(found)
 
-    def _completed(self) -> Iterator[GatewayChangeRecord]:
-        since_ms = int(1000 * (self._wall_clock() - OPEN_S))
+    def _updated_changes(self) -> Iterator[GatewayChangeRecord]:
+        since_ms = int(1000 * (self._wall_clock() - UPDATE_WINDOW_S))
         macs: dict[str, str] | None = None
-        for key in [key for key in self._bad if key[0] < since_ms]:
-            del self._bad[key]
+        for key in [key for key in self._failed_checks if key[0] < since_ms]:
+            del self._failed_checks[key]
         claimed = set[tuple[str, str]]()
         changes = self._store.state.gateway_changes
         for key in sorted((key for key in changes if key[0] >= since_ms), reverse=True):
@@ -82,23 +82,25 @@ class GatewayEstimates:
             if (change.router, change.after) in claimed:
                 continue  # its gateway tells of the claim with which it took the router once more
             claimed.add((change.router, change.after))
-            macs = self._sight.macs() if macs is None else macs
-            found = completed(change.estimate, estimate(self._seen(key, change, macs.get(change.router, ""))))
+            macs = self._view.macs() if macs is None else macs
+            found = merge_estimates(
+                change.estimate, estimate(self._observations(key, change, macs.get(change.router, "")))
+            )
             if found != change.estimate:
                 yield replace(change, estimate=found)
 
-    def _seen(self, key: Change, change: GatewayChangeRecord, mac: str) -> Seen:
+    def _observations(self, key: ChangeKey, change: GatewayChangeRecord, mac: str) -> FailoverEvidence:
         nodes = self._store.state.nodes
         new, old = nodes.get(change.after), nodes.get(change.before)
-        return Seen(
+        return FailoverEvidence(
             at_ms=change.at_ms,
             before=change.before,
             cause=change.cause,
             claim=new.facts.outside.claims.get(mac) if new is not None else None,
             released_ms=old.facts.outside.released.get(mac) if old is not None else None,
-            detect_ms=self._sight.detect_ms,
-            bad=self._bad.get(key),
-            kernel_went_on=self._switches.lost_near(change.before, change.at_ms),
+            detect_ms=self._view.detect_ms,
+            bad=self._failed_checks.get(key),
+            kernel_kept_forwarding=self._switches.failed_near(change.before, change.at_ms),
         )
 
     async def _write(self, changes: list[GatewayChangeRecord]) -> None:
@@ -113,12 +115,12 @@ class GatewayEstimates:
         except OvsdbError as error:
             self._events.emit(GATEWAY_CHANGE_UNTOLD, error=str(error))
         else:
-            pinned = self._sight.pinned
+            pinned = self._view.pinned
             for change in changes:
                 self._events.emit(GATEWAY_OUTAGE, **change.to_json(pinned=change.router in pinned))
 
 
-class LostSwitches:
+class VswitchdFailures:
     """Knows which hosts have lately lost their ovs-vswitchd and nothing else, while the kernel forwarded."""
 
     def __init__(self) -> None:
@@ -126,7 +128,7 @@ class LostSwitches:
         """Host -> its boot, and the pid of its ovs-vswitchd; 0 while there is none."""
         self._lost_ms: dict[str, int] = {}
 
-    def look(self, nodes: Mapping[str, NodeRecord], now_ms: int) -> None:
+    def update(self, nodes: Mapping[str, NodeRecord], now_ms: int) -> None:
         """Take in what agents tell now."""
         for name, node in nodes.items():
             vswitchd = node.facts.daemons.get("ovs-vswitchd", DaemonReport())
@@ -138,6 +140,6 @@ class LostSwitches:
                 self._lost_ms[name] = now_ms
             self._seen[name] = (node.boot_id, pid)
 
-    def lost_near(self, host: str, at_ms: int) -> bool:
+    def failed_near(self, host: str, at_ms: int) -> bool:
         """Whether a host lost it so shortly before or after a moment that the one follows from the other."""
         return host in self._lost_ms and abs(self._lost_ms[host] - at_ms) <= SWITCH_NEAR_MS

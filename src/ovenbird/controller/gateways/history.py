@@ -26,23 +26,23 @@ from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import OvsdbError, WaitFailed
 from ovenbird.plan.declared.legs import router_of
 from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.gateways.partition import Why
+from ovenbird.plan.gateways.partition import PairFault
 
-KEPT = 1000
+MAX_CHANGES = 1000
 """Changes that are kept; the oldest go."""
-AT_ONCE = 200
+BATCH_SIZE = 200
 """Changes written in one transaction."""
 WRITE_TIMEOUT_S = 5.0
 RETRY_S = 1.0
 READY_POLL_S = 0.1
-LOOK_BACK_S = 1.5
+WRITE_DELAY_S = 1.5
 """A change that nobody meant is written down so much later: why it happened may be known only by then, and that it did
 not last."""
 FIRST = "placed"
 """Cause of a router's first gateway."""
 PREEMPTED = "preempted"
 """Cause of a change that nobody planned: OVN gave the router to the gateway that comes first, which was back."""
-_WHY = {
+_CAUSE_TEXT = {
     FIRST: "its first gateway",
     PREEMPTED: "{after} was back, and comes first",
     Cause.FAILOVER.value: "{before} was lost",
@@ -52,7 +52,7 @@ _WHY = {
     Cause.DRAIN.value: "{before} is drained",
     Cause.MOVE.value: "it was moved",
     Cause.REBALANCE.value: "routers were spread over the gateways",
-    Why.PARTITION.value: "{before} and {after} did not see each other",
+    PairFault.PARTITION.value: "{before} and {after} did not see each other",
 }
 """Cause -> how people are told of it."""
 
@@ -70,7 +70,7 @@ class Planner(Protocol):
     def first_gateway(self, router: str) -> str:
         """Return the gateway that should carry a router."""
 
-    def between(self, one: str, other: str) -> Why | None:
+    def between(self, one: str, other: str) -> PairFault | None:
         """Return what is wrong between two gateways, or may be."""
 
 
@@ -90,18 +90,18 @@ class GatewayHistory:
     ) -> None:
         self._store = store
         self._leadership = leadership
-        self._sight = sight
+        self._view = sight
         self._planner = planner
         self._estimates = estimates
         self._events = events
         self._wall_clock = wall_clock
         self._last: dict[str, str] = {}
         self._epoch: int | None = None
-        self._untold: list[GatewayChangeRecord] = []
+        self._unwritten: list[GatewayChangeRecord] = []
         self._woken = asyncio.Event()
         leadership.on_change(self._woken.set)
 
-    def look(self) -> None:
+    def observe(self) -> None:
         """Note what has changed."""
         if not self._leadership.is_leader:
             self._epoch = None
@@ -111,11 +111,11 @@ class GatewayHistory:
             return
         if self._epoch != self._leadership.epoch:
             self._epoch = self._leadership.epoch
-            self._untold.clear()
+            self._unwritten.clear()
             known = sorted(self._store.state.gateway_changes.values(), key=lambda change: change.at_ms)
             self._last = {change.router: change.after for change in known}
         at_ms = int(1000 * self._wall_clock())
-        carriers = self._sight.carriers()
+        carriers = self._view.active_gateways()
         for router, carrier in carriers.items():
             before = self._last.get(router, "")
             if carrier is not None and carrier != before:
@@ -127,11 +127,11 @@ class GatewayHistory:
                     after=carrier,
                     cause=self._cause(router, before, carrier),
                 )
-                self._untold.append(change)
+                self._unwritten.append(change)
                 self._estimates.note(change)
         for gone in self._last.keys() - carriers.keys():
             del self._last[gone]
-        if self._untold:
+        if self._unwritten:
             self._woken.set()
 
     @property
@@ -159,29 +159,29 @@ class GatewayHistory:
             self._woken.clear()
             while self._leadership.is_leader and not self._is_ready:
                 await asyncio.sleep(READY_POLL_S)
-            self.look()
-            while self._untold and self._leadership.is_leader:
-                changes = await self._explained(self._untold[:AT_ONCE])
+            self.observe()
+            while self._unwritten and self._leadership.is_leader:
+                changes = await self._with_causes(self._unwritten[:BATCH_SIZE])
                 if changes:
                     await self._write(changes)
 
-    async def _explained(self, changes: list[GatewayChangeRecord]) -> list[GatewayChangeRecord]:
+    async def _with_causes(self, changes: list[GatewayChangeRecord]) -> list[GatewayChangeRecord]:
         """Wait until causes are known, and put them in."""
         unmeant = [change for change in changes if change.cause in (Cause.FAILOVER.value, Cause.FAILBACK.value)]
         if unmeant:
             youngest_s = self._wall_clock() - max(change.at_ms for change in unmeant) / 1000
-            await asyncio.sleep(min(LOOK_BACK_S, max(0.0, LOOK_BACK_S - youngest_s)))
-        if self._untold[: len(changes)] != changes:
+            await asyncio.sleep(min(WRITE_DELAY_S, max(0.0, WRITE_DELAY_S - youngest_s)))
+        if self._unwritten[: len(changes)] != changes:
             return []  # another leads, or led meanwhile
-        brief = self._brief()
+        brief = self._transient_changes()
         found = []
         for change in (change for change in changes if change not in brief):
             wrong = self._planner.between(change.before, change.after) if change in unmeant else None
             found.append(replace(change, cause=wrong.value) if wrong is not None else change)
-        self._untold = [*found, *(change for change in self._untold[len(changes) :] if change not in brief)]
+        self._unwritten = [*found, *(change for change in self._unwritten[len(changes) :] if change not in brief)]
         return found
 
-    def _brief(self) -> list[GatewayChangeRecord]:
+    def _transient_changes(self) -> list[GatewayChangeRecord]:
         """Return claims that did not last, with the return to who carries the router all the time.
 
         A gateway that is lost to all others, or comes back, sees them one by one, and claims what those carry that it
@@ -190,25 +190,25 @@ class GatewayHistory:
         """
         last: dict[str, GatewayChangeRecord] = {}
         found = []
-        for change in self._untold:
+        for change in self._unwritten:
             before = last.get(change.router)
             if (
                 before is not None
                 and before.cause == Cause.FAILOVER.value
                 and change.cause in (Cause.FAILOVER.value, PREEMPTED)
                 and (before.before, before.after) == (change.after, change.before)
-                and change.at_ms - before.at_ms <= 1000 * LOOK_BACK_S
+                and change.at_ms - before.at_ms <= 1000 * WRITE_DELAY_S
                 and self._planner.between(before.before, before.after) is None
-                and self._was_good(before.before, before.at_ms)
+                and self._was_healthy(before.before, before.at_ms)
             ):
                 found += [before, change]
             last[change.router] = change
         return found
 
-    def _was_good(self, gateway: str, since_ms: int) -> bool:
+    def _was_healthy(self, gateway: str, since_ms: int) -> bool:
         """Whether a gateway has been known to be good since before then."""
-        gateways, now_s = self._sight.look()
-        good_since_s = gateways.good_since_s.get(gateway)
+        gateways, now_s = self._view.observe()
+        good_since_s = gateways.healthy_since_s.get(gateway)
         return good_since_s is not None and now_s - good_since_s > self._wall_clock() - since_ms / 1000
 
     async def _write(self, changes: list[GatewayChangeRecord]) -> None:
@@ -225,26 +225,26 @@ class GatewayHistory:
             }
             txn.insert("GatewayChange", row, uuid=gateway_change_uuid(change))
         if new and self._store.keeps_access:
-            journal.tell(txn, told(new, self._events.node), self._store.state.events)
-        for _, oldest in sorted(known.items())[: max(0, len(known) + len(new) - KEPT)]:
+            journal.append(txn, change_events(new, self._events.node), self._store.state.events)
+        for _, oldest in sorted(known.items())[: max(0, len(known) + len(new) - MAX_CHANGES)]:
             txn.delete("GatewayChange", uuid=gateway_change_uuid(oldest))
         try:
             if new:
                 trace = Trace("GatewayChange", gateway_change_uuid(new[0]))
                 await commit_traced(self._store.client, txn, trace, timeout_s=WRITE_TIMEOUT_S)
         except WaitFailed:
-            self._untold.clear()  # another leads; it sees the same
+            self._unwritten.clear()  # another leads; it sees the same
         except OvsdbError as error:
             self._events.emit(GATEWAY_CHANGE_UNTOLD, error=str(error))
             await asyncio.sleep(RETRY_S)
         else:
-            self._untold = [change for change in self._untold if change not in changes]
-            pinned = self._sight.pinned
+            self._unwritten = [change for change in self._unwritten if change not in changes]
+            pinned = self._view.pinned
             for change in new:
                 self._events.emit(GATEWAY_CHANGED, **change.to_json(pinned=change.router in pinned))
 
 
-def told(changes: Sequence[GatewayChangeRecord], host: str) -> list[EventRecord]:
+def change_events(changes: Sequence[GatewayChangeRecord], host: str) -> list[EventRecord]:
     """Return changes as a host tells of them in the journal: one line for all routers that went the same way."""
     alike: dict[tuple[str, str, str], list[GatewayChangeRecord]] = {}
     for change in changes:
@@ -253,8 +253,8 @@ def told(changes: Sequence[GatewayChangeRecord], host: str) -> list[EventRecord]
     for (before, after, cause), same in alike.items():
         routers = [change.router for change in same]
         way = f"from {before} to {after}" if before else f"to {after}"
-        why = _WHY.get(cause, cause).format(before=before, after=after)
+        why = _CAUSE_TEXT.get(cause, cause).format(before=before, after=after)
         text = f"{first_few(routers)} went {way}: {why} ({cause})"
         subject = f"Router/{router_of(routers[0])}" if len(routers) == 1 else ""
-        found.append(journal.happened(GATEWAY_CHANGED, subject, text, host, max(change.at_ms for change in same)))
+        found.append(journal.system_event(GATEWAY_CHANGED, subject, text, host, max(change.at_ms for change in same)))
     return found

@@ -16,7 +16,9 @@ def latest_changes(changes: Mapping[tuple[int, str], GatewayChangeRecord]) -> di
     return found
 
 
-def since(latest: Mapping[str, GatewayChangeRecord], leg: str, active: str | None) -> dict[str, int | str | None]:
+def active_since(
+    latest: Mapping[str, GatewayChangeRecord], leg: str, active: str | None
+) -> dict[str, int | str | None]:
     """Return since when (unix milliseconds) and why a leg is where it is; None where that is not recorded any more."""
     last = latest.get(leg)
     if last is None or not active or last.after != active:

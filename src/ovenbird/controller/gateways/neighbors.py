@@ -15,23 +15,23 @@ from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import NEIGHBOR_MOVED, Events
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
-from ovenbird.plan.gateways.neighbors import Binding, Correction, corrections
+from ovenbird.plan.gateways.neighbors import Correction, MacBinding, corrections
 
 TABLE = "MAC_Binding"
-LOOK_S = 0.5
-LOOK_ANYWAY_S = 4.0
+POLL_S = 0.5
+FULL_CHECK_S = 4.0
 """Routers may have changed gateways, and what is known grows old."""
 WRITE_S = 5.0
 
 
-class Neighbors:
+class MacBindingUpdater:
     """Looks while this process leads; `run` until cancelled."""
 
     def __init__(self, client: Client, leadership: Leadership, sight: GatewayView, events: Events) -> None:
         """`client` is one of SB."""
         self._client = client
         self._leadership = leadership
-        self._sight = sight
+        self._view = sight
         self._events = events
         self._seen: object = None
         self._seen_s = -math.inf
@@ -39,20 +39,20 @@ class Neighbors:
     async def run(self) -> None:
         """Correct for ever."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
             if self._leadership.is_leader:
                 columns = ("logical_port", "ip", "mac", "timestamp")
                 async with Replica(self._client, {TABLE: columns}) as replica:
                     while self._leadership.is_leader:
-                        await self._look(replica)
-                        await asyncio.sleep(LOOK_S)
+                        await self._correct(replica)
+                        await asyncio.sleep(POLL_S)
 
-    async def _look(self, replica: Replica) -> None:
-        news, now_s = (replica.version, self._sight.next_hops()), time.monotonic()
-        if not replica.synced or (news == self._seen and now_s - self._seen_s < LOOK_ANYWAY_S):
+    async def _correct(self, replica: Replica) -> None:
+        news, now_s = (replica.version, self._view.next_hops()), time.monotonic()
+        if not replica.synced or (news == self._seen and now_s - self._seen_s < FULL_CHECK_S):
             return
         self._seen, self._seen_s = news, now_s
-        found = corrections(_bindings(replica), self._sight.neighbors(), _now_ms())
+        found = corrections(_bindings(replica), self._view.neighbors(), _now_ms())
         if not found:
             return
         txn = Transaction("neighbors outside")
@@ -64,17 +64,17 @@ class Neighbors:
         except OvsdbError:
             self._seen = None  # the next look finds what is left to do
             return
-        self._tell([each for each in found if each.is_news])
+        self._emit_events([each for each in found if each.has_changed])
 
-    def _tell(self, news: list[Correction]) -> None:
+    def _emit_events(self, news: list[Correction]) -> None:
         moved = {(each.binding.address, each.binding.mac, each.mac): each.binding.port for each in news}
         for (address, before, after), port in moved.items():
             self._events.emit(NEIGHBOR_MOVED, address=address, before=before, after=after, router_port=port)
 
 
-def _bindings(replica: Replica) -> Iterator[Binding]:
+def _bindings(replica: Replica) -> Iterator[MacBinding]:
     for uuid, row in replica.table(TABLE).items():
-        yield Binding(
+        yield MacBinding(
             uuid=uuid, port=row["logical_port"], address=row["ip"], mac=row["mac"], at_ms=row.get("timestamp", 0)
         )
 

@@ -10,9 +10,9 @@ from dataclasses import replace
 
 from ovenbird.model.objects import ExternalNetwork, Key
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.rows import APART, Gateway, Placement
-from ovenbird.plan.gateways.partition import Pair, Partition, kept, written
-from ovenbird.plan.gateways.placement import RouterNeed, may_carry
+from ovenbird.plan.declared.rows import PARTITIONED_KEY, Gateway, Placement
+from ovenbird.plan.gateways.partition import Pair, Partition, allowed_members, format_partitions
+from ovenbird.plan.gateways.placement import RouterNeed, is_eligible
 from ovenbird.plan.northbound.index import NbIndex
 
 
@@ -30,10 +30,12 @@ def barred_gateways(
     found: dict[str, frozenset[str]] = {}
     for need in (need for need in needs if partitions and not need.pinned):
         order = [name for name, _ in placement.routers.get(need.name, ())]
-        eligible = {host.name for host in hosts if may_carry(host, need)}
+        eligible = {host.name for host in hosts if is_eligible(host, need)}
         candidates = [name for name in order if name in eligible]
         candidates += sorted(eligible - set(candidates))
-        gone = frozenset(candidates) - frozenset(kept(candidates, order, carriers.get(need.name), partitions))
+        gone = frozenset(candidates) - frozenset(
+            allowed_members(candidates, order, carriers.get(need.name), partitions)
+        )
         if gone:
             found[need.name] = gone
     return found
@@ -52,12 +54,12 @@ def with_partitions(
         if any(pair.issubset(names) for pair in partitions):
             watched[physnet] = tuple(names)
     vacant = frozenset(name for name in barred if len(placement.routers.get(name, ())) == 1)
-    return replace(placement, vacant=vacant, watched=watched, apart=written(partitions))
+    return replace(placement, vacant=vacant, watched=watched, partitioned=format_partitions(partitions))
 
 
 def watched_networks(inventory: InventoryView, before: Placement, after: Placement) -> frozenset[Key]:
     """Return the external networks whose watch rows differ."""
-    if (before.watched, before.apart) == (after.watched, after.apart):
+    if (before.watched, before.partitioned) == (after.watched, after.partitioned):
         return frozenset()
     return frozenset(
         Key("ExternalNetwork", name)
@@ -67,11 +69,11 @@ def watched_networks(inventory: InventoryView, before: Placement, after: Placeme
     )
 
 
-def apart_in_nb(inventory: InventoryView, index: NbIndex) -> frozenset[str]:
+def partitions_in_nb(inventory: InventoryView, index: NbIndex) -> frozenset[str]:
     """Return the pairs that are apart by NB's word, as `ovenbird.plan.gateways.partition` writes them."""
     found: set[str] = set()
     for name in inventory.of_kind("ExternalNetwork"):
         for row in index.rows_of(Key("ExternalNetwork", name)):
             if row.table == "HA_Chassis_Group":
-                found.update(text for text in row.columns["external_ids"].get(APART, "").split("; ") if text)
+                found.update(text for text in row.columns["external_ids"].get(PARTITIONED_KEY, "").split("; ") if text)
     return frozenset(found)

@@ -12,10 +12,10 @@ from collections.abc import Callable, Mapping, Sequence
 from ovenbird.controller.events import GATEWAYS_APART, GATEWAYS_TOGETHER, Events
 from ovenbird.plan.gateways import partition
 from ovenbird.plan.gateways.hold_down import HoldDown
-from ovenbird.plan.gateways.partition import Host, Pair, Partition, Watch, Why
+from ovenbird.plan.gateways.partition import Host, Pair, PairFault, Partition, PartitionState
 
-WAITING_S = 0.05
-ASK_EVERY_S = 1.0
+RECHECK_S = 0.05
+CONFIRM_EVERY_S = 1.0
 
 
 class PartitionWatch:
@@ -24,9 +24,9 @@ class PartitionWatch:
     def __init__(self, events: Events, ask: Callable[[], None], hold_down: HoldDown) -> None:
         self._events = events
         self._hold_down = hold_down
-        self._ask = ask
-        self._asked_s = -math.inf
-        self._watch = Watch()
+        self._request_confirmation = ask
+        self._requested_s = -math.inf
+        self._watch = PartitionState()
 
     @property
     def partitions(self) -> Mapping[Pair, Partition]:
@@ -34,21 +34,21 @@ class PartitionWatch:
         return self._watch.partitions
 
     @property
-    def look_again_s(self) -> float:
+    def next_check_s(self) -> float:
         """Longest time until the next look."""
-        return WAITING_S if self._watch.is_waiting else math.inf
+        return RECHECK_S if self._watch.is_waiting else math.inf
 
-    def begin(self, partitions: Mapping[Pair, Partition]) -> None:
+    def restore(self, partitions: Mapping[Pair, Partition]) -> None:
         """Start from what NB holds: another controller acted before."""
-        self._watch = Watch(partitions=partitions)
+        self._watch = PartitionState(partitions=partitions)
 
-    def look(self, hosts: Sequence[Host], now_s: float) -> None:
+    def update(self, hosts: Sequence[Host], now_s: float) -> None:
         """Take in what is known now; `now_s` is monotonic."""
         before = self._watch.partitions
-        self._watch = partition.judge(hosts, self._watch, now_s, self._hold_down)
-        if now_s - self._asked_s >= ASK_EVERY_S and partition.needs_confirmation(hosts):
-            self._asked_s = now_s
-            self._ask()
+        self._watch = partition.evaluate(hosts, self._watch, now_s, self._hold_down)
+        if now_s - self._requested_s >= CONFIRM_EVERY_S and partition.needs_confirmation(hosts):
+            self._requested_s = now_s
+            self._request_confirmation()
         for pair in sorted(before.keys() | self._watch.partitions.keys(), key=sorted):
             was, now = before.get(pair), self._watch.partitions.get(pair)
             if now is not None and (was is None or (was.why, was.lost) != (now.why, now.lost)):
@@ -56,7 +56,7 @@ class PartitionWatch:
             elif was is not None and now is None:
                 self._events.emit(GATEWAYS_TOGETHER, gateways=sorted(pair), why=was.why.value)
 
-    def between(self, one: str, other: str) -> Why | None:
+    def between(self, one: str, other: str) -> PairFault | None:
         """Return what is wrong between two gateways, or may be."""
         pair = frozenset((one, other))
         known = self._watch.partitions.get(pair)

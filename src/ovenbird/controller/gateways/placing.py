@@ -14,40 +14,54 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from ovenbird.controller.declared.problems import Trouble
+from ovenbird.controller.declared.problems import ObjectProblem
 from ovenbird.controller.declared.records import NodeRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.events import PLACEMENT_CHANGED, Events
 from ovenbird.controller.gateways.partition_groups import (
-    apart_in_nb,
     barred_gateways,
+    partitions_in_nb,
     watched_networks,
     with_partitions,
 )
-from ovenbird.controller.gateways.silent_hops import SilentHops, workload_seen
+from ovenbird.controller.gateways.silent_hops import DeadHops, observed_workload_state
 from ovenbird.controller.gateways.waiting_moves import WaitingMoves
 from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.objects import ExternalNetwork, Key, Router
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import SEVERAL, SHARED, is_pinned, leg_names, leg_networks, router_of
-from ovenbird.plan.declared.rows import HOME, HOME_REQUEST, SILENT, VACANT, Gateway, Placement
+from ovenbird.plan.declared.legs import (
+    ACTIVE_ACTIVE,
+    SHARED,
+    gateway_port_names,
+    gateway_port_networks,
+    is_pinned,
+    router_of,
+)
+from ovenbird.plan.declared.rows import (
+    PREFERRED_KEY,
+    PREFERRED_REQUEST_KEY,
+    UNREACHABLE_HOPS_KEY,
+    VACANT,
+    Gateway,
+    Placement,
+)
 from ovenbird.plan.gateways.failback import (
     PENDING_S,
-    Carried,
     Cause,
     Failback,
+    FailbackState,
     Gateways,
-    Memory,
+    RouterState,
     as_groups,
-    as_one,
     decide,
+    merge_group,
 )
-from ovenbird.plan.gateways.fitness import Need
-from ovenbird.plan.gateways.fitness import Sight as Measured
+from ovenbird.plan.gateways.fitness import Measurements as Measured
+from ovenbird.plan.gateways.fitness import Requirements
 from ovenbird.plan.gateways.hold_down import HoldDown
-from ovenbird.plan.gateways.next_hops import need_of
-from ovenbird.plan.gateways.partition import Pair, Partition, read, written
-from ovenbird.plan.gateways.placement import RouterNeed, may_carry, renumbered, schedule
+from ovenbird.plan.gateways.next_hops import requirements_of
+from ovenbird.plan.gateways.partition import Pair, Partition, format_partitions, parse_partitions
+from ovenbird.plan.gateways.placement import RouterNeed, is_eligible, renumbered, schedule
 from ovenbird.plan.gateways.rebalance import Move
 from ovenbird.plan.northbound.dirty import dirty_by_placement
 from ovenbird.plan.northbound.index import NbIndex
@@ -55,19 +69,19 @@ from ovenbird.plan.northbound.index import NbIndex
 DEFAULT_DELAY_S = 60
 """`failback_delay_s` when not given."""
 
-HANDED_OVER = frozenset({Cause.MOVE, Cause.REBALANCE, Cause.DRAIN, Cause.FAILBACK})
+PLANNED_CAUSES = frozenset({Cause.MOVE, Cause.REBALANCE, Cause.DRAIN, Cause.FAILBACK})
 """Causes of a move away from a gateway that works; one that is unfit or dead has nothing to go on with."""
 
 
 @dataclass(frozen=True, slots=True)
-class Sight:
+class Observation:
     """What is known at one moment."""
 
     gateways: Gateways
-    carriers: Mapping[str, str | None]
+    active_gateways: Mapping[str, str | None]
     """router -> the gateway that carries it; None when not known."""
     now_s: float
-    unfit: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    unhealthy: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """Leg -> gateways that are unfit for it; those that are unfit for none are not in it."""
     partitions: Mapping[Pair, Partition] = field(default_factory=dict)
     """Pairs of gateways that must not be in one group."""
@@ -75,21 +89,21 @@ class Sight:
     """Gateway -> what its agent measures."""
 
 
-class Placing:
+class GatewayScheduler:
     """The placement in force, and the routers that no gateway may carry."""
 
     def __init__(self, cluster: Cluster, events: Events) -> None:
         self._cluster = cluster
         self._events = events
-        self._memories: dict[str, Memory] = {}
-        self._seen: Sight | None = None
-        self._restless: set[str] = set()
+        self._memories: dict[str, FailbackState] = {}
+        self._seen: Observation | None = None
+        self._unsettled: set[str] = set()
         """Routers that may move as time goes by: not at home, or not carried where they should be."""
         self.placement = Placement()
-        self._silent = SilentHops(events, HoldDown.of(cluster.gateways))
-        self.troubles: dict[Key, tuple[Trouble, ...]] = {}
+        self._dead_hops = DeadHops(events, HoldDown.of(cluster.gateways))
+        self.troubles: dict[Key, tuple[ObjectProblem, ...]] = {}
         """Routers that no gateway may carry, or with a route that is out."""
-        self._unplaced: dict[Key, Trouble] = {}
+        self._unplaced: dict[Key, ObjectProblem] = {}
         self._lists: dict[str, tuple[str, ...]] = {}
         """Leg -> the legs that share its order."""
         self._moves: dict[str, tuple[str, Cause, float]] = {}
@@ -97,14 +111,14 @@ class Placing:
         self.waiting_moves = WaitingMoves()
         """Legs that are to leave a gateway that could go on: no packet need be lost by that."""
 
-    def take_over(self, state: DeclaredState, index: NbIndex, sight: Sight) -> None:
+    def take_over(self, state: DeclaredState, index: NbIndex, sight: Observation) -> None:
         """Start from what NB holds."""
         self._memories.clear()
-        self._restless.clear()
+        self._unsettled.clear()
         self._moves.clear()
         self.waiting_moves.clear()
         self.placement = placement_in_nb(state.inventory, index)
-        self._silent.begin(self.placement.silent)
+        self._dead_hops.restore(self.placement.unreachable_hops)
         self.update(state, sight)
 
     def cause(self, router: str, gateway: str, now_s: float) -> Cause | None:
@@ -119,93 +133,101 @@ class Placing:
         """Return, once, the planned moves whose turn it is."""
         return self.waiting_moves.take(self.placement.first)
 
-    def update(self, state: DeclaredState, sight: Sight) -> frozenset[Key]:
+    def update(self, state: DeclaredState, sight: Observation) -> frozenset[Key]:
         """Place anew what must be; return the routers whose gateways changed."""
         before, troubles = self.placement, self.troubles
         hosts, needs = gateways(self._cluster, state.nodes), tuple(router_needs(state.inventory))
-        barred = barred_gateways(needs, hosts, before, sight.partitions, sight.carriers)
-        last, carriers = sight.gateways.last, sight.carriers
-        scheduled = schedule(needs, hosts, before, excluded=last, unfit=sight.unfit, carriers=carriers, barred=barred)
+        barred = barred_gateways(needs, hosts, before, sight.partitions, sight.active_gateways)
+        last, carriers = sight.gateways.last, sight.active_gateways
+        scheduled = schedule(
+            needs, hosts, before, excluded=last, unfit=sight.unhealthy, carriers=carriers, barred=barred
+        )
         there = scheduled.placement.routers.keys()
-        self._restless &= there
+        self._unsettled &= there
         self._memories = {name: memory for name, memory in self._memories.items() if name in there}
         self._note_unpaired(before, scheduled.placement, barred, sight)
         placed = with_partitions(scheduled.placement, hosts, barred, sight.partitions)
-        self.placement = self._decided(state, placed, sight, there)
+        self.placement = self._decide(state, placed, sight, there)
         changed = dirty_by_placement(before, self.placement) | watched_networks(state.inventory, before, self.placement)
         self._unplaced = {
-            Key("Router", router_of(unplaced.router)): Trouble("unplaced", unplaced.detail)
+            Key("Router", router_of(unplaced.router)): ObjectProblem("unplaced", unplaced.detail)
             for unplaced in scheduled.unplaced
         }
         if changed:
             self._events.emit(PLACEMENT_CHANGED, routers=len(changed), first=str(min(changed)))
-        self._silent.watch(state.inventory)
-        return changed | self._look_at_routes(state, sight) | (troubles.keys() ^ self.troubles.keys())
+        self._dead_hops.watch(state.inventory)
+        return changed | self._update_routes(state, sight) | (troubles.keys() ^ self.troubles.keys())
 
-    def _look_at_routes(self, state: DeclaredState, sight: Sight) -> frozenset[Key]:
+    def _update_routes(self, state: DeclaredState, sight: Observation) -> frozenset[Key]:
         """Take out the next hops that died, and back those that answer again; return the routers that changes."""
-        workload = partial(workload_seen, state, sight.gateways.dead, time.time())
-        changed = self._silent.look(sight.carriers, sight.measured, workload, sight.now_s)
+        workload = partial(observed_workload_state, state, sight.gateways.dead, time.time())
+        changed = self._dead_hops.update(sight.active_gateways, sight.measured, workload, sight.now_s)
         if changed:
-            self.placement = replace(self.placement, silent=self._silent.out)
-        out = self._silent.troubles(state)
+            self.placement = replace(self.placement, unreachable_hops=self._dead_hops.withdrawn)
+        out = self._dead_hops.troubles(state)
         keys = self._unplaced.keys() | out.keys()
         self.troubles = {key: (*filter(None, (self._unplaced.get(key),)), *out.get(key, ())) for key in keys}
         return changed
 
-    def look_again(self, state: DeclaredState, sight: Sight) -> frozenset[Key]:
+    def reevaluate(self, state: DeclaredState, sight: Observation) -> frozenset[Key]:
         """Decide again where something moved, or waits; nothing that is declared has changed since `update`."""
         seen = self._seen
         if (
             seen is None
             or seen.gateways.last != sight.gateways.last
-            or seen.unfit != sight.unfit
-            or written(sight.partitions) != self.placement.apart
+            or seen.unhealthy != sight.unhealthy
+            or format_partitions(sight.partitions) != self.placement.partitioned
         ):
             return self.update(state, sight)
-        same_health = seen.gateways.good_since_s.keys() == sight.gateways.good_since_s.keys()
+        same_health = seen.gateways.healthy_since_s.keys() == sight.gateways.healthy_since_s.keys()
         if same_health and seen.gateways.dead == sight.gateways.dead:
-            names = self._restless | {
-                name for name, carrier in sight.carriers.items() if seen.carriers.get(name) != carrier
+            names = self._unsettled | {
+                name for name, carrier in sight.active_gateways.items() if seen.active_gateways.get(name) != carrier
             }
         else:
             names = set(self.placement.routers)
         before = self.placement
-        self.placement = self._decided(state, before, sight, names)
-        names = self._with_sharers(names)
+        self.placement = self._decide(state, before, sight, names)
+        names = self._with_shared_order(names)
         moved = frozenset(Key("Router", router_of(name)) for name in names if _differs(before, self.placement, name))
-        return moved | self._look_at_routes(state, sight)
+        return moved | self._update_routes(state, sight)
 
-    def _decided(self, state: DeclaredState, placed: Placement, sight: Sight, names: Collection[str]) -> Placement:
+    def _decide(self, state: DeclaredState, placed: Placement, sight: Observation, names: Collection[str]) -> Placement:
         self._seen = sight
         if not names:
             return placed
-        routers, homes, requests = dict(placed.routers), dict(placed.homes), dict(placed.requests)
-        self._lists = shared_lists(state.inventory)
-        names = self._with_sharers(names)
-        for group in as_groups(carried_routers(self._cluster, state, placed, sight.carriers, names, sight.unfit)):
+        routers, homes, requests = dict(placed.routers), dict(placed.preferred), dict(placed.requests)
+        self._lists = shared_orders(state.inventory)
+        names = self._with_shared_order(names)
+        for group in as_groups(
+            router_states(self._cluster, state, placed, sight.active_gateways, names, sight.unhealthy)
+        ):
             # Once for legs that share an order.
             memories = (self._memories.get(each.name) for each in group)
-            verdict = decide(as_one(group), next(filter(None, memories), None), sight.gateways, sight.now_s)
+            verdict = decide(merge_group(group), next(filter(None, memories), None), sight.gateways, sight.now_s)
             for router in group:
                 name = router.name
                 self._memories[name] = verdict.memory
-                homes[name] = verdict.home
+                homes[name] = verdict.preferred
                 # Whom it was asked to go to may not be good just now: what was asked stays open until it is.
-                if not router.asked or verdict.home != router.asked or verdict.order[0] == router.asked:
+                if (
+                    not router.requested
+                    or verdict.preferred != router.requested
+                    or verdict.order[0] == router.requested
+                ):
                     requests[name] = state.homes[name].request if name in state.homes else 0
                 if verdict.order != router.order:
                     routers[name] = renumbered(routers[name], verdict.order)
                 if verdict.cause is not None:
                     self._moves[name] = (verdict.order[0], verdict.cause, sight.now_s)
-                    if verdict.cause in HANDED_OVER and router.carrier not in (None, verdict.order[0]):
-                        self.waiting_moves.add(Move(name, router.carrier or "", verdict.order[0]))
-                settled = verdict.order[0] == verdict.home == router.carrier
-                (self._restless.discard if settled else self._restless.add)(name)
-        return replace(placed, routers=routers, homes=homes, requests=requests)
+                    if verdict.cause in PLANNED_CAUSES and router.active not in (None, verdict.order[0]):
+                        self.waiting_moves.add(Move(name, router.active or "", verdict.order[0]))
+                settled = verdict.order[0] == verdict.preferred == router.active
+                (self._unsettled.discard if settled else self._unsettled.add)(name)
+        return replace(placed, routers=routers, preferred=homes, requests=requests)
 
     def _note_unpaired(
-        self, before: Placement, after: Placement, barred: Mapping[str, frozenset[str]], sight: Sight
+        self, before: Placement, after: Placement, barred: Mapping[str, frozenset[str]], sight: Observation
     ) -> None:
         """Remember the moves that follow from a first gateway's having been taken out."""
         for router, gone in barred.items():
@@ -213,34 +235,34 @@ class Placing:
             was = before.first(router)
             if was in gone and first:
                 self._moves[router] = (first, Cause.UNPAIRED, sight.now_s)
-                self._memories[router] = Memory(changed_s=sight.now_s)
+                self._memories[router] = FailbackState(changed_s=sight.now_s)
 
-    def _with_sharers(self, legs: Collection[str]) -> set[str]:
+    def _with_shared_order(self, legs: Collection[str]) -> set[str]:
         """Return legs with all that share an order with one of them."""
         return {each for leg in legs for each in self._lists.get(leg, (leg,))}
 
 
 def _differs(one: Placement, other: Placement, router: str) -> bool:
-    return (one.routers.get(router), one.home(router), one.requests.get(router)) != (
+    return (one.routers.get(router), one.preferred_gateway(router), one.requests.get(router)) != (
         other.routers.get(router),
-        other.home(router),
+        other.preferred_gateway(router),
         other.requests.get(router),
     )
 
 
-def carried_routers(
+def router_states(
     cluster: Cluster,
     state: DeclaredState,
     placement: Placement,
     carriers: Mapping[str, str | None],
     names: Collection[str],
     unfit: Mapping[str, frozenset[str]],
-) -> list[Carried]:
+) -> list[RouterState]:
     """Return those of the named routers that have gateways, as they are and as they are wanted."""
     hosts = gateways(cluster, state.nodes)
     found = []
     needs = tuple(router_needs(state.inventory, names))
-    barred = barred_gateways(needs, hosts, placement, read(placement.apart), carriers)
+    barred = barred_gateways(needs, hosts, placement, parse_partitions(placement.partitioned), carriers)
     for need in needs:
         order = tuple(name for name, _ in placement.routers.get(need.name, ()))
         spec = state.inventory.spec(Router, router_of(need.name))
@@ -250,17 +272,17 @@ def carried_routers(
         if asked is not None and asked.request == placement.requests.get(need.name, 0):
             asked = None
         found.append(
-            Carried(
+            RouterState(
                 name=need.name,
                 order=order,
-                eligible=frozenset(host.name for host in hosts if may_carry(host, need))
+                eligible=frozenset(host.name for host in hosts if is_eligible(host, need))
                 - barred.get(need.name, frozenset()),
                 barred=barred.get(need.name, frozenset()),
-                unfit=unfit.get(need.name, frozenset()),
-                home=placement.home(need.name),
-                asked=asked.gateway if asked else "",
-                asked_cause=asked.cause if asked else Cause.MOVE,
-                carrier=carriers.get(need.name),
+                unhealthy=unfit.get(need.name, frozenset()),
+                preferred=placement.preferred_gateway(need.name),
+                requested=asked.gateway if asked else "",
+                requested_cause=asked.cause if asked else Cause.MOVE,
+                active=carriers.get(need.name),
                 failback=Failback(spec.gateways.failback),
                 delay_s=float(spec.gateways.failback_delay_s or DEFAULT_DELAY_S),
                 count=need.count,
@@ -292,7 +314,7 @@ def router_needs(inventory: InventoryView, names: Collection[str] | None = None)
         if not isinstance(spec, Router) or spec.external is None:
             continue
         inward = inventory.physnets_of(name)
-        for leg, network in zip(leg_names(name, spec), leg_networks(spec), strict=True):
+        for leg, network in zip(gateway_port_names(name, spec), gateway_port_networks(spec), strict=True):
             external = inventory.spec(ExternalNetwork, network)
             if external is not None and (names is None or leg in names):
                 yield RouterNeed(
@@ -303,16 +325,20 @@ def router_needs(inventory: InventoryView, names: Collection[str] | None = None)
                     inward=inward,
                     together=external.physnet if spec.gateways.mode == SHARED else "",
                     pinned=is_pinned(spec),
-                    apart=name if spec.gateways.mode == SEVERAL else "",
-                    fitness=need_of(spec, network, external, inward),
+                    apart=name if spec.gateways.mode == ACTIVE_ACTIVE else "",
+                    requirements=requirements_of(spec, network, external, inward),
                 )
 
 
-def fitness_needs(inventory: InventoryView) -> dict[str, Need]:
+def health_requirements(inventory: InventoryView) -> dict[str, Requirements]:
     """Return, by leg, what its gateway must measure well; legs that share an order need what any of them does."""
-    found: dict[str, Need] = {}
-    together: dict[str, Need] = {}
-    legs = [(need.name, need.together, need.fitness) for need in router_needs(inventory) if need.fitness is not None]
+    found: dict[str, Requirements] = {}
+    together: dict[str, Requirements] = {}
+    legs = [
+        (need.name, need.together, need.requirements)
+        for need in router_needs(inventory)
+        if need.requirements is not None
+    ]
     for _, shared, need in legs:
         if shared:
             together[shared] = together.get(shared, need) | need
@@ -321,7 +347,7 @@ def fitness_needs(inventory: InventoryView) -> dict[str, Need]:
     return found
 
 
-def shared_lists(inventory: InventoryView) -> dict[str, tuple[str, ...]]:
+def shared_orders(inventory: InventoryView) -> dict[str, tuple[str, ...]]:
     """Return, for each leg that shares an order, all that do, itself included."""
     found: dict[str, list[str]] = {}
     for need in router_needs(inventory):
@@ -334,7 +360,7 @@ def placement_in_nb(inventory: InventoryView, index: NbIndex) -> Placement:
     """Return the placement that NB holds for our routers' legs, most wanted first, and their homes."""
     routers, homes, requests, vacant, silent = {}, {}, {}, set(), {}
     for name, declared in inventory.of_kind("Router").items():
-        legs = leg_names(name, declared.spec) if isinstance(declared.spec, Router) else ()
+        legs = gateway_port_names(name, declared.spec) if isinstance(declared.spec, Router) else ()
         for row in list(index.rows_of(Key("Router", name))):
             leg = row.columns["name"] if row.table == "HA_Chassis_Group" else ""
             if leg not in legs:
@@ -346,14 +372,19 @@ def placement_in_nb(inventory: InventoryView, index: NbIndex) -> Placement:
                 routers[leg] = tuple(sorted(real, key=lambda member: (-member[1], member[0])))
             if len(real) < len(members):
                 vacant.add(leg)
-            if row.columns["external_ids"].get(HOME):
-                homes[leg] = row.columns["external_ids"][HOME]
-                requests[leg] = _number(row.columns["external_ids"].get(HOME_REQUEST, ""))
-            if out := row.columns["external_ids"].get(SILENT):
+            if row.columns["external_ids"].get(PREFERRED_KEY):
+                homes[leg] = row.columns["external_ids"][PREFERRED_KEY]
+                requests[leg] = _number(row.columns["external_ids"].get(PREFERRED_REQUEST_KEY, ""))
+            if out := row.columns["external_ids"].get(UNREACHABLE_HOPS_KEY):
                 silent[leg] = frozenset(out.split())
-    apart = apart_in_nb(inventory, index)
+    apart = partitions_in_nb(inventory, index)
     return Placement(
-        routers=routers, homes=homes, requests=requests, vacant=frozenset(vacant), apart=apart, silent=silent
+        routers=routers,
+        preferred=homes,
+        requests=requests,
+        vacant=frozenset(vacant),
+        partitioned=apart,
+        unreachable_hops=silent,
     )
 
 

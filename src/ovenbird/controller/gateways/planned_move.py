@@ -24,17 +24,17 @@ from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.gateways.rebalance import Move
 
-HELD_S = 0.4
+PAUSE_TIMEOUT_S = 0.4
 """How long a host may take to say that it waits; then the move goes on without."""
-MOVED_S = 1.2
+CLAIM_TIMEOUT_S = 1.2
 """How long the new gateways may take to claim what is theirs, and to say that they forward: less than agents wait."""
-TURNED_S = 0.8
+SWITCH_TIMEOUT_S = 0.8
 """How long the hosts that send may take to say that they send to the new gateways."""
-SILENT_S = 0.8
+SUPPRESS_TIMEOUT_S = 0.8
 """How long old gateways may take to say that they tell the outside no more of what they lose."""
-ON_ITS_WAY_S = 0.2
+IN_FLIGHT_S = 0.2
 """What came to an old gateway before it was silent has left it after that time."""
-SETTLE_S, MOST_SETTLE_S = 0.15, 0.5
+SETTLE_S, MAX_SETTLE_S = 0.15, 0.5
 """Where hosts that send do not wait, they hear of it when the new gateway does. They get as long after its claim as
 that took, in these bounds."""
 WRITE_S = 1.0
@@ -54,12 +54,12 @@ class PlannedMove:
         """Take in whom to ask; `raised` has all chassis confirm within so many seconds, and returns the number."""
         self._store = store
         self._leadership = leadership
-        self._sight = sight
+        self._view = sight
         self._events = events
-        self._raised = raised
+        self._bump_nb_cfg = raised
         self._held: dict[str, int] = {}
         """Host -> request."""
-        self._letting_go: asyncio.Task[None] | None = None
+        self._resume_task: asyncio.Task[None] | None = None
 
     @contextlib.asynccontextmanager
     async def during(self, moves: Collection[Move]) -> AsyncIterator[None]:
@@ -67,26 +67,26 @@ class PlannedMove:
         if not moves:
             yield
             return
-        await self.over()
-        senders = await self._hold(moves)
+        await self.wait_finished()
+        senders = await self._pause_hosts(moves)
         began_s = time.monotonic()
         try:
             yield
         finally:
-            self._letting_go = asyncio.create_task(self._let_go(moves, senders, began_s), name="handover")
+            self._resume_task = asyncio.create_task(self._resume_in_order(moves, senders, began_s), name="handover")
 
-    async def over(self) -> None:
+    async def wait_finished(self) -> None:
         """Return when nobody is to be let go any more."""
-        if self._letting_go is not None:
-            await asyncio.wait((self._letting_go,))
+        if self._resume_task is not None:
+            await asyncio.wait((self._resume_task,))
 
-    async def _hold(self, moves: Collection[Move]) -> frozenset[str]:
+    async def _pause_hosts(self, moves: Collection[Move]) -> frozenset[str]:
         """Return when all who should wait do, or have been given the time to; and who of them only sends."""
         request = time.time_ns() // 1_000_000
         # Whoever is to take a leg must not wait himself.
         taking = {move.after for move in moves}
-        losing = {name for name in {move.before for move in moves} - taking if self._sight.readiness(name).good}
-        senders = self._sight.senders({move.router for move in moves}) - taking - losing
+        losing = {name for name in {move.before for move in moves} - taking if self._view.readiness(name).healthy}
+        senders = self._view.senders({move.router for move in moves}) - taking - losing
         new = dict.fromkeys((*losing, *senders), request)
         if not await self._write(new, ()):
             return frozenset()
@@ -97,56 +97,56 @@ class PlannedMove:
             return request in known and known[request].held
 
         try:
-            await self._store.wait_for(lambda: all(map(is_held, new.items())), timeout_s=HELD_S)
+            await self._store.wait_for(lambda: all(map(is_held, new.items())), timeout_s=PAUSE_TIMEOUT_S)
         except TimeoutError:
             self._events.emit(
                 GATEWAY_NOT_HELD, gateways=sorted(name for name, number in new.items() if not is_held((name, number)))
             )
         return frozenset(senders)
 
-    async def _let_go(self, moves: Collection[Move], senders: frozenset[str], began_s: float) -> None:
-        number = await self._until_they_forward(moves)
+    async def _resume_in_order(self, moves: Collection[Move], senders: frozenset[str], began_s: float) -> None:
+        number = await self._wait_for_new_gateways(moves)
         late = [] if number is not None else ["new gateways"]
         if not senders or number is None:
-            await asyncio.sleep(max(SETTLE_S, min(time.monotonic() - began_s, MOST_SETTLE_S)))
+            await asyncio.sleep(max(SETTLE_S, min(time.monotonic() - began_s, MAX_SETTLE_S)))
         if senders:
             await self._release(senders)
-            if number is not None and not await self._have_turned(senders, number):
+            if number is not None and not await self._wait_for_senders(senders, number):
                 late.append("hosts that send")
-        if number is not None and not await self._silence(moves):
+        if number is not None and not await self._suppress_announcements(moves):
             late.append("old gateways")
         await self._release(self._held.keys())
         took_ms = round(1000 * (time.monotonic() - began_s))
         self._events.emit(GATEWAY_HANDED_OVER, legs=len(moves), took_ms=took_ms, not_waited_for=late)
 
-    async def _until_they_forward(self, moves: Collection[Move]) -> int | None:
+    async def _wait_for_new_gateways(self, moves: Collection[Move]) -> int | None:
         """Return the number that all new gateways have confirmed since they claimed what is theirs; None: too late.
 
         A claim alone says little: the flows of a router come after it.
         """
         try:
-            async with asyncio.timeout(MOVED_S):
-                await self._sight.carried({move.router: move.after for move in moves}, timeout_s=MOVED_S)
-                number = await self._raised(MOVED_S)
-                await self._sight.confirmed({move.after for move in moves}, number, timeout_s=MOVED_S)
+            async with asyncio.timeout(CLAIM_TIMEOUT_S):
+                await self._view.wait_active({move.router: move.after for move in moves}, timeout_s=CLAIM_TIMEOUT_S)
+                number = await self._bump_nb_cfg(CLAIM_TIMEOUT_S)
+                await self._view.wait_confirmed({move.after for move in moves}, number, timeout_s=CLAIM_TIMEOUT_S)
         except TimeoutError:
             return None
         return number
 
-    async def _have_turned(self, senders: Collection[str], number: int) -> bool:
+    async def _wait_for_senders(self, senders: Collection[str], number: int) -> bool:
         """Return whether the hosts that send do so to the new gateways, as soon as they do."""
         try:
-            await self._sight.confirmed(senders, number, timeout_s=TURNED_S)
+            await self._view.wait_confirmed(senders, number, timeout_s=SWITCH_TIMEOUT_S)
         except TimeoutError:
             return False
         return True
 
-    async def _silence(self, moves: Collection[Move]) -> bool:
+    async def _suppress_announcements(self, moves: Collection[Move]) -> bool:
         """Have old gateways tell the outside no more of what they lose, and wait until nothing comes to them.
 
         Returns whether they said so; True if they cannot be asked.
         """
-        macs = self._sight.macs()
+        macs = self._view.macs()
         lost = {
             name: {macs[move.router] for move in moves if move.before == name and macs.get(move.router)}
             for name in self._held
@@ -161,12 +161,12 @@ class PlannedMove:
         try:
             await self._store.client.transact(txn, timeout_s=WRITE_S)
             await self._store.wait_for(
-                lambda: all(each not in known or known[each].silent for each in asked), timeout_s=SILENT_S
+                lambda: all(each not in known or known[each].silent for each in asked), timeout_s=SUPPRESS_TIMEOUT_S
             )
         except (OvsdbError, TimeoutError):
             return False
         finally:
-            await asyncio.sleep(ON_ITS_WAY_S)
+            await asyncio.sleep(IN_FLIGHT_S)
         return True
 
     async def _release(self, names: Collection[str]) -> None:

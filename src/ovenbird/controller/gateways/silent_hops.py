@@ -8,54 +8,54 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 
-from ovenbird.controller.declared.problems import Trouble
+from ovenbird.controller.declared.problems import ObjectProblem
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.events import ROUTE_BACK, ROUTE_OUT, Events
 from ovenbird.model.facts import State
 from ovenbird.model.objects import Key, Router
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.legs import router_of
-from ovenbird.plan.gateways.fitness import FRESH_S, Sight
+from ovenbird.plan.gateways.fitness import FRESH_S, Measurements
 from ovenbird.plan.gateways.hold_down import HoldDown
 from ovenbird.plan.gateways.silent_hops import (
-    Hop,
-    Hops,
-    Spot,
+    HopKey,
+    HopStatus,
+    RouteKey,
+    evaluate,
     installed,
-    judge,
     shared_hops,
     workload_hops,
     workload_state,
 )
 
 
-class SilentHops:
+class DeadHops:
     """Next hops that are out, kept from one look to the next."""
 
     def __init__(self, events: Events, hold_down: HoldDown) -> None:
         self._events = events
         self._hold_down = hold_down
-        self._hops: dict[Spot, Hop] = {}
-        self._watched: dict[Spot, str] = {}
+        self._hops: dict[HopKey, HopStatus] = {}
+        self._watched: dict[HopKey, str] = {}
         """Next hop -> what its measurement is called."""
-        self._workloads: dict[Spot, str] = {}
+        self._workloads: dict[HopKey, str] = {}
         """Next hop -> its port, if it is a workload."""
-        self.out: Mapping[str, frozenset[str]] = {}
+        self.withdrawn: Mapping[str, frozenset[str]] = {}
         """Leg -> next hops that are out."""
 
-    def begin(self, out: Mapping[str, frozenset[str]]) -> None:
+    def restore(self, out: Mapping[str, frozenset[str]]) -> None:
         """Start from what NB holds: another controller acted before."""
-        self._hops = {(leg, via): Hop() for leg, hops in out.items() for via in hops}
-        self.out = _by_leg(self._hops)
+        self._hops = {(leg, via): HopStatus() for leg, hops in out.items() for via in hops}
+        self.withdrawn = _by_gateway_port(self._hops)
 
     def watch(self, inventory: InventoryView) -> None:
         """Take in which next hops there are now."""
         self._watched, self._workloads = shared_hops(inventory), workload_hops(inventory)
 
-    def look(
+    def update(
         self,
         carriers: Mapping[str, str | None],
-        sights: Mapping[str, Sight],
+        sights: Mapping[str, Measurements],
         workload: Callable[[str], State],
         now_s: float,
     ) -> frozenset[Key]:
@@ -63,22 +63,24 @@ class SilentHops:
 
         `workload` tells how that of a port is.
         """
-        told = {spot: _told(sights.get(carriers.get(spot[0]) or ""), what) for spot, what in self._watched.items()}
+        told = {
+            spot: _reported_state(sights.get(carriers.get(spot[0]) or ""), what) for spot, what in self._watched.items()
+        }
         told |= {spot: workload(port) for spot, port in self._workloads.items()}
-        before, self._hops = self.out, judge(told, self._hops, now_s, self._hold_down)
-        self.out = _by_leg(self._hops)
-        changed = {leg for leg in before.keys() | self.out.keys() if before.get(leg) != self.out.get(leg)}
+        before, self._hops = self.withdrawn, evaluate(told, self._hops, now_s, self._hold_down)
+        self.withdrawn = _by_gateway_port(self._hops)
+        changed = {leg for leg in before.keys() | self.withdrawn.keys() if before.get(leg) != self.withdrawn.get(leg)}
         for leg in sorted(changed):
-            was, now = before.get(leg, frozenset()), self.out.get(leg, frozenset())
+            was, now = before.get(leg, frozenset()), self.withdrawn.get(leg, frozenset())
             for name, hops in ((ROUTE_OUT, now - was), (ROUTE_BACK, was - now)):
                 for via in sorted(hops):
                     self._events.emit(name, router=leg, via=via)
         return frozenset(Key("Router", router_of(leg)) for leg in changed)
 
-    def troubles(self, state: DeclaredState) -> dict[Key, tuple[Trouble, ...]]:
+    def troubles(self, state: DeclaredState) -> dict[Key, tuple[ObjectProblem, ...]]:
         """Return what is to be said of routers with a route that is out."""
-        found: dict[Key, dict[Hops, Trouble]] = {}
-        for leg, silent in sorted(self.out.items()):
+        found: dict[Key, dict[RouteKey, ObjectProblem]] = {}
+        for leg, silent in sorted(self.withdrawn.items()):
             key = Key("Router", router_of(leg))
             if (spec := state.inventory.spec(Router, key.name)) is None:
                 continue
@@ -87,11 +89,11 @@ class SilentHops:
             for to, via in (route for route in routes if route not in there):
                 others = " and ".join(other for prefix, other in there if prefix == to)
                 detail = f"the route to {to} via {via} is out: {via} does not answer, and traffic goes via {others}"
-                found.setdefault(key, {})[to, via] = Trouble("next_hop_silent", detail)
+                found.setdefault(key, {})[to, via] = ObjectProblem("next_hop_silent", detail)
         return {key: tuple(troubles.values()) for key, troubles in found.items()}
 
 
-def workload_seen(state: DeclaredState, dead: Collection[str], now_s: float, port: str) -> State:
+def observed_workload_state(state: DeclaredState, dead: Collection[str], now_s: float, port: str) -> State:
     """Return how a workload is, by what its host tells; `now_s` is unix time."""
     told = {
         name: node.facts.workload_hops[port].state if node.age_s(now_s) <= FRESH_S else State.UNKNOWN
@@ -102,15 +104,15 @@ def workload_seen(state: DeclaredState, dead: Collection[str], now_s: float, por
     return workload_state(told, dead, there.node if there else "")
 
 
-def _told(sight: Sight | None, what: str) -> State:
+def _reported_state(sight: Measurements | None, what: str) -> State:
     """Return what the gateway says that carries the leg."""
     findings = sight.physnets.values() if sight is not None and sight.is_fresh else ()
     return next((each[what].state for each in findings if what in each), State.UNKNOWN)
 
 
-def _by_leg(hops: Mapping[Spot, Hop]) -> dict[str, frozenset[str]]:
+def _by_gateway_port(hops: Mapping[HopKey, HopStatus]) -> dict[str, frozenset[str]]:
     found: dict[str, set[str]] = {}
     for (leg, via), hop in hops.items():
-        if hop.is_out:
+        if hop.is_withdrawn:
             found.setdefault(leg, set()).add(via)
     return {leg: frozenset(vias) for leg, vias in found.items()}

@@ -12,23 +12,23 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from ovenbird.controller.declared.records import NodeRecord
 from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.store import Store
-from ovenbird.controller.gateways.placing import carried_routers
+from ovenbird.controller.gateways.placing import router_states
 from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.facts import NO_FACTS, DaemonReport
-from ovenbird.model.strain_facts import StrainReport
-from ovenbird.plan.declared.legs import legs_of
+from ovenbird.model.strain_facts import CpuPressureReport
+from ovenbird.plan.declared.legs import gateway_ports_of
 from ovenbird.plan.declared.rows import Placement
 from ovenbird.plan.gateways import partition
 from ovenbird.plan.gateways.bfd_timers import bfd_timers
-from ovenbird.plan.gateways.death import Watcher, dead_peers
-from ovenbird.plan.gateways.failback import Carried, Gateways
+from ovenbird.plan.gateways.death import BfdEndpoint, dead_peers
+from ovenbird.plan.gateways.failback import Gateways, RouterState
 from ovenbird.plan.gateways.partition import seen_by
-from ovenbird.plan.gateways.readiness import HEARD_S, GatewayFacts, Readiness, ReadinessWatch
+from ovenbird.plan.gateways.readiness import HEARTBEAT_TIMEOUT_S, GatewayFacts, Readiness, ReadinessWatch
 from ovenbird.plan.health.health import HEARTBEAT_STALE_S
 
-NEEDED = ("ovs-vswitchd", "ovn-controller")
+REQUIRED_DAEMONS = ("ovs-vswitchd", "ovn-controller")
 """Daemons without which a host carries nothing."""
-NOWHERE = Placement()
+NO_PLACEMENT = Placement()
 
 
 class GatewayView:
@@ -49,7 +49,7 @@ class GatewayView:
         self._store = store
         self._sb = sb
         self._heartbeat_age_s = heartbeat_age_s
-        self._unfit = unfit
+        self._unhealthy = unfit
         self._clock = clock
         self._watch = ReadinessWatch(float(cluster.gateways.lost_after_s))
 
@@ -58,17 +58,17 @@ class GatewayView:
         """Every gateway of the cluster."""
         return tuple(host.name for host in self._cluster.hosts if Role.GATEWAY in host.roles)
 
-    def look(self) -> tuple[Gateways, float]:
+    def observe(self) -> tuple[Gateways, float]:
         """Return what is known of gateways now, and when that is."""
         now_s = self._clock()
         dead = dead_peers(self._watchers()) if self._store.synced else frozenset[str]()
-        good_since_s = self._watch.look(self._facts(dead), now_s)
+        good_since_s = self._watch.update(self._facts(dead), now_s)
         nodes = self._store.state.nodes
         leaving = {name for name in self.names if name in nodes and nodes[name].facts.leaving}
         seen = seen_by(self.hosts())
         known = Gateways(
             drained=frozenset(self._store.state.drained | leaving),
-            good_since_s=good_since_s,
+            healthy_since_s=good_since_s,
             dead=dead,
             seen_by=seen,
             weights={host.name: host.weight for host in self._cluster.hosts if host.weight != 1},
@@ -76,12 +76,12 @@ class GatewayView:
         )
         return known, now_s
 
-    def hosts(self, placed: Placement = NOWHERE) -> tuple[partition.Host, ...]:
+    def hosts(self, placed: Placement = NO_PLACEMENT) -> tuple[partition.Host, ...]:
         """Return what is known of every chassis of the cluster, as witnesses of each other."""
         known, wanted = self._sb.synced, self._sb.nb_cfg
         private = self._sb.chassis_private()
         matter: set[str] = set()
-        for leg, carrier in self.carriers().items():
+        for leg, carrier in self.active_gateways().items():
             matter |= {carrier} if carrier else {name for name, _ in placed.routers.get(leg, ())}
         found = []
         for host in self._cluster.hosts:
@@ -92,7 +92,7 @@ class GatewayView:
                     partition.Host(
                         name=host.name,
                         is_gateway=Role.GATEWAY in host.roles,
-                        silent_s=self._heartbeat_age_s(host.name),
+                        heartbeat_age_s=self._heartbeat_age_s(host.name),
                         confirms=progress["nb_cfg"] >= wanted if progress is not None and wanted is not None else None,
                         matters=host.name in matter,
                         bfd=node.facts.bfd_up if node else {},
@@ -100,7 +100,7 @@ class GatewayView:
                 )
         return tuple(found)
 
-    def away(self) -> dict[str, str]:
+    def unreachable(self) -> dict[str, str]:
         """Return the chassis that are dead or cut off, each with how that is known: what they last said is old."""
         dead = dead_peers(self._watchers()) if self._store.synced else frozenset[str]()
         found = dict.fromkeys(dead, "its peers hear it no more")
@@ -115,73 +115,75 @@ class GatewayView:
 
         Where BFD watches nobody, its silence is all that there is to go by.
         """
-        watched = {one.peer for one in self._watchers() if one.is_heard}
+        watched = {one.peer for one in self._watchers() if one.has_heartbeat}
         dead = dead_peers(self._watchers())
-        return {host: why for host, why in self.away().items() if host in dead or host not in watched}
+        return {host: why for host, why in self.unreachable().items() if host in dead or host not in watched}
 
-    def _watchers(self) -> Iterator[Watcher]:
+    def _watchers(self) -> Iterator[BfdEndpoint]:
         for name, node in self._store.state.nodes.items():
-            is_heard = self._is_heard(name)
+            is_heard = self._has_heartbeat(name)
             for peer, is_up in node.facts.bfd_up.items():
-                yield Watcher(host=name, peer=peer, up=is_up, is_heard=is_heard)
+                yield BfdEndpoint(host=name, peer=peer, up=is_up, has_heartbeat=is_heard)
 
     def readiness(self, name: str) -> Readiness:
         """Return the verdict of the latest look."""
-        return self._watch.verdicts.get(name, Readiness(good=None, why="not looked at yet"))
+        return self._watch.statuses.get(name, Readiness(healthy=None, why="not looked at yet"))
 
-    def strains(self) -> dict[str, StrainReport]:
+    def cpu_pressure(self) -> dict[str, CpuPressureReport]:
         """Return how busy each host is whose agent was heard lately."""
-        return {name: node.facts.strain for name, node in self._store.state.nodes.items() if self._is_heard(name)}
+        return {name: node.facts.strain for name, node in self._store.state.nodes.items() if self._has_heartbeat(name)}
 
-    def _is_heard(self, name: str) -> bool:
+    def _has_heartbeat(self, name: str) -> bool:
         age_s = self._heartbeat_age_s(name)
-        return age_s is not None and age_s <= HEARD_S
+        return age_s is not None and age_s <= HEARTBEAT_TIMEOUT_S
 
-    def carriers(self) -> dict[str, str | None]:
+    def active_gateways(self) -> dict[str, str | None]:
         """Return who carries each router's legs; None when not known, or nobody does."""
         seen = self._sb.carriers() if self._sb.synced else {}
         return {
             leg.name: seen.get(leg.binding)
             for declared in self._store.inventory.of_kind("Router").values()
-            for leg in legs_of(declared)
+            for leg in gateway_ports_of(declared)
         }
 
-    async def carried(self, wanted: Mapping[str, str], *, timeout_s: float) -> None:
+    async def wait_active(self, wanted: Mapping[str, str], *, timeout_s: float) -> None:
         """Return once gateways carry the legs that they should (leg -> gateway), or raise TimeoutError."""
 
         def are_there() -> bool:
-            carriers = self.carriers()
+            carriers = self.active_gateways()
             return all(carriers.get(leg, gateway) == gateway for leg, gateway in wanted.items())
 
         await self._sb.changing.wait_for(are_there, timeout_s=timeout_s)
 
-    async def confirmed(self, chassis: Collection[str], nb_cfg: int, *, timeout_s: float) -> None:
+    async def wait_confirmed(self, chassis: Collection[str], nb_cfg: int, *, timeout_s: float) -> None:
         """Return once these have done all that NB asked for up to a number, or raise TimeoutError."""
         await self._sb.changing.wait_for(lambda: self._sb.confirmed(chassis, nb_cfg), timeout_s=timeout_s)
 
     def senders(self, legs: Collection[str]) -> frozenset[str]:
         """Return the hosts that send to the gateways of these legs, and whose agents are heard."""
         found = self._sb.senders(legs) if self._sb.synced else frozenset[str]()
-        return frozenset(name for name in found if self._is_heard(name))
+        return frozenset(name for name in found if self._has_heartbeat(name))
 
     def macs(self) -> dict[str, str]:
         """Return the MAC address outside of each router's legs."""
         routers = self._store.inventory.of_kind("Router").values()
-        return {leg.name: leg.mac for declared in routers for leg in legs_of(declared)}
+        return {leg.name: leg.mac for declared in routers for leg in gateway_ports_of(declared)}
 
     def next_hops(self) -> dict[str, Mapping[str, Mapping[str, str]]]:
         """Return where each gateway that is heard sees next hops: by ExternalNetwork and address."""
         nodes = self._store.state.nodes
         return {
-            name: nodes[name].facts.fitness.neighbors for name in self.names if name in nodes and self._is_heard(name)
+            name: nodes[name].facts.fitness.neighbors
+            for name in self.names
+            if name in nodes and self._has_heartbeat(name)
         }
 
     def neighbors(self) -> dict[str, Mapping[str, str]]:
         """Return, by router's port outside, the hardware address behind each next hop there, as its gateway sees it."""
-        carriers, told = self.carriers(), self.next_hops()
+        carriers, told = self.active_gateways(), self.next_hops()
         found: dict[str, Mapping[str, str]] = {}
         for declared in self._store.inventory.of_kind("Router").values():
-            for leg in legs_of(declared):
+            for leg in gateway_ports_of(declared):
                 if macs := told.get(carriers.get(leg.name) or "", {}).get(leg.network):
                     found[leg.port] = macs
         return found
@@ -190,17 +192,17 @@ class GatewayView:
     def pinned(self) -> frozenset[str]:
         """Legs that are gateway routers."""
         routers = self._store.inventory.of_kind("Router").values()
-        return frozenset(leg.name for declared in routers for leg in legs_of(declared) if leg.pinned)
+        return frozenset(leg.name for declared in routers for leg in gateway_ports_of(declared) if leg.pinned)
 
     @property
     def detect_ms(self) -> int:
         """What BFD needs to find a gateway dead, at most."""
-        return bfd_timers(self._cluster, self.strains(), time.time()).detect_ms
+        return bfd_timers(self._cluster, self.cpu_pressure(), time.time()).detect_ms
 
-    def routers(self, placement: Placement) -> list[Carried]:
+    def routers(self, placement: Placement) -> list[RouterState]:
         """Return every router with an external leg and a gateway in `placement`."""
-        state, carriers = self._store.state, self.carriers()
-        return carried_routers(self._cluster, state, placement, carriers, placement.routers, self._unfit())
+        state, carriers = self._store.state, self.active_gateways()
+        return router_states(self._cluster, state, placement, carriers, placement.routers, self._unhealthy())
 
     def _facts(self, dead: Collection[str]) -> Iterator[GatewayFacts]:
         known, wanted = self._sb.synced, self._sb.nb_cfg
@@ -215,7 +217,9 @@ class GatewayView:
                 registered=(name in chassis and progress is not None) if known else None,
                 behind=progress["nb_cfg"] < wanted if progress is not None and wanted is not None else None,
                 heartbeat_age_s=self._heartbeat_age_s(name),
-                daemons_run=all(running[each] for each in NEEDED) if set(NEEDED) <= running.keys() else None,
+                daemons_run=all(running[each] for each in REQUIRED_DAEMONS)
+                if set(REQUIRED_DAEMONS) <= running.keys()
+                else None,
                 held=facts.held,
                 connected=facts.is_connected,
                 dead=name in dead,
@@ -227,5 +231,5 @@ class GatewayView:
 def _incarnation(node: NodeRecord | None) -> str:
     if node is None or not node.facts.daemons:
         return ""
-    pids = [node.facts.daemons.get(name, DaemonReport()).pid for name in NEEDED]
+    pids = [node.facts.daemons.get(name, DaemonReport()).pid for name in REQUIRED_DAEMONS]
     return f"{node.boot_id} {pids}"

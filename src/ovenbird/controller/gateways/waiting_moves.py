@@ -14,7 +14,7 @@ from ovenbird.model.objects import Key
 from ovenbird.plan.declared.legs import router_of
 from ovenbird.plan.gateways.rebalance import Move
 
-AT_ONCE = 32
+BATCH_SIZE = 32
 """Legs of one turn, or one router's, if that has more. A turn must be over before agents let go by themselves
 (`ovenbird.host.gateway.move_pause`); 25 take 0.6 s on two processors that seven hosts share."""
 
@@ -44,7 +44,7 @@ class WaitingMoves:
         taken: list[Move] = []
         for _, legs in groupby(sorted(self._moves, key=lambda leg: (router_of(leg), leg)), key=router_of):
             moves = [self._moves[leg] for leg in legs]
-            if taken and len(taken) + len(moves) > AT_ONCE:
+            if taken and len(taken) + len(moves) > BATCH_SIZE:
                 break
             taken += moves
         for move in taken:

@@ -14,7 +14,7 @@ from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.events import TARGETS_LOST, Events
 from ovenbird.ovsdb import OvsdbError, Transaction
 
-LOOK_S = 0.5
+CHECK_INTERVAL_S = 0.5
 WRITE_S = 5.0
 
 
@@ -48,13 +48,13 @@ class DeadTargets:
             known = set(rows("Service_Monitor"))
             if known and self._is_leader() and (hosts := self._bound()) is not None:
                 with contextlib.suppress(OvsdbError):  # the next round retries
-                    await self._take_out(hosts, self._dead())
+                    await self._mark_offline(hosts, self._dead())
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_S):
+                async with asyncio.timeout(CHECK_INTERVAL_S):
                     while rows("Service_Monitor").keys() <= known:
                         await self._sb.changing.next_change()
 
-    async def _take_out(self, hosts: Mapping[str, str], dead: Mapping[str, str]) -> None:
+    async def _mark_offline(self, hosts: Mapping[str, str], dead: Mapping[str, str]) -> None:
         self._marked = {uuid: host for uuid, host in self._marked.items() if host in dead}
         used = {uuid: one.port for uuid, one in self._sb.service_monitors().items() if one.is_online is not False}
         unbound = [uuid for uuid, port in used.items() if port not in hosts and self._is_declared(port)]

@@ -15,13 +15,13 @@ from ovenbird.controller.events import HOST_FORGOTTEN, Events
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.declared.rows import row_uuid
 
-LOOK_S = 2.0
-SILENT_S = 15.0
+CHECK_INTERVAL_S = 2.0
+GRACE_S = 15.0
 """Three heartbeats: until then the host may be about to leave by itself."""
 WRITE_S = 5.0
 
 
-class LeftHosts:
+class RemovedHostCleanup:
     """Looks while this process leads; `run` until cancelled."""
 
     def __init__(
@@ -43,19 +43,19 @@ class LeftHosts:
     async def run(self) -> None:
         """Look for ever."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(CHECK_INTERVAL_S)
             if self._is_leader() and self._store.synced and self._sb.synced:
-                for host in self._left():
-                    await self._forget(host)
+                for host in self._removed_hosts():
+                    await self._delete_rows(host)
 
-    def _left(self) -> list[str]:
+    def _removed_hosts(self) -> list[str]:
         declared = self._store.inventory.of_kind("Host")
         if not declared:  # the cluster is described by files
             return []
         silent = {node.name: self._silent_s(node.name) for node in self._store.nodes() if node.name not in declared}
-        return [name for name, age_s in silent.items() if age_s is not None and age_s > SILENT_S]
+        return [name for name, age_s in silent.items() if age_s is not None and age_s > GRACE_S]
 
-    async def _forget(self, host: str) -> None:
+    async def _delete_rows(self, host: str) -> None:
         chassis, report = Transaction(f"{host} has left"), Transaction(f"{host} has left")
         for table in ("Chassis", "Chassis_Private"):
             chassis.delete(table, where=[("name", "==", host)])

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any
 
-from ovenbird.controller.declared.attached import is_machine, still_lacks
+from ovenbird.controller.declared.attached import is_machine, pending_settings
 from ovenbird.controller.declared.nb_watch import NbWatch
 from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.store import Store
@@ -22,14 +22,14 @@ from ovenbird.model.errors import Unavailable
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.health.realised import (
     ChassisFacts,
-    ChassisVerdict,
+    ChassisProgress,
+    ClusterProgress,
     Realised,
-    RealisedVerdict,
     SouthboundFacts,
-    judge_realised,
+    evaluate_realised,
 )
 
-LOOK_AGAIN_S = 0.5
+RECHECK_S = 0.5
 """Ages grow without notice: the verdict is renewed at least this often."""
 RAISE_TIMEOUT_S = 5.0
 
@@ -43,7 +43,7 @@ class WaitReport:
     state: Realised
     """DONE; DEAD: all that live are done, the others will not be; LAGGING: time ran out."""
     detail: str
-    chassis: tuple[ChassisVerdict, ...] = ()
+    chassis: tuple[ChassisProgress, ...] = ()
     took_ms: Mapping[str, int] = field(default_factory=dict)
     """Chassis -> from the question whether it has that until its answer was seen."""
 
@@ -151,7 +151,7 @@ class Realisation:
                 problem = "NB did not answer in time"
             except (OvsdbError, Unavailable) as error:
                 problem = str(error)
-                await asyncio.sleep(min(LOOK_AGAIN_S, max(0.0, deadline_s - self._clock())))
+                await asyncio.sleep(min(RECHECK_S, max(0.0, deadline_s - self._clock())))
         return None, problem
 
     def prompt(self) -> None:
@@ -175,7 +175,7 @@ class Realisation:
 
     # Until chassis have it.
 
-    async def _follow(self, target: int, deadline_s: float) -> tuple[RealisedVerdict, dict[str, int]]:
+    async def _follow(self, target: int, deadline_s: float) -> tuple[ClusterProgress, dict[str, int]]:
         """Return how far the target has come, and how long each chassis took."""
         reached_s: float | None = None
         began_s, took_ms = self._clock(), dict[str, int]()
@@ -189,15 +189,15 @@ class Realisation:
             for each in facts:
                 if each.nb_cfg is not None and each.nb_cfg >= target:
                     took_ms.setdefault(each.name, round(1000 * (self._clock() - began_s)))
-            verdict = judge_realised(target, southbound, facts)
+            verdict = evaluate_realised(target, southbound, facts)
             if verdict.state is not Realised.LAGGING and (behind := self._workloads_behind()):
-                verdict = judge_realised(target, southbound, self._chassis_facts(behind))
+                verdict = evaluate_realised(target, southbound, self._chassis_facts(behind))
             left_s = deadline_s - self._clock()
             if verdict.state is not Realised.LAGGING or left_s <= 0:
                 return verdict, took_ms
-            await self._news(min(left_s, LOOK_AGAIN_S))
+            await self._wait_for_update(min(left_s, RECHECK_S))
 
-    async def _news(self, timeout_s: float) -> None:
+    async def _wait_for_update(self, timeout_s: float) -> None:
         """Return when NB or SB changed, or after the time."""
         waits = {asyncio.ensure_future(each.changing.next_change()) for each in (self._nb, self._sb)}
         try:
@@ -237,7 +237,7 @@ class Realisation:
         for each in self._store.attachments():
             if is_machine(each):
                 continue
-            if what := still_lacks(each, self._store.inventory, self._cluster.underlay_mtu):
+            if what := pending_settings(each, self._store.inventory, self._cluster.underlay_mtu):
                 found.setdefault(each.node, []).append(f"workload {each.port} has not taken {what}")
         return found
 

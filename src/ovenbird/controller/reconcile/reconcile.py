@@ -14,17 +14,17 @@ import math
 import time
 from collections.abc import Collection, Sequence
 
-from ovenbird.controller.declared.fence import is_passing
+from ovenbird.controller.declared.fence import is_transient
 from ovenbird.controller.declared.nb_watch import NbChange, NbWatch
-from ovenbird.controller.declared.problems import Problems, Trouble
+from ovenbird.controller.declared.problems import ObjectProblem, Problems
 from ovenbird.controller.declared.state import StateChange
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.election.leadership import Leadership, LeadershipLost
 from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, NB_UNREACHABLE, Events
-from ovenbird.controller.gateways.fitness import GatewayFitness
-from ovenbird.controller.gateways.partition_groups import apart_in_nb
+from ovenbird.controller.gateways.fitness import GatewayHealth
+from ovenbird.controller.gateways.partition_groups import partitions_in_nb
 from ovenbird.controller.gateways.partition_watch import PartitionWatch
-from ovenbird.controller.gateways.placing import Placing, Sight
+from ovenbird.controller.gateways.placing import GatewayScheduler, Observation
 from ovenbird.controller.gateways.planned_move import PlannedMove
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.audit import differing, drift, whole_plan
@@ -39,7 +39,7 @@ from ovenbird.plan.declared.rows import Plan
 from ovenbird.plan.gateways.bfd_timers import bfd_timers
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.hold_down import HoldDown
-from ovenbird.plan.gateways.partition import Why, read
+from ovenbird.plan.gateways.partition import PairFault, parse_partitions
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.diff import diff
 
@@ -60,7 +60,7 @@ class Reconciler:
         leadership: Leadership,
         events: Events,
         sight: GatewayView,
-        fitness: GatewayFitness,
+        fitness: GatewayHealth,
         realisation: Realisation,
         *,
         audit_every_s: float = AUDIT_EVERY_S,
@@ -78,7 +78,7 @@ class Reconciler:
         self.fitness = fitness
         self.partition_watch = PartitionWatch(events, realisation.prompt, HoldDown.of(store.cluster.gateways))
         self._looked_s = -math.inf
-        self._placing = Placing(store.cluster, events)
+        self._placing = GatewayScheduler(store.cluster, events)
         self._work = Worklist()
         self._place_again = False
         self._look_again = False
@@ -92,7 +92,7 @@ class Reconciler:
         leadership.on_change(self._woken.set)
 
     def _bfd(self) -> Bfd:
-        return bfd_timers(self._store.cluster, self._sight.strains(), time.time())
+        return bfd_timers(self._store.cluster, self._sight.cpu_pressure(), time.time())
 
     # What changed.
 
@@ -111,7 +111,7 @@ class Reconciler:
             self._work.suspect(change.owners)
             self._woken.set()
 
-    def look_at_gateways(self) -> None:
+    def recheck_gateways(self) -> None:
         """Look soon: another gateway may carry a router."""
         self._look_again = True
         self._woken.set()
@@ -125,7 +125,7 @@ class Reconciler:
         """Return why we moved a router to a gateway, once; None when we did not."""
         return self._placing.cause(router, gateway, time.monotonic())
 
-    def between(self, one: str, other: str) -> Why | None:
+    def between(self, one: str, other: str) -> PairFault | None:
         """Return what is wrong between two gateways, or may be."""
         return self.partition_watch.between(one, other)
 
@@ -165,7 +165,7 @@ class Reconciler:
 
     async def _turn(self) -> None:
         if self._placing.waiting_moves.routers:
-            await self._planned_move.over()
+            await self._planned_move.wait_finished()
         if not self._leadership.is_leader:
             self._step_down()
             self.problems.forget()
@@ -179,18 +179,18 @@ class Reconciler:
             await self._take_over()
         self._place()
         self._work.again(self.problems.due(time.monotonic()))
-        await self._do()
+        await self._process_worklist()
 
     def _place(self) -> None:
         """Look where routers' gateways should be, if that may have changed."""
         if self._place_again or self._work.may_move_routers(self._store.state.inventory):
             self._place_again = self._look_again = False
-            self._work.again(self._placing.update(self._store.state, self._look(anew=True)))
+            self._work.again(self._placing.update(self._store.state, self._observe(anew=True)))
         elif self._look_again or time.monotonic() - self._looked_s >= min(IDLE_S, self._look_again_s):
             self._look_again = False
-            self._work.again(self._placing.look_again(self._store.state, self._look()))
+            self._work.again(self._placing.reevaluate(self._store.state, self._observe()))
 
-    async def _do(self) -> None:
+    async def _process_worklist(self) -> None:
         """Do the work there is. Of many planned moves only a few: the other routers' turn comes when these are over."""
         moves, later = self._placing.take_waiting_moves(), self._placing.waiting_moves.routers
         taken = self._work.take(self._store.inventory)
@@ -214,20 +214,22 @@ class Reconciler:
 
     @property
     def _look_again_s(self) -> float:
-        return min(self.fitness.look_again_s, self.partition_watch.look_again_s)
+        return min(self.fitness.next_check_s, self.partition_watch.next_check_s)
 
-    def _look(self, *, anew: bool = False) -> Sight:
+    def _observe(self, *, anew: bool = False) -> Observation:
         self._looked_s = time.monotonic()
-        self.partition_watch.look(self._sight.hosts(self._placing.placement), self._looked_s)
-        self.fitness.judge(self._store.state, self._looked_s, anew=anew)
-        gateways, now_s = self._sight.look()
-        unfit, measured = self.fitness.unfit, self.fitness.seen
-        return Sight(gateways, self._sight.carriers(), now_s, unfit, self.partition_watch.partitions, measured)
+        self.partition_watch.update(self._sight.hosts(self._placing.placement), self._looked_s)
+        self.fitness.evaluate(self._store.state, self._looked_s, anew=anew)
+        gateways, now_s = self._sight.observe()
+        unfit, measured = self.fitness.unhealthy, self.fitness.measurements
+        return Observation(
+            gateways, self._sight.active_gateways(), now_s, unfit, self.partition_watch.partitions, measured
+        )
 
     def _step_down(self) -> None:
         self._epoch = None
         self._held_back = frozenset()
-        self.fitness.forget()
+        self.fitness.reset()
 
     async def _take_over(self) -> None:
         """Find out what the leader before left undone; nothing is written to NB before that."""
@@ -235,8 +237,8 @@ class Reconciler:
         self._work.clear()
         self._place_again = False
         self._epoch = epoch
-        self.partition_watch.begin(read(apart_in_nb(self._store.inventory, self._nb.index)))
-        self._placing.take_over(self._store.state, self._nb.index, self._look(anew=True))
+        self.partition_watch.restore(parse_partitions(partitions_in_nb(self._store.inventory, self._nb.index)))
+        self._placing.take_over(self._store.state, self._nb.index, self._observe(anew=True))
         complete = self._nb.last_control.revision == self._store.revision
         found = await self._audit()
         # Differences are drift only if NB was said to hold this very revision.
@@ -259,7 +261,7 @@ class Reconciler:
         try:
             await self._commit(owners, revision)
         except (TransactionError, SchemaError) as error:
-            if is_passing(error):
+            if is_transient(error):
                 raise
             # One of them is refused. Its problem must not be that of the others: they go in parts, the revision last.
             for part in halves(owners):
@@ -273,14 +275,14 @@ class Reconciler:
         try:
             await self._commit(owners, None)
         except (TransactionError, SchemaError) as error:
-            if is_passing(error):
+            if is_transient(error):
                 raise
             if len(owners) > 1:
                 for part in halves(owners):
                     await self._isolate(part)
             else:
-                trouble = Trouble("refused", str(error))
-                self.problems.judge(owners, {key: (trouble,) for key in owners}, time.monotonic())
+                trouble = ObjectProblem("refused", str(error))
+                self.problems.record(owners, {key: (trouble,) for key in owners}, time.monotonic())
 
     async def _commit(self, owners: Collection[Key], revision: int | None) -> None:
         plan = self._plan(owners)
@@ -290,7 +292,7 @@ class Reconciler:
         due = missing_options(self._nb.replica, self._bfd())
         if plan or due or revision not in (None, self._leadership.committed_revision):
             await self._write(plan, due, revision)
-        self._judge(owners, plan)
+        self._record_problems(owners, plan)
 
     async def _write(self, plan: Plan, options: dict[str, dict[str, str]], revision: int | None) -> None:
         def fill(txn: Transaction) -> None:
@@ -304,15 +306,15 @@ class Reconciler:
         took_ms = round(1000 * (time.monotonic() - started_s))
         self._events.emit(NB_COMMITTED, revision=revision, steps=len(plan.steps), took_ms=took_ms)
 
-    def _judge(self, owners: Collection[Key], plan: Plan) -> None:
-        found: dict[Key, tuple[Trouble, ...]] = {}
+    def _record_problems(self, owners: Collection[Key], plan: Plan) -> None:
+        found: dict[Key, tuple[ObjectProblem, ...]] = {}
         for conflict in plan.conflicts:
-            trouble = Trouble(conflict.kind.value, conflict.detail)
+            trouble = ObjectProblem(conflict.kind.value, conflict.detail)
             found[conflict.owner] = (*found.get(conflict.owner, ()), trouble)
         for key, troubles in self._placing.troubles.items():
             if key in owners:
                 found[key] = (*found.get(key, ()), *troubles)
-        self.problems.judge(owners, found, time.monotonic())
+        self.problems.record(owners, found, time.monotonic())
 
     def _report(self, repairs: Plan, repaired: Sequence[Key]) -> None:
         self.drift_repaired += len(repaired)

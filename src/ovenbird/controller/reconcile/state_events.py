@@ -40,23 +40,23 @@ from ovenbird.plan.health.health import HEARTBEAT_STALE_S
 from ovenbird.plan.health.state_changes import (
     CONTROLLER,
     Holder,
-    HostSight,
-    Known,
+    HostView,
+    ReportedState,
     changes,
-    few,
     holders_of,
-    read_known,
-    untold,
+    limit_per_kind,
+    read_reported_state,
+    unreported_repairs,
 )
 
 MARK = ":told"
 """Mark in the row `Cluster`: the state of which changes were told. No host has such a name."""
-LOOK_S = 2.0
+CHECK_INTERVAL_S = 2.0
 HOST_REPAIRED = "host.repaired"
 CHANGES_LOST = "changes.lost"
 REPAIRS_EVERY_S = 60.0
 """Who fights over rows with us is told of once a minute."""
-_TOLD: Mapping[str, Callable[[Mapping[str, Any]], tuple[str, str]]] = {
+_EVENT_TEXTS: Mapping[str, Callable[[Mapping[str, Any]], tuple[str, str]]] = {
     HOST_FORGOTTEN: lambda told: (told["host"], f"{told['host']} has left, and what it left in the databases is gone"),
     HOST_UPGRADED: lambda told: (told["host"], f"{told['host']} has booted for its upgrade, and is back in service"),
     DATABASE_CONVERTED: lambda told: ("", f"{told['database']} has schema {told['now']}, no longer {told['was']}"),
@@ -90,22 +90,22 @@ class StateEvents:
         self._repairs: list[Mapping[str, Any]] = []
         self._repaired_s = -math.inf
         self._node = events.node
-        events.subscribe(self._note)
+        events.subscribe(self._on_event)
 
-    def _note(self, event: Event) -> None:
+    def _on_event(self, event: Event) -> None:
         if event.name == DRIFT_REPAIRED:
             self._repairs.append(event.fields)
-        elif event.name in _TOLD:
-            subject, text = _TOLD[event.name](event.fields)
-            self._news.append(journal.happened(event.name, subject, text, self._node, int(1000 * event.at_s)))
+        elif event.name in _EVENT_TEXTS:
+            subject, text = _EVENT_TEXTS[event.name](event.fields)
+            self._news.append(journal.system_event(event.name, subject, text, self._node, int(1000 * event.at_s)))
 
     async def run(self) -> None:
         """Look for ever."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(CHECK_INTERVAL_S)
             if self._reconciler.knows and self._store.synced and self._store.keeps_access:
                 try:
-                    await self._look()
+                    await self._check()
                 except OvenbirdError:
                     continue  # the next look finds it again
             elif not self._leadership.is_leader:
@@ -113,32 +113,34 @@ class StateEvents:
                 self._news.clear()
                 self._repairs.clear()
 
-    async def _look(self) -> None:
+    async def _check(self) -> None:
         state, now_s = self._store.state, time.monotonic()
-        before = _mark(state)
+        before = _logged_state(state)
         if before is None:
             return
         hosts = self._hosts()
-        now = Known(holders=self._holders(hosts), troubles=few(self._troubles()), members=self._members())
-        known = read_known(before)
+        now = ReportedState(
+            holders=self._holders(hosts), troubles=limit_per_kind(self._problems()), members=self._members()
+        )
+        known = read_reported_state(before)
         found, told, self._since_s = changes(known, now, hosts, self._since_s, now_s)
         at_ms = int(1000 * time.time())
         news, repairs = tuple(self._news), len(self._repairs)
-        events = [journal.happened(each.kind, each.subject, each.text, self._node, at_ms) for each in found]
+        events = [journal.system_event(each.kind, each.subject, each.text, self._node, at_ms) for each in found]
         events += news
         events += [
-            journal.happened(
+            journal.system_event(
                 CHANGES_LOST if each.is_loss else HOST_REPAIRED,
                 host,
                 f"{host}: {each.text}",
                 host,
                 min(each.at_ms, at_ms),
             )
-            for host, repairs_there in untold(known.repairs, hosts).items()
+            for host, repairs_there in unreported_repairs(known.repairs, hosts).items()
             for each in repairs_there
         ]
         if repairs and now_s - self._repaired_s >= REPAIRS_EVERY_S:
-            events.append(journal.happened(DRIFT_REPAIRED, "", _repaired(self._repairs), self._node, at_ms))
+            events.append(journal.system_event(DRIFT_REPAIRED, "", _describe_repairs(self._repairs), self._node, at_ms))
         else:
             repairs = 0
         if events:
@@ -149,31 +151,31 @@ class StateEvents:
     async def _write(self, before: str, text: str, events: Sequence[EventRecord]) -> None:
         def propose() -> Proposal[None]:
             state = self._store.state
-            if _mark(state) != before or not self._leadership.is_leader:
+            if _logged_state(state) != before or not self._leadership.is_leader:
                 return Proposal(None, None)  # another controller has told it
             proposal = put_mark(state, MARK, text, "changes of state")
             if proposal.txn is not None:
-                journal.tell(proposal.txn, events, state.events)
+                journal.append(proposal.txn, events, state.events)
             return proposal
 
         await self._store.write(propose)
 
-    def _hosts(self) -> dict[str, HostSight]:
+    def _hosts(self) -> dict[str, HostView]:
         nodes = self._store.state.nodes
-        return {name: HostSight(node.facts, self._silent_s(name)) for name, node in nodes.items()}
+        return {name: HostView(node.facts, self._silent_s(name)) for name, node in nodes.items()}
 
     def _members(self) -> frozenset[str]:
         cluster = self._store.cluster
         declared = self._store.inventory.of_kind("Host") if cluster.declared else {}
         return frozenset(declared or (host.name for host in cluster.hosts))
 
-    def _holders(self, hosts: Mapping[str, HostSight]) -> dict[str, Holder]:
+    def _holders(self, hosts: Mapping[str, HostView]) -> dict[str, Holder]:
         found, epoch = holders_of(hosts), self._leadership.epoch
         return found if epoch is None else {**found, CONTROLLER: Holder(self._node, epoch)}
 
-    def _troubles(self) -> Iterator[tuple[tuple[str, str], str]]:
+    def _problems(self) -> Iterator[tuple[tuple[str, str], str]]:
         """Yield what is wrong, as far as it concerns hosts, gateways and what is declared."""
-        away = self._gateways.away()
+        away = self._gateways.unreachable()
         for host in self._store.cluster.hosts:
             age_s = self._silent_s(host.name)
             if host.name in away:
@@ -182,8 +184,8 @@ class StateEvents:
                 yield ("host.lost", host.name), f"its agent is silent for {age_s:.0f} s"
             elif (node := self._store.state.nodes.get(host.name)) is not None and node.facts.disks:
                 yield ("disk.bad", host.name), "; ".join(f"{where}: {why}" for where, why in node.facts.disks.items())
-        for (gateway, physnet), verdict in self._reconciler.fitness.verdicts.items():
-            if not verdict.is_fit:
+        for (gateway, physnet), verdict in self._reconciler.fitness.statuses.items():
+            if not verdict.is_healthy:
                 yield (GATEWAY_UNFIT, f"{gateway} ({physnet})"), verdict.why
         for pair, partition in self._reconciler.partition_watch.partitions.items():
             why = f"{partition.lost} is dead" if partition.lost else "both work, and do not see each other"
@@ -192,13 +194,13 @@ class StateEvents:
             yield (PROBLEM_RAISED, str(key)), "; ".join(each.detail for each in troubles)
 
 
-def _mark(state: DeclaredState) -> str | None:
+def _logged_state(state: DeclaredState) -> str | None:
     """Return the state of which changes were told, as it is stored; None where there is no room for it."""
     marks = state.cluster.marks if state.cluster is not None else None
     return None if marks is None else marks.get(MARK, "")
 
 
-def _repaired(repairs: Sequence[Mapping[str, Any]]) -> str:
+def _describe_repairs(repairs: Sequence[Mapping[str, Any]]) -> str:
     """Return what was put right in NB."""
     objects = sorted({name for each in repairs for name in each["objects"]})
     rows = sum(each["count"] for each in repairs)

@@ -19,16 +19,22 @@ from ovenbird.controller.events import ACCESS_CHANGED, DATABASE_CONVERTED, HOST_
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts
-from ovenbird.model.upgrading import MARK, upgrading_in
+from ovenbird.model.upgrading import MARK, read_upgrading
 from ovenbird.model.versions import is_older
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.plan.operations.access import ACCESS_MARK, access_of, later, may_convert, next_access
-from ovenbird.plan.operations.newer_ovn import waiting_for
-from ovenbird.plan.operations.upgrade_steps import is_at_work
-from ovenbird.process.schemas import packaged, packaged_version
+from ovenbird.plan.operations.access import (
+    ACCESS_MARK,
+    access_stage,
+    later_stage,
+    may_convert_schema,
+    next_access_stage,
+)
+from ovenbird.plan.operations.newer_ovn import schema_upgrade_blockers
+from ovenbird.plan.operations.upgrade_steps import is_operational
+from ovenbird.process.schemas import packaged_schema, packaged_version
 
-LOOK_S = 2.0
-HEARD_S = 12.0
+CHECK_INTERVAL_S = 2.0
+REPORT_TIMEOUT_S = 12.0
 """Who was not heard for longer may be another version by now."""
 WRITE_S = 5.0
 CONVERT_S = 60.0
@@ -65,20 +71,20 @@ class Upgrade:
     async def run(self) -> None:
         """Look for ever."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(CHECK_INTERVAL_S)
             if self._is_leader() and self._store.synced:
-                for look in (self._put_back, self._look):
+                for look in (self._return_to_service, self._check):
                     with suppress(OvsdbError, OvenbirdError):  # the next look finds what is left to do
                         await look()
 
-    async def _put_back(self) -> None:
+    async def _return_to_service(self) -> None:
         """Put a host back in service that has booted for its upgrade."""
         state = self._store.state
-        there = upgrading_in(state.cluster.marks) if state.cluster is not None else None
+        there = read_upgrading(state.cluster.marks) if state.cluster is not None else None
         node = state.nodes.get(there.host) if there is not None else None
-        if there is None or there.ended_s or node is None or not self._is_heard(there.host):
+        if there is None or there.ended_s or node is None or not self._is_reporting(there.host):
             return
-        if node.boot_id == there.boot_id or not is_at_work(node.facts):
+        if node.boot_id == there.boot_id or not is_operational(node.facts):
             return
         if not there.was_drained and there.host in state.drained:
             await self._undrain(there.host)
@@ -86,18 +92,18 @@ class Upgrade:
         await self._store.write(lambda: put_mark(self._store.state, MARK, ended, f"{there.host} is back in service"))
         self._events.emit(HOST_UPGRADED, host=there.host)
 
-    async def _look(self) -> None:
-        facts = {host.name: self._heard(host.name) for host in self._cluster.centrals}
+    async def _check(self) -> None:
+        facts = {host.name: self._recent_facts(host.name) for host in self._cluster.centrals}
         read = {name: told.reads_schema or "" for name, told in facts.items()}
         there, own = self._store.client.schema.version, packaged_version(Database.OVENBIRD)
-        is_old, behind = may_convert(there, own, read), self.behind()
-        if (is_old or behind) and not any(self.held_up()):
+        is_old, behind = may_convert_schema(there, own, read), self.behind()
+        if (is_old or behind) and not any(self.blockers()):
             if is_old:
                 await self._convert(Database.OVENBIRD, self._store.client)
                 return
             for database in behind:
                 await self._convert(database, self._ovns[database])
-        if not (self._cluster.names_hosts and self._store.has_rights):
+        if not (self._cluster.has_host_identities and self._store.has_rbac):
             return
         txn = Transaction("what hosts may write")
         is_wrong = self._store.grant(txn)
@@ -107,12 +113,14 @@ class Upgrade:
         if is_wrong:
             await self._store.client.transact(txn, timeout_s=WRITE_S)
             return
-        await self._go_on(facts)
+        await self._advance_access(facts)
 
-    async def _go_on(self, facts: dict[str, HostFacts]) -> None:
+    async def _advance_access(self, facts: dict[str, HostFacts]) -> None:
         state = self._store.state
-        told = access_of(state.marks)
-        wanted = next_access(later(told, self._cluster.access), {name: one.access for name, one in facts.items()})
+        told = access_stage(state.marks)
+        wanted = next_access_stage(
+            later_stage(told, self._cluster.access), {name: one.access for name, one in facts.items()}
+        )
         if wanted is not told:
             await self._store.write(lambda: put_mark(state, ACCESS_MARK, wanted.value, f"access: {wanted.value}"))
             self._events.emit(ACCESS_CHANGED, was=told.value, now=wanted.value)
@@ -125,22 +133,24 @@ class Upgrade:
             if client.connected and is_older(client.schema.version, packaged_version(database))
         ]
 
-    def held_up(self) -> Iterator[str]:
+    def blockers(self) -> Iterator[str]:
         """Yield what keeps databases from being converted."""
-        heard = {name: node.facts.versions for name, node in self._store.state.nodes.items() if self._is_heard(name)}
-        return waiting_for(self._cluster, self._node, heard)
+        heard = {
+            name: node.facts.versions for name, node in self._store.state.nodes.items() if self._is_reporting(name)
+        }
+        return schema_upgrade_blockers(self._cluster, self._node, heard)
 
     async def _convert(self, database: Database, client: Client) -> None:
         """Bring a database to the schema of this host's packages, with all that is in it."""
         was = client.schema.version
-        await client.call("convert", [database.value, packaged(database)], timeout_s=CONVERT_S)
+        await client.call("convert", [database.value, packaged_schema(database)], timeout_s=CONVERT_S)
         self._events.emit(DATABASE_CONVERTED, database=database.value, was=was, now=packaged_version(database))
 
-    def _heard(self, host: str) -> HostFacts:
+    def _recent_facts(self, host: str) -> HostFacts:
         """Return what a host tells; nothing of one that was not heard lately."""
         node = self._store.state.nodes.get(host)
-        return node.facts if node is not None and self._is_heard(host) else HostFacts()
+        return node.facts if node is not None and self._is_reporting(host) else HostFacts()
 
-    def _is_heard(self, host: str) -> bool:
+    def _is_reporting(self, host: str) -> bool:
         age_s = self._silent_s(host)
-        return age_s is not None and age_s <= HEARD_S
+        return age_s is not None and age_s <= REPORT_TIMEOUT_S

@@ -10,13 +10,13 @@ from ovenbird.controller.declared import invitations
 from ovenbird.controller.declared.store import Store
 from ovenbird.model.errors import Timeout, Unavailable
 
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 
 
-async def delete_used_invitations(store: Store, is_leader: Callable[[], bool]) -> None:
+async def delete_used_join_tokens(store: Store, is_leader: Callable[[], bool]) -> None:
     """Delete them while this process leads, until cancelled."""
     while True:
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(CHECK_INTERVAL_S)
         if is_leader() and store.synced and invitations.finished(store.state):
             with suppress(Timeout, Unavailable):  # the next round tries again
                 await store.write(lambda: invitations.delete(store.state, invitations.finished(store.state)))

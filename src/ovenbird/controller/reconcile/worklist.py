@@ -36,7 +36,7 @@ class Batch:
         return Batch(*(keys.difference(owners) for keys in (self.declared, self.suspects, self.changed)))
 
 
-def _is_carried(declared: Declared | None) -> bool:
+def _is_provider_network(declared: Declared | None) -> bool:
     """Whether it is a Network that a physical network carries: its router's gateways must have an uplink there."""
     return declared is not None and isinstance(declared.spec, Network) and declared.spec.physnet is not None
 
@@ -74,7 +74,7 @@ class Worklist:
     def may_move_routers(self, inventory: Inventory) -> bool:
         """Whether what was declared anew may change the placement of routers."""
         return any(
-            key.kind in _PLACED_KINDS or _is_carried(old) or _is_carried(inventory.get(key))
+            key.kind in _PLACED_KINDS or _is_provider_network(old) or _is_provider_network(inventory.get(key))
             for key, old in self._before.items()
         )
 

@@ -13,17 +13,17 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
 from ovenbird.host.chassis import link_services
-from ovenbird.host.chassis.link import NFT_TABLE, fills_checksums, give_to_userspace
-from ovenbird.host.chassis.reach import Witnesses, find_witnesses, silent
-from ovenbird.host.chassis.rollback import PATIENCE_S, Rollback, script_of
+from ovenbird.host.chassis.link import NFT_TABLE, give_to_userspace, has_checksum_offload
+from ovenbird.host.chassis.reach import Responders, find_responders, unresponsive
+from ovenbird.host.chassis.rollback import CONFIRM_TIMEOUT_S, Rollback, script_of
 from ovenbird.model.errors import Down, OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host import link_config as plan
 from ovenbird.plan.host.link_config import Config, Item, KernelState, config_of
 from ovenbird.plan.host.switch import MARK, UNDERLAY_BRIDGE
-from ovenbird.process.atomic_file import write_whole
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
-from ovenbird.process.given_up import GivenUp
+from ovenbird.process.given_up import AbandonedMove
 from ovenbird.process.links import SYSCTL, read_state, read_sysctls
 
 UNDERLAY_MOVED = "underlay.moved"
@@ -52,7 +52,7 @@ class Moved:
     uses_ra: bool = False
     """IPv6 router advertisements configure it."""
     fills_checksums: bool = False
-    witnesses: Witnesses = field(default_factory=dict)
+    witnesses: Responders = field(default_factory=dict)
     undo_services: Sequence[Sequence[str]] = ()
 
 
@@ -92,18 +92,20 @@ class AddressMove:
     def save(self, moved: Moved) -> None:
         """Record what is or will be on the bridge, and how to undo it."""
         self._rollback.prepare(self._undo(moved), Path(moved.given_up))
-        write_whole(self._rollback.moved, json.dumps(asdict(moved)))
+        write_atomically(self._rollback.moved, json.dumps(asdict(moved)))
 
     async def begin(self, moved: Moved, hosts: Sequence[str]) -> None:
         """Make the move, or roll it back and record why. It stays pending until `confirm` succeeds."""
         moved = replace(
             moved,
-            witnesses=await find_witnesses(self.interface, plan.gateways_of(moved.config), hosts),
-            fills_checksums=self._in_userspace and await fills_checksums(self.interface),
+            witnesses=await find_responders(self.interface, plan.gateways_of(moved.config), hosts),
+            fills_checksums=self._in_userspace and await has_checksum_offload(self.interface),
             undo_services=await link_services.before_move(self.interface, moved.bridge, self._layout),
         )
         asked = "; ".join(f"{how}: {', '.join(addresses)}" for how, addresses in moved.witnesses.items())
-        reason = f"the move was rolled back, unconfirmed after {PATIENCE_S} s (answered before: {asked or 'nobody'})"
+        reason = (
+            f"the move was rolled back, unconfirmed after {CONFIRM_TIMEOUT_S} s (answered before: {asked or 'nobody'})"
+        )
         self._rollback.disarm(Path(moved.given_up))  # of an agent that died before it changed anything
         self._rollback.prepare(self._undo(moved), Path(moved.given_up))
         try:
@@ -121,7 +123,7 @@ class AddressMove:
         """
         if (moved := self.moved) is None or moved.bridge not in state.links:
             return False
-        lost = plan.missing(lasting(moved), config_of(state, moved.bridge))
+        lost = plan.missing(permanent_config(moved), config_of(state, moved.bridge))
         return bool(plan.addresses_of(lost) or plan.movable(config_of(state, self.interface)))
 
     async def converge(self) -> None:
@@ -138,7 +140,7 @@ class AddressMove:
 
     async def confirm(self) -> bool:
         """End the watchdog if those who answered before the move do so again; return whether they do."""
-        if (moved := self.moved) is None or await silent(moved.bridge, moved.witnesses):
+        if (moved := self.moved) is None or await unresponsive(moved.bridge, moved.witnesses):
             return False
         async with self._rollback.locked():
             if not self.is_pending:
@@ -147,14 +149,14 @@ class AddressMove:
         _log.info(MOVE_CONFIRMED, extra={"interface": self.interface, "answered": moved.witnesses})
         return True
 
-    async def give_back(self) -> None:
+    async def revert(self) -> None:
         """Return to the interface what the bridge has now."""
         async with self._rollback.locked():
             if (moved := self.moved) is None:
                 return
             if not self.is_pending:
                 present = plan.movable(config_of(await read_state(), moved.bridge))
-                self.save(replace(moved, config=plan.merged(lasting(moved), present)))
+                self.save(replace(moved, config=plan.merged(permanent_config(moved), present)))
             self._rollback.disarm(Path(moved.given_up))
         await self._rollback.run()
         await link_services.after_return(self.interface, moved.bridge, self._layout)
@@ -174,8 +176,8 @@ class AddressMove:
             await _run_all(list(plan.removals(stale, moved.bridge)))
             await self.converge()  # a primary address takes its secondaries and routes with it
 
-    def _failure(self, moved: Moved, reason: str) -> GivenUp:
-        return GivenUp(file=Path(moved.given_up), interface=self.interface, bridge=moved.bridge, reason=reason)
+    def _failure(self, moved: Moved, reason: str) -> AbandonedMove:
+        return AbandonedMove(file=Path(moved.given_up), interface=self.interface, bridge=moved.bridge, reason=reason)
 
     async def _apply(self, moved: Moved) -> None:
         state = await read_state()
@@ -194,7 +196,7 @@ class AddressMove:
         wanted = plan.on_bridge(moved.config, moved.mac)
         replaced = [item for item in plan.on_bridge(before.config, moved.mac) if item not in wanted]
         added = plan.merged(
-            plan.missing(wanted if is_empty else lasting(moved), present), plan.on_bridge(fresh, moved.mac)
+            plan.missing(wanted if is_empty else permanent_config(moved), present), plan.on_bridge(fresh, moved.mac)
         )
         said = await _run_all(
             [
@@ -231,7 +233,7 @@ class AddressMove:
 
     async def _verify(self, moved: Moved, said: str) -> None:
         """Check the result, not the commands: some fail harmlessly, as what they delete went with something else."""
-        lost = plan.missing(lasting(moved), config_of(await read_state(), moved.bridge))
+        lost = plan.missing(permanent_config(moved), config_of(await read_state(), moved.bridge))
         what = "; ".join(plan.describe(item, moved.bridge) for item in lost[:3])
         if plan.addresses_of(lost) or (lost and self.is_pending):
             raise Down(f"{moved.bridge} did not get {what}: {said}", code="not_moved", subject=self.interface)
@@ -258,7 +260,7 @@ class AddressMove:
         yield from moved.undo_services
 
 
-def lasting(moved: Moved) -> Config:
+def permanent_config(moved: Moved) -> Config:
     """Return what the bridge must have at any time."""
     config = plan.on_bridge(moved.config, moved.mac)
     return tuple(item for item in config if not item.lifetime and item.value("proto") != "ra")
@@ -275,7 +277,7 @@ async def _run_all(commands: Sequence[plan.Command]) -> str:
     """Run all commands, also if the agent dies meanwhile; return their error messages."""
     if not commands:
         return ""
-    said = await run("sh", stdin=f"exec 2>&1\n{script_of(commands)}true\n", timeout_s=PATIENCE_S / 2)
+    said = await run("sh", stdin=f"exec 2>&1\n{script_of(commands)}true\n", timeout_s=CONFIRM_TIMEOUT_S / 2)
     return " ".join(dict.fromkeys(said.splitlines()))
 
 

@@ -71,7 +71,7 @@ def ovn_controller(cluster: Cluster, layout: Layout, *, is_gateway: bool) -> Dae
     )
 
 
-async def give_keys(cluster: Cluster, layout: Layout) -> None:
+async def set_tls_keys(cluster: Cluster, layout: Layout) -> None:
     """Give an ovn-controller that was started without keys the host's own, without a restart."""
     if tls := tls_of(cluster):
         files = map(str, (tls.private_key, tls.certificate, tls.ca_certificate))

@@ -55,7 +55,7 @@ def _used(layout: Layout) -> Datapath | None:
     if running is None:
         return None
     try:
-        words = daemon.small_file(f"/proc/{running.pid}/cmdline").split("\0")
+        words = daemon.read_small_file(f"/proc/{running.pid}/cmdline").split("\0")
     except OSError:
         return None
     return Datapath.NETDEV if daemons.USERSPACE_ONLY in words else None

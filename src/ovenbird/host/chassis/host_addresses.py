@@ -47,8 +47,8 @@ from ovenbird.plan.host.switch import (
     provider_bridge,
     wanted_switch,
 )
-from ovenbird.process.atomic_file import write_whole
-from ovenbird.process.given_up import OWN_UPLINK, GivenUp, read_given_up
+from ovenbird.process.atomic_file import write_atomically
+from ovenbird.process.given_up import OWN_UPLINK, AbandonedMove, read_abandoned_move
 from ovenbird.process.links import find_obstacles, has_addresses, read_state
 from ovenbird.process.task_health import task_health
 
@@ -88,7 +88,7 @@ class HostAddresses:
         self._changed = asyncio.Event()
         self._is_stale = True
         """Whether a bridge may have lost routes."""
-        self._logged: set[GivenUp] = set()
+        self._logged: set[AbandonedMove] = set()
 
     @classmethod
     async def prepare(cls, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath) -> HostAddresses:
@@ -105,7 +105,7 @@ class HostAddresses:
     def _move_of(self, interface: str) -> AddressMove:
         return AddressMove(interface, self._layout, in_userspace=self._in_userspace)
 
-    def _candidates(self, interface: str) -> dict[str, Path]:
+    def _candidate_bridges(self, interface: str) -> dict[str, Path]:
         """Return the bridges for an interface, best first, each with the file that says that it was given up."""
         is_own, folder = interface == self.own, self._layout.state_dir
         bridges = [provider_bridge(physnet) for physnet, name in self._host.uplinks.items() if name == interface]
@@ -114,14 +114,16 @@ class HostAddresses:
             found[UNDERLAY_BRIDGE] = folder / f"{UNDERLAY_BRIDGE}-given-up.json"
         return found
 
-    def _given_up(self, interface: str) -> list[GivenUp]:
-        found = (read_given_up(file, interface, bridge) for bridge, file in self._candidates(interface).items())
+    def _given_up(self, interface: str) -> list[AbandonedMove]:
+        found = (
+            read_abandoned_move(file, interface, bridge) for bridge, file in self._candidate_bridges(interface).items()
+        )
         return [each for each in found if each is not None and each.interface == interface]
 
     def bridge_for(self, interface: str) -> str:
         """Return the bridge whose port an interface is to be; "" if all were given up."""
         failed = {each.file for each in self._given_up(interface)}
-        return next((bridge for bridge, file in self._candidates(interface).items() if file not in failed), "")
+        return next((bridge for bridge, file in self._candidate_bridges(interface).items() if file not in failed), "")
 
     def _is_done(self, interface: str) -> bool:
         return self._moves[interface].is_confirmed and self._moves[interface].is_on(self.bridge_for(interface))
@@ -129,7 +131,7 @@ class HostAddresses:
     @property
     def bridges(self) -> set[str]:
         """The bridges that may get addresses of the host."""
-        return {bridge for name in self._addressed for bridge in self._candidates(name)}
+        return {bridge for name in self._addressed for bridge in self._candidate_bridges(name)}
 
     @property
     def ports(self) -> list[str]:
@@ -195,7 +197,7 @@ class HostAddresses:
             for folder in sorted(moves_dir(self._layout).glob("*")):
                 move = self._move_of(folder.name)
                 if move.moved is not None and not move.is_on(self.bridge_for(folder.name)):
-                    await move.give_back()
+                    await move.revert()
                     forget_move(self._layout, folder.name)
 
     def recheck(self) -> None:
@@ -226,7 +228,7 @@ class HostAddresses:
         """Make and confirm the moves, and follow the network manager. `ask` has the switch's settings applied."""
         self._is_stale = True
         async with asyncio.TaskGroup() as group:
-            links = {*self._moves, *(bridge for name in self._moves for bridge in self._candidates(name))}
+            links = {*self._moves, *(bridge for name in self._moves for bridge in self._candidate_bridges(name))}
             group.create_task(watch_ip_config(self._changed, links))
             services: dict[tuple[str, str], asyncio.Task[None]] = {}
             is_busy, seen = True, None
@@ -275,7 +277,7 @@ class HostAddresses:
         moved, name = move.moved, move.interface
         bridge = self.bridge_for(name)  # after `moved`: a rollback writes its reason first
         if moved is not None and moved.bridge != bridge:
-            await move.give_back()
+            await move.revert()
         elif moved is not None and bridge in state.links and (is_forced or move.has_drifted(state)):
             await move.converge()
         elif moved is not None:
@@ -304,12 +306,12 @@ class HostAddresses:
         return last is None or waited_s > COMPLETE_S or last.is_complete(config)
 
     async def _begin(self, move: AddressMove, bridge: str, state: KernelState) -> None:
-        name, file = move.interface, self._candidates(move.interface)[bridge]
+        name, file = move.interface, self._candidate_bridges(move.interface)[bridge]
         config, last = config_of(state, name), last_move(self._layout, name) or LastMove()
         # What has worked before is not refused at a boot, when nobody is there to correct it.
         is_new = last.bridge != bridge and name not in self._ports
         if is_new and (reason := await self._refusal(state, name, bridge)):
-            write_whole(file, GivenUp(file=file, interface=name, bridge=bridge, reason=reason).to_json())
+            write_atomically(file, AbandonedMove(file=file, interface=name, bridge=bridge, reason=reason).to_json())
             return
         moved = Moved(
             bridge=bridge,

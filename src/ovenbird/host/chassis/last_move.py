@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from ovenbird.host.chassis.address_move import AddressMove, Moved, lasting
+from ovenbird.host.chassis.address_move import AddressMove, Moved, permanent_config
 from ovenbird.host.chassis.link import is_given_to_userspace
 from ovenbird.host.chassis.underlay import Underlay, read_underlay, write_underlay
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host import link_config as plan
 from ovenbird.plan.host.link_config import Config, Item, config_of
-from ovenbird.process.atomic_file import write_whole
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.given_up import OWN_UPLINK
 from ovenbird.process.links import read_state
 
@@ -53,10 +53,10 @@ def forget_move(layout: Layout, interface: str) -> None:
 
 def remember_move(layout: Layout, interface: str, moved: Moved, *, mtu: int) -> None:
     """Record a move; for the host's address in the cluster also in `underlay.json`."""
-    config = plan.movable(lasting(moved))
+    config = plan.movable(permanent_config(moved))
     last = LastMove(bridge=moved.bridge, slots=[item.slot for item in config], uses_ra=moved.uses_ra)
     if last != last_move(layout, interface):
-        write_whole(_file(layout, interface), json.dumps(asdict(last)))
+        write_atomically(_file(layout, interface), json.dumps(asdict(last)))
     if moved.own_address:
         simple = (item.words for item in config if item.kind == plan.ROUTE and " nexthop " not in item.words)
         routes = tuple(words.replace(f" dev {plan.LINK}", "") for words in simple if plan.LINK in words)
@@ -79,7 +79,7 @@ async def adopt(layout: Layout, *, in_userspace: bool) -> None:
     if not set(known.addresses).intersection(plan.addresses_of(config)):
         if not (in_userspace and await is_given_to_userspace(known.interface)):
             # It was moved in earlier boots only.
-            write_whole(_file(layout, known.interface), json.dumps(asdict(LastMove(bridge=known.home))))
+            write_atomically(_file(layout, known.interface), json.dumps(asdict(LastMove(bridge=known.home))))
             return
         config = _config_of(known)  # the bridge went with ovs-vswitchd
     given_up = str(layout.state_dir / OWN_UPLINK)

@@ -15,7 +15,7 @@ from ovenbird.process.command import CommandFailed, run
 
 NFT_TABLE = "ovenbird"
 SYSFS = Path("/sys/class/net")
-MOST_INTERFACES = 100
+MAX_INTERFACES = 100
 _SIOCGIFADDR = 0x8915
 _RTMGRP_LINK = 1
 _RTNLGRP_IP_CONFIG = (5, 7, 8, 9, 11, 19, 32)
@@ -44,7 +44,7 @@ async def give_to_userspace(*interfaces: str) -> None:
         await run("ethtool", "-K", name, "tx", "off")
 
 
-async def fills_checksums(interface: str) -> bool:
+async def has_checksum_offload(interface: str) -> bool:
     """Return whether checksum offload is on, which `give_to_userspace` turns off."""
     return "tx-checksumming: on" in await run("ethtool", "--show-offload", interface)
 
@@ -86,7 +86,7 @@ def possible_uplinks(of_workloads: Collection[str]) -> tuple[str, ...] | None:
     """Return the interfaces that Open vSwitch could take as uplinks; None if there are too many to report."""
     names = (name for _, name in socket.if_nameindex() if name != "lo" and name not in of_workloads)
     found = tuple(sorted(name for name in names if _master(name) in ("", "ovs-system")))
-    return found if len(found) <= MOST_INTERFACES else None
+    return found if len(found) <= MAX_INTERFACES else None
 
 
 async def watch_links(changed: asyncio.Event) -> None:
@@ -134,7 +134,7 @@ def first_address(interface: str) -> str:
     return ""
 
 
-async def give_back(name: str) -> None:
+async def return_to_kernel(name: str) -> None:
     """Let the kernel's stack have an interface again; one that was never taken, or is gone, is no error."""
     with suppress(CommandFailed):
         await run("nft", "delete", "chain", "netdev", NFT_TABLE, f"on-{name}")

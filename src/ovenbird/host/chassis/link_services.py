@@ -20,7 +20,7 @@ from shlex import join, quote
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.process import unit
-from ovenbird.process.atomic_file import write_whole
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.dhcp_lease import Client, Lease, read_lease
 
@@ -52,7 +52,7 @@ _log = logging.getLogger(__name__)
 
 async def before_move(interface: str, bridge: str, layout: Layout) -> Sequence[Sequence[str]]:
     """Save the interface's settings, and return the commands that undo `after_move`; any of them may fail."""
-    if not unit.are_wanted():  # a lab's host shares systemd and the resolver with the machine
+    if not unit.are_enabled():  # a lab's host shares systemd and the resolver with the machine
         return ()
     await _save(interface, layout)
     if read_lease(interface) is not None:
@@ -65,7 +65,7 @@ async def before_move(interface: str, bridge: str, layout: Layout) -> Sequence[S
 
 async def after_move(interface: str, bridge: str, layout: Layout) -> None:
     """Set up DNS and lease renewal for the bridge. Idempotent."""
-    if unit.are_wanted():
+    if unit.are_enabled():
         async with _applying:
             _write(_directory(interface, layout) / _ACTIVE, bridge)
             await _save(interface, layout)
@@ -75,7 +75,7 @@ async def after_move(interface: str, bridge: str, layout: Layout) -> None:
 async def while_moved(interface: str, bridge: str, layout: Layout) -> None:
     """Follow the manager: it may set DNS servers or store a lease some time after the address."""
     applied: list[int] = []
-    while unit.are_wanted():
+    while unit.are_enabled():
         await asyncio.sleep(POLL_S)
         try:
             modified = [source.stat().st_mtime_ns for source in _SOURCES if source.exists()]
@@ -89,7 +89,7 @@ async def while_moved(interface: str, bridge: str, layout: Layout) -> None:
 
 async def after_return(interface: str, bridge: str, layout: Layout) -> None:
     """Leave DNS and the lease to the manager again."""
-    if unit.are_wanted():
+    if unit.are_enabled():
         for command in _undo(interface, bridge, layout):
             with suppress(OvenbirdError):
                 await run(*command)
@@ -217,4 +217,4 @@ def _directory(interface: str, layout: Layout) -> Path:
 
 
 def _write(file: Path, script: str) -> None:
-    write_whole(file, f"{script}\n")
+    write_atomically(file, f"{script}\n")

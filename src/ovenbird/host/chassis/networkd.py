@@ -30,7 +30,7 @@ _log = logging.getLogger(__name__)
 
 async def keep_off_bridges(host: Host, layout: Layout) -> None:
     """Declare the links unmanaged that the operator's files would match by accident. Call it before they exist."""
-    if not unit.are_wanted():
+    if not unit.are_enabled():
         return
     bridges = (
         INTEGRATION_BRIDGE,

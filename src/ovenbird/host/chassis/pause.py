@@ -27,11 +27,11 @@ NOT_RESUMED = "controller.not_resumed"
 RECOMPUTE = "inc-engine/recompute"
 """Command of ovn-controller: compute everything anew."""
 PAUSE, RESUME, STATUS = "debug/pause", "debug/resume", "debug/status"
-RESCUE_S = 5
+WATCHDOG_S = 5
 """After so long the process of its own resumes ovn-controller; whoever pauses it must be done by then."""
-ANSWER_S = 0.3
+PAUSE_TIMEOUT_S = 0.3
 RETRY_S = 0.2
-PATIENCE_S = 2.0
+RESUME_TIMEOUT_S = 2.0
 """How long one that does not answer is told again and again to go on."""
 
 _log = logging.getLogger(__name__)
@@ -40,7 +40,7 @@ _log = logging.getLogger(__name__)
 @asynccontextmanager
 async def paused(controller: DaemonSpec) -> AsyncIterator[bool]:
     """Pause ovn-controller while the block runs; yields whether it is: one that does not answer is left as it is."""
-    rescue = await _rescue(controller)
+    rescue = await _start_watchdog(controller)
     try:
         yield await _pause(controller)
     finally:
@@ -55,11 +55,11 @@ async def resume(controller: DaemonSpec) -> bool:
 
     Returns whether it has been told.
     """
-    deadline_s = time.monotonic() + PATIENCE_S
+    deadline_s = time.monotonic() + RESUME_TIMEOUT_S
     while True:
         try:
-            await daemon.ask(controller, RESUME)
-            await daemon.ask(controller, RECOMPUTE)
+            await daemon.appctl(controller, RESUME)
+            await daemon.appctl(controller, RECOMPUTE)
         except (OvsdbError, OSError) as error:
             # One that has ended meanwhile starts anew, and is not paused.
             if time.monotonic() > deadline_s:
@@ -70,28 +70,28 @@ async def resume(controller: DaemonSpec) -> bool:
             return True
 
 
-async def resume_old(controller: DaemonSpec) -> None:
+async def resume_if_paused(controller: DaemonSpec) -> None:
     """Resume what an earlier agent left paused."""
     with suppress(OvsdbError, OSError):
-        if (await daemon.ask(controller, STATUS)).strip() == "paused":
+        if (await daemon.appctl(controller, STATUS)).strip() == "paused":
             await resume(controller)
 
 
 async def _pause(controller: DaemonSpec) -> bool:
     try:
-        await daemon.ask(controller, PAUSE, timeout_s=ANSWER_S)
+        await daemon.appctl(controller, PAUSE, timeout_s=PAUSE_TIMEOUT_S)
     except (OvsdbError, OSError) as error:
         _log.warning(NOT_PAUSED, extra={"error": str(error)})
         return False
     return True
 
 
-async def _rescue(controller: DaemonSpec) -> asyncio.subprocess.Process:
+async def _start_watchdog(controller: DaemonSpec) -> asyncio.subprocess.Process:
     """Start what resumes ovn-controller if this agent does not live to do it."""
     running = daemon.find(controller)
     control = controller.control.replace("{pid}", str(running.pid) if running else "none")
     ask = "ovs-appctl --timeout=5 --target"
-    script = f'sleep {RESCUE_S}; {ask} "$0" {RESUME}; {ask} "$0" {RECOMPUTE}'
+    script = f'sleep {WATCHDOG_S}; {ask} "$0" {RESUME}; {ask} "$0" {RECOMPUTE}'
     quiet = asyncio.subprocess.DEVNULL
     return await asyncio.create_subprocess_exec(
         "sh", "-c", script, control, stdin=quiet, stdout=quiet, stderr=quiet, start_new_session=True

@@ -13,7 +13,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
 from ovenbird.host.chassis.link import first_address
-from ovenbird.process.ruleset import KeptTable
+from ovenbird.process.ruleset import ManagedTable
 
 IF_INET6 = Path("/proc/net/if_inet6")
 ARP_IGNORE = "/proc/sys/net/ipv4/conf/{}/arp_ignore"
@@ -30,9 +30,9 @@ class ProviderPorts:
         self._bridges = tuple(sorted(bridges))
         self._own = ip_address(own_address)
         self._closed: tuple[str, ...] | None = None
-        self._table = KeptTable("inet", "ovenbird")
+        self._table = ManagedTable("inet", "ovenbird")
 
-    async def keep(self, *, is_filtered: bool) -> None:
+    async def reconcile(self, *, is_filtered: bool) -> None:
         """Filter what has no address; `is_filtered`: nobody changed the packet filter. Raises `OvenbirdError`."""
         closed = tuple(name for name in self._bridges if not _has_address(name, self._own))
         for name in closed:
@@ -42,7 +42,7 @@ class ProviderPorts:
                     setting.write_text("1\n", encoding="ascii")
         if not self._bridges or (is_filtered and closed == self._closed):
             return
-        await self._table.keep(_chains(closed))
+        await self._table.ensure(_chains(closed))
         self._closed = closed
 
 

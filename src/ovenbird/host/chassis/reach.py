@@ -9,26 +9,26 @@ from collections.abc import Iterable, Sequence
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.process.command import run
 
-ANSWER_S = 0.5
-MOST = 8
+PING_TIMEOUT_S = 0.5
+MAX_PEERS = 8
 """Of each kind of witness, so many are asked: one answer is enough."""
 BY_PING, BY_NEIGHBOUR = "ping", "ARP or neighbour discovery"
 
-Witnesses = dict[str, list[str]]
+Responders = dict[str, list[str]]
 """How they answered, per IP version -> addresses. Of each entry, one must answer the same way after the move."""
 
 
-async def find_witnesses(link: str, gateways: Sequence[str], hosts: Sequence[str]) -> Witnesses:
+async def find_responders(link: str, gateways: Sequence[str], hosts: Sequence[str]) -> Responders:
     """Return who answers through a link now: its gateways and the cluster's hosts or, failing that, its neighbours.
 
     Many gateways of rented servers ignore ping, but every gateway answers ARP.
     """
-    asked = list(dict.fromkeys([*gateways[:MOST], *hosts[:MOST]]))
-    pinged = await _pinged(link, asked)
+    asked = list(dict.fromkeys([*gateways[:MAX_PEERS], *hosts[:MAX_PEERS]]))
+    pinged = await _ping_all(link, asked)
     reachable = await _reachable(link)
     resolved = [one for one in reachable if one in asked]
     if not (pinged or resolved):
-        resolved = reachable[:MOST]  # such as the operator's own machine
+        resolved = reachable[:MAX_PEERS]  # such as the operator's own machine
     found = {}
     for version in (4, 6):
         for how, answered in ((BY_PING, pinged), (BY_NEIGHBOUR, resolved)):
@@ -38,9 +38,9 @@ async def find_witnesses(link: str, gateways: Sequence[str], hosts: Sequence[str
     return found
 
 
-async def silent(link: str, witnesses: Witnesses) -> Witnesses:
+async def unresponsive(link: str, witnesses: Responders) -> Responders:
     """Return the entries of which nobody answers through a link."""
-    pinged = await _pinged(link, (one for addresses in witnesses.values() for one in addresses))
+    pinged = await _ping_all(link, (one for addresses in witnesses.values() for one in addresses))
     resolved = await _reachable(link)
     return {
         how: addresses
@@ -49,10 +49,12 @@ async def silent(link: str, witnesses: Witnesses) -> Witnesses:
     }
 
 
-async def _pinged(link: str, addresses: Iterable[str]) -> list[str]:
+async def _ping_all(link: str, addresses: Iterable[str]) -> list[str]:
     async def answers(address: str) -> bool:
         try:  # bound to the link: an answer through another one proves nothing
-            await run("ping", "-nq", "-c", "1", "-W", str(ANSWER_S), "-I", link, address, timeout_s=ANSWER_S + 3)
+            await run(
+                "ping", "-nq", "-c", "1", "-W", str(PING_TIMEOUT_S), "-I", link, address, timeout_s=PING_TIMEOUT_S + 3
+            )
         except OvenbirdError:
             return False
         return True

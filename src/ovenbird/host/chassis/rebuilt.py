@@ -11,14 +11,14 @@ from collections.abc import Callable, Collection
 
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 
-ASKED_FOR = 20
+MAX_PORTS_CHECKED = 20
 """Any of so many ports is enough: they come back together."""
-GONE_S = 60.0
+PORTS_TIMEOUT_S = 60.0
 """What is newer than the backup never comes back: then any content will do, after so long."""
 QUERY_S = 2.0
 
 
-class Rebuilt:
+class RebuiltSouthbound:
     """A SB that was built anew, as one host sees it."""
 
     def __init__(self, served: Callable[[], Collection[str]]) -> None:
@@ -27,12 +27,12 @@ class Rebuilt:
         self._filled_s: float | None = None
         """Since when it has had networks."""
 
-    async def has_what_is_served(self, client: Client) -> bool:
+    async def has_local_ports(self, client: Client) -> bool:
         """Whether ovn-controller loses nothing by it."""
-        if not await is_filled(client):
+        if not await has_sb_global(client):
             self._filled_s = None
             return False
-        served = list(self._served())[:ASKED_FOR]
+        served = list(self._served())[:MAX_PORTS_CHECKED]
         if not served:
             return True
         txn = Transaction()
@@ -49,10 +49,10 @@ class Rebuilt:
             self._filled_s = None
             return False
         self._filled_s = self._filled_s or time.monotonic()
-        return time.monotonic() - self._filled_s > GONE_S
+        return time.monotonic() - self._filled_s > PORTS_TIMEOUT_S
 
 
-async def is_filled(client: Client) -> bool:
+async def has_sb_global(client: Client) -> bool:
     """Whether ovn-northd has made SB_Global: ovn-controller 23.03.1 dies of SIGSEGV on a SB without that row."""
     txn = Transaction()
     txn.select("SB_Global", columns=["nb_cfg"])

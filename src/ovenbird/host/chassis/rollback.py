@@ -15,11 +15,11 @@ from pathlib import Path
 
 from ovenbird.model.layout import Layout
 from ovenbird.process import unit
-from ovenbird.process.atomic_file import write_whole
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
-from ovenbird.process.given_up import GivenUp
+from ovenbird.process.given_up import AbandonedMove
 
-PATIENCE_S = 60
+CONFIRM_TIMEOUT_S = 60
 LOCK_S = 10
 """How long the script waits for an agent that is changing something; one that hangs must not block it."""
 SCRIPT_S = 60.0
@@ -72,17 +72,17 @@ class Rollback:
             f'if [ -n "$1" ]; then [ -e "$1" ] || exit 0; cp "$1" {marker}.spare; mv {marker}.spare {marker}; fi',
             f'{script_of(commands)}rm -f {moved} "$1"\n',
         )
-        write_whole(self._script, "\n".join(lines))
+        write_atomically(self._script, "\n".join(lines))
 
-    async def arm(self, failure: GivenUp) -> None:
+    async def arm(self, failure: AbandonedMove) -> None:
         """Start the watchdog, which records that failure."""
         name = f"{time.monotonic_ns()}"  # the watchdog of an earlier move must not take it for its own
         pending, watchdog = self.folder / f"{name}.pending", self.folder / "watchdog.sh"
-        write_whole(_spare(failure.file), "")
-        write_whole(pending, failure.to_json())
-        write_whole(watchdog, _WATCHDOG)
-        command = ("/bin/sh", str(watchdog), str(pending), str(PATIENCE_S))
-        if unit.are_wanted():
+        write_atomically(_spare(failure.file), "")
+        write_atomically(pending, failure.to_json())
+        write_atomically(watchdog, _WATCHDOG)
+        command = ("/bin/sh", str(watchdog), str(pending), str(CONFIRM_TIMEOUT_S))
+        if unit.are_enabled():
             about = f"--description=Rollback of the move from {failure.interface} to {failure.bridge}"
             options = ("--quiet", "--collect", f"--unit=ovenbird-rollback-{name}", "--property=OOMScoreAdjust=-1000")
             await run("systemd-run", *options, about, *command, timeout_s=SCRIPT_S)
@@ -100,14 +100,14 @@ class Rollback:
             pending.unlink(missing_ok=True)
         _spare(given_up).unlink(missing_ok=True)
 
-    async def run(self, failure: GivenUp | None = None) -> None:
+    async def run(self, failure: AbandonedMove | None = None) -> None:
         """Run the script now: for a pending move that failed, or without a failure for one that is not pending."""
         arguments = []
         if failure is not None:
             async with self.locked():
                 if (pending := self.pending) is None:
                     return  # the watchdog came first
-                write_whole(pending, failure.to_json())
+                write_atomically(pending, failure.to_json())
             arguments.append(str(pending))
         await run("sh", str(self._script), *arguments, timeout_s=SCRIPT_S)
 

@@ -15,33 +15,33 @@ import time
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
-from ovenbird.host.chassis.rebuilt import Rebuilt
+from ovenbird.host.chassis.rebuilt import RebuiltSouthbound
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import SouthboundReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError
-from ovenbird.plan.host.southbound_path import Path, Seen, Step, next_step, works_alone
+from ovenbird.plan.host.southbound_path import Path, SouthboundState, Step, next_step, works_alone
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.keys import tls_of, tls_options
 from ovenbird.process.snapshot import write_snapshot
-from ovenbird.process.supervisor import Kept
+from ovenbird.process.supervisor import DaemonSupervisor
 
 COPY_TAKEN = "southbound.copy_taken"
 COPY_LEFT = "southbound.copy_left"
 COPY_FAILED = "southbound.copy_failed"
 REBUILT = "southbound.rebuilt"
-LOOK_S = 0.25
+POLL_S = 0.25
 COPY_TIMEOUT_S = 30.0
 RETRY_S = 2.0
 """After a copy that could not be made."""
 PROBE_MS = 2500
 """Members that are silent for twice this are lost: sooner than for ovn-controller (10 s), later than a long commit."""
-SILENT_S = 2.0
+UNRESPONSIVE_S = 2.0
 """The client asks a server that says nothing after one second, and a live one answers at once."""
-FILLED_QUERY = '["OVN_Southbound", {"op": "select", "table": "SB_Global", "where": [], "columns": ["nb_cfg"]}]'
+SB_GLOBAL_QUERY = '["OVN_Southbound", {"op": "select", "table": "SB_Global", "where": [], "columns": ["nb_cfg"]}]'
 
 _log = logging.getLogger(__name__)
 
@@ -50,7 +50,7 @@ def relay_spec(cluster: Cluster, layout: Layout) -> DaemonSpec:
     """Return the relay of SB (ovsdb-server(1), "relay:"). Its socket is root's alone: it would forward writes."""
     stem = layout.southbound_relay
     source = f"relay:{Database.SB.value}:{','.join(cluster.daemon_remotes(Database.SB))}"
-    return replace(_server("ovnsb_relay", source, str(stem), layout, tls_options(cluster)), follows_command=True)
+    return replace(_server("ovnsb_relay", source, str(stem), layout, tls_options(cluster)), restart_on_change=True)
 
 
 def copy_spec(layout: Layout) -> DaemonSpec:
@@ -88,10 +88,10 @@ class Southbound:
         self._controller = controller
         self._use = use
         self._is_gateway = is_gateway
-        self._rebuilt = Rebuilt(served)
+        self._rebuilt = RebuiltSouthbound(served)
         self._news = news
-        self._relay = Kept(relay_spec(cluster, layout))
-        self._copy = Kept(copy_spec(layout))
+        self._relay = DaemonSupervisor(relay_spec(cluster, layout))
+        self._copy = DaemonSupervisor(copy_spec(layout))
         self._copy_task: asyncio.Task[None] | None = None
         self._path = Path.MEMBERS
         self._members: Client | None = None
@@ -103,7 +103,7 @@ class Southbound:
         self._report: SouthboundReport | None = None
         if is_gateway and daemon.find(self._copy.spec) is not None:
             # The agent alone was started again: nothing has changed for ovn-controller.
-            self._go(Path.COPY)
+            self._switch_to(Path.COPY)
 
     @property
     def specs(self) -> tuple[DaemonSpec, ...]:
@@ -118,7 +118,7 @@ class Southbound:
         if self._path is Path.COPY:
             return self._copy.up.is_set()
         session = self._members.session if self._members is not None else None
-        return session is not None and session.connection.silent_s < SILENT_S
+        return session is not None and session.connection.silent_s < UNRESPONSIVE_S
 
     @property
     def on_members(self) -> bool:
@@ -146,8 +146,8 @@ class Southbound:
                 if self._path is Path.COPY:
                     self._copy_task = group.create_task(self._copy.run())
             while True:
-                await self._look(group, members)
-                await asyncio.sleep(LOOK_S)
+                await self._step(group, members)
+                await asyncio.sleep(POLL_S)
 
     async def _run_relay(self, members: Client) -> None:
         """Start it when a member answers: one that finds none asks again after ever longer pauses."""
@@ -155,15 +155,15 @@ class Southbound:
             await members.session_after(None)
         await self._relay.run()
 
-    async def _look(self, group: asyncio.TaskGroup, client: Client) -> None:
-        members = client.connected and await self._is_fit(client)
+    async def _step(self, group: asyncio.TaskGroup, client: Client) -> None:
+        members = client.connected and await self._members_usable(client)
         if members != self._had_members:
             self._had_members, self._changed_s = members, time.monotonic()
         if not self._is_gateway:
             return
         if self._relayed.connected and self._relay.running is not None:
             self._filled = self._relay.running
-        seen = self._seen(members)
+        seen = self._observe(members)
         try:
             match next_step(seen):
                 case Step.TAKE_COPY:
@@ -178,10 +178,10 @@ class Southbound:
         except (OvenbirdError, OvsdbError, TimeoutError) as error:
             _log.error(COPY_FAILED, extra={"error": str(error)})
             await asyncio.sleep(RETRY_S)
-        self._tell(self._seen(members))
+        self._update_report(self._observe(members))
 
-    def _seen(self, members: bool) -> Seen:
-        return Seen(
+    def _observe(self, members: bool) -> SouthboundState:
+        return SouthboundState(
             path=self._path,
             members=members,
             for_s=time.monotonic() - self._changed_s,
@@ -189,7 +189,7 @@ class Southbound:
             copy_on_disk=self._layout.southbound_copy_file.exists(),
         )
 
-    def _tell(self, seen: Seen) -> None:
+    def _update_report(self, seen: SouthboundState) -> None:
         ready, why = works_alone(seen, copy_served=self._copy.up.is_set())
         relay = "connected" if self._relayed.connected else "not connected"
         report = SouthboundReport(path=seen.path.value, relay=relay, works_alone=ready, why=why)
@@ -206,7 +206,7 @@ class Southbound:
         began = time.monotonic()
         relay = f"unix:{self._layout.southbound_relay}.sock"
         await write_snapshot(relay, Database.SB.value, unfinished, timeout_s=COPY_TIMEOUT_S)
-        answer = await run("ovsdb-tool", "query", str(unfinished), FILLED_QUERY, timeout_s=COPY_TIMEOUT_S)
+        answer = await run("ovsdb-tool", "query", str(unfinished), SB_GLOBAL_QUERY, timeout_s=COPY_TIMEOUT_S)
         if "nb_cfg" not in answer:
             raise OvenbirdError("the relay holds an empty SB", code="empty_southbound", evidence=answer[:200])
         unfinished.rename(file)
@@ -218,11 +218,11 @@ class Southbound:
             self._copy_task = group.create_task(self._copy.run())
         async with asyncio.timeout(COPY_TIMEOUT_S):
             await self._copy.up.wait()
-        self._go(Path.COPY)
+        self._switch_to(Path.COPY)
 
     async def _leave_copy(self) -> None:
         """Point ovn-controller to the members, then end the copy: what it wrote there it writes to them again."""
-        self._go(Path.MEMBERS)
+        self._switch_to(Path.MEMBERS)
         if self._copy_task is not None:
             self._copy_task.cancel()
             await asyncio.gather(self._copy_task, return_exceptions=True)
@@ -234,13 +234,13 @@ class Southbound:
             file.rename(file.with_suffix(".last"))
         _log.info(COPY_LEFT)
 
-    def _go(self, path: Path) -> None:
+    def _switch_to(self, path: Path) -> None:
         self._path = path
         self._use(f"unix:{self._layout.southbound_copy}.sock" if path is Path.COPY else "")
 
     # A SB that was built anew.
 
-    async def _is_fit(self, client: Client) -> bool:
+    async def _members_usable(self, client: Client) -> bool:
         """Whether ovn-controller may talk to the members; one that was given SB's copy keeps that until it may.
 
         If SB was built anew, ovn-controller and the relay forget the indexes of the old one, or they would refuse it as
@@ -253,13 +253,13 @@ class Southbound:
         if not cid or known == cid:
             return True
         if known:
-            if not await self._rebuilt.has_what_is_served(client):
+            if not await self._rebuilt.has_local_ports(client):
                 return False
             _log.warning(REBUILT, extra={"was": known, "cid": cid})
             if self._is_gateway:
                 await daemon.kill(self._relay.spec)
             with contextlib.suppress(OvsdbError, OSError):
-                await daemon.ask(self._controller, "sb-cluster-state-reset")
+                await daemon.appctl(self._controller, "sb-cluster-state-reset")
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(f"{cid}\n", encoding="ascii")
         return True

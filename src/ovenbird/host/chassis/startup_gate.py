@@ -40,14 +40,14 @@ from ovenbird.process.daemon import DaemonSpec, Running
 SWITCH_RELEASED = "switch.released"
 SWITCH_NOT_HELD = "switch.not_held"
 KEY = "flow-restore-wait"
-LONGEST_S = 10.0
+MAX_WAIT_S = 10.0
 """The longest wait for flows where no other gateway can carry on meanwhile."""
 POLL_S = 0.05
 RENEW_S = 3.0
 """The block of the tunnels is renewed this often."""
 BRIDGES_S = 3.0
 """How long a new ovs-vswitchd may take to have its bridges."""
-CALM_LOOKS = 4
+STABLE_POLLS = 4
 """The flows are complete when their number stayed the same this many times."""
 GATEWAYS_FIRST_S = 2.5
 """How long other gateways may take to be seen: BFD sends once a second while a session is down (RFC 5880, 6.8.3)."""
@@ -79,7 +79,7 @@ class StartupGate:
         self._has_host_addresses = has_host_addresses
         self._gateways = dict(gateways)
         self._renewed_s = 0.0
-        self._narrowed = False
+        self._tunnels_blocked = False
         """Whether the tunnels are blocked, and everything else passes."""
         self._client = client
         self._replica = replica
@@ -97,7 +97,7 @@ class StartupGate:
     def is_serving(self, running: Running | None) -> bool:
         """Whether this very process was let go before: what is asked of the next one does not concern it."""
         root = root_row(self._replica)
-        return running is not None and root is not None and root["external_ids"].get(SERVING) == _name(running)
+        return running is not None and root is not None and root["external_ids"].get(SERVING) == _process_id(running)
 
     async def rearm(self, running: Running | None) -> None:
         """Have the next ovs-vswitchd wait, however it is started, where another gateway can carry on meanwhile."""
@@ -106,24 +106,24 @@ class StartupGate:
             return
         txn = Transaction("ovenbird agent: the next ovs-vswitchd is to wait")
         txn.mutate("Open_vSwitch", "external_ids", "delete", [SERVING], uuid=root.uuid)
-        txn.mutate("Open_vSwitch", "external_ids", "insert", {SERVING: _name(running)}, uuid=root.uuid)
+        txn.mutate("Open_vSwitch", "external_ids", "insert", {SERVING: _process_id(running)}, uuid=root.uuid)
         txn.mutate("Open_vSwitch", "other_config", "delete", [KEY], uuid=root.uuid)
         txn.mutate("Open_vSwitch", "other_config", "insert", {KEY: "true"}, uuid=root.uuid)
         await self._client.transact(txn)
 
-    async def narrow(self) -> None:
+    async def block_tunnels_only(self) -> None:
         """Block only the tunnels: after a boot, and where a waiting switch would stop the host's own traffic."""
-        self._narrowed = False
+        self._tunnels_blocked = False
         is_in_the_way = self._is_waiting and (
             self._underlay_bridge or self._has_host_addresses or self._has_other_bridges
         )
         if not (is_in_the_way or self._layout.hold_tunnels.exists()):
             return
         began = time.monotonic()
-        while not self._narrowed:
+        while not self._tunnels_blocked:
             try:
                 await self._tunnels.block()
-                self._narrowed, self._renewed_s = True, time.monotonic()
+                self._tunnels_blocked, self._renewed_s = True, time.monotonic()
             except OvenbirdError as error:
                 # One that its own monitor has just started has no bridges yet; it drops everything meanwhile.
                 if time.monotonic() - began > BRIDGES_S:
@@ -144,41 +144,41 @@ class StartupGate:
 
         Without other gateways that can carry on it is opened after the longest time, whatever it has.
         """
-        if not (self._is_waiting or self._narrowed or self._underlay_bridge):
+        if not (self._is_waiting or self._tunnels_blocked or self._underlay_bridge):
             return
         began = time.monotonic()
         is_spare = self._gateways and self._is_held and not self._has_workloads
-        last = await self._have_flows(held, longest_s=math.inf if is_spare else LONGEST_S)
-        if not _lives(held):
+        last = await self._wait_for_flows(held, longest_s=math.inf if is_spare else MAX_WAIT_S)
+        if not _is_running(held):
             return
         if self._gateways and self._is_held:
             async with paused(self._controller):
-                await (self._try_to_block(self._gateways.values()) if self._narrowed else self._open())
-                await self._see_gateways()
+                await (self._try_to_block(self._gateways.values()) if self._tunnels_blocked else self._open())
+                await self._wait_for_gateways()
         await self._open()
         took_ms = round((time.monotonic() - began) * 1000)
         _log.info(SWITCH_RELEASED, extra={"flows": last, "took_ms": took_ms})
 
-    async def _have_flows(self, held: Running | None, *, longest_s: float) -> int:
+    async def _wait_for_flows(self, held: Running | None, *, longest_s: float) -> int:
         """Return how many flows there are when they are complete; when the process is gone, or after the time."""
         began = time.monotonic()
         last, calm = 0, 0
-        while calm < CALM_LOOKS and time.monotonic() - began < longest_s and _lives(held):
+        while calm < STABLE_POLLS and time.monotonic() - began < longest_s and _is_running(held):
             count = await self._flow_count()
             calm = calm + 1 if count == last and count > 0 else 0
             last = count
-            if self._narrowed and time.monotonic() - self._renewed_s >= RENEW_S:
+            if self._tunnels_blocked and time.monotonic() - self._renewed_s >= RENEW_S:
                 await self._try_to_block()
             await asyncio.sleep(POLL_S)
         return last
 
-    async def _see_gateways(self) -> None:
+    async def _wait_for_gateways(self) -> None:
         """Return when BFD is up with the other gateways, or cannot be expected any more."""
         deadline_s = time.monotonic() + GATEWAYS_FIRST_S
-        while self._unseen() and time.monotonic() < deadline_s:
+        while self._gateways_down() and time.monotonic() < deadline_s:
             await asyncio.sleep(POLL_S)
 
-    def _unseen(self) -> frozenset[str]:
+    def _gateways_down(self) -> frozenset[str]:
         """Return the other gateways with which BFD should run and is not up."""
         interfaces = self._replica.table("Interface")
         unseen = set()
@@ -191,7 +191,7 @@ class StartupGate:
         return frozenset(unseen)
 
     async def _open(self) -> None:
-        if self._narrowed or self._underlay_bridge:
+        if self._tunnels_blocked or self._underlay_bridge:
             await self._tunnels.open()
         self._layout.hold_tunnels.unlink(missing_ok=True)
         if self._is_waiting:
@@ -199,7 +199,7 @@ class StartupGate:
 
     @property
     def _is_held(self) -> bool:
-        return self._narrowed or not self._underlay_bridge
+        return self._tunnels_blocked or not self._underlay_bridge
 
     @property
     def _has_other_bridges(self) -> bool:
@@ -240,10 +240,10 @@ class StartupGate:
         return f"unix:{self._layout.ovs_run / name}.mgmt"
 
 
-def _lives(running: Running | None) -> bool:
+def _is_running(running: Running | None) -> bool:
     now = daemon.process_of(running.pid) if running is not None else None
     return running is not None and now is not None and now.started == running.started
 
 
-def _name(running: Running) -> str:
+def _process_id(running: Running) -> str:
     return f"{running.pid} {running.started}"

@@ -99,12 +99,12 @@ def transaction_of(steps: tuple[SwitchStep, ...], view: SwitchView) -> Transacti
     if added:
         txn.mutate("Open_vSwitch", "bridges", "insert", added, uuid=root)
     for step in steps:
-        _do(txn, step, root)
+        _add_step(txn, step, root)
     txn.mutate("Open_vSwitch", "next_cfg", "+=", 1, uuid=root)
     return txn
 
 
-def _do(txn: Transaction, step: SwitchStep, root: str) -> None:
+def _add_step(txn: Transaction, step: SwitchStep, root: str) -> None:
     match step:
         case SetBridge(uuid, bridge):
             txn.update("Bridge", _bridge_columns(bridge), uuid=uuid)

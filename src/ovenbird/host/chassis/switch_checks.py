@@ -62,7 +62,7 @@ class SwitchChecks:
 
     async def _follow_flows(self) -> None:
         async with Connection(self._socket) as bridge:
-            bridge.follow(SAVE_INPORT_TABLE)
+            bridge.monitor_table(SAVE_INPORT_TABLE)
             self._flows, self._empty_since_s = set(), time.monotonic()
             try:
                 while True:

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from ovenbird.process.command import run
-from ovenbird.process.ruleset import KeptTable
+from ovenbird.process.ruleset import ManagedTable
 
 GENEVE_PORT = 6081
 LIFETIME_S = 10
@@ -49,8 +49,8 @@ class FilterBlock:
             "udp dport @ports drop",
             "}\n",
         )
-        await KeptTable(*TABLE).keep("\n".join(lines))
+        await ManagedTable(*TABLE).ensure("\n".join(lines))
 
     async def open(self) -> None:
         """Remove the block. Raises `OvenbirdError`."""
-        await KeptTable(*TABLE).drop()
+        await ManagedTable(*TABLE).drop()

@@ -21,7 +21,7 @@ from ovenbird.plan.host.switch import Datapath
 from ovenbird.process import daemon
 
 EVERY_S, REPLY_S = 1.0, 0.2
-MOST_REQUESTS = 16
+MAX_REQUESTS = 16
 """ARP requests per round, whatever the size of the cluster."""
 
 
@@ -48,25 +48,25 @@ def _remotes(chassis: Chassis) -> set[str]:
 
 async def _resolve(vswitchd: daemon.DaemonSpec, next_hops: dict[str, str]) -> None:
     """Resolve the next hops that the cache lacks, and note them in `next_hops` by remote address."""
-    shown = await daemon.ask(vswitchd, "tnl/neigh/show") if next_hops else ""
+    shown = await daemon.appctl(vswitchd, "tnl/neigh/show") if next_hops else ""
     cached = {line.split()[0] for line in shown.splitlines() if line.strip() and "STALE" not in line}
     missing = [remote for remote, hop in next_hops.items() if hop not in cached]
     wanted: dict[str, dict[str, str]] = {}  # bridge -> next hop -> own address
     # At random, so that hosts that are down do not starve the others.
-    for remote in random.sample(missing, min(len(missing), MOST_REQUESTS)):
+    for remote in random.sample(missing, min(len(missing), MAX_REQUESTS)):
         with suppress(UnixctlError, KeyError):  # no route
-            words = (await daemon.ask(vswitchd, "ovs/route/lookup", remote)).split()
+            words = (await daemon.appctl(vswitchd, "ovs/route/lookup", remote)).split()
             route = dict(zip(words[::2], words[1::2], strict=False))
             hop = next_hops[remote] = remote if route["gateway"] == "::" else route["gateway"]
             if hop not in cached:
                 wanted.setdefault(route["dev"], {})[hop] = route["src"]
     for bridge, senders in wanted.items():
         # ovs-vswitchd snoops replies too, but not those that match a cached datapath flow.
-        for hop, mac in (await _ask(bridge, senders)).items():
-            await daemon.ask(vswitchd, "tnl/neigh/set", bridge, hop, mac)
+        for hop, mac in (await _arp_resolve(bridge, senders)).items():
+            await daemon.appctl(vswitchd, "tnl/neigh/set", bridge, hop, mac)
 
 
-async def _ask(bridge: str, senders: Mapping[str, str]) -> dict[str, str]:
+async def _arp_resolve(bridge: str, senders: Mapping[str, str]) -> dict[str, str]:
     """Return the MAC address of each next hop that replies."""
     with closing(ArpSocket(bridge)) as replies:
         for hop, sender in senders.items():

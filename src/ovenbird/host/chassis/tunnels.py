@@ -110,7 +110,7 @@ class TunnelProbes:
         ports = {peer: port for peer, port in found.items() if port.number}
         tunnels = {peer: self._tunnels.get(peer) or Tunnel() for peer in ports}
         due = {peer: tunnels[peer] for peer in plan.due(tunnels, self._round)}
-        results = await _probed(bridge, ports, due, self._mtu, self._round, plan.ROUND_S)
+        results = await _probe_round(bridge, ports, due, self._mtu, self._round, plan.ROUND_S)
         if results is None:
             return False
         self._tunnels = tunnels | results
@@ -142,7 +142,7 @@ async def check_tunnels(chassis: Chassis, layout: Layout, peers: Collection[str]
     async with ProbeConnection(_socket(layout)) as bridge:
         await bridge.listen()
         for this_round in range(CHECK_ROUNDS):
-            results = await _probed(bridge, ports, failing, mtu, this_round, CHECK_ROUND_S)
+            results = await _probe_round(bridge, ports, failing, mtu, this_round, CHECK_ROUND_S)
             if results is None:
                 raise Unavailable(f"the probes' flows are missing from {INTEGRATION_BRIDGE}")
             if not (failing := {peer: tunnel for peer, tunnel in results.items() if tunnel.losses}):
@@ -165,7 +165,7 @@ def tunnel_ports(chassis: Chassis) -> dict[str, TunnelPort]:
     return found
 
 
-async def _probed(
+async def _probe_round(
     bridge: ProbeConnection,
     ports: Mapping[str, TunnelPort],
     tunnels: Mapping[str, Tunnel],

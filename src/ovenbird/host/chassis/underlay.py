@@ -17,7 +17,7 @@ from ovenbird.host.chassis.link import first_address
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import Refused
 from ovenbird.plan.host.switch import UNDERLAY_BRIDGE
-from ovenbird.process.atomic_file import write_whole
+from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.links import read_links
 
 NO_UNDERLAY = "underlay.none"
@@ -56,7 +56,7 @@ def was_moved(address: str, remembered: Path) -> bool:
     return not present or known.has(present) or IPv4Address(present).is_link_local
 
 
-async def carriers_of(address: str) -> tuple[str, ...]:
+async def interfaces_with_address(address: str) -> tuple[str, ...]:
     """Return the interfaces that have an address."""
     return tuple(name for name, link in (await read_links()).items() if address in _addresses(link))
 
@@ -135,7 +135,7 @@ def _are_ours(carriers: Sequence[str], known: Underlay | None) -> bool:
 def write_underlay(underlay: Underlay, remembered: Path) -> None:
     """Record where the host's address came from."""
     if underlay != read_underlay(remembered):
-        write_whole(remembered, json.dumps(asdict(underlay)))
+        write_atomically(remembered, json.dumps(asdict(underlay)))
 
 
 def read_underlay(remembered: Path) -> Underlay | None:

@@ -6,7 +6,7 @@ from ovenbird.host.chassis.link import SYSFS
 from ovenbird.model.facts import Finding, State
 from ovenbird.ovsdb import Replica
 from ovenbird.plan.host.switch import provider_bridge
-from ovenbird.process.daemon import small_file
+from ovenbird.process.daemon import read_small_file
 
 
 class ProviderBridges:
@@ -56,7 +56,7 @@ def in_other_bridges(replica: Replica | None) -> set[str]:
 def carrier(interface: str) -> Finding:
     """Return whether an interface exists, is up and has a carrier."""
     try:
-        carrier = small_file(f"{SYSFS}/{interface}/carrier").strip()
+        carrier = read_small_file(f"{SYSFS}/{interface}/carrier").strip()
     except FileNotFoundError:
         return Finding(State.BAD, f"{interface} does not exist")
     except OSError:  # EINVAL: the interface is switched off by the host itself

@@ -17,14 +17,14 @@ from ovenbird.host.chassis.switch import DATABASE, is_settled, root_row, transac
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
-from ovenbird.plan.host.switch import MAPPINGS, in_words, sharing_a_bridge
+from ovenbird.plan.host.switch import MAPPINGS, describe_steps, sharing_a_bridge
 from ovenbird.plan.host.vlan_move import plan_vlan_move
-from ovenbird.process.hands_off import hands_off
+from ovenbird.process.hands_off import repair_pause
 from ovenbird.process.keys import tls_of
 
 VLANS_MOVED = "switch.vlans_moved"
-LOOK_S = 1.0
-ANSWER_S = 5.0
+POLL_S = 1.0
+TIMEOUT_S = 5.0
 
 _log = logging.getLogger(__name__)
 
@@ -38,27 +38,27 @@ async def move_vlans(cluster: Cluster, host: Host, layout: Layout, chassis: Chas
         if replica and root and host.uplinks.keys() & sharing_a_bridge(root["external_ids"].get(MAPPINGS, "")):
             with suppress(OvsdbError):  # the old layout keeps forwarding until the next attempt
                 await _move(replica, await _localnets(cluster), layout)
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(POLL_S)
 
 
 async def _localnets(cluster: Cluster) -> dict[str, str]:
     """Return the `network_name` of each port that ovn-controller patches to a provider bridge."""
     remotes = cluster.remotes(Database.SB)
     async with Client(Database.SB.value, remotes, tls=tls_of(cluster), leader_only=False) as client:
-        await client.wait_connected(timeout_s=ANSWER_S)
+        await client.wait_connected(timeout_s=TIMEOUT_S)
         txn = Transaction()
         for kind in ("localnet", "l2gateway"):
             txn.select("Port_Binding", where=[("type", "==", kind)], columns=["logical_port", "options"])
-        result = await client.transact(txn, timeout_s=ANSWER_S)
+        result = await client.transact(txn, timeout_s=TIMEOUT_S)
     rows = (*result.rows(0), *result.rows(1))
     return {row["logical_port"]: row["options"].get("network_name", "") for row in rows}
 
 
 async def _move(replica: Replica, localnets: Mapping[str, str], layout: Layout) -> None:
     async with Client(DATABASE, [layout.ovs_socket], leader_only=False) as client:
-        await client.wait_connected(timeout_s=ANSWER_S)
+        await client.wait_connected(timeout_s=TIMEOUT_S)
         view = view_of(replica)
         steps = plan_vlan_move(view, localnets)
-        if steps and is_settled(replica) and not hands_off.is_on:
-            await client.transact(transaction_of(steps, view), timeout_s=ANSWER_S)
-            _log.info(VLANS_MOVED, extra={"what": in_words(steps, view)})
+        if steps and is_settled(replica) and not repair_pause.is_active:
+            await client.transact(transaction_of(steps, view), timeout_s=TIMEOUT_S)
+            _log.info(VLANS_MOVED, extra={"what": describe_steps(steps, view)})

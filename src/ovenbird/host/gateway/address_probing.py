@@ -16,11 +16,11 @@ from ovenbird.host.wire.arp_probe import ArpSocket, Target
 from ovenbird.model.address_facts import AddressesReport, Unchecked
 from ovenbird.model.cluster import Host
 from ovenbird.model.lenient_json import to_json
-from ovenbird.plan.host.address_watch import TURN_S, AddressWatch, Probe
+from ovenbird.plan.host.address_watch import ROUND_S, AddressWatch, Probe
 
 CONFLICT = "address.conflict"
 RESOLVED = "address.conflict_resolved"
-STUCK_S = 5 * TURN_S
+STUCK_S = 5 * ROUND_S
 
 _log = logging.getLogger(__name__)
 
@@ -37,12 +37,12 @@ class AddressProbing:
         self._watch = AddressWatch()
         self._sockets: dict[str, ArpSocket] = {}
         self._unchecked: dict[str, Unchecked] = {}
-        self._turned_s = time.monotonic()
+        self._last_round_s = time.monotonic()
         self._stuck = Unchecked(why="its probes do not run", since_s=time.time())
 
     def report(self) -> AddressesReport:
         """Return what was found, for the host's facts."""
-        if time.monotonic() - self._turned_s > STUCK_S:
+        if time.monotonic() - self._last_round_s > STUCK_S:
             return AddressesReport(unchecked=dict.fromkeys(self._uplinks, self._stuck))
         return AddressesReport(conflicts=self._watch.conflicts, unchecked=dict(self._unchecked))
 
@@ -51,24 +51,24 @@ class AddressProbing:
         try:
             while True:
                 before = set(self._watch.conflicts)
-                self._turn(time.monotonic())
-                self._turned_s, self._stuck = time.monotonic(), Unchecked(why=self._stuck.why, since_s=time.time())
+                self._round(time.monotonic())
+                self._last_round_s, self._stuck = time.monotonic(), Unchecked(why=self._stuck.why, since_s=time.time())
                 for conflict in before.symmetric_difference(self._watch.conflicts):
                     _log.warning(RESOLVED if conflict in before else CONFLICT, extra=to_json(conflict))
                     self._news.set()
-                await asyncio.sleep(TURN_S)
+                await asyncio.sleep(ROUND_S)
         finally:
             while self._sockets:
                 self._sockets.popitem()[1].close()
 
-    def _turn(self, now_s: float) -> None:
+    def _round(self, now_s: float) -> None:
         active = {one: owner for one, owner in self._announcer.active.items() if one.physnet in self._uplinks}
         self._watch.watch(active, now_s)
-        troubles = dict.fromkeys(self._uplinks, self._announcer.why_unsure)
-        answers = [each for physnet in self._uplinks for each in self._answers(physnet, troubles)]
+        troubles = dict.fromkeys(self._uplinks, self._announcer.unknown_reason)
+        answers = [each for physnet in self._uplinks for each in self._read_replies(physnet, troubles)]
         if self._may_probe():
             # A second gateway's answer has turned the switches to it: turn them back.
-            self._announcer.announce_again(self._watch.hear(answers, now_s))
+            self._announcer.announce_again(self._watch.handle_replies(answers, now_s))
             self._send(self._watch.due(now_s), troubles)
         self._unchecked = {
             physnet: Unchecked(why=why, since_s=self._unchecked.get(physnet, Unchecked(since_s=time.time())).since_s)
@@ -76,14 +76,14 @@ class AddressProbing:
             if why
         }
 
-    def _answers(self, physnet: str, troubles: dict[str, str]) -> Iterator[tuple[Probe, str]]:
+    def _read_replies(self, physnet: str, troubles: dict[str, str]) -> Iterator[tuple[Probe, str]]:
         try:
             if physnet not in self._sockets:
                 self._sockets[physnet] = ArpSocket(self._uplinks[physnet], ipv6=True)
             for reply in self._sockets[physnet].replies():
-                yield Probe(physnet, reply.who.vlan, reply.who.address, reply.asker), reply.mac.hex(":")
+                yield Probe(physnet, reply.responder.vlan, reply.responder.address, reply.requester), reply.mac.hex(":")
         except OSError as error:
-            troubles[physnet] = self._broken(physnet, error)
+            troubles[physnet] = self._close_failed(physnet, error)
 
     def _send(self, probes: Iterable[Probe], troubles: dict[str, str]) -> None:
         for probe in probes:
@@ -91,9 +91,9 @@ class AddressProbing:
                 if (uplink := self._sockets.get(probe.physnet)) is not None:
                     uplink.send(Target(probe.address, probe.vlan), sender=probe.sender)
             except OSError as error:
-                troubles[probe.physnet] = self._broken(probe.physnet, error)
+                troubles[probe.physnet] = self._close_failed(probe.physnet, error)
 
-    def _broken(self, physnet: str, error: OSError) -> str:
+    def _close_failed(self, physnet: str, error: OSError) -> str:
         if (uplink := self._sockets.pop(physnet, None)) is not None:
             uplink.close()
         return f"{self._uplinks[physnet]}: {error.strerror}"

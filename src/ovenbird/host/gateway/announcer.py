@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.gateway.bridge_rules import BridgeRules
-from ovenbird.host.gateway.carried import Carried
+from ovenbird.host.gateway.carried import AdmissionFlows
 from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
 from ovenbird.host.wire.announcement import frame
 from ovenbird.host.wire.openflow import Connection
@@ -28,7 +28,15 @@ from ovenbird.model.errors import Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Row
 from ovenbird.plan.declared.rows import ANNOUNCED6
-from ovenbird.plan.host.announcing import REASSERTED_S, Announcement, Binding, Held, Owner, Schedule, announcements
+from ovenbird.plan.host.announcing import (
+    REANNOUNCE_OFFSETS_S,
+    Announcement,
+    Binding,
+    Owner,
+    Schedule,
+    ServedAddresses,
+    announcements,
+)
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, provider_bridge
 
 if TYPE_CHECKING:
@@ -36,12 +44,12 @@ if TYPE_CHECKING:
 
 ANNOUNCED = "announce.taken"
 UNSENT = "announce.not_sent"
-AT_ONCE = 256
+BATCH_SIZE = 256
 """Frames sent before other work of this process gets its turn."""
 RETRY_S = 0.1
-SILENT_S = 2.5
+SUPPRESS_S = 2.5
 """What is still carried so long after it should have been lost is announced again."""
-HANDED_OVER_S = 0.05
+WITHDRAW_DELAY_S = 0.05
 """A route goes so long after others were to begin with it: they are told of this gateway's silence only then."""
 
 _log = logging.getLogger(__name__)
@@ -72,17 +80,17 @@ class Announcer:
         self._rows = rows
         self._trusted = trusted
         self._is_early = early
-        self._outside = outside
+        self._confirmation = outside
         self._rules = rules
         self._routed: Routed | None = None
         self._has_read = False
         self._woken = asyncio.Event()
         self._known: Mapping[Announcement, Owner] = {}
         self._schedule = Schedule()
-        self._carried = Carried(layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt", self._woken.set)
+        self._admission = AdmissionFlows(layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt", self._woken.set)
         self._bridges: dict[str, Connection] = {}
-        self._led_in: frozenset[Announcement] = frozenset()
-        self._silent: dict[Announcement, float] = {}
+        self._steered: frozenset[Announcement] = frozenset()
+        self._suppressed: dict[Announcement, float] = {}
         """What others announce now -> when this gateway speaks of it again, if it still carries it (monotonic)."""
 
     @property
@@ -91,9 +99,9 @@ class Announcer:
         return frozenset(one for one in self._known if one.physnet in self._host.physnets)
 
     @property
-    def carried(self) -> frozenset[Announcement]:
+    def served(self) -> frozenset[Announcement]:
         """What this host answers for, by the flows that there are."""
-        return frozenset(one for one in self.known if self._carried.holds(self._known[one].answering))
+        return frozenset(one for one in self.known if self._admission.admits(self._known[one].answering))
 
     @property
     def active(self) -> dict[Announcement, Owner]:
@@ -101,20 +109,20 @@ class Announcer:
         return {
             one: owner
             for one, owner in self._known.items()
-            if self._carried.holds(owner.gateway) and (one.localnet, one.mac) not in self._rules.muted
+            if self._admission.admits(owner.gateway) and (one.localnet, one.mac) not in self._rules.muted
         }
 
     @property
-    def why_unsure(self) -> str:
+    def unknown_reason(self) -> str:
         """Why it is not known which routers are active here; "" if it is."""
-        if not self._carried.is_connected:
+        if not self._admission.is_connected:
             return f"the flows of {INTEGRATION_BRIDGE} cannot be read"
         return "" if self._has_read else "its agent has not read SB"
 
     def announce_again(self, those: Collection[Announcement]) -> None:
         """Announce these once more, if this host still answers for them."""
         if those:
-            self._schedule.again(time.monotonic(), those)
+            self._schedule.send_now(time.monotonic(), those)
             self._woken.set()
 
     def gateway_port(self, one: Announcement) -> str:
@@ -122,26 +130,26 @@ class Announcer:
         owner = self._known[one]
         return "" if owner.is_distributed else owner.port
 
-    def look(self) -> None:
+    def wake(self) -> None:
         """See again what is carried, and announce what is new."""
         self._woken.set()
 
     def repeat(self) -> None:
         """Announce once more what was taken lately: only now is it this gateway's alone."""
-        self._led_in = frozenset()
-        self._schedule.repeat(time.monotonic())
-        self._outside.doubt()
+        self._steered = frozenset()
+        self._schedule.restart_recent(time.monotonic())
+        self._confirmation.reconfirm()
         self._woken.set()
 
-    async def lead_in(self) -> None:
+    async def steer_inbound(self) -> None:
         """Have what comes for all that this host carries handed in while others announce it as well."""
-        await self._rules.lead_in(self._held())
+        await self._rules.steer_inbound(self._announceable())
 
-    async def silence(self, macs: Collection[str]) -> None:
+    async def suppress(self, macs: Collection[str]) -> None:
         """Tell nobody outside of these addresses any more: another gateway does, and this one is about to lose them."""
         lost = [one for one in self._known if one.mac in macs]
-        await self._rules.quieten(lost)
-        self._silent |= dict.fromkeys(lost, time.monotonic() + SILENT_S)
+        await self._rules.suppress_learning(lost)
+        self._suppressed |= dict.fromkeys(lost, time.monotonic() + SUPPRESS_S)
         self._woken.set()
 
     async def run(self, routed: Routed | None = None) -> None:
@@ -152,11 +160,11 @@ class Announcer:
         self._routed = routed
         await self._chassis.settled.wait()
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._carried.run())
-            group.create_task(self._outside.run())
+            group.create_task(self._admission.run())
+            group.create_task(self._confirmation.run())
             group.create_task(self._watch_addresses())
             group.create_task(self._announce())
-            group.create_task(self._reassert())
+            group.create_task(self._reannounce())
 
     async def _watch_addresses(self) -> None:
         """Keep what is to be announced that of SB; while SB is away, what it was at last."""
@@ -167,49 +175,53 @@ class Announcer:
             if known != self._known:
                 gone, self._known = self._known.keys() - known.keys(), known
                 self._woken.set()
-                await self._rules.forget(gone)
+                await self._rules.stop_steering(gone)
 
     async def _announce(self) -> None:
         while True:
             now_s = time.monotonic()
-            held = self._held()
-            await self._speak_again(held)
-            self._outside.carry(held)
+            held = self._announceable()
+            await self._end_suppression(held)
+            self._confirmation.set_served(held)
             if self._routed is not None:
-                held = self._by_frames(held)
-                routes = self._held() - held - self._handed_over(now_s)
-                self._routed.carry(Held(those=routes, is_sure=self._has_read and self._carried.is_followed))
-            new = self._schedule.want(held - self._silent.keys(), now_s)
+                held = self._on_uplinks(held)
+                routes = self._announceable() - held - self._handed_over(now_s)
+                self._routed.set_served(
+                    ServedAddresses(addresses=routes, is_known=self._has_read and self._admission.is_followed)
+                )
+            new = self._schedule.set_addresses(held - self._suppressed.keys(), now_s)
             if new:
                 _log.info(ANNOUNCED, extra={"addresses": len(new), "first": min(new).address})
             if self._schedule.next_s <= now_s:
                 await self._send()
             handed_s = (
-                at_s for until_s in self._silent.values() if (at_s := until_s - SILENT_S + HANDED_OVER_S) > now_s
+                at_s
+                for until_s in self._suppressed.values()
+                if (at_s := until_s - SUPPRESS_S + WITHDRAW_DELAY_S) > now_s
             )
-            next_s = min((self._schedule.next_s, *self._silent.values(), *handed_s))
+            next_s = min((self._schedule.next_s, *self._suppressed.values(), *handed_s))
             await self._until_woken(max(0.0, next_s - time.monotonic()))
 
-    async def _speak_again(self, held: frozenset[Announcement]) -> None:
+    async def _end_suppression(self, held: frozenset[Announcement]) -> None:
         """End the silence about what is lost, and about what stays here after all: others have announced that."""
         now_s = time.monotonic()
-        ended = {one for one, until_s in self._silent.items() if one not in held or until_s <= now_s}
+        ended = {one for one, until_s in self._suppressed.items() if one not in held or until_s <= now_s}
         if ended:
-            await self._rules.speak(ended)
+            await self._rules.restore_learning(ended)
             for one in ended:
-                del self._silent[one]
+                del self._suppressed[one]
 
-    async def _reassert(self) -> None:
+    async def _reannounce(self) -> None:
         """Announce all again whenever another gateway was lost or is back: it may have announced the same."""
         while True:
-            await self._outside.sight.wait()
+            await self._confirmation.peers_changed.wait()
             began_s = time.monotonic()
-            self._outside.sight.clear()
-            for offset_s in REASSERTED_S:
+            self._confirmation.peers_changed.clear()
+            for offset_s in REANNOUNCE_OFFSETS_S:
                 await asyncio.sleep(max(0.0, began_s + offset_s - time.monotonic()))
-                self._schedule.again(time.monotonic())
+                self._schedule.send_now(time.monotonic())
                 self._woken.set()
-                if self._outside.sight.is_set():
+                if self._confirmation.peers_changed.is_set():
                     break
 
     async def _until_woken(self, timeout_s: float) -> None:
@@ -218,50 +230,50 @@ class Announcer:
             async with asyncio.timeout(timeout_s):
                 await self._woken.wait()
 
-    def _held(self) -> frozenset[Announcement]:
-        return frozenset(one for one in self.carried if (one.localnet, one.mac) not in self._rules.muted)
+    def _announceable(self) -> frozenset[Announcement]:
+        return frozenset(one for one in self.served if (one.localnet, one.mac) not in self._rules.muted)
 
     def _handed_over(self, now_s: float) -> set[Announcement]:
         """Return what others tell by now, and this gateway goes on forwarding for a moment."""
-        return {one for one, until_s in self._silent.items() if now_s >= until_s - SILENT_S + HANDED_OVER_S}
+        return {one for one, until_s in self._suppressed.items() if now_s >= until_s - SUPPRESS_S + WITHDRAW_DELAY_S}
 
-    def _by_frames(self, those: frozenset[Announcement]) -> frozenset[Announcement]:
+    def _on_uplinks(self, those: frozenset[Announcement]) -> frozenset[Announcement]:
         """Return what frames tell of: what is on physical networks that this host has an uplink to."""
         return frozenset(one for one in those if one.physnet in self._host.uplinks) if self._routed else those
 
     async def _send(self) -> None:
         """Send what is due, of what this host still carries at this moment."""
-        if not await self._carried.refresh() or not self._trusted():
+        if not await self._admission.refresh() or not self._trusted():
             await asyncio.sleep(RETRY_S)
             return
         now_s = time.monotonic()
         # What is taken while another gateway is lost waits for nobody: nobody else carries it.
-        if self._is_early() and not self._outside.lost_gateway(now_s):
+        if self._is_early() and not self._confirmation.lost_gateway(now_s):
             await self._prepare()
             return
-        self._schedule.want(self._by_frames(self._held()) - self._silent.keys(), now_s)
-        ready = self._schedule.due(now_s, self._outside.unlearnt)
-        for start in range(0, len(ready), AT_ONCE):
+        self._schedule.set_addresses(self._on_uplinks(self._announceable()) - self._suppressed.keys(), now_s)
+        ready = self._schedule.due(now_s, self._confirmation.unconfirmed)
+        for start in range(0, len(ready), BATCH_SIZE):
             if start:
                 await asyncio.sleep(0)
-                await self._carried.refresh()
-            held = self._held() - self._silent.keys() if start else frozenset(ready)
+                await self._admission.refresh()
+            held = self._announceable() - self._suppressed.keys() if start else frozenset(ready)
             by_bridge: dict[str, list[tuple[int, bytes]]] = {}
-            for one in ready[start : start + AT_ONCE]:
+            for one in ready[start : start + BATCH_SIZE]:
                 port = self._chassis.patch_number(one.localnet)
                 if port and one in held:
                     frames = by_bridge.setdefault(provider_bridge(one.physnet), [])
                     frames.append((port, frame(one)))
-                    if (question := self._outside.question(one, now_s)) is not None:
+                    if (question := self._confirmation.arp_request(one, now_s)) is not None:
                         frames.append((port, question))
             for bridge, frames in by_bridge.items():
                 await self._send_to(bridge, frames)
 
     async def _prepare(self) -> None:
         """Be ready for what comes in as soon as it is announced; that is soon."""
-        taken = self._schedule.fresh(time.monotonic())
-        new, self._led_in = taken - self._led_in, taken
-        await self._rules.lead_in(new)
+        taken = self._schedule.recent(time.monotonic())
+        new, self._steered = taken - self._steered, taken
+        await self._rules.steer_inbound(new)
         await self._until_woken(RETRY_S)
 
     async def _send_to(self, bridge: str, frames: list[tuple[int, bytes]]) -> None:

@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 
 from ovenbird.host.gateway import routed_links
-from ovenbird.host.gateway.bird_socket import CONFIGURE, PROTOCOLS, ask
+from ovenbird.host.gateway.bird_socket import CONFIGURE, PROTOCOLS, send_command
 from ovenbird.model.cluster import Bgp, Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import BgpReport, DaemonReport, Finding, State
@@ -23,16 +23,16 @@ from ovenbird.model.layout import Layout
 from ovenbird.plan.host.bird import Session, configuration, read_sessions, uplink_finding
 from ovenbird.process import daemon, precedence, unit
 from ovenbird.process.daemon import DaemonSpec
-from ovenbird.process.supervisor import Kept
+from ovenbird.process.supervisor import DaemonSupervisor
 
 CHANGED = "bgp.changed"
 UNCONFIGURED = "bgp.not_configured"
 ENDED = "bgp.ended"
 NOT_ENDED = "bgp.not_ended"
-LOOK_S = 0.2
-ANSWER_S = 1.0
+POLL_S = 0.2
+QUERY_TIMEOUT_S = 1.0
 CONFIGURE_S = 5.0
-OPENING_S = 8.0
+STARTUP_GRACE_S = 8.0
 """After its start sessions may take so long: until then it proves nothing that there is none."""
 PROGRAM = "bird"
 USER = "bird"
@@ -46,10 +46,10 @@ class Bird:
 
     def __init__(self, cluster: Cluster, host: Host, bgp: Bgp, layout: Layout) -> None:
         log = str(layout.bird_log)
-        self._config = configuration(bgp, host.address, cluster.bfd, log, tells_syslog=unit.are_wanted())
+        self._config = configuration(bgp, host.address, cluster.bfd, log, tells_syslog=unit.are_enabled())
         self._file = layout.bird_run / "bird.conf"
         self._control = layout.bird_run / "bird.ctl"
-        self._kept = Kept(_spec(layout), before_start=self._prepare, on_up=self._configure)
+        self._kept = DaemonSupervisor(_spec(layout), before_start=self._prepare, on_up=self._configure)
         self._began_s = time.monotonic()
         self._was_up = False
         self._has_answered = False
@@ -82,7 +82,7 @@ class Bird:
         half.unlink(missing_ok=True)
         half.touch(mode=0o640)
         half.write_text(self._config, encoding="ascii")
-        _give_to_bird(half, owner="root")
+        _chown_to_bird(half, owner="root")
         half.replace(self._file)
         self._began_s = time.monotonic()
 
@@ -93,7 +93,7 @@ class Bird:
         for file in (spec.pidfile, spec.log):
             file.parent.mkdir(parents=True, exist_ok=True)
             file.touch(mode=0o640)
-            _give_to_bird(file)
+            _chown_to_bird(file)
         spec.pidfile.write_text("", encoding="ascii")
 
     async def _configure(self) -> None:
@@ -102,41 +102,41 @@ class Bird:
             return
         await self._write()
         try:
-            await ask(self._control, CONFIGURE, timeout_s=CONFIGURE_S)
+            await send_command(self._control, CONFIGURE, timeout_s=CONFIGURE_S)
         except OvenbirdError as error:
             _log.error(UNCONFIGURED, extra={"error": str(error)})
 
     async def _watch(self) -> None:
         while True:
             before = self.finding
-            self.finding = await self._look()
+            self.finding = await self._check_sessions()
             if (before.state, before.evidence) != (self.finding.state, self.finding.evidence):
                 _log.info(CHANGED, extra={"state": self.finding.state.value, "evidence": self.finding.evidence})
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
-    async def _look(self) -> Finding:
+    async def _check_sessions(self) -> Finding:
         try:
-            lines = await ask(self._control, PROTOCOLS, timeout_s=ANSWER_S)
+            lines = await send_command(self._control, PROTOCOLS, timeout_s=QUERY_TIMEOUT_S)
         except OvenbirdError:
             self.sessions = ()
-            return self._silence()
+            return self._no_response_finding()
         self._has_answered = True
         self.sessions = read_sessions(lines)
         found = uplink_finding(self.sessions)
         self._was_up = self._was_up or found.state is State.OK
-        if found.state is State.BAD and not self._was_up and time.monotonic() - self._began_s < OPENING_S:
+        if found.state is State.BAD and not self._was_up and time.monotonic() - self._began_s < STARTUP_GRACE_S:
             return Finding(State.UNKNOWN, f"{found.evidence}; it has just been started")
         return found
 
-    def _silence(self) -> Finding:
+    def _no_response_finding(self) -> Finding:
         if shutil.which(PROGRAM) is None:
             return Finding(State.BAD, "BIRD is not installed (package bird2)")
         runs = daemon.find(self._kept.spec) is not None
-        starts = not self._has_answered and time.monotonic() - self._began_s < OPENING_S
+        starts = not self._has_answered and time.monotonic() - self._began_s < STARTUP_GRACE_S
         return Finding(State.UNKNOWN if starts else State.BAD, f"BIRD does not {'answer' if runs else 'run'}")
 
 
-async def end_leftover(layout: Layout) -> None:
+async def stop_leftover(layout: Layout) -> None:
     """On a host that routes no more: end the BIRD of before, so that neighbors forget it, and take its routes back."""
     spec = _spec(layout)
     if not spec.pidfile.exists():
@@ -158,7 +158,7 @@ def _has_user() -> bool:
         return False
 
 
-def _give_to_bird(file: Path, *, owner: str = USER) -> None:
+def _chown_to_bird(file: Path, *, owner: str = USER) -> None:
     if _has_user():
         shutil.chown(file, owner, USER)
 

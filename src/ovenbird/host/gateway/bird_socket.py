@@ -21,15 +21,15 @@ Line = tuple[str, str]
 """Code and text."""
 
 
-async def ask(path: Path, words: str, *, timeout_s: float) -> tuple[Line, ...]:
+async def send_command(path: Path, words: str, *, timeout_s: float) -> tuple[Line, ...]:
     """Send one command and return its answer. Raises `Unavailable` when nobody answers in time, `Refused`."""
     try:
         async with asyncio.timeout(timeout_s):
             reader, writer = await asyncio.open_unix_connection(str(path), limit=_LONGEST_LINE_BYTES)
             try:
-                await _answer(reader)  # the greeting
+                await _read_reply(reader)  # the greeting
                 writer.write(f"{words}\n".encode())
-                lines = await _answer(reader)
+                lines = await _read_reply(reader)
             finally:
                 writer.close()
     except TimeoutError as error:
@@ -46,7 +46,7 @@ async def ask(path: Path, words: str, *, timeout_s: float) -> tuple[Line, ...]:
     return lines
 
 
-async def _answer(reader: asyncio.StreamReader) -> tuple[Line, ...]:
+async def _read_reply(reader: asyncio.StreamReader) -> tuple[Line, ...]:
     lines: list[Line] = []
     while True:
         raw = await reader.readline()

@@ -29,19 +29,19 @@ from ovenbird.plan.host.announcing import Announcement
 from ovenbird.plan.host.switch import provider_bridge
 from ovenbird.process.command import run
 
-CLOSED, MUTED, QUIET, LED_IN = "0x6f766973", "0x6f76696d", "0x6f766f75", "0x6f766969"
+BLOCKED, MUTED, SUPPRESSED, STEERED = "0x6f766973", "0x6f76696d", "0x6f766f75", "0x6f766969"
 """Cookies, one for each kind of rule."""
-LASTS_S = 5
+LIFETIME_S = 5
 """Longer than a move is held (`host.gateway.move_pause`): where nothing is carried any more, br-int drops what is led
 in. Others are renewed in time."""
-QUIET_S = 3
+SUPPRESS_S = 3
 """If this agent dies: a router that stays here after all is not heard for that long."""
 RENEW_S = 1.5
-CHANGED_S = 2.0
+CHANGE_TIMEOUT_S = 2.0
 """How long a change may take."""
-LOOKED_S = 5.0
-NOT_LED_IN = "bridge.not_led_in"
-NOT_QUIET = "bridge.not_quiet"
+SHOW_TIMEOUT_S = 5.0
+STEER_FAILED = "bridge.not_led_in"
+SUPPRESS_FAILED = "bridge.not_quiet"
 _PATCH = re.compile(r"^\s*(\d+)\(patch-.*?\):", re.MULTILINE)
 
 
@@ -52,7 +52,7 @@ class BridgeRules:
         self._host = host
         self._chassis = chassis
         self._layout = layout
-        self._led_in: dict[Announcement, float] = {}
+        self._steered: dict[Announcement, float] = {}
         """What frames are handed in for -> until when (monotonic)."""
         self._matches: dict[str, set[str]] = {}
         """Bridge -> what its flows match."""
@@ -60,17 +60,17 @@ class BridgeRules:
         self.muted: frozenset[tuple[str, str]] = frozenset()
         """Localnet port and MAC address of what is muted."""
 
-    async def close(self) -> None:
+    async def block_all(self) -> None:
         """Let nothing of OVN out for `LASTS_S`."""
         for bridge in self._bridges():
-            for port in _PATCH.findall(await run("ovs-ofctl", "show", self._target(bridge), timeout_s=LOOKED_S)):
-                flow = f"cookie={CLOSED},priority=65000,hard_timeout={LASTS_S},in_port={port},actions=drop"
-                await change_flows(self._layout, bridge, [f"add {flow}"], timeout_s=CHANGED_S)
+            for port in _PATCH.findall(await run("ovs-ofctl", "show", self._target(bridge), timeout_s=SHOW_TIMEOUT_S)):
+                flow = f"cookie={BLOCKED},priority=65000,hard_timeout={LIFETIME_S},in_port={port},actions=drop"
+                await change_flows(self._layout, bridge, [f"add {flow}"], timeout_s=CHANGE_TIMEOUT_S)
 
-    async def open(self) -> None:
+    async def unblock_all(self) -> None:
         """Let all out again that `close` held back."""
         for bridge in self._bridges():
-            await change_flows(self._layout, bridge, [f"delete cookie={CLOSED}/-1"], timeout_s=CHANGED_S)
+            await change_flows(self._layout, bridge, [f"delete cookie={BLOCKED}/-1"], timeout_s=CHANGE_TIMEOUT_S)
 
     async def mute(self, those: Collection[Announcement]) -> None:
         """Have nothing said for these, and for no others; to be repeated while it should last."""
@@ -84,47 +84,47 @@ class BridgeRules:
         for bridge in sorted(before.keys() | wanted.keys()):
             gone = before.get(bridge, set()) - wanted.get(bridge, set())
             lines = [f"delete_strict cookie={MUTED}/-1,priority=64500,{match}" for match in sorted(gone)]
-            how = f"add cookie={MUTED},priority=64500,hard_timeout={LASTS_S}"
+            how = f"add cookie={MUTED},priority=64500,hard_timeout={LIFETIME_S}"
             lines += [f"{how},{match},actions=drop" for match in sorted(wanted.get(bridge, ()))]
-            await change_flows(self._layout, bridge, lines, timeout_s=CHANGED_S)
+            await change_flows(self._layout, bridge, lines, timeout_s=CHANGE_TIMEOUT_S)
         self._renewed_s = now_s
         self.muted = muted
 
-    async def lead_in(self, carried: Collection[Announcement]) -> None:
+    async def steer_inbound(self, carried: Collection[Announcement]) -> None:
         """Have what comes for these handed in for `LASTS_S`, whatever the bridge has learnt."""
         by_bridge: dict[str, set[str]] = {}
         for one in carried:
             uplink = self._chassis.port_number(self._host.uplinks.get(one.physnet, ""))
             patch = self._chassis.patch_number(one.localnet)
             if uplink and patch:
-                match = f"cookie={LED_IN},priority=64000,hard_timeout={LASTS_S},in_port={uplink},dl_dst={one.mac}"
+                match = f"cookie={STEERED},priority=64000,hard_timeout={LIFETIME_S},in_port={uplink},dl_dst={one.mac}"
                 by_bridge.setdefault(provider_bridge(one.physnet), set()).add(f"add {match},actions=output:{patch}")
-                self._led_in[one] = time.monotonic() + LASTS_S
-        await try_flows(self._layout, by_bridge, NOT_LED_IN)
+                self._steered[one] = time.monotonic() + LIFETIME_S
+        await try_flows(self._layout, by_bridge, STEER_FAILED)
 
-    async def forget(self, gone: Collection[Announcement]) -> None:
+    async def stop_steering(self, gone: Collection[Announcement]) -> None:
         """Lead nothing in for what is not declared any more: its network may get another patch port."""
         now_s = time.monotonic()
-        ended = [one for one in self._led_in.keys() & set(gone) if self._led_in.pop(one) > now_s]
-        await self._delete(LED_IN, "dl_dst", ended, NOT_LED_IN)
+        ended = [one for one in self._steered.keys() & set(gone) if self._steered.pop(one) > now_s]
+        await self._delete(STEERED, "dl_dst", ended, STEER_FAILED)
 
-    async def quieten(self, lost: Collection[Announcement]) -> None:
+    async def suppress_learning(self, lost: Collection[Announcement]) -> None:
         """Teach nobody anything in the name of these for `QUIET_S`, and go on forwarding."""
         by_bridge: dict[str, set[str]] = {}
         for one in lost:
-            by_bridge.setdefault(provider_bridge(one.physnet), set()).update(self._unheard(one))
-        await try_flows(self._layout, by_bridge, NOT_QUIET)
+            by_bridge.setdefault(provider_bridge(one.physnet), set()).update(self._suppression_flows(one))
+        await try_flows(self._layout, by_bridge, SUPPRESS_FAILED)
 
-    async def speak(self, again: Collection[Announcement]) -> None:
+    async def restore_learning(self, again: Collection[Announcement]) -> None:
         """Take back what `quieten` did to these."""
-        await self._delete(QUIET, "dl_src", again, NOT_QUIET)
+        await self._delete(SUPPRESSED, "dl_src", again, SUPPRESS_FAILED)
 
-    def _unheard(self, one: Announcement) -> Iterator[str]:
+    def _suppression_flows(self, one: Announcement) -> Iterator[str]:
         uplink = self._host.uplinks.get(one.physnet, "")
         out, patch = self._chassis.port_number(uplink), self._chassis.patch_number(one.localnet)
         own = self._chassis.port_mac(uplink)
         if out and patch and own:
-            match = f"cookie={QUIET},hard_timeout={QUIET_S},in_port={patch},dl_src={one.mac}"
+            match = f"cookie={SUPPRESSED},hard_timeout={SUPPRESS_S},in_port={patch},dl_src={one.mac}"
             telling = "icmp6,icmp_type=136" if ":" in one.address else "arp"  # neighbor advertisement, or ARP
             yield f"add {match},priority=64001,{telling},actions=drop"
             yield f"add {match},priority=64000,actions=mod_dl_src:{own},output:{out}"

@@ -26,12 +26,12 @@ ADMISSION_TABLE = 8
 """First table of OVN's ingress pipeline: admission of packets by their destination MAC address in a router's. It
 has had this number since OVN 20.03; those of later tables change."""
 RETRY_S = 0.1
-FRESH_S = 1.0
+BARRIER_TIMEOUT_S = 1.0
 
 _log = logging.getLogger(__name__)
 
 
-class Carried:
+class AdmissionFlows:
     """Follows the flows of one bridge. Nothing is held while they cannot be followed."""
 
     def __init__(self, bridge: Path, on_change: Callable[[], None]) -> None:
@@ -49,7 +49,7 @@ class Carried:
         """Whether the flows are followed right now."""
         return self._connection is not None
 
-    def holds(self, ingress: Ingress) -> bool:
+    def admits(self, ingress: Ingress) -> bool:
         """Whether this host admits packets for a MAC address at a router port."""
         return self._count[ingress] > 0
 
@@ -59,9 +59,9 @@ class Carried:
         if connection is None:
             return False
         answered: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        number = connection.ask_barrier()
+        number = connection.send_barrier()
         self._barriers[number] = answered
-        await asyncio.wait({answered}, timeout=FRESH_S)
+        await asyncio.wait({answered}, timeout=BARRIER_TIMEOUT_S)
         self._barriers.pop(number, None)
         return answered.done() and not answered.cancelled()
 
@@ -71,14 +71,14 @@ class Carried:
         while True:
             try:
                 async with Connection(self._path) as connection:
-                    connection.follow(ADMISSION_TABLE)
-                    all_told = connection.ask_barrier()
+                    connection.monitor_table(ADMISSION_TABLE)
+                    all_told = connection.send_barrier()
                     self._connection = connection
                     _log.info(FOLLOWED, extra={"bridge": self._path.name})
                     told = ""
                     while True:
                         changes, barrier = await connection.next_changes()
-                        self._take(changes)
+                        self._apply(changes)
                         if barrier == all_told:
                             self.is_followed = True
                             self._on_change()
@@ -90,10 +90,10 @@ class Carried:
                     told = str(error)
                     _log.info(UNFOLLOWED, extra={"bridge": self._path.name, "error": told})
             finally:
-                self._forget()
+                self._reset()
             await asyncio.sleep(RETRY_S)
 
-    def _take(self, changes: list[FlowChange]) -> None:
+    def _apply(self, changes: list[FlowChange]) -> None:
         changed = False
         for flow in changes:
             if flow.ingress is None:
@@ -109,7 +109,7 @@ class Carried:
         if changed:
             self._on_change()
 
-    def _forget(self) -> None:
+    def _reset(self) -> None:
         self._connection = None
         for answered in self._barriers.values():
             answered.cancel()

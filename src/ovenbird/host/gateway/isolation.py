@@ -17,12 +17,12 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.gateway.announcer import Announcer
 from ovenbird.host.gateway.bridge_rules import BridgeRules
-from ovenbird.host.gateway.left_behind import LeftBehind
+from ovenbird.host.gateway.left_behind import StaleFlows
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.host.announcing import Announcement
-from ovenbird.plan.host.isolation import Isolation, is_alone, judge, muted
+from ovenbird.plan.host.isolation import Isolation, evaluate, is_isolated, muted
 from ovenbird.process import daemon
 
 SILENCED = "isolation.silenced"
@@ -31,14 +31,14 @@ WARY = "isolation.wary"
 TRUSTING = "isolation.trusting"
 LEFT_BEHIND = "isolation.left_behind"
 NOT_SILENCED = "isolation.not_silenced"
-LOOK_S = 0.5
-RETURNING_LOOK_S = 0.1
-ANSWER_S = 0.5
+POLL_S = 0.5
+RECOVERY_POLL_S = 0.1
+QUERY_TIMEOUT_S = 0.5
 
 _log = logging.getLogger(__name__)
 
 
-class Isolated:
+class IsolationGuard:
     """Watches one gateway host for it."""
 
     def __init__(
@@ -49,65 +49,65 @@ class Isolated:
         announcer: Announcer,
         rules: BridgeRules,
         gateways: Collection[str],
-        left_behind: LeftBehind,
+        left_behind: StaleFlows,
     ) -> None:
         """`announcer` knows what this host carries; `gateways`: all of the cluster."""
-        self._left_behind = left_behind
+        self._stale_flows = left_behind
         self._chassis = chassis
         self._southbound = southbound
         self._announcer = announcer
         self._rules = rules
         self._gateways = frozenset(gateways) - {host.name}
         self._known = Isolation()
-        self._quiet: frozenset[Announcement] = frozenset()
-        self._carried: frozenset[Announcement] = frozenset()
+        self._muted: frozenset[Announcement] = frozenset()
+        self._served: frozenset[Announcement] = frozenset()
 
     @property
-    def is_silent(self) -> bool:
+    def is_blocked(self) -> bool:
         """Whether this host is to say nothing at all."""
-        return self._known.silent
+        return self._known.blocked
 
     async def run(self) -> None:
         """Watch until cancelled."""
         await self._chassis.settled.wait()
         while True:
-            await self._look()
-            await asyncio.sleep(RETURNING_LOOK_S if self._known.returning else LOOK_S)
+            await self._check()
+            await asyncio.sleep(RECOVERY_POLL_S if self._known.recovering else POLL_S)
 
-    async def _look(self) -> None:
+    async def _check(self) -> None:
         sessions = self._sessions()
         # ovn-controller is asked only when it matters.
-        works = await self._works() if is_alone(sessions) or self._known.wary else None
+        works = await self._controller_works() if is_isolated(sessions) or self._known.restricted else None
         fresh = self._southbound.on_members
         before, now_s = self._known, time.monotonic()
-        now = self._known = judge(sessions, self._gateways, works, before, now_s, fresh=fresh)
+        now = self._known = evaluate(sessions, self._gateways, works, before, now_s, fresh=fresh)
         try:
-            if now.silent:
-                await self._rules.close()
-            left = self._left_behind.look()
-            if left or now.wary or now.alone_since_s is not None or self._rules.muted:
+            if now.blocked:
+                await self._rules.block_all()
+            left = self._stale_flows.addresses_to_mute()
+            if left or now.restricted or now.alone_since_s is not None or self._rules.muted:
                 await self._mute(now, left)
-            if before.silent and not now.silent:
-                await self._rules.open()
+            if before.blocked and not now.blocked:
+                await self._rules.unblock_all()
         except OvenbirdError as error:
             _log.error(NOT_SILENCED, extra={"error": str(error)})
-        if now.silent != before.silent:
-            _log.warning(SILENCED if now.silent else RELEASED)
-            self._announcer.look()
-        if now.wary != before.wary:
-            _log.info(WARY if now.wary else TRUSTING, extra={"addresses": len(self._quiet)})
+        if now.blocked != before.blocked:
+            _log.warning(SILENCED if now.blocked else RELEASED)
+            self._announcer.wake()
+        if now.restricted != before.restricted:
+            _log.info(WARY if now.restricted else TRUSTING, extra={"addresses": len(self._muted)})
 
     async def _mute(self, now: Isolation, left: frozenset[Announcement]) -> None:
         """Say nothing for what was not carried at this look and the one before: the flows may be newer than BFD."""
-        known, carried = self._announcer.known, self._announcer.carried
-        steady, self._carried = carried & self._carried, carried
-        self._quiet = muted(known, steady, self._quiet, now)
-        quiet = self._quiet | left
+        known, carried = self._announcer.known, self._announcer.served
+        steady, self._served = carried & self._served, carried
+        self._muted = muted(known, steady, self._muted, now)
+        quiet = self._muted | left
         if quiet or self._rules.muted:
             before = self._rules.muted
             await self._rules.mute(quiet)
             if self._rules.muted != before:
-                self._announcer.look()
+                self._announcer.wake()
                 if left:
                     _log.warning(LEFT_BEHIND, extra={"addresses": len(left)})
 
@@ -126,7 +126,7 @@ class Isolated:
                     found[peer] = True if found.get(peer) else up
         return found
 
-    async def _works(self) -> bool:
+    async def _controller_works(self) -> bool:
         """Whether ovn-controller answers and has a SB to work with.
 
         It takes a member that fell silent for a live one for ten seconds, and does nothing while a commit hangs there.
@@ -134,7 +134,7 @@ class Isolated:
         if not self._southbound.is_alive:
             return False
         try:
-            status = await daemon.ask(self._chassis.controller_spec, "connection-status", timeout_s=ANSWER_S)
+            status = await daemon.appctl(self._chassis.controller_spec, "connection-status", timeout_s=QUERY_TIMEOUT_S)
         except (OvsdbError, OSError):
             return False
         return status.strip() == "connected"

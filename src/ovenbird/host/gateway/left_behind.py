@@ -13,10 +13,10 @@ from collections.abc import Callable
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
 from ovenbird.host.gateway.announcer import Announcer
 from ovenbird.plan.host.announcing import Announcement
-from ovenbird.plan.host.isolation import LEFT_BEHIND_S, left_behind
+from ovenbird.plan.host.isolation import STALE_AFTER_S, stale_addresses
 
 
-class LeftBehind:
+class StaleFlows:
     """Watches one gateway for it."""
 
     def __init__(self, name: str, rows: SouthboundRows, announcer: Announcer, works: Callable[[], bool]) -> None:
@@ -28,12 +28,12 @@ class LeftBehind:
         self._since_s: dict[Announcement, float] = {}
         """Since when others claim it (monotonic)."""
 
-    def look(self) -> frozenset[Announcement]:
+    def addresses_to_mute(self) -> frozenset[Announcement]:
         """Return for what nothing is to be said."""
         now_s = time.monotonic()
         works = self._works()
         ports = frozenset() if works else self._rows.claimed_by_others(self._name)
-        carried = self._announcer.carried if ports else frozenset()
+        carried = self._announcer.served if ports else frozenset()
         elsewhere = {one for one in carried if self._announcer.gateway_port(one) in ports}
-        self._since_s = left_behind(carried, elsewhere, works, self._since_s, now_s)
-        return frozenset(one for one, since_s in self._since_s.items() if now_s - since_s >= LEFT_BEHIND_S)
+        self._since_s = stale_addresses(carried, elsewhere, works, self._since_s, now_s)
+        return frozenset(one for one, since_s in self._since_s.items() if now_s - since_s >= STALE_AFTER_S)

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.pause import paused, resume_old
+from ovenbird.host.chassis.pause import paused, resume_if_paused
 from ovenbird.model.cluster import Host
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 HELD = "handover.held"
 LET_GO = "handover.let_go"
 NOT_HELD = "handover.not_held"
-LONGEST_S = 3.5
+MAX_PAUSE_S = 3.5
 EARLY_S = 1.8
 """Hosts that send are let go within that time, or nobody waits for it."""
 WRITE_S = 1.0
@@ -35,7 +35,7 @@ _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class _Asked:
+class _Request:
     """What a row asks of this host."""
 
     uuid: str
@@ -60,7 +60,7 @@ class MovePause:
         self._announcer: Announcer | None = None
         self._chassis = chassis
         self._client = client
-        self._wanted: dict[int, _Asked] = {}
+        self._wanted: dict[int, _Request] = {}
         """By request."""
         self._changed = asyncio.Event()
         self.holding = False
@@ -76,10 +76,10 @@ class MovePause:
         """Watch until cancelled. `announcer` is the one of a gateway."""
         self._announcer = announcer
         await self._chassis.settled.wait()
-        await resume_old(self._chassis.controller_spec)
+        await resume_if_paused(self._chassis.controller_spec)
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch())
-            group.create_task(self._act())
+            group.create_task(self._handle_requests())
 
     async def _watch(self) -> None:
         others: set[str] = set()
@@ -90,7 +90,7 @@ class MovePause:
                 # Columns that a database of an older version does not have.
                 knows = replica.has("Handover", "silent")
                 self._wanted = {
-                    int(row["request"]): _Asked(uuid, frozenset(row["silence"] if knows else ()))
+                    int(row["request"]): _Request(uuid, frozenset(row["silence"] if knows else ()))
                     for uuid, row in rows.items()
                     if row["gateway"] == self._name
                 }
@@ -104,7 +104,7 @@ class MovePause:
                 if any(rows[uuid]["gateway"] not in self._gateways for uuid in others - before):
                     self._early_until_s = time.monotonic() + EARLY_S
 
-    async def _act(self) -> None:
+    async def _handle_requests(self) -> None:
         """Hold once for each request; what was asked before this agent started is over."""
         await self._changed.wait()
         done = self._wanted.keys()
@@ -113,11 +113,11 @@ class MovePause:
             new = self._wanted.keys() - done
             done = self._wanted.keys()
             if new:
-                await self._hold(max(new))
+                await self._pause(max(new))
             else:
                 await self._changed.wait()
 
-    async def _hold(self, request: int) -> None:
+    async def _pause(self, request: int) -> None:
         began_s = time.monotonic()
         try:
             async with paused(self._chassis.controller_spec) as is_paused:
@@ -133,11 +133,11 @@ class MovePause:
         """Tell that this gateway goes on forwarding, and wait until that is wanted no more, but not too long."""
         try:
             if self._announcer is not None:
-                await self._announcer.lead_in()
+                await self._announcer.steer_inbound()
             if request in self._wanted:
-                await self._tell(request, "held")
+                await self._acknowledge(request, "held")
             with suppress(TimeoutError):
-                async with asyncio.timeout_at(asyncio.get_running_loop().time() + LONGEST_S):
+                async with asyncio.timeout_at(asyncio.get_running_loop().time() + MAX_PAUSE_S):
                     await self._until_released(request)
         except (OvsdbError, OSError) as error:
             _log.warning(NOT_HELD, extra={"request": request, "error": str(error)})
@@ -149,12 +149,12 @@ class MovePause:
             if asked.silence and not is_silent:
                 is_silent = True
                 if self._announcer is not None:
-                    await self._announcer.silence(asked.silence)
+                    await self._announcer.suppress(asked.silence)
                 if request in self._wanted:
-                    await self._tell(request, "silent")
+                    await self._acknowledge(request, "silent")
             await self._changed.wait()
 
-    async def _tell(self, request: int, what: str) -> None:
+    async def _acknowledge(self, request: int, what: str) -> None:
         txn = Transaction(f"ovenbird agent: {what}")
         txn.update("Handover", {what: True}, uuid=self._wanted[request].uuid)
         await self._client.transact(txn, timeout_s=WRITE_S)

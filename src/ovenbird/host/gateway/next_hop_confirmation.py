@@ -15,20 +15,20 @@ import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.wire.announcement import question
+from ovenbird.host.wire.announcement import next_hop_request
 from ovenbird.host.wire.arp_probe import ArpSocket
 from ovenbird.model.cluster import Host
-from ovenbird.model.facts import ClaimReport, OutsideReport
+from ovenbird.model.facts import AnnouncementsReport, ClaimReport
 from ovenbird.model.lenient_json import to_json
 from ovenbird.ovsdb import Replica
-from ovenbird.plan.host.announcing import LATELY_S, Announcement
+from ovenbird.plan.host.announcing import RECENT_S, Announcement
 from ovenbird.plan.host.next_hop_answers import Claims, Upstream
 
 LEARNT = "outside.learnt"
 CHANGED = "outside.not_learnt"
-DEAF = "outside.uplink_not_heard"
-LOOK_S = 1.0
-LOST_LATELY_S = 2.0
+LISTEN_FAILED = "outside.uplink_not_heard"
+POLL_S = 1.0
+RECENT_LOSS_S = 2.0
 """Longer than hosts that send to gateways may be held (`ovenbird.host.gateway.move_pause`)."""
 
 _log = logging.getLogger(__name__)
@@ -41,24 +41,24 @@ class NextHopConfirmation:
         self, host: Host, chassis: Chassis, upstreams: Callable[[], Sequence[Upstream]], gateways: Collection[str]
     ) -> None:
         """`upstreams`: the next hops as they are now; `gateways`: all of the cluster."""
-        self.sight = asyncio.Event()
+        self.peers_changed = asyncio.Event()
         """Set when another gateway was lost, or is back; whoever waits for it clears it."""
         self._gateways = frozenset(gateways)
         self._uplinks = host.uplinks
         self._chassis = chassis
         self._upstreams = upstreams
         self._claims = Claims()
-        self._ears: dict[str, ArpSocket] = {}
+        self._sockets: dict[str, ArpSocket] = {}
         self._up: set[str] = set()
         self._lost_s: dict[str, float] = {}
         """Peer -> when its BFD session went down (monotonic)."""
 
     @property
-    def unlearnt(self) -> frozenset[str]:
+    def unconfirmed(self) -> frozenset[str]:
         """MAC addresses carried here of which nobody outside has been heard to know."""
-        return self._claims.unlearnt
+        return self._claims.unconfirmed
 
-    def report(self) -> OutsideReport:
+    def report(self) -> AnnouncementsReport:
         """Return what is known, for the host's facts."""
         return self._claims.report(time.monotonic())
 
@@ -67,74 +67,74 @@ class NextHopConfirmation:
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._watch_sessions())
-                group.create_task(self._look())
+                group.create_task(self._poll())
         finally:
-            self._hear_only(())
+            self._listen_only_on(())
 
-    def carry(self, held: frozenset[Announcement]) -> None:
+    def set_served(self, held: frozenset[Announcement]) -> None:
         """Note what this host carries now."""
-        if self._claims.carry(held, self._lost_s, time.monotonic(), int(1000 * time.time())):
+        if self._claims.set_served(held, self._lost_s, time.monotonic(), int(1000 * time.time())):
             self._chassis.news.set()
 
-    def doubt(self) -> None:
+    def reconfirm(self) -> None:
         """Ask again for what was taken lately: whoever carried it before has only now let go of it."""
-        self._claims.doubt(time.monotonic(), LATELY_S)
+        self._claims.reconfirm(time.monotonic(), RECENT_S)
 
     def lost_gateway(self, now_s: float) -> bool:
         """Whether another gateway was lost a moment ago and is not back."""
-        return any(now_s - self._lost_s[peer] <= LOST_LATELY_S for peer in self._gateways & self._lost_s.keys())
+        return any(now_s - self._lost_s[peer] <= RECENT_LOSS_S for peer in self._gateways & self._lost_s.keys())
 
-    def question(self, one: Announcement, now_s: float) -> bytes | None:
+    def arp_request(self, one: Announcement, now_s: float) -> bytes | None:
         """Return the question to send behind an announcement; `now_s` is that of the round (monotonic)."""
-        upstream = self._claims.whom(one, self._upstreams(), now_s)
-        if upstream is None or not self._hears(upstream):
+        upstream = self._claims.next_hop_to_probe(one, self._upstreams(), now_s)
+        if upstream is None or not self._listen_for(upstream):
             return None
-        self._claims.asked(one, upstream, now_s)
-        return question(one, upstream.address, upstream.mac)
+        self._claims.note_request(one, upstream, now_s)
+        return next_hop_request(one, upstream.address, upstream.mac)
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         while True:
             now_s = time.monotonic()
-            if self._claims.look(self._upstreams(), now_s):
-                _log.info(CHANGED, extra={"macs": sorted(self.unlearnt)})
+            if self._claims.expire(self._upstreams(), now_s):
+                _log.info(CHANGED, extra={"macs": sorted(self.unconfirmed)})
                 self._chassis.news.set()
-            self._hear_only(self._claims.asking(now_s))
-            await asyncio.sleep(LOOK_S)
+            self._listen_only_on(self._claims.awaited_physnets(now_s))
+            await asyncio.sleep(POLL_S)
 
     # The uplinks.
 
-    def _hears(self, upstream: Upstream) -> bool:
+    def _listen_for(self, upstream: Upstream) -> bool:
         """Listen to an uplink for that next hop; False if that cannot be done: an answer would be missed."""
         physnet = upstream.physnet
         try:
-            if physnet in self._ears:
-                self._ears[physnet].hear_also(upstream.address)
+            if physnet in self._sockets:
+                self._sockets[physnet].add_source(upstream.address)
                 return True
             ear = ArpSocket(self._uplinks[physnet], of=[upstream.address])
         except OSError as error:
-            _log.info(DEAF, extra={"uplink": self._uplinks[physnet], "error": error.strerror})
+            _log.info(LISTEN_FAILED, extra={"uplink": self._uplinks[physnet], "error": error.strerror})
             return False
-        self._ears[physnet] = ear
-        asyncio.get_running_loop().add_reader(ear.fileno(), self._take, physnet)
+        self._sockets[physnet] = ear
+        asyncio.get_running_loop().add_reader(ear.fileno(), self._read_replies, physnet)
         return True
 
-    def _hear_only(self, physnets: Iterable[str]) -> None:
-        for physnet in self._ears.keys() - set(physnets):
-            ear = self._ears.pop(physnet)
+    def _listen_only_on(self, physnets: Iterable[str]) -> None:
+        for physnet in self._sockets.keys() - set(physnets):
+            ear = self._sockets.pop(physnet)
             asyncio.get_running_loop().remove_reader(ear.fileno())
             ear.close()
 
-    def _take(self, physnet: str) -> None:
+    def _read_replies(self, physnet: str) -> None:
         now_s = time.monotonic()
         try:
-            replies = self._ears[physnet].replies()
+            replies = self._sockets[physnet].replies()
         except OSError as error:  # the uplink is gone or was switched off
-            _log.info(DEAF, extra={"uplink": self._uplinks[physnet], "error": error.strerror})
-            self._hear_only(self._ears.keys() - {physnet})
+            _log.info(LISTEN_FAILED, extra={"uplink": self._uplinks[physnet], "error": error.strerror})
+            self._listen_only_on(self._sockets.keys() - {physnet})
             return
         for reply in replies:
             mac = reply.destination.hex(":")
-            if self._claims.hear(mac, reply.who.address, reply.who.vlan, now_s - reply.ago_s):
+            if self._claims.handle_reply(mac, reply.responder.address, reply.responder.vlan, now_s - reply.ago_s):
                 claim = self._claims.report(now_s).claims.get(mac, ClaimReport())
                 _log.info(LEARNT, extra={"mac": mac, **to_json(claim)})
                 self._chassis.news.set()
@@ -146,7 +146,7 @@ class NextHopConfirmation:
             if (replica := self._chassis.replica) is not None:
                 async for _ in replica.changes():
                     self._note_sessions(replica)
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
     def _note_sessions(self, replica: Replica) -> None:
         interfaces = replica.table("Interface")
@@ -157,7 +157,7 @@ class NextHopConfirmation:
             if any(row["bfd_status"].get("state") == "up" for row in rows):
                 up.add(peer)
         if self._gateways & (self._up ^ up):
-            self.sight.set()
+            self.peers_changed.set()
         for peer in self._up - up:
             self._lost_s[peer] = time.monotonic()
         for peer in up:

@@ -29,7 +29,7 @@ UNCLAIMED = "recompute.unclaimed"
 TABLES = ("HA_Chassis_Group", "HA_Chassis", "Chassis")
 AFTER_S = (0.1, 0.5, 2.0)
 """When it is asked, after a group was left: ovn-controller hears of that by a connection of its own, maybe later."""
-LOOK_S = 0.5
+POLL_S = 0.5
 UNCLAIMED_S = 1.5
 """A claim that comes by itself has come by then: OVN holds claims off for half a second."""
 PAUSE_S = 10.0
@@ -53,8 +53,8 @@ class Recompute:
         """Watch until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_groups())
-            group.create_task(self._let_go())
-            group.create_task(self._claim())
+            group.create_task(self._after_leaving_group())
+            group.create_task(self._watch_unclaimed())
 
     async def _watch_groups(self) -> None:
         groups: frozenset[str] = frozenset()
@@ -64,31 +64,31 @@ class Recompute:
                 self._has_left.set()
             groups = now
 
-    async def _let_go(self) -> None:
+    async def _after_leaving_group(self) -> None:
         while True:
             await self._has_left.wait()
             self._has_left.clear()
             for wait_s in AFTER_S:
                 await asyncio.sleep(wait_s)
-                await self._ask(LEFT, {})
+                await self._recompute(LEFT, {})
 
-    async def _claim(self) -> None:
+    async def _watch_unclaimed(self) -> None:
         since_s: dict[str, float] = {}
         """Port that nobody claims and this host carries -> since when."""
         while True:
             now_s = time.monotonic()
             unclaimed = self._rows.unclaimed()
-            carried = set(map(self._announcer.gateway_port, self._announcer.carried)) if unclaimed else set()
+            carried = set(map(self._announcer.gateway_port, self._announcer.served)) if unclaimed else set()
             since_s = {port: since_s.get(port, now_s) for port in unclaimed & carried}
             if any(now_s - at_s >= UNCLAIMED_S for at_s in since_s.values()):
-                await self._ask(UNCLAIMED, {"ports": len(since_s), "first": min(since_s)})
+                await self._recompute(UNCLAIMED, {"ports": len(since_s), "first": min(since_s)})
                 since_s.clear()
                 await asyncio.sleep(PAUSE_S)
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
-    async def _ask(self, why: str, fields: dict[str, object]) -> None:
+    async def _recompute(self, why: str, fields: dict[str, object]) -> None:
         try:
-            await daemon.ask(self._chassis.controller_spec, RECOMPUTE)
+            await daemon.appctl(self._chassis.controller_spec, RECOMPUTE)
         except (OvsdbError, OSError) as error:
             fields = {**fields, "error": str(error)}
         _log.info(why, extra=fields)

@@ -25,23 +25,23 @@ from ovenbird.model.foreign_json import read_object
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import KINDS, Assigned, Declared
 from ovenbird.ovsdb import Client, Replica
-from ovenbird.plan.host.announcing import Held
+from ovenbird.plan.host.announcing import ServedAddresses
 from ovenbird.plan.host.routed import (
-    CarriedRoute,
+    AdvertisedRoute,
     RoutedNetwork,
-    carried_routes,
+    advertised_routes,
     changes,
     filter_chains,
     routed_networks,
 )
 from ovenbird.plan.host.switch import provider_bridge
 from ovenbird.process import daemon
-from ovenbird.process.ruleset import KeptTable, RulesetNews
+from ovenbird.process.ruleset import ManagedTable, RulesetMonitor
 
 ROUTES_SET = "routed.set"
 NOT_SET = "routed.not_set"
 READY = "routed.ready"
-LOOK_S = 2.0
+POLL_S = 2.0
 RETRY_S = 0.05
 """While something is not to be told yet."""
 LINKS_S = 0.2
@@ -70,21 +70,21 @@ class Routed:
         """`may_add`: whether what is new may be told; `is_silent`: whether nothing may be told at all."""
         self._bgp = bgp
         self._filter_chains = filter_chains(bgp.physnets, [host.address for host in cluster.hosts])
-        self._filter = KeptTable("ip", routed_links.NFT_TABLE)
+        self._filter = ManagedTable("ip", routed_links.NFT_TABLE)
         self._chassis = chassis
         self._layout = layout
         self._client = client
         self._may_add = may_add
-        self._is_silent = is_silent
-        self._held = Held()
+        self._is_blocked = is_silent
+        self._served = ServedAddresses()
         self._woken = asyncio.Event()
         self._networks: tuple[RoutedNetwork, ...] = _remembered(layout.routed_networks)
-        self._there: frozenset[CarriedRoute] = frozenset()
-        self._told = ""
+        self._installed: frozenset[AdvertisedRoute] = frozenset()
+        self._last_error = ""
 
-    def carry(self, held: Held) -> None:
+    def set_served(self, held: ServedAddresses) -> None:
         """Take in what is carried from now on."""
-        self._held = held
+        self._served = held
         self._woken.set()
 
     async def run(self) -> None:
@@ -113,11 +113,11 @@ class Routed:
         """Have the bridges' ports ready: at once when ovs-vswitchd has made them anew, and else now and then."""
         seen: tuple[object, ...] = ()
         looked_s = 0.0
-        with RulesetNews() as news:
+        with RulesetMonitor() as news:
             while True:
                 now = (self._networks, daemon.find(self._chassis.vswitchd_spec), *map(_index, self._bgp.physnets))
-                if now != seen or time.monotonic() - looked_s >= LOOK_S:
-                    done = await self._try(self._ready_links, first=now != seen, is_filtered=not news.heard())
+                if now != seen or time.monotonic() - looked_s >= POLL_S:
+                    done = await self._try(self._ready_links, first=now != seen, is_filtered=not news.has_changed())
                     if done and now != seen:
                         _log.info(READY, extra={"physnets": list(self._bgp.physnets)})
                         self._woken.set()
@@ -129,50 +129,50 @@ class Routed:
         by_physnet: dict[str, set[str]] = {physnet: set() for physnet in physnets}
         for network in self._networks:
             by_physnet[network.physnet].add(network.gateway)
-        await routed_links.keep_settings(physnets, [each.address for each in self._bgp.neighbors])
-        await routed_links.keep_rules(physnets, self._networks)
-        await routed_links.keep_addresses(by_physnet)
+        await routed_links.ensure_sysctls(physnets, [each.address for each in self._bgp.neighbors])
+        await routed_links.ensure_rules(physnets, self._networks)
+        await routed_links.ensure_addresses(by_physnet)
         if first or not is_filtered:
-            await self._filter.keep(self._filter_chains)
+            await self._filter.ensure(self._filter_chains)
         if first:
-            await routed_links.keep_flows(self._layout, physnets)
+            await routed_links.ensure_flows(self._layout, physnets)
 
     # Routes.
 
     async def _keep_routes(self) -> None:
         began_s = time.monotonic()
-        looked_s = -LOOK_S
+        looked_s = -POLL_S
         while True:
             self._woken.clear()
-            if time.monotonic() - looked_s >= LOOK_S and await self._try(self._read):
+            if time.monotonic() - looked_s >= POLL_S and await self._try(self._read):
                 looked_s = time.monotonic()
             wanted, waits = self._wanted(time.monotonic() - began_s)
-            lines = changes(wanted, self._there)
+            lines = changes(wanted, self._installed)
             if lines and not await self._try(self._change, lines=lines, wanted=wanted):
-                looked_s, waits = -LOOK_S, True
+                looked_s, waits = -POLL_S, True
             with suppress(TimeoutError):
-                async with asyncio.timeout(RETRY_S if waits else LOOK_S):
+                async with asyncio.timeout(RETRY_S if waits else POLL_S):
                     await self._woken.wait()
 
-    def _wanted(self, running_s: float) -> tuple[frozenset[CarriedRoute], bool]:
+    def _wanted(self, running_s: float) -> tuple[frozenset[AdvertisedRoute], bool]:
         """Return the routes to have, and whether there are more that are to be looked at again soon."""
-        if self._is_silent():
+        if self._is_blocked():
             return frozenset(), False
-        if not self._held.is_sure and running_s < UNSURE_S:
-            return self._there, False
-        routes = carried_routes(self._held.those, self._networks)
-        if routes <= self._there or self._may_add():
+        if not self._served.is_known and running_s < UNSURE_S:
+            return self._installed, False
+        routes = advertised_routes(self._served.addresses, self._networks)
+        if routes <= self._installed or self._may_add():
             return routes, False
-        return routes & self._there, True
+        return routes & self._installed, True
 
     async def _read(self) -> None:
-        self._there = await routed_links.read_routes()
+        self._installed = await routed_links.read_routes()
 
-    async def _change(self, lines: tuple[str, ...], wanted: frozenset[CarriedRoute]) -> None:
+    async def _change(self, lines: tuple[str, ...], wanted: frozenset[AdvertisedRoute]) -> None:
         began_s = time.monotonic()
         await routed_links.change_routes(lines)
-        new, gone = len(wanted - self._there), len(self._there - wanted)
-        self._there = wanted
+        new, gone = len(wanted - self._installed), len(self._installed - wanted)
+        self._installed = wanted
         took_ms = round(1000 * (time.monotonic() - began_s))
         _log.info(ROUTES_SET, extra={"new": new, "gone": gone, "routes": len(wanted), "took_ms": took_ms})
 
@@ -181,18 +181,18 @@ class Routed:
         try:
             await act(**options)
         except (OvenbirdError, OSError, ValueError) as error:
-            if str(error) != self._told:
-                self._told = str(error)
-                _log.warning(NOT_SET, extra={"error": self._told})
+            if str(error) != self._last_error:
+                self._last_error = str(error)
+                _log.warning(NOT_SET, extra={"error": self._last_error})
             return False
-        self._told = ""
+        self._last_error = ""
         return True
 
 
 def _index(physnet: str) -> str:
     """Return the number of a bridge's port, another one each time that it is made; "" while there is none."""
     try:
-        return daemon.small_file(f"/sys/class/net/{provider_bridge(physnet)}/ifindex")
+        return daemon.read_small_file(f"/sys/class/net/{provider_bridge(physnet)}/ifindex")
     except OSError:
         return ""
 

@@ -15,7 +15,7 @@ from typing import Any
 
 from ovenbird.host.wire.bridge_flows import change_flows
 from ovenbird.model.layout import Layout
-from ovenbird.plan.host.routed import PROTOCOL, RULES_FROM, TABLE, CarriedRoute, RoutedNetwork, changes, rules
+from ovenbird.plan.host.routed import PROTOCOL, RULES_FROM, TABLE, AdvertisedRoute, RoutedNetwork, changes, rules
 from ovenbird.plan.host.switch import provider_bridge, routed_mac
 from ovenbird.process.command import CommandFailed, run
 
@@ -26,7 +26,7 @@ FLOWS_S = 2.0
 _RULES = range(RULES_FROM, RULES_FROM + 100)
 
 
-async def keep_addresses(gateways: Mapping[str, Collection[str]]) -> None:
+async def ensure_addresses(gateways: Mapping[str, Collection[str]]) -> None:
     """Have bridges up with exactly these addresses: physical network -> addresses. Raises `OvenbirdError`."""
     lines: list[str] = []
     for physnet, wanted in gateways.items():
@@ -42,7 +42,7 @@ async def keep_addresses(gateways: Mapping[str, Collection[str]]) -> None:
         await run("ip", "-batch", "-", stdin="\n".join(lines) + "\n")
 
 
-async def keep_rules(physnets: Collection[str], networks: Collection[RoutedNetwork]) -> None:
+async def ensure_rules(physnets: Collection[str], networks: Collection[RoutedNetwork]) -> None:
     """Have our rules of policy routing, and no others in their place; one that stays is not touched.
 
     Raises `OvenbirdError`.
@@ -61,13 +61,13 @@ async def keep_rules(physnets: Collection[str], networks: Collection[RoutedNetwo
         await run("ip", "-4", "-batch", "-", stdin="\n".join(lines) + "\n")
 
 
-async def keep_settings(physnets: Collection[str], neighbors: Iterable[str]) -> None:
+async def ensure_sysctls(physnets: Collection[str], neighbors: Iterable[str]) -> None:
     """Have the kernel forward between the bridges and the legs that lead to these neighbors. Raises `OvenbirdError`.
 
     Sources are not checked against routes there (`rp_filter`): the way back is another one. `all` counts beside each
     interface's own value; others keep what held for them.
     """
-    legs = {leg for address in neighbors for leg in await _legs_to(address)}
+    legs = {leg for address in neighbors for leg in await _interfaces_to(address)}
     bridges = {provider_bridge(physnet) for physnet in physnets}
     strictest = _value("conf/all/rp_filter")
     if strictest > 0:
@@ -86,7 +86,7 @@ async def keep_settings(physnets: Collection[str], neighbors: Iterable[str]) -> 
         _set(f"neigh/{name}/proxy_delay", 0)
 
 
-async def keep_flows(layout: Layout, physnets: Collection[str]) -> None:
+async def ensure_flows(layout: Layout, physnets: Collection[str]) -> None:
     """Lead what OVN sends to the bridge's own port, whatever hardware address it has. Raises `OvenbirdError`."""
     for physnet in physnets:
         lines = (
@@ -96,13 +96,13 @@ async def keep_flows(layout: Layout, physnets: Collection[str]) -> None:
         await change_flows(layout, provider_bridge(physnet), lines, timeout_s=FLOWS_S)
 
 
-async def read_routes() -> frozenset[CarriedRoute]:
+async def read_routes() -> frozenset[AdvertisedRoute]:
     """Return what the kernel has of our routes. Raises `OvenbirdError`."""
     try:
         shown = await _json("-4", "route", "show", "table", str(TABLE), "proto", str(PROTOCOL))
     except CommandFailed:  # a table without routes does not exist
         return frozenset()
-    return frozenset(CarriedRoute(each["dst"], each.get("dev", ""), each.get("gateway", "")) for each in shown)
+    return frozenset(AdvertisedRoute(each["dst"], each.get("dev", ""), each.get("gateway", "")) for each in shown)
 
 
 async def change_routes(lines: Collection[str]) -> None:
@@ -114,12 +114,12 @@ async def clear() -> None:
     """Take routes, rules and the filter away: this host routes no more. Raises `OvenbirdError`."""
     if there := await read_routes():
         await change_routes(changes((), there))
-    await keep_rules((), ())
+    await ensure_rules((), ())
     with suppress(CommandFailed):  # it never was there
         await run("nft", "delete", "table", "ip", NFT_TABLE)
 
 
-async def _legs_to(address: str) -> list[str]:
+async def _interfaces_to(address: str) -> list[str]:
     try:
         found = await _json("-4", "route", "get", address)
     except CommandFailed:  # no way there yet: its interface may come

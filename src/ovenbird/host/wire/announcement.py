@@ -34,7 +34,7 @@ def frame(announcement: Announcement) -> bytes:
     return (_BROADCAST + mac + tag + struct.pack("!H", _ARP) + body).ljust(_MIN_FRAME, b"\0")
 
 
-def question(announcement: Announcement, next_hop: str, next_hop_mac: str) -> bytes:
+def next_hop_request(announcement: Announcement, next_hop: str, next_hop_mac: str) -> bytes:
     """Return an ARP request to a next hop in the name of an IPv4 address, tagged and padded as an announcement is.
 
     It goes to the next hop's own hardware address and disturbs nobody else; the answer goes to the announcement's.

@@ -21,8 +21,19 @@ import time
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from ovenbird.host.wire.frame_filter import BYTE, DROP, HALF, IF, IF_BIT, TAKE, WORD, Instruction, only_if, take_only
-from ovenbird.host.wire.icmpv6 import ICMPV6, NEIGHBOR_ADVERTISEMENT, advertised, solicitation
+from ovenbird.host.wire.frame_filter import (
+    ACCEPT,
+    BYTE,
+    DROP,
+    HALF,
+    IF,
+    IF_BIT,
+    WORD,
+    Instruction,
+    attach_filter,
+    only_if,
+)
+from ovenbird.host.wire.icmpv6 import ICMPV6, NEIGHBOR_ADVERTISEMENT, parse_advertisement, solicitation
 from ovenbird.host.wire.ip_packet import ETH_P_IPV6
 from ovenbird.plan.host.address_watch import UNSPECIFIED
 
@@ -38,10 +49,10 @@ _SO_TIMESTAMPNS = 35
 _TIMESTAMP = struct.Struct("@qq")
 _TP_STATUS_VLAN_VALID = 0x10
 _AUXDATA = struct.Struct("=IIIHHHH")
-_LARGEST = 2048
+_MAX_FRAME_BYTES = 2048
 _ANCILLARY = socket.CMSG_SPACE(_AUXDATA.size) + socket.CMSG_SPACE(_TIMESTAMP.size)
 _MIN_FRAME = 60
-MOST_FRAMES = 512
+MAX_FRAMES = 512
 """Frames read at a time: more than a socket keeps, so an answer that has come is among them, and a flood has an end."""
 
 
@@ -74,18 +85,18 @@ class Reply:
 
     destination: bytes
     """Hardware address that it was sent to."""
-    who: Target
+    responder: Target
     mac: bytes
     """Hardware address of who answers."""
     ago_s: float = 0.0
     """How long ago the kernel got it: this process may have been busy with something else."""
-    asker: str = UNSPECIFIED
+    requester: str = UNSPECIFIED
     """Sender address of the ARP request that it answers."""
 
 
 def reply(frame: bytes, vlan: int = 0, ago_s: float = 0.0) -> Reply | None:
     """Return the ARP reply or neighbor advertisement in an untagged frame; None for what is none."""
-    if (told := advertised(frame)) is not None:
+    if (told := parse_advertisement(frame)) is not None:
         return Reply(frame[:6], Target(told[0], vlan), told[1], ago_s)
     if len(frame) < 42 or frame[12:22] != struct.pack("!HHHBBH", ETH_P_ARP, 1, 0x0800, 6, 4, _REPLY):
         return None
@@ -94,7 +105,7 @@ def reply(frame: bytes, vlan: int = 0, ago_s: float = 0.0) -> Reply | None:
     )
 
 
-def answers_to(own: bytes, *, ipv6: bool) -> list[Instruction]:
+def filter_replies_to(own: bytes, *, ipv6: bool) -> list[Instruction]:
     """Return the filter that takes what answers this hardware address: ARP replies, and neighbor advertisements."""
     is_icmpv6 = (*only_if(HALF, 12, ETH_P_IPV6), *only_if(BYTE, 20, ICMPV6))
     advertisements = (*is_icmpv6, *only_if(BYTE, 54, NEIGHBOR_ADVERTISEMENT))
@@ -104,12 +115,12 @@ def answers_to(own: bytes, *, ipv6: bool) -> list[Instruction]:
         (HALF, 0, 0, 12),
         (IF, 0, 4, ETH_P_ARP),
         *only_if(HALF, 20, _REPLY),
-        TAKE,
-        *([*advertisements, TAKE] if ipv6 else [DROP]),
+        ACCEPT,
+        *([*advertisements, ACCEPT] if ipv6 else [DROP]),
     ]
 
 
-def answers_of(addresses: Collection[str]) -> list[Instruction]:
+def filter_replies_from(addresses: Collection[str]) -> list[Instruction]:
     """Return the filter that takes ARP replies of these addresses, to whomever; what is told to all answers nobody."""
     return [
         (BYTE, 0, 0, 0),
@@ -118,7 +129,7 @@ def answers_of(addresses: Collection[str]) -> list[Instruction]:
         *only_if(HALF, 12, ETH_P_ARP),
         *only_if(HALF, 20, _REPLY),
         (WORD, 0, 0, 28),
-        *(each for one in sorted(addresses) for each in ((IF, 0, 1, int.from_bytes(socket.inet_aton(one))), TAKE)),
+        *(each for one in sorted(addresses) for each in ((IF, 0, 1, int.from_bytes(socket.inet_aton(one))), ACCEPT)),
         DROP,
     ]
 
@@ -138,7 +149,7 @@ class ArpSocket:
         try:
             self._socket.bind((interface, 0))  # hears nothing yet
             self.own: bytes = self._socket.getsockname()[4]
-            take_only(self._socket, answers_of(self.of) if of else answers_to(self.own, ipv6=ipv6))
+            attach_filter(self._socket, filter_replies_from(self.of) if of else filter_replies_to(self.own, ipv6=ipv6))
             self._socket.setsockopt(_SOL_PACKET, _PACKET_AUXDATA, 1)
             self._socket.setsockopt(socket.SOL_SOCKET, _SO_TIMESTAMPNS, 1)
             self._socket.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
@@ -161,20 +172,20 @@ class ArpSocket:
 
     def answers(self) -> list[tuple[Target, bytes]]:
         """Return who has answered us since the last call, and with which hardware address."""
-        return [(one.who, one.mac) for one in self.replies() if one.destination == self.own]
+        return [(one.responder, one.mac) for one in self.replies() if one.destination == self.own]
 
-    def hear_also(self, address: str) -> None:
+    def add_source(self, address: str) -> None:
         """Hear what this address answers others, too."""
         if address not in self.of:
             self.of |= {address}
-            take_only(self._socket, answers_of(self.of))
+            attach_filter(self._socket, filter_replies_from(self.of))
 
     def replies(self) -> list[Reply]:
         """Return the replies that have come since the last call, whoever they are for; `MOST_FRAMES` at most."""
         found: list[Reply] = []
-        for _ in range(MOST_FRAMES):
+        for _ in range(MAX_FRAMES):
             try:
-                frame, ancillary, _, _ = self._socket.recvmsg(_LARGEST, _ANCILLARY)
+                frame, ancillary, _, _ = self._socket.recvmsg(_MAX_FRAME_BYTES, _ANCILLARY)
             except BlockingIOError:
                 break
             if (one := reply(frame, _vlan(ancillary), _ago_s(ancillary))) is not None:

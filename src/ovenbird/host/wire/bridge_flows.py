@@ -13,7 +13,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.process.command import run
 
-TRIED_S = 0.5
+TRY_TIMEOUT_S = 0.5
 
 _log = logging.getLogger(__name__)
 
@@ -29,6 +29,6 @@ async def try_flows(layout: Layout, by_bridge: Mapping[str, Iterable[str]], fail
     """Change flows of several bridges for a move, which goes on where that cannot be done: `failed` is then logged."""
     for bridge, lines in by_bridge.items():
         try:
-            await change_flows(layout, bridge, sorted(lines), timeout_s=TRIED_S)
+            await change_flows(layout, bridge, sorted(lines), timeout_s=TRY_TIMEOUT_S)
         except OvenbirdError as error:
             _log.warning(failed, extra={"bridge": bridge, "error": str(error)})

@@ -6,28 +6,28 @@ import socket
 import struct
 from collections.abc import Callable
 
-from ovenbird.host.wire.ip_packet import IPV4, IPV6, checksum, ends_of, frame
+from ovenbird.host.wire.ip_packet import IPV4, IPV6, checksum, frame, packed_addresses
 from ovenbird.model.echoes import Echo
 
 _ICMP = struct.Struct("!BBHHH")
 _TCP = struct.Struct("!HHIIBBHHH")
 _UDP = struct.Struct("!HHHH")
-LEAST = IPV6 + _ICMP.size
+MIN_PING_BYTES = IPV6 + _ICMP.size
 """Size of the smallest ping, of either family."""
 REQUEST, REQUEST6 = 8, 128
 _SYN, _WINDOW = 0x02, 64240
-_QUESTION = struct.pack("!HHHHH", 0x0100, 1, 0, 0, 0)
+_DNS_HEADER = struct.pack("!HHHHH", 0x0100, 1, 0, 0, 0)
 _ADDRESS_RECORD = struct.pack("!HH", 1, 1)
 
 
 def request(echo: Echo, identifier: int, size: int, order: str) -> bytes:
     """Return the frame of a ping whose IP packet has this size, of what begins a connection, or of a datagram."""
     is_ipv6 = ":" in echo.target
-    pseudo = ends_of(echo.source, echo.target)
+    pseudo = packed_addresses(echo.source, echo.target)
     if echo.tcp:
-        protocol, body = socket.IPPROTO_TCP, _opening(echo, identifier, pseudo)
+        protocol, body = socket.IPPROTO_TCP, _syn_segment(echo, identifier, pseudo)
     elif echo.udp:
-        protocol, body = socket.IPPROTO_UDP, _datagram(echo, identifier, pseudo, question(order, echo.number))
+        protocol, body = socket.IPPROTO_UDP, _datagram(echo, identifier, pseudo, dns_query(order, echo.number))
     else:
         protocol = socket.IPPROTO_ICMPV6 if is_ipv6 else socket.IPPROTO_ICMP
         payload = bytes(size - (IPV6 if is_ipv6 else IPV4) - _ICMP.size)
@@ -36,34 +36,34 @@ def request(echo: Echo, identifier: int, size: int, order: str) -> bytes:
         def ping(found: int) -> bytes:
             return _ICMP.pack(kind, 0, found, identifier, echo.number) + payload
 
-        body = _sealed(ping, protocol, pseudo if is_ipv6 else b"")
+        body = _with_checksum(ping, protocol, pseudo if is_ipv6 else b"")
     return frame(echo.to_mac, echo.from_mac, echo.source, echo.target, protocol, body)
 
 
-def question(order: str, number: int) -> bytes:
+def dns_query(order: str, number: int) -> bytes:
     """Return what a datagram holds: a question for DNS, which says what it is and is answered at once (RFC 6761)."""
     labels = (f"{number}-{order}", "connectivity-check", "ovenbird", "invalid")
     name = b"".join(len(each).to_bytes() + each.encode("ascii", "replace") for each in labels)
-    return struct.pack("!H", number) + _QUESTION + name + b"\0" + _ADDRESS_RECORD
+    return struct.pack("!H", number) + _DNS_HEADER + name + b"\0" + _ADDRESS_RECORD
 
 
-def _opening(echo: Echo, port: int, pseudo: bytes) -> bytes:
+def _syn_segment(echo: Echo, port: int, pseudo: bytes) -> bytes:
     """Return a segment whose number comes back in the answer, one greater."""
 
     def segment(found: int) -> bytes:
         return _TCP.pack(port, echo.tcp, echo.number, 0, _TCP.size // 4 << 4, _SYN, _WINDOW, found, 0)
 
-    return _sealed(segment, socket.IPPROTO_TCP, pseudo)
+    return _with_checksum(segment, socket.IPPROTO_TCP, pseudo)
 
 
 def _datagram(echo: Echo, port: int, pseudo: bytes, payload: bytes) -> bytes:
     def whole(found: int) -> bytes:
         return _UDP.pack(port, echo.udp, _UDP.size + len(payload), found) + payload
 
-    return _sealed(whole, socket.IPPROTO_UDP, pseudo)
+    return _with_checksum(whole, socket.IPPROTO_UDP, pseudo)
 
 
-def _sealed(make: Callable[[int], bytes], protocol: int, pseudo: bytes) -> bytes:
+def _with_checksum(make: Callable[[int], bytes], protocol: int, pseudo: bytes) -> bytes:
     """Return what `make` makes of its checksum; with `pseudo`, the addresses count as well."""
     bare = make(0)
     head = pseudo + struct.pack("!II", len(bare), protocol) if pseudo else b""

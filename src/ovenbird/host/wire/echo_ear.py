@@ -11,32 +11,32 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 from typing import Self
 
-from ovenbird.host.wire.arp_probe import ETH_P_ALL, MOST_FRAMES
-from ovenbird.host.wire.echo import question
-from ovenbird.host.wire.frame_filter import BYTE, HALF, TAKE, Instruction, only_if, take_only
+from ovenbird.host.wire.arp_probe import ETH_P_ALL, MAX_FRAMES
+from ovenbird.host.wire.echo import dns_query
+from ovenbird.host.wire.frame_filter import ACCEPT, BYTE, HALF, Instruction, attach_filter, only_if
 from ovenbird.host.wire.ip_packet import ETH_P_IP, ETH_P_IPV6, ETHERNET, IPV4, IPV6
 from ovenbird.model.echoes import CLOSED, OPEN, Echo
 
-_LARGEST = 65536
+_MAX_FRAME_BYTES = 65536
 _RST = 0x04
-_ANSWER, _ANSWER6 = 0, 129
+_ECHO_REPLY, _ECHO_REPLY6 = 0, 129
 _PORT_UNREACHABLE, _PORT_UNREACHABLE6 = 0x0303, 0x0104
 """Type and code of ICMP."""
 _UDP_HEAD = 8
 
-Heard = tuple[int, int]
+Received = tuple[int, int]
 """Number of an echo, and the size that was answered, or what the port said."""
-Reader = Callable[[bytes], Heard | None]
+Reader = Callable[[bytes], Received | None]
 
 
-class EchoEar:
+class EchoListener:
     """Hears one sort of answers at one interface. Raises OSError when that is not there."""
 
     def __init__(self, interface: str, only: Sequence[Instruction], read: Reader) -> None:
         self._read = read
         self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
         try:
-            take_only(self._socket, only)
+            attach_filter(self._socket, only)
             self._socket.bind((interface, ETH_P_ALL))  # also what the host sends there
         except OSError:
             self._socket.close()
@@ -48,50 +48,53 @@ class EchoEar:
     def __exit__(self, *_: object) -> None:
         self._socket.close()
 
-    def heard(self) -> Iterator[Heard]:
+    def received(self) -> Iterator[Received]:
         """Yield what has come since the last call."""
-        for _ in range(MOST_FRAMES):
+        for _ in range(MAX_FRAMES):
             try:
-                frame = self._socket.recv(_LARGEST)
+                frame = self._socket.recv(_MAX_FRAME_BYTES)
             except BlockingIOError:
                 return
             if (found := self._read(frame)) is not None:
                 yield found
 
 
-def answers(echoes: Sequence[Echo], identifier: int) -> Iterator[tuple[list[Instruction], Reader]]:
+def reply_filters(echoes: Sequence[Echo], identifier: int) -> Iterator[tuple[list[Instruction], Reader]]:
     """Yield what to listen to for the answers to a workload's echoes, which all have this identifier."""
     for is_ipv6 in sorted({":" in echo.target for echo in echoes}):
         own = [echo for echo in echoes if (":" in echo.target) is is_ipv6]
         at = ETHERNET + (IPV6 if is_ipv6 else IPV4)
         targets = {echo.number: ip_address(echo.target).packed for echo in own}
         if any(echo.tcp for echo in own):
-            only = [*_of(socket.IPPROTO_TCP, is_ipv6), *only_if(HALF, at + 2, identifier), TAKE]
-            yield only, _of_target(targets, at, _segment(at))
+            only = [*_match_protocol(socket.IPPROTO_TCP, is_ipv6), *only_if(HALF, at + 2, identifier), ACCEPT]
+            yield only, _only_from_target(targets, at, _tcp_reader(at))
         if any(echo.udp for echo in own):
             numbers = {target: number for number, target in targets.items()}
-            yield [*_of(socket.IPPROTO_UDP, is_ipv6), *only_if(HALF, at + 2, identifier), TAKE], _reply(at, numbers)
-            yield _refusals(at, identifier, is_ipv6=is_ipv6), _refusal(at, numbers)
+            yield (
+                [*_match_protocol(socket.IPPROTO_UDP, is_ipv6), *only_if(HALF, at + 2, identifier), ACCEPT],
+                _udp_reader(at, numbers),
+            )
+            yield _match_port_unreachable(at, identifier, is_ipv6=is_ipv6), _port_unreachable_reader(at, numbers)
         if not all(echo.tcp or echo.udp for echo in own):
-            kind = only_if(BYTE, at, _ANSWER6 if is_ipv6 else _ANSWER)
-            only = [*_of(_icmp(is_ipv6), is_ipv6), *kind, *only_if(HALF, at + 4, identifier), TAKE]
-            yield only, _of_target(targets, at, _pong(at, is_ipv6=is_ipv6))
+            kind = only_if(BYTE, at, _ECHO_REPLY6 if is_ipv6 else _ECHO_REPLY)
+            only = [*_match_protocol(_icmp(is_ipv6), is_ipv6), *kind, *only_if(HALF, at + 4, identifier), ACCEPT]
+            yield only, _only_from_target(targets, at, _echo_reply_reader(at, is_ipv6=is_ipv6))
 
 
-def arrivals(echoes: Sequence[Echo], order: str) -> Iterator[tuple[list[Instruction], Reader]]:
+def arrival_filters(echoes: Sequence[Echo], order: str) -> Iterator[tuple[list[Instruction], Reader]]:
     """Yield what to listen to for datagrams that come to a workload."""
-    numbers = {question(order, echo.number): echo.number for echo in echoes}
+    numbers = {dns_query(order, echo.number): echo.number for echo in echoes}
     for is_ipv6, port in sorted({(":" in echo.target, echo.udp) for echo in echoes}):
         at = ETHERNET + (IPV6 if is_ipv6 else IPV4)
 
-        def read(frame: bytes, at: int = at) -> Heard | None:
+        def read(frame: bytes, at: int = at) -> Received | None:
             number = numbers.get(frame[at + _UDP_HEAD :])
             return None if number is None else (number, OPEN)
 
-        yield [*_of(socket.IPPROTO_UDP, is_ipv6), *only_if(HALF, at + 2, port), TAKE], read
+        yield [*_match_protocol(socket.IPPROTO_UDP, is_ipv6), *only_if(HALF, at + 2, port), ACCEPT], read
 
 
-def _of(protocol: int, is_ipv6: bool) -> list[Instruction]:
+def _match_protocol(protocol: int, is_ipv6: bool) -> list[Instruction]:
     """Take packets of one protocol, without options."""
     if is_ipv6:
         return [*only_if(HALF, 12, ETH_P_IPV6), *only_if(BYTE, 20, protocol)]
@@ -102,17 +105,17 @@ def _icmp(is_ipv6: bool) -> int:
     return socket.IPPROTO_ICMPV6 if is_ipv6 else socket.IPPROTO_ICMP
 
 
-def _refusals(at: int, identifier: int, *, is_ipv6: bool) -> list[Instruction]:
+def _match_port_unreachable(at: int, identifier: int, *, is_ipv6: bool) -> list[Instruction]:
     """Take what says that nobody listens where a datagram went, which it quotes."""
     kind = only_if(HALF, at, _PORT_UNREACHABLE6 if is_ipv6 else _PORT_UNREACHABLE)
     sender = at + _UDP_HEAD + (IPV6 if is_ipv6 else IPV4)
-    return [*_of(_icmp(is_ipv6), is_ipv6), *kind, *only_if(HALF, sender, identifier), TAKE]
+    return [*_match_protocol(_icmp(is_ipv6), is_ipv6), *kind, *only_if(HALF, sender, identifier), ACCEPT]
 
 
-def _of_target(targets: Mapping[int, bytes], at: int, read: Callable[[bytes], Heard]) -> Reader:
+def _only_from_target(targets: Mapping[int, bytes], at: int, read: Callable[[bytes], Received]) -> Reader:
     """Take only what comes from who was asked: nobody's program takes an answer from another address."""
 
-    def checked(frame: bytes) -> Heard | None:
+    def checked(frame: bytes) -> Received | None:
         heard = read(frame)
         target = targets.get(heard[0])
         return heard if target and frame[at - 2 * len(target) : at - len(target)] == target else None
@@ -120,41 +123,41 @@ def _of_target(targets: Mapping[int, bytes], at: int, read: Callable[[bytes], He
     return checked
 
 
-def _pong(at: int, *, is_ipv6: bool) -> Callable[[bytes], Heard]:
+def _echo_reply_reader(at: int, *, is_ipv6: bool) -> Callable[[bytes], Received]:
     length = ETHERNET + (4 if is_ipv6 else 2)
 
-    def read(frame: bytes) -> Heard:
+    def read(frame: bytes) -> Received:
         size = int.from_bytes(frame[length : length + 2]) + (IPV6 if is_ipv6 else 0)
         return int.from_bytes(frame[at + 6 : at + 8]), size
 
     return read
 
 
-def _segment(at: int) -> Callable[[bytes], Heard]:
-    def read(frame: bytes) -> Heard:
+def _tcp_reader(at: int) -> Callable[[bytes], Received]:
+    def read(frame: bytes) -> Received:
         confirmed, flags = int.from_bytes(frame[at + 8 : at + 12]), int.from_bytes(frame[at + 13 : at + 14])
         return (confirmed - 1) & 0xFFFFFFFF, CLOSED if flags & _RST else OPEN
 
     return read
 
 
-def _reply(at: int, numbers: Mapping[bytes, int]) -> Reader:
+def _udp_reader(at: int, numbers: Mapping[bytes, int]) -> Reader:
     """Know a datagram by its sender."""
     size = len(next(iter(numbers)))
 
-    def read(frame: bytes) -> Heard | None:
+    def read(frame: bytes) -> Received | None:
         number = numbers.get(frame[at - 2 * size : at - size])
         return None if number is None else (number, OPEN)
 
     return read
 
 
-def _refusal(at: int, numbers: Mapping[bytes, int]) -> Reader:
+def _port_unreachable_reader(at: int, numbers: Mapping[bytes, int]) -> Reader:
     """Know a refusal by the receiver of what it quotes."""
     size = len(next(iter(numbers)))
     quoted = at + _UDP_HEAD + (IPV6 if size > 4 else IPV4)
 
-    def read(frame: bytes) -> Heard | None:
+    def read(frame: bytes) -> Received | None:
         number = numbers.get(frame[quoted - size : quoted])
         return None if number is None else (number, CLOSED)
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 Instruction = tuple[int, int, int, int]
 """Operation, instructions to skip if true, if false, operand."""
 WORD, HALF, BYTE, IF, IF_BIT, _RETURN = 0x20, 0x28, 0x30, 0x15, 0x45, 0x06
-TAKE, DROP = (_RETURN, 0, 0, 2048), (_RETURN, 0, 0, 0)
+ACCEPT, DROP = (_RETURN, 0, 0, 2048), (_RETURN, 0, 0, 0)
 _SO_ATTACH_FILTER = 26
 
 
@@ -19,7 +19,7 @@ def only_if(load: int, at: int, value: int) -> list[Instruction]:
     return [(load, 0, 0, at), (IF, 1, 0, value), DROP]
 
 
-def take_only(listening: socket.socket, instructions: Sequence[Instruction]) -> None:
+def attach_filter(listening: socket.socket, instructions: Sequence[Instruction]) -> None:
     """Have the kernel drop all else: a flood must neither wake the agent nor push an answer out of the socket."""
     buffer = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *one) for one in instructions))
     program = struct.pack("HP", len(instructions), ctypes.addressof(buffer))

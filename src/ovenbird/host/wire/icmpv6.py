@@ -41,7 +41,7 @@ def solicitation(mac: bytes, target: str, target_mac: bytes | None, tag: bytes =
     return _frame(target_mac or _multicast(to), mac, tag, source, to, NEIGHBOR_SOLICITATION, body)
 
 
-def advertised(frame: bytes) -> tuple[str, bytes] | None:
+def parse_advertisement(frame: bytes) -> tuple[str, bytes] | None:
     """Return the address and hardware address that an untagged neighbor advertisement tells; None for what is none."""
     if len(frame) < _ADVERTISEMENT or frame[12:14] != ETH_P_IPV6.to_bytes(2):
         return None

@@ -14,7 +14,7 @@ _IP = struct.Struct("!BBHHHBBH")
 
 def frame(to_mac: str, from_mac: str, source: str, target: str, protocol: int, body: bytes) -> bytes:
     """Return the frame of a packet that must not be fragmented."""
-    ends = ends_of(source, target)
+    ends = packed_addresses(source, target)
     macs = bytes.fromhex(f"{to_mac}{from_mac}".replace(":", ""))
     if ":" in target:
         head = struct.pack("!IHBB", 6 << 28, len(body), protocol, _TTL)
@@ -24,7 +24,7 @@ def frame(to_mac: str, from_mac: str, source: str, target: str, protocol: int, b
     return macs + struct.pack("!H", ETH_P_IP) + head + ends + body
 
 
-def ends_of(source: str, target: str) -> bytes:
+def packed_addresses(source: str, target: str) -> bytes:
     """Return two addresses as a header has them."""
     return ip_address(source).packed + ip_address(target).packed
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from ovenbird.host.wire.arp_probe import BROADCAST, ArpSocket, Target
 from ovenbird.model.facts import Finding, State
-from ovenbird.plan.gateways.probing import CLOSE_S, TRIES_TO_LEAVE, USUAL_S, Probing
+from ovenbird.plan.gateways.probing import FAILURE_THRESHOLD, FAST_INTERVAL_S, NORMAL_INTERVAL_S, ProbeState
 
 EARLY_S = 0.005
 """A tick may come this much before a question is due."""
@@ -22,12 +22,12 @@ EARLY_S = 0.005
 @dataclass(slots=True)
 class _NextHop:
     target: Target
-    probing: Probing = field(default_factory=Probing)
+    probing: ProbeState = field(default_factory=ProbeState)
     mac: bytes = BROADCAST
     """Where it is asked."""
-    heard: str = ""
+    last_mac: str = ""
     """Hardware address of its last answer."""
-    asked: bool = False
+    is_pending: bool = False
     """A probe is on its way."""
     due_s: float = 0.0
     """When it is asked again, and the answer to the last probe has been waited for (monotonic)."""
@@ -45,7 +45,7 @@ class NextHops:
 
     def macs(self) -> dict[str, str]:
         """Return the hardware addresses of those that answer."""
-        return {name: hop.heard for name, hop in self._hops.items() if hop.probing.state is State.OK}
+        return {name: hop.last_mac for name, hop in self._hops.items() if hop.probing.state is State.OK}
 
     def mac(self, name: str) -> str:
         """Return the hardware address of one, "" as soon as it leaves a question unanswered."""
@@ -56,7 +56,7 @@ class NextHops:
         """Return how many questions in a row one has left unanswered."""
         return self._hops[name].probing.missed
 
-    def want(self, wanted: Mapping[str, Target]) -> None:
+    def set_targets(self, wanted: Mapping[str, Target]) -> None:
         """Ask these from now on. One that stays keeps what is known of it."""
         self._hops = {
             name: hop if (hop := self._hops.get(name)) is not None and hop.target == target else _NextHop(target)
@@ -72,13 +72,17 @@ class NextHops:
     @property
     def pause_s(self) -> float:
         """Time until `tick` should be called again, seconds: shorter while a next hop is in doubt."""
-        return CLOSE_S if any(hop.probing.pause_s == CLOSE_S for hop in self._hops.values()) else USUAL_S
+        return (
+            FAST_INTERVAL_S
+            if any(hop.probing.pause_s == FAST_INTERVAL_S for hop in self._hops.values())
+            else NORMAL_INTERVAL_S
+        )
 
     @property
-    def doubts(self) -> bool:
+    def has_suspect(self) -> bool:
         """Whether one has missed a probe, and not yet so many that it counts as silent."""
         probings = (hop.probing for hop in self._hops.values())
-        return any(each.state is not State.BAD and 0 < each.missed < TRIES_TO_LEAVE for each in probings)
+        return any(each.state is not State.BAD and 0 < each.missed < FAILURE_THRESHOLD for each in probings)
 
     def tick(self, *, count_silence: bool, switch_turned_s: float) -> dict[str, Finding]:
         """Read the answers, ask those that are due, and return what is known. To be called every `pause_s`.
@@ -104,20 +108,20 @@ class NextHops:
         if self._socket is None:
             self._socket = ArpSocket(self._bridge, ipv6=ipv6)
             for hop in self._hops.values():
-                hop.asked = False
+                hop.is_pending = False
         answers, now_s = dict(self._socket.answers()), time.monotonic()
         for hop in self._hops.values():
             if (mac := answers.get(hop.target)) is not None:
-                hop.probing, hop.mac, hop.heard, hop.asked = hop.probing.heard(), mac, mac.hex(":"), False
+                hop.probing, hop.mac, hop.last_mac, hop.is_pending = hop.probing.after_reply(), mac, mac.hex(":"), False
             if now_s < hop.due_s - EARLY_S:
                 continue
-            if hop.asked:
+            if hop.is_pending:
                 if count_silence and (not hop.probing.missed or switch_turned_s >= hop.sent_s):
-                    hop.probing = hop.probing.silence()
+                    hop.probing = hop.probing.after_timeout()
                 # Its hardware address may have changed, as when another router took over there.
                 hop.mac = BROADCAST
             self._socket.send(hop.target, hop.mac)
-            hop.asked, hop.sent_s, hop.due_s = True, now_s, now_s + hop.probing.pause_s
+            hop.is_pending, hop.sent_s, hop.due_s = True, now_s, now_s + hop.probing.pause_s
 
 
 def _finding(hop: _NextHop) -> Finding:
@@ -129,5 +133,5 @@ def _finding(hop: _NextHop) -> Finding:
         case State.BAD:
             return Finding(State.BAD, f"{address} does not answer {how}")
         case _:
-            unanswered = TRIES_TO_LEAVE if hop.probing.missed >= TRIES_TO_LEAVE else None
+            unanswered = FAILURE_THRESHOLD if hop.probing.missed >= FAILURE_THRESHOLD else None
             return Finding(State.UNKNOWN, f"{address} has never answered {how}", unanswered_probes=unanswered)

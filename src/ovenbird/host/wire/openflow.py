@@ -136,12 +136,12 @@ class Connection:
     ) -> None:
         self._writer.close()
 
-    def follow(self, table: int) -> None:
+    def monitor_table(self, table: int) -> None:
         """Ask for the flows of a table: those that there are, then each that comes or goes. Read with `messages`."""
         monitor = _MONITOR.pack(1, _INITIAL | _ADDED | _DELETED, _NO_PORT, 0, table)
         self._send(_STATS_REQUEST, _STATS.pack(_VENDOR_STATS, 0, _NICIRA, _FLOW_MONITOR) + monitor)
 
-    def ask_barrier(self) -> int:
+    def send_barrier(self) -> int:
         """Ask for an answer that comes after those to everything asked before; return its number."""
         return self._send(_BARRIER_REQUEST)
 
@@ -149,7 +149,7 @@ class Connection:
         """Send frames, each as if it had come in through a port of that number."""
         for in_port, frame in frames:
             self._send(_PACKET_OUT, packet_out(in_port, frame, rule))
-        number = self.ask_barrier()
+        number = self.send_barrier()
         async with asyncio.timeout(HANDSHAKE_S):
             while True:
                 kind, answered, body = await self._next()

@@ -34,7 +34,7 @@ _OUT = struct.Struct("!IHHHHHH")
 """ofp_packet_out: buffer, in_port, length of the actions; then one output action: type, length, port, max_len."""
 _IN = struct.Struct("!6xH2x")
 """ofp_packet_in: in_port."""
-_ASK_AGGREGATE = struct.Struct("!HHII4xHHB3x")
+_AGGREGATE_REQUEST = struct.Struct("!HHII4xHHB3x")
 """A vendor's statistics request, then nx_flow_stats_request: out_port, match_len, table_id."""
 _FLOW_COUNT = struct.Struct("!32xI")
 
@@ -73,7 +73,7 @@ class ProbeConnection(Connection):
         self._returned = {}
         self._send(_VENDOR, struct.pack("!II6xH", _NICIRA, _SET_CONTROLLER_ID, CONTROLLER_ID))
         # The flags are the whole bridge's handling of fragments, and must stay as they are.
-        flags = (await self._ask(_GET_CONFIG, b"", least_bytes=2))[:2]
+        flags = (await self._call(_GET_CONFIG, b"", least_bytes=2))[:2]
         self._send(_SET_CONFIG, flags + struct.pack("!H", _WHOLE_PACKET))
 
     async def probe(self, sizes: Mapping[int, Collection[int]], wait_s: float) -> dict[int, set[int]] | None:
@@ -96,11 +96,11 @@ class ProbeConnection(Connection):
         return await self._flow_count(_ALL_TABLES, port, b"") > 0
 
     async def _flow_count(self, table: int, out_port: int, match: bytes) -> int:
-        head = _ASK_AGGREGATE.pack(_VENDOR_STATS, 0, _NICIRA, _AGGREGATE, out_port, len(match), table)
-        body = await self._ask(_STATS_REQUEST, head + match + bytes(-len(match) % 8), least_bytes=_FLOW_COUNT.size)
+        head = _AGGREGATE_REQUEST.pack(_VENDOR_STATS, 0, _NICIRA, _AGGREGATE, out_port, len(match), table)
+        body = await self._call(_STATS_REQUEST, head + match + bytes(-len(match) % 8), least_bytes=_FLOW_COUNT.size)
         return int(_FLOW_COUNT.unpack_from(body)[0])
 
-    async def _ask(self, kind: int, body: bytes, *, least_bytes: int) -> bytes:
+    async def _call(self, kind: int, body: bytes, *, least_bytes: int) -> bytes:
         """Return the answer to a request, and note the replies to probes that come before it."""
         number = self._send(kind, body)
         async with asyncio.timeout(HANDSHAKE_S):

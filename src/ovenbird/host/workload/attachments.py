@@ -17,13 +17,13 @@ from contextlib import suppress
 from typing import Any
 
 from ovenbird.host.chassis.chassis import Chassis
-from ovenbird.host.chassis.link import give_back, give_to_userspace
+from ovenbird.host.chassis.link import give_to_userspace, return_to_kernel
 from ovenbird.host.chassis.switch import view_of
 from ovenbird.host.workload import workload as ends
 from ovenbird.host.workload.declared_port import DeclaredPorts
-from ovenbird.host.workload.interface import answers_for, interface_exists, what_uses
+from ovenbird.host.workload.interface import host_usage, interface_exists, responds_to_arp
 from ovenbird.host.workload.record import Record
-from ovenbird.host.workload.workload import Inside, Workload
+from ovenbird.host.workload.workload import InterfaceState, Workload
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.foreign_json import read_object
@@ -33,7 +33,7 @@ from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
 from ovenbird.ovsdb.signal import Signal
 from ovenbird.plan.declared.port_settings import PortSettings
 from ovenbird.plan.host.attaching import why_not_interface
-from ovenbird.plan.host.stray_guests import MOST, PATIENCE_S
+from ovenbird.plan.host.stray_guests import BIND_GRACE_S, MAX_REPORTED
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, Datapath
 from ovenbird.process.task_health import task_health
 
@@ -51,7 +51,7 @@ RETRY_S = 1.0
 CHECK_S = 5.0
 """How often it is checked that what was made is still there."""
 
-SWITCH_S, LOOK_S = 3.0, 0.02
+SWITCH_S, POLL_S = 3.0, 0.02
 NOT_IN_SWITCH = "Open vSwitch does not have its port yet"
 
 _log = logging.getLogger(__name__)
@@ -78,8 +78,10 @@ class Attachments:
 
     def unattached(self) -> tuple[str, ...]:
         """Return the first ports that have long been failing to attach, other than because their machine is off."""
-        before_s = time.monotonic() - PATIENCE_S
-        return tuple(sorted(port for port, since_s in self._failing_since_s.items() if since_s <= before_s))[:MOST]
+        before_s = time.monotonic() - BIND_GRACE_S
+        return tuple(sorted(port for port, since_s in self._failing_since_s.items() if since_s <= before_s))[
+            :MAX_REPORTED
+        ]
 
     async def run(self) -> None:
         """Follow the rows until cancelled."""
@@ -92,31 +94,31 @@ class Attachments:
                 async for _ in replica.changes():
                     session = await self._client.session_after(None)
                     rows = dict(replica.table("Attachment"))
-                    self._record.belong_to(session.server.cid or "", {row["port"] for row in rows.values()})
-                    await self._follow(rows)
+                    self._record.bind_to_cluster(session.server.cid or "", {row["port"] for row in rows.values()})
+                    await self._reconcile(rows)
                     revisions = [row["revision"] for row in replica.table("Cluster").values()]
                     if (now := (revisions, frozenset(replica.table("Batch")))) != known:
                         known = now
-                        self._declared.outdate()
+                        self._declared.invalidate()
                         self._declared_change.fire()
         finally:
             for _, task in self._tasks.values():
                 task.cancel()
             self._tasks.clear()
 
-    async def _follow(self, rows: Mapping[str, Row]) -> None:
+    async def _reconcile(self, rows: Mapping[str, Row]) -> None:
         wanted = {row["port"]: row for row in rows.values() if row["node"] == self._node}
         self._rows.clear()
         self._rows.update(wanted)
         for port in [port for port in self._known_ports() if port not in wanted]:
             with task_health.step(f"Port/{port} to be detached"):
-                await self._undo(port)
+                await self._detach(port)
         for port, row in wanted.items():
             spec, task = self._tasks.get(port, ("", None))
             if task is None or spec != row["spec"]:
                 if task is not None:
-                    await self._undo(port)
-                self._tasks[port] = (row["spec"], asyncio.create_task(self._keep(port), name=f"attachment {port}"))
+                    await self._detach(port)
+                self._tasks[port] = (row["spec"], asyncio.create_task(self._maintain(port), name=f"attachment {port}"))
 
     def _known_ports(self) -> set[str]:
         """Ports that we made something for, now or in an earlier life."""
@@ -127,14 +129,14 @@ class Attachments:
             known |= {mark.partition(":")[2] for mark in marks if mark.startswith("attachment:")}
         return known
 
-    async def _keep(self, port: str) -> None:
+    async def _maintain(self, port: str) -> None:
         """Make one attachment, say so, and mend it whenever it is found broken or is declared in another way."""
         while (row := self._rows.get(port)) is not None:
             version, pause_s = self._declared.version, RETRY_S
             # While nobody can be asked or told, that is all that is known: it does not make the workload broken.
             with suppress(OvsdbError):
                 status = await self._attach(port, read_object(row["spec"]))
-                await self._say(port, status)
+                await self._write_status(port, status)
                 pause_s = CHECK_S if status["state"] == "attached" else RETRY_S
             if version == self._declared.version:
                 with suppress(TimeoutError):
@@ -180,34 +182,34 @@ class Attachments:
         had, address = self._record.settings(workload.port), wanted.address.partition("/")[0]
         # Its machine sets its address itself. Whether it has taken a new one is known once it answers for it.
         moved = had and (had.network, had.mac, had.address) != (wanted.network, wanted.mac, wanted.address)
-        if had and moved and not await answers_for(name, address, wanted.mac):
-            return _pending(_what_to_do(name, had, wanted), had.address)
+        if had and moved and not await responds_to_arp(name, address, wanted.mac):
+            return _pending(_required_change(name, had, wanted), had.address)
         self._record.set_up(workload.port, wanted)
         return {"state": "attached", "address": address, "detail": name}
 
     async def _attach_namespace(self, workload: Workload) -> dict[str, Any]:
         port, detail = workload.port, f"namespace {workload.port}"
         ours = port in self._record.made
-        if not ends.is_made(workload):
+        if not ends.namespace_exists(workload):
             if ours or not (ends.NAMESPACES / port).exists():
                 self._record.add(port, workload.type, workload.interface)
                 self._record.set_up(port, None)
             await ends.make_namespace(workload, ours=ours)
             if self._chassis.datapath is Datapath.NETDEV:
-                await ends.complete_checksums(workload.port)
+                await ends.disable_checksum_offload(workload.port)
                 await give_to_userspace(workload.interface)
         if why := await self._why_not_in_switch(workload):
             return _pending(f"{detail}: {why}")
-        inside, had = await ends.look_inside(port), self._record.settings(port)
+        inside, had = await ends.read_interface(port), self._record.settings(port)
         if not (inside.addresses and had == workload.settings):
             if why := await self._set_up(workload, inside, had):
                 return _pending(f"{detail}: {why}", *inside.addresses[:1])
-            inside = await ends.look_inside(port)
+            inside = await ends.read_interface(port)
         address = workload.settings.address
         shown = address if address in inside.addresses else inside.addresses[0]
         return {"state": "attached", "address": shown.partition("/")[0], "detail": detail}
 
-    async def _set_up(self, workload: Workload, inside: Inside, had: PortSettings | None) -> str:
+    async def _set_up(self, workload: Workload, inside: InterfaceState, had: PortSettings | None) -> str:
         """Have a namespace's interface as declared; return what is still lacking."""
         port, wanted = workload.port, workload.settings
         if had is None and wanted.address in inside.addresses and wanted.mac == inside.mac:
@@ -218,8 +220,8 @@ class Attachments:
             instead_of = had.address
         if had is not None or inside.mac != wanted.mac:  # the agent may have ended between making and setting it
             await ends.change_link(workload, inside, had or wanted, self._script)
-        await ends.give_address(workload, self._script, instead_of=instead_of)
-        inside = await ends.look_inside(port)
+        await ends.configure_address(workload, self._script, instead_of=instead_of)
+        inside = await ends.read_interface(port)
         if wanted.address not in inside.addresses:
             still = f"it has {instead_of}, and {wanted.address} is declared: " if instead_of else ""
             return f"{still}no DHCP answer yet"
@@ -233,8 +235,8 @@ class Attachments:
         """Want the workload's port and wait a little until Open vSwitch has it; return why it has not, or ""."""
         port, deadline_s = workload.switch_port(), time.monotonic() + SWITCH_S
         self._chassis.attach(port)
-        while not (there := self._chassis.has(port)) and time.monotonic() < deadline_s:
-            await asyncio.sleep(LOOK_S)
+        while not (there := self._chassis.has_port(port)) and time.monotonic() < deadline_s:
+            await asyncio.sleep(POLL_S)
         if not there or self._chassis.replica is None:
             return NOT_IN_SWITCH
         interfaces = self._chassis.replica.table("Interface").values()
@@ -258,7 +260,7 @@ class Attachments:
                 if name == bridge_name or (there is not None and there.mark != ends.mark_of(port)):
                     message = f"interface {name} is in use by bridge {bridge_name}"
                     raise Refused(message, code="interface_taken", subject=port)
-        if not used and (why := await what_uses(name)):
+        if not used and (why := await host_usage(name)):
             raise Refused(
                 f"interface {name} {why}: {self._node} itself uses it",
                 code="interface_taken",
@@ -266,7 +268,7 @@ class Attachments:
                 hint="attach the workload's own interface, or take that away first",
             )
 
-    async def _undo(self, port: str) -> None:
+    async def _detach(self, port: str) -> None:
         _, task = self._tasks.pop(port, ("", None))
         if task is not None:
             task.cancel()
@@ -275,13 +277,13 @@ class Attachments:
         made = self._record.made.get(port)
         self._chassis.detach(ends.mark_of(port))
         if made and made["type"] == "namespace":
-            await ends.undo_namespace(port, made["interface"])
+            await ends.remove_namespace(port, made["interface"])
         elif made:
-            await give_back(made["interface"])
+            await return_to_kernel(made["interface"])
         self._record.remove(port)
         _log.info(DETACHED, extra={"port": port})
 
-    async def _say(self, port: str, status: Mapping[str, Any]) -> None:
+    async def _write_status(self, port: str, status: Mapping[str, Any]) -> None:
         """Write how an attachment does, unless the database says so already. Raises `OvsdbError`.
 
         Whether a write that was not confirmed came about is seen in the row, never remembered.
@@ -303,7 +305,7 @@ def _pending(detail: str, address: str = "") -> dict[str, Any]:
     return {"state": "pending", "address": address.partition("/")[0], "detail": detail}
 
 
-def _what_to_do(interface: str, had: PortSettings, wanted: PortSettings) -> str:
+def _required_change(interface: str, had: PortSettings, wanted: PortSettings) -> str:
     """Say what the machine behind an interface must change."""
     takes = [f"the MAC address {wanted.mac}"] if had.mac != wanted.mac else []
     takes.append(f"the address {wanted.address}" + (f" with the gateway {wanted.gateway}" if wanted.gateway else ""))

@@ -4,25 +4,25 @@ from __future__ import annotations
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.wire.openflow import Connection
-from ovenbird.host.workload.obeying import Obeying
+from ovenbird.host.workload.obeying import RequestHandler
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.model.flow_counts import FlowCountOrder, FlowCountReport
+from ovenbird.model.flow_counts import FlowCountReport, FlowCountRequest
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 
-MOST = 10_000
+MAX_COOKIES = 10_000
 """Cookies of one order; more are none of ours."""
 
 
-class Counting(Obeying[FlowCountOrder, FlowCountReport]):
+class FlowCounter(RequestHandler[FlowCountRequest, FlowCountReport]):
     """The counters of one host."""
 
     def __init__(self, chassis: Chassis, layout: Layout) -> None:
-        super().__init__(FlowCountOrder, chassis.news)
+        super().__init__(FlowCountRequest, chassis.news)
         self._bridge = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
 
-    async def _carried_out(self, order: FlowCountOrder) -> FlowCountReport:
-        cookies = sorted({each for some in order.cookies.values() for each in some})[:MOST]
+    async def _execute(self, order: FlowCountRequest) -> FlowCountReport:
+        cookies = sorted({each for some in order.cookies.values() for each in some})[:MAX_COOKIES]
         try:
             async with Connection(self._bridge) as bridge:
                 found = dict(zip(cookies, await bridge.count(cookies), strict=True))

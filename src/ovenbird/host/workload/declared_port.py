@@ -37,7 +37,7 @@ class DeclaredPorts:
         self._known_version = -1
         self._reading = asyncio.Lock()
 
-    def outdate(self) -> None:
+    def invalidate(self) -> None:
         """Have everything read again: something is declared in another way."""
         self.version += 1
 

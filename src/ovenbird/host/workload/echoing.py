@@ -15,11 +15,11 @@ from pathlib import Path
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.tunnels import check_tunnels
-from ovenbird.host.wire.echo import LEAST, request
-from ovenbird.host.wire.echo_ear import EchoEar, answers, arrivals
+from ovenbird.host.wire.echo import MIN_PING_BYTES, request
+from ovenbird.host.wire.echo_ear import EchoListener, arrival_filters, reply_filters
 from ovenbird.host.wire.openflow import THROUGH_TABLES, Connection
-from ovenbird.host.workload.obeying import Obeying
-from ovenbird.model.echoes import Echo, EchoOrder, EchoReport
+from ovenbird.host.workload.obeying import RequestHandler
+from ovenbird.model.echoes import Echo, EchoBatchRequest, EchoReport
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
@@ -29,28 +29,28 @@ TRIES, TRY_S = 3, 0.8
 """The first packet may be lost while somebody on the way asks for a hardware address."""
 LATE_S = 1.0
 """So much later than this host another may begin, or end."""
-MOST = 400
+MAX_ECHOES = 400
 """Pings of one order; more are none of ours."""
-GREATEST = 9216
+MAX_BYTES = 9216
 HIGH_PORTS = range(1 << 15, 60999)
 """From which systems choose a sender's port; for pings they are identifiers like any."""
 
 
-class Echoing(Obeying[EchoOrder, EchoReport]):
+class EchoSender(RequestHandler[EchoBatchRequest, EchoReport]):
     """The pings of one host."""
 
     def __init__(self, node: str, chassis: Chassis, layout: Layout) -> None:
-        super().__init__(EchoOrder, chassis.news)
+        super().__init__(EchoBatchRequest, chassis.news)
         self._node = node
         self._chassis = chassis
         self._layout = layout
         self._bridge: Path = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
 
-    async def _carried_out(self, order: EchoOrder) -> EchoReport | None:
-        sane = [echo for echo in order.echoes[:MOST] if _is_sane(echo)]
+    async def _execute(self, order: EchoBatchRequest) -> EchoReport | None:
+        sane = [echo for echo in order.echoes[:MAX_ECHOES] if _is_valid(echo)]
         own = [echo for echo in sane if echo.host == self._node]
         awaited = [echo for echo in sane if echo.udp and echo.to_host == self._node]
-        peers = order.tunnels.get(self._node, ()) if SMALL_BYTES < order.underlay_mtu <= GREATEST else ()
+        peers = order.tunnels.get(self._node, ()) if SMALL_BYTES < order.underlay_mtu <= MAX_BYTES else ()
         if not own and not awaited and not peers:
             return None
         exchange = Exchange(order.id, self._chassis.workloads(), own, awaited)
@@ -73,9 +73,9 @@ class Echoing(Obeying[EchoOrder, EchoReport]):
                     if frames:
                         await bridge.send(frames, THROUGH_TABLES)
                     until_s = time.monotonic() + TRY_S + (LATE_S if turn == TRIES - 1 and exchange.is_awaiting else 0)
-                    while time.monotonic() < until_s and not exchange.is_over():
+                    while time.monotonic() < until_s and not exchange.is_complete():
                         await asyncio.sleep(0.02)
-                        exchange.hear()
+                        exchange.receive()
 
 
 class Exchange:
@@ -89,8 +89,8 @@ class Exchange:
         self._awaited = [echo for echo in awaited if echo.to_port in interfaces]
         senders = {echo.port for echo in self._own}
         self._identifiers = dict(zip(senders, random.sample(HIGH_PORTS, len(senders)), strict=True))
-        self._ears: list[EchoEar] = []
-        self._doors: list[EchoEar] = []
+        self._reply_listeners: list[EchoListener] = []
+        self._arrival_listeners: list[EchoListener] = []
         self.answered: dict[str, int] = {}
         """Number of an echo -> greatest size that was answered."""
         self.arrived: set[int] = set()
@@ -100,7 +100,7 @@ class Exchange:
         """Whether some datagram has not arrived."""
         return len(self.arrived) < len(self._awaited)
 
-    def is_over(self) -> bool:
+    def is_complete(self) -> bool:
         """Whether nothing more can come."""
         return not self.is_awaiting and not self._missing()
 
@@ -114,17 +114,17 @@ class Exchange:
     def listen(self, stack: ExitStack) -> None:
         """Open the ears; `stack` closes them."""
         for port, identifier in self._identifiers.items():
-            for wanted in answers([echo for echo in self._own if echo.port == port], identifier):
-                self._ears.append(stack.enter_context(EchoEar(self._interfaces[port], *wanted)))
+            for wanted in reply_filters([echo for echo in self._own if echo.port == port], identifier):
+                self._reply_listeners.append(stack.enter_context(EchoListener(self._interfaces[port], *wanted)))
         for port in {echo.to_port for echo in self._awaited}:
-            for wanted in arrivals([echo for echo in self._awaited if echo.to_port == port], self._order):
-                self._doors.append(stack.enter_context(EchoEar(self._interfaces[port], *wanted)))
+            for wanted in arrival_filters([echo for echo in self._awaited if echo.to_port == port], self._order):
+                self._arrival_listeners.append(stack.enter_context(EchoListener(self._interfaces[port], *wanted)))
 
-    def hear(self) -> None:
+    def receive(self) -> None:
         """Note what has come."""
-        for number, size in (each for ear in self._ears for each in ear.heard()):
+        for number, size in (each for ear in self._reply_listeners for each in ear.received()):
             self.answered[str(number)] = max(size, self.answered.get(str(number), 0))
-        self.arrived.update(number for door in self._doors for number, _ in door.heard())
+        self.arrived.update(number for door in self._arrival_listeners for number, _ in door.received())
 
     def _missing(self) -> list[tuple[Echo, int]]:
         return [
@@ -132,7 +132,7 @@ class Exchange:
         ]
 
 
-def _is_sane(echo: Echo) -> bool:
+def _is_valid(echo: Echo) -> bool:
     port = echo.tcp or echo.udp
-    is_fit = port < 1 << 16 if port else all(LEAST <= size <= GREATEST for size in echo.sizes)
+    is_fit = port < 1 << 16 if port else all(MIN_PING_BYTES <= size <= MAX_BYTES for size in echo.sizes)
     return 0 <= echo.number < 1 << 16 and is_fit

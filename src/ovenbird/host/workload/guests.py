@@ -17,7 +17,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
 from ovenbird.plan.host.guests import IFACE_ID, binding_keys, claimed_port
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
-from ovenbird.process.hands_off import hands_off
+from ovenbird.process.hands_off import repair_pause
 
 DATABASE = "Open_vSwitch"
 GUEST_BOUND = "guest.bound"
@@ -33,7 +33,7 @@ REVISIONS = {"Cluster": ("revision",), "Batch": ("revision", "part")}
 _log = logging.getLogger(__name__)
 
 
-class Guests:
+class GuestBinder:
     """Follows the interfaces of br-int and the declared Ports; `run` until cancelled."""
 
     def __init__(self, layout: Layout, client: Client) -> None:
@@ -57,7 +57,7 @@ class Guests:
             with suppress(OvsdbError):
                 await revisions.ready(timeout_s=LOOKUP_S)
             while True:
-                await hands_off.over()
+                await repair_pause.wait_until_over()
                 changed.clear()
                 is_done = await self._bind(client, switch, revisions)
                 with suppress(TimeoutError):

@@ -14,7 +14,7 @@ from typing import Any
 from ovenbird.host.wire.arp_probe import ArpSocket, Target
 from ovenbird.process.command import run
 
-ANSWER_S = 0.3
+REPLY_TIMEOUT_S = 0.3
 """How long a machine behind an interface may take to answer."""
 
 
@@ -23,7 +23,7 @@ def interface_exists(name: str) -> bool:
     return Path("/sys/class/net", name).exists()
 
 
-async def what_uses(name: str) -> str:
+async def host_usage(name: str) -> str:
     """Return for what this host itself uses an interface; "" when it does not."""
     links: list[Mapping[str, Any]] = json.loads(await run("ip", "-json", "address", "show", "dev", name) or "[]")
     addresses = [
@@ -49,7 +49,7 @@ def _own_routes(routes: list[Mapping[str, Any]]) -> Iterator[str]:
             yield to
 
 
-async def answers_for(name: str, address: str, mac: str) -> bool:
+async def responds_to_arp(name: str, address: str, mac: str) -> bool:
     """Whether the machine behind an interface has an IPv4 address and a MAC address: it is asked by ARP."""
     try:
         asking = ArpSocket(name)
@@ -57,7 +57,7 @@ async def answers_for(name: str, address: str, mac: str) -> bool:
         return False
     try:
         asking.send(Target(address))
-        await asyncio.sleep(ANSWER_S)
+        await asyncio.sleep(REPLY_TIMEOUT_S)
         return (Target(address), bytes.fromhex(mac.replace(":", ""))) in asking.answers()
     except OSError:
         return False

@@ -22,7 +22,7 @@ from ovenbird.model.foreign_json import read_object
 from ovenbird.ovsdb import Client, OvsdbError, Replica
 from ovenbird.plan.declared.port_settings import PortSettings
 from ovenbird.plan.gateways.next_hops import shared_vias
-from ovenbird.plan.gateways.probing import TRIES_TO_LEAVE, USUAL_S
+from ovenbird.plan.gateways.probing import FAILURE_THRESHOLD, NORMAL_INTERVAL_S
 
 TABLES = {"Object": ("kind", "spec"), "Cluster": ("revision",)}
 WHERE = {"Object": [("kind", "==", "Router")]}
@@ -42,10 +42,10 @@ class WorkloadHops:
         self._vias: frozenset[str] = frozenset()
         self._is_known = False
         """Whether `_wanted` follows from what is declared now."""
-        self._there: Mapping[str, str] = {}
+        self._local: Mapping[str, str] = {}
         self._wanted: Mapping[str, Target] = {}
         """Port -> what it is asked for."""
-        self._asked: dict[str, tuple[str, NextHops]] = {}
+        self._probers: dict[str, tuple[str, NextHops]] = {}
         """Port -> its interface, and who asks there."""
         self._gone_s: dict[str, float] = {}
         """Port that answered -> since when it has no interface (monotonic)."""
@@ -56,7 +56,7 @@ class WorkloadHops:
         await self._chassis.settled.wait()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_routes())
-            group.create_task(self._ask())
+            group.create_task(self._probe())
 
     async def _watch_routes(self) -> None:
         async with Replica(self._client, TABLES, where=WHERE) as replica:
@@ -64,23 +64,23 @@ class WorkloadHops:
                 self._vias = shared_vias(read_object(row["spec"]) for row in replica.table("Object").values())
                 self._is_known = False
 
-    async def _ask(self) -> None:
+    async def _probe(self) -> None:
         last_s = time.monotonic()
         try:
             while True:
                 there = self._interfaces()
-                if not self._is_known or there != self._there:
+                if not self._is_known or there != self._local:
                     with suppress(OvsdbError):  # while nobody can be asked, what is known goes on
-                        await self._choose(there)
-                late = time.monotonic() - last_s > 2 * USUAL_S + IDLE_S
+                        await self._select_targets(there)
+                late = time.monotonic() - last_s > 2 * NORMAL_INTERVAL_S + IDLE_S
                 last_s = time.monotonic()
-                self._tell({port: self._found(port, late=late) for port in self._wanted})
-                await asyncio.sleep(min((hops.pause_s for _, hops in self._asked.values()), default=IDLE_S))
+                self._set_report({port: self._finding(port, late=late) for port in self._wanted})
+                await asyncio.sleep(min((hops.pause_s for _, hops in self._probers.values()), default=IDLE_S))
         finally:
-            for _, hops in self._asked.values():
+            for _, hops in self._probers.values():
                 hops.close()
 
-    async def _choose(self, there: Mapping[str, str]) -> None:
+    async def _select_targets(self, there: Mapping[str, str]) -> None:
         """Find out which workloads are next hops: those here, and those that were here."""
         vias, self._is_known = self._vias, True
         ports = {*there, *self._wanted} if vias else set[str]()
@@ -90,34 +90,34 @@ class WorkloadHops:
             self._is_known = False
             raise
         asked = {port: _target(one, vias) for port, one in settings.items() if isinstance(one, PortSettings)}
-        self._there = there
+        self._local = there
         self._wanted = {port: target for port, target in asked.items() if target is not None}
-        for port, (interface, hops) in list(self._asked.items()):
+        for port, (interface, hops) in list(self._probers.items()):
             if port not in self._wanted or there.get(port, interface) != interface:
                 hops.close()
-                del self._asked[port]
+                del self._probers[port]
         for port, target in self._wanted.items():
-            if port in there and port not in self._asked:
-                self._asked[port] = (there[port], NextHops(there[port]))
-            if port in self._asked:
-                self._asked[port][1].want({port: target})
+            if port in there and port not in self._probers:
+                self._probers[port] = (there[port], NextHops(there[port]))
+            if port in self._probers:
+                self._probers[port][1].set_targets({port: target})
 
-    def _found(self, port: str, *, late: bool) -> Finding:
+    def _finding(self, port: str, *, late: bool) -> Finding:
         before = self.report.get(port, Finding())
-        if port in self._there:
+        if port in self._local:
             self._gone_s.pop(port, None)
-            hops = self._asked[port][1]
+            hops = self._probers[port][1]
             # Questions and answers pass no switch, so nothing of the switch excuses silence.
             found = hops.tick(count_silence=not late, switch_turned_s=time.monotonic())[port]
             # Nor does anything between them: unlike one outside, a workload that never answered is dead, too.
-            is_dead = found.state is State.UNKNOWN and hops.missed(port) >= TRIES_TO_LEAVE
+            is_dead = found.state is State.UNKNOWN and hops.missed(port) >= FAILURE_THRESHOLD
             return Finding(State.BAD, found.evidence) if is_dead else found
         gone_s = time.monotonic() - self._gone_s.setdefault(port, time.monotonic())
         if before.state is State.UNKNOWN or gone_s < GONE_S:
             return before
         return Finding(State.BAD, "it has no interface any more")
 
-    def _tell(self, found: Mapping[str, Finding]) -> None:
+    def _set_report(self, found: Mapping[str, Finding]) -> None:
         if found != self.report:
             self.report = found
             self._chassis.news.set()
@@ -127,7 +127,7 @@ class WorkloadHops:
         if not self._vias:
             return {}
         is_known = self._chassis.replica is not None and self._chassis.replica.synced
-        return self._chassis.workloads() if is_known else self._there
+        return self._chassis.workloads() if is_known else self._local
 
 
 def _target(has: PortSettings, vias: Collection[str]) -> Target | None:

@@ -10,7 +10,7 @@ import time
 from abc import ABC, abstractmethod
 from typing import Generic, Protocol, TypeVar
 
-from ovenbird.model.host_orders import HostOrder, read_order
+from ovenbird.model.host_orders import HostRequest, read_request
 
 
 class Report(Protocol):
@@ -21,11 +21,11 @@ class Report(Protocol):
         """Of the order."""
 
 
-O = TypeVar("O", bound=HostOrder)  # noqa: E741 - an order
+O = TypeVar("O", bound=HostRequest)  # noqa: E741 - an order
 R = TypeVar("R", bound=Report)
 
 
-class Obeying(ABC, Generic[O, R]):
+class RequestHandler(ABC, Generic[O, R]):
     """One sort of orders."""
 
     def __init__(self, kind: type[O], news: asyncio.Event) -> None:
@@ -34,17 +34,17 @@ class Obeying(ABC, Generic[O, R]):
         self._news = news
         self.report: R | None = None
 
-    async def obey(self, text: str) -> None:
+    async def handle(self, text: str) -> None:
         """Do what an order says that was not done yet; without one, forget the last."""
-        order = read_order(self._kind, text)
+        order = read_request(self._kind, text)
         if order is not None and order.until_s < time.time():
             order = None  # whoever gave it has gone
         if order is not None and self.report is not None and self.report.id == order.id:
             return
-        before, self.report = self.report, await self._carried_out(order) if order else None
+        before, self.report = self.report, await self._execute(order) if order else None
         if self.report != before:
             self._news.set()
 
     @abstractmethod
-    async def _carried_out(self, order: O) -> R | None:
+    async def _execute(self, order: O) -> R | None:
         """Do what an order says; None when it says nothing to this host."""

@@ -55,7 +55,7 @@ class Record:
         self.made[port] = {**made, "settings": settings.to_json()} if settings else made
         self._save()
 
-    def belong_to(self, cluster_id: str, attached: Collection[str]) -> None:
+    def bind_to_cluster(self, cluster_id: str, attached: Collection[str]) -> None:
         """Remember the cluster. Raises `Refused` when it is another one, and does not have all that is here attached.
 
         A database that was made anew may know of no attachment; that must not unplug every workload.

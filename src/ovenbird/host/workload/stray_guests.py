@@ -14,14 +14,14 @@ from ovenbird.host.workload.guests import plugged_in
 from ovenbird.model.workload_facts import WorkloadsReport
 from ovenbird.ovsdb import Row
 from ovenbird.plan.host.guests import port_of
-from ovenbird.plan.host.stray_guests import MOST, Guest, looked
+from ovenbird.plan.host.stray_guests import MAX_REPORTED, Guest, update_guests
 
-LOOK_S = 1.0
+POLL_S = 1.0
 INSTALLED, INSTALLED_AT = "ovn-installed", "ovn-installed-ts"
 """ovn-controller sets both when it binds an interface, and removes only the first when it releases it."""
 
 
-class StrayGuests:
+class UnboundGuests:
     """Looks from time to time. `ports`, `macs` and `report` are for the host's facts."""
 
     def __init__(self, chassis: Chassis) -> None:
@@ -37,27 +37,27 @@ class StrayGuests:
         while True:
             replica, before = self._chassis.replica, (self.ports, self.macs, self.report)
             if replica is not None and replica.synced:
-                self._look(plugged_in(replica), time.monotonic())
+                self._update(plugged_in(replica), time.monotonic())
             else:
                 self.report = None
             if before != (self.ports, self.macs, self.report):
                 self._chassis.news.set()
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(POLL_S)
 
-    def _look(self, interfaces: Iterable[Row], now_s: float) -> None:
+    def _update(self, interfaces: Iterable[Row], now_s: float) -> None:
         ids, stale = _by_port(interfaces)
         in_force = {port: one.get(INSTALLED_AT, "") if INSTALLED in one else "" for port, one in ids.items()}
-        self._guests = guests = looked(self._guests, in_force, now_s)
+        self._guests = guests = update_guests(self._guests, in_force, now_s)
         self.macs = {port: one["attached-mac"] for port, one in ids.items() if "attached-mac" in one}
-        strays = [port for port, guest in guests.items() if guest.is_stray(now_s)]
+        strays = [port for port, guest in guests.items() if guest.is_unstable(now_s)]
         # Neutron's metadata ports are never bound, and must not crowd out real guests.
         strays.sort(key=lambda port: (INSTALLED_AT not in ids[port], port not in self.macs, port))
-        self.ports = tuple(sorted(strays[:MOST]))
+        self.ports = tuple(sorted(strays[:MAX_REPORTED]))
         self.report = WorkloadsReport(
             plugged=len(ids),
             flapping=tuple(port for port in self.ports if guests[port].is_flapping(now_s)),
             once_bound=tuple(port for port in self.ports if INSTALLED_AT in ids[port]),
-            stopped=tuple(sorted(stale - ids.keys()))[:MOST],
+            stopped=tuple(sorted(stale - ids.keys()))[:MAX_REPORTED],
         )
 
 

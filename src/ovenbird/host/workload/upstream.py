@@ -17,8 +17,8 @@ from ovenbird.model.facts import Finding
 from ovenbird.model.foreign_json import read_object
 from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.declared.names import localnet_port
-from ovenbird.plan.gateways.next_hops import hops_asked
-from ovenbird.plan.gateways.probing import SLOW_S
+from ovenbird.plan.gateways.next_hops import hops_to_probe
+from ovenbird.plan.gateways.probing import SLOW_INTERVAL_S
 from ovenbird.plan.host.switch import provider_bridge
 
 PROBE_S = 5.0
@@ -26,7 +26,7 @@ _TABLES = {"Object": ("kind", "name", "spec")}
 _WHERE = {"Object": [("kind", "==", "ExternalNetwork")]}
 
 
-class Upstream:
+class UpstreamProber:
     """The next hops of the external networks to which OVN has connected this host; `report` is for its facts."""
 
     def __init__(self, host: Host, chassis: Chassis, client: Client) -> None:
@@ -41,7 +41,9 @@ class Upstream:
             async with Replica(self._client, _TABLES, where=_WHERE) as replica:
                 while True:
                     self._probe(replica)
-                    await asyncio.sleep(SLOW_S if any(each.doubts for each in self._probes.values()) else PROBE_S)
+                    await asyncio.sleep(
+                        SLOW_INTERVAL_S if any(each.has_suspect for each in self._probes.values()) else PROBE_S
+                    )
         finally:
             for probes in self._probes.values():
                 probes.close()
@@ -51,7 +53,9 @@ class Upstream:
         rows = (row for row in replica.table("Object").values() if localnet_port(row["name"]) in connected)
         specs = {row["name"]: read_object(row["spec"]) for row in rows}
         for physnet, probes in self._probes.items():
-            hops = hops_asked({name: spec for name, spec in specs.items() if spec.get("physnet") == physnet}, ())
-            probes.want({name: Target(hop.address, hop.vlan) for name, hop in hops.items() if ":" not in hop.address})
+            hops = hops_to_probe({name: spec for name, spec in specs.items() if spec.get("physnet") == physnet}, ())
+            probes.set_targets(
+                {name: Target(hop.address, hop.vlan) for name, hop in hops.items() if ":" not in hop.address}
+            )
             found |= probes.tick(count_silence=self._chassis.held is False, switch_turned_s=time.monotonic())
         self.report = found

@@ -19,7 +19,7 @@ from ovenbird.plan.host.switch import WantedPort, interface_name
 from ovenbird.process.command import CommandFailed, run
 
 NAMESPACES = Path("/run/netns")
-INSIDE = "eth0"
+INNER_INTERFACE = "eth0"
 """Name of the interface inside a workload's namespace."""
 
 
@@ -47,7 +47,7 @@ class Workload:
 
 
 @dataclass(frozen=True, slots=True)
-class Inside:
+class InterfaceState:
     """What the interface inside a namespace has."""
 
     mac: str
@@ -66,7 +66,7 @@ def host_end(port: str) -> str:
     return interface_name("w-", port)
 
 
-def is_made(workload: Workload) -> bool:
+def namespace_exists(workload: Workload) -> bool:
     """Whether the namespace and its interface are there."""
     return interface_exists(workload.interface) and (NAMESPACES / workload.port).exists()
 
@@ -85,40 +85,44 @@ async def make_namespace(workload: Workload, *, ours: bool) -> None:
     else:
         await run("ip", "netns", "add", name)
     if not interface_exists(workload.interface):
-        await run("ip", "link", "add", workload.interface, "type", "veth", "peer", "name", INSIDE, "netns", name)
+        await run(
+            "ip", "link", "add", workload.interface, "type", "veth", "peer", "name", INNER_INTERFACE, "netns", name
+        )
     inside = [
         "link set lo up",
-        f"link set {INSIDE} address {settings.mac} mtu {settings.mtu}",
-        f"link set {INSIDE} up",
+        f"link set {INNER_INTERFACE} address {settings.mac} mtu {settings.mtu}",
+        f"link set {INNER_INTERFACE} up",
     ]
     await run("ip", "-netns", name, "-batch", "-", stdin="\n".join(inside) + "\n")
     await run("ip", "link", "set", workload.interface, "up")
 
 
-async def complete_checksums(name: str) -> None:
+async def disable_checksum_offload(name: str) -> None:
     """Have a namespace fill in checksums itself: ovs-vswitchd, reading from the veth, does not. The kernel would."""
-    await run("ip", "netns", "exec", name, "ethtool", "-K", INSIDE, "tx", "off")
+    await run("ip", "netns", "exec", name, "ethtool", "-K", INNER_INTERFACE, "tx", "off")
 
 
-async def change_link(workload: Workload, inside: Inside, had: PortSettings, script: Path) -> None:
+async def change_link(workload: Workload, inside: InterfaceState, had: PortSettings, script: Path) -> None:
     """Give the interface its MAC address and MTU, and let IPv6 begin anew where its address follows from others now."""
     name, wanted = workload.port, workload.settings
     if inside.mac != wanted.mac or had.mtu != wanted.mtu:
-        await run("ip", "-netns", name, "link", "set", INSIDE, "address", wanted.mac, "mtu", str(wanted.mtu), "up")
-    if inside.mac != wanted.mac or _routers_tell(had) != _routers_tell(wanted):
+        await run(
+            "ip", "-netns", name, "link", "set", INNER_INTERFACE, "address", wanted.mac, "mtu", str(wanted.mtu), "up"
+        )
+    if inside.mac != wanted.mac or _slaac_inputs(had) != _slaac_inputs(wanted):
         await _configure(name, script, "ipv6-anew", {})
 
 
-def _routers_tell(settings: PortSettings) -> tuple[object, ...]:
+def _slaac_inputs(settings: PortSettings) -> tuple[object, ...]:
     """Return what an IPv6 address follows from, beside the MAC."""
     return settings.network, settings.prefix6, bool(settings.gateway)
 
 
-async def give_address(workload: Workload, script: Path, *, instead_of: str = "") -> None:
+async def configure_address(workload: Workload, script: Path, *, instead_of: str = "") -> None:
     """Configure the namespace's interface; DHCP may not answer yet. `instead_of` is the address that it had."""
     name, settings = workload.port, workload.settings
     if workload.dhcp:
-        await _ask_dhcp(name, script, instead_of)
+        await _run_dhcp(name, script, instead_of)
         return
     address, _, prefix_len = settings.address.partition("/")
     told = {"ip": address, "mask": prefix_len, "router": settings.gateway, "mtu": "", "instead_of": instead_of}
@@ -127,7 +131,7 @@ async def give_address(workload: Workload, script: Path, *, instead_of: str = ""
 
 async def _configure(name: str, script: Path, what: str, told: Mapping[str, str]) -> None:
     _write_script(script)
-    await run("ip", "netns", "exec", name, str(script), what, env={"interface": INSIDE, **told})
+    await run("ip", "netns", "exec", name, str(script), what, env={"interface": INNER_INTERFACE, **told})
 
 
 def _write_script(script: Path) -> None:
@@ -142,10 +146,10 @@ def _write_script(script: Path) -> None:
     half.rename(script)
 
 
-async def _ask_dhcp(name: str, script: Path, instead_of: str) -> None:
+async def _run_dhcp(name: str, script: Path, instead_of: str) -> None:
     """Run udhcpc once: three requests, one second apart. The lease needs no renewal: the declared address stays."""
     _write_script(script)
-    words = ("udhcpc", "-i", INSIDE, "-f", "-n", "-q", "-t", "3", "-T", "1", "-O", "mtu", "-s", str(script))
+    words = ("udhcpc", "-i", INNER_INTERFACE, "-f", "-n", "-q", "-t", "3", "-T", "1", "-O", "mtu", "-s", str(script))
     try:
         await run("ip", "netns", "exec", name, "busybox", *words, timeout_s=15, env={"instead_of": instead_of})
     except CommandFailed as error:
@@ -153,12 +157,14 @@ async def _ask_dhcp(name: str, script: Path, instead_of: str) -> None:
             raise
 
 
-async def look_inside(name: str) -> Inside:
+async def read_interface(name: str) -> InterfaceState:
     """Return what the interface in a workload's namespace has."""
-    links: list[Mapping[str, Any]] = json.loads(await run("ip", "-netns", name, "-json", "address", "show", INSIDE))
+    links: list[Mapping[str, Any]] = json.loads(
+        await run("ip", "-netns", name, "-json", "address", "show", INNER_INTERFACE)
+    )
     link = links[0]
     found = (one for one in link.get("addr_info", ()) if one.get("family") == "inet")
-    return Inside(
+    return InterfaceState(
         str(link.get("address", "")),
         int(link.get("mtu", 0)),
         tuple(f"{one['local']}/{one['prefixlen']}" for one in found),
@@ -168,12 +174,12 @@ async def look_inside(name: str) -> Inside:
 async def default_gateway(name: str) -> str:
     """Return where a workload's default route leads, or ""."""
     routes: list[Mapping[str, Any]] = json.loads(
-        await run("ip", "-netns", name, "-json", "-4", "route", "show", "default", "dev", INSIDE) or "[]"
+        await run("ip", "-netns", name, "-json", "-4", "route", "show", "default", "dev", INNER_INTERFACE) or "[]"
     )
     return next((str(route.get("gateway", "")) for route in routes), "")
 
 
-async def undo_namespace(port: str, interface: str) -> None:
+async def remove_namespace(port: str, interface: str) -> None:
     """Remove the veth pair and the namespace; what is gone already is no error."""
     if interface_exists(interface):
         await run("ip", "link", "delete", interface)

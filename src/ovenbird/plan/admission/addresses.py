@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from ovenbird.model.addresses import Subnet, format_address, parse_address
 from ovenbird.model.objects import Declared, Key, Port
-from ovenbird.plan.admission.findings import Findings, Place
+from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.declared.index_terms import claimed_mac
 from ovenbird.plan.declared.inventory import InventoryView
 
@@ -38,11 +38,11 @@ class AddressChecks:
         address = declared.assigned.address if address is None else address
         if not address:
             return
-        place = Place(declared.key, path)
-        if self.usable(address, subnet, str(space), place, Place(space, ("cidr",))):
-            self.taken(declared.key, parse_address(address), place, space, beside=beside)
+        place = FieldRef(declared.key, path)
+        if self.check_usable(address, subnet, str(space), place, FieldRef(space, ("cidr",))):
+            self.check_unused(declared.key, parse_address(address), place, space, beside=beside)
 
-    def usable(self, address: str, subnet: Subnet, owner: str, *places: Place) -> bool:
+    def check_usable(self, address: str, subnet: Subnet, owner: str, *places: FieldRef) -> bool:
         """Check that a host may have an address of the network, and return whether it may."""
         number = parse_address(address)
         if subnet.first <= number <= subnet.last:
@@ -56,13 +56,13 @@ class AddressChecks:
         self.found.problem(message, *places, hint=f"choose one of {usable}")
         return False
 
-    def taken(
-        self, key: Key, number: int, place: Place, space: Key | None = None, *, beside: frozenset[str] = frozenset()
+    def check_unused(
+        self, key: Key, number: int, place: FieldRef, space: Key | None = None, *, beside: frozenset[str] = frozenset()
     ) -> None:
         """Check that nobody had an address before; without `space`, it is a network's own gateway."""
         claimants = self.view.address_owners(space or key, number)
         owners = {owner for owner in claimants if owner == key or owner.kind not in beside}
-        if len(owners) < 2 or (first := self.found.first_of(owners)) == key:
+        if len(owners) < 2 or (first := self.found.earliest(owners)) == key:
             return
         address = format_address(number)
         if space is None:
@@ -72,18 +72,20 @@ class AddressChecks:
         else:
             message = f"{address} is already used by {first}{self.found.line_note(first)}"
         hint = "choose another address, or leave it out to get a free one"
-        self.found.problem(message, place, Place(space or key), hint=hint)
+        self.found.problem(message, place, FieldRef(space or key), hint=hint)
 
-    def mac(self, declared: Declared) -> None:
+    def check_mac(self, declared: Declared) -> None:
         """Check that nobody had the object's MAC before."""
         mac = claimed_mac(declared)
-        owners = frozenset(each for each in self.view.mac_owners(mac) if self._share(declared, each)) if mac else ()
-        if len(owners) > 1 and (first := self.found.first_of(owners)) != declared.key:
+        owners = (
+            frozenset(each for each in self.view.mac_owners(mac) if self._would_collide(declared, each)) if mac else ()
+        )
+        if len(owners) > 1 and (first := self.found.earliest(owners)) != declared.key:
             message = f"MAC {mac} is already used by {first}{self.found.line_note(first)}"
             hint = "a MAC is unique in the cluster; leave it out to get one"
-            self.found.problem(message, Place(declared.key, ("mac",)), hint=hint)
+            self.found.problem(message, FieldRef(declared.key, ("mac",)), hint=hint)
 
-    def _share(self, declared: Declared, other: Key) -> bool:
+    def _would_collide(self, declared: Declared, other: Key) -> bool:
         """Whether two would meet; VRRP gives addresses in several networks the same MAC (RFC 5798 section 7.3)."""
         mine, its = declared.spec, self.view.spec(Port, other.name) if other.kind == "Port" else None
         if not isinstance(mine, Port) or its is None or not mine.holders or not its.holders:

@@ -17,20 +17,27 @@ from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.explain import did_you_mean
 from ovenbird.model.objects import Declared, ExternalNetwork, Key, Network, Port, Router
 from ovenbird.model.problems import first_few
-from ovenbird.plan.admission.allocation import allocate, kept, kind_order, natural_order, pool_of, room_for
-from ovenbird.plan.admission.findings import Findings, Place
+from ovenbird.plan.admission.allocation import (
+    allocate,
+    allocation_ranges,
+    kind_order,
+    natural_order,
+    pool_of,
+    retained_assignment,
+)
+from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.gateways import GatewayChecks
-from ovenbird.plan.admission.hosts import refusals
-from ovenbird.plan.admission.objects import Checks
-from ovenbird.plan.admission.probed import Probed, check, prepare
+from ovenbird.plan.admission.hosts import deletion_problems
+from ovenbird.plan.admission.objects import ObjectChecks
+from ovenbird.plan.admission.probed import ProbeResults, check, prepare
 from ovenbird.plan.admission.routed import RoutedChecks, RoutedPhysnets
 from ovenbird.plan.admission.topology import TopologyChecks
-from ovenbird.plan.capabilities import LEAST, Capabilities
+from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.declared.change import Admission, Change, change_of
-from ovenbird.plan.declared.health_checks import asking_anew
-from ovenbird.plan.declared.index_terms import asking_addresses
+from ovenbird.plan.declared.health_checks import balancers_to_reassign
+from ovenbird.plan.declared.index_terms import probe_sources
 from ovenbird.plan.declared.inventory import Draft, Inventory
-from ovenbird.plan.declared.legs import is_pinned, leg_networks
+from ovenbird.plan.declared.legs import gateway_port_networks, is_pinned
 
 _SUGGESTIONS = 5
 """Objects that are gone for which a similar name is looked for: whoever deletes many has not mistyped them."""
@@ -38,7 +45,7 @@ _LINK_LOCAL = parse_subnet("169.254.0.0/16")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Surroundings:
+class AdmissionContext:
     """What there is to realise what is declared. None: not known, and then not looked at."""
 
     gateways: Mapping[str, int] | None = None
@@ -46,12 +53,12 @@ class Surroundings:
     zones: frozenset[str] | None = None
     """Availability zones that have a gateway."""
     routed: RoutedPhysnets | None = None
-    capabilities: Capabilities = LEAST
-    probed: Probed | None = None
+    capabilities: Capabilities = BASELINE
+    probed: ProbeResults | None = None
     """Which external addresses other machines use."""
 
 
-UNKNOWN = Surroundings()
+UNKNOWN = AdmissionContext()
 
 
 def admit(
@@ -61,7 +68,7 @@ def admit(
     physnets: frozenset[str],
     underlay_mtu: int,
     revision: int,
-    around: Surroundings = UNKNOWN,
+    around: AdmissionContext = UNKNOWN,
 ) -> Admission:
     """Return what applying the documents changes; changed objects carry `revision`.
 
@@ -72,7 +79,7 @@ def admit(
     file = files.pop() if len(files) == 1 else ""
     asked = {document.key: document for document in documents}
     if len(asked) < len(documents):
-        raise bad_input(file, _repeated(documents))
+        raise bad_input(file, _duplicate_problems(documents))
     draft = Draft(base)
     changing = {
         key: document for key, document in asked.items() if (old := base.get(key)) is None or old.spec != document.spec
@@ -80,11 +87,11 @@ def admit(
     # Networks come before what takes addresses from them, so that an address is kept only if it still fits.
     for key in sorted(changing, key=kind_order):
         spec, old = changing[key].spec, changing[key].was or base.get(key)
-        assigned = kept(old, spec, draft)
+        assigned = retained_assignment(old, spec, draft)
         draft.put(Declared(kind=key.kind, name=key.name, spec=spec, assigned=assigned, revision=revision))
-    followers = _reassigned(base, draft, changing, revision)
+    followers = _release_stale_assignments(base, draft, changing, revision)
     found = Findings(draft, changing)
-    objects = Checks(
+    objects = ObjectChecks(
         view=draft, found=found, physnets=physnets, underlay_mtu=underlay_mtu, capabilities=around.capabilities
     )
     topology = TopologyChecks(view=draft, found=found, underlay_mtu=underlay_mtu)
@@ -102,11 +109,11 @@ def admit(
     return Admission(changes=changes, warnings=(*found.warnings, *allocated), view=draft)
 
 
-def _allocate(draft: Draft, keys: Sequence[Key], found: Findings, probed: Probed | None) -> list[Problem]:
+def _allocate(draft: Draft, keys: Sequence[Key], found: Findings, probed: ProbeResults | None) -> list[Problem]:
     """Give the objects their addresses and return warnings. Raises `Unprobed`."""
     lacking = prepare(draft, keys, probed) if probed else ()
     for key in allocate(draft, keys):
-        found.problem(_exhausted(key, draft, probed or Probed()), Place(key))
+        found.problem(_exhaustion_message(key, draft, probed or ProbeResults()), FieldRef(key))
     return check(draft, lacking, probed) if probed and not found.problems else []
 
 
@@ -120,10 +127,10 @@ def admit_delete(base: Inventory, keys: Iterable[Key]) -> Admission:
     if unknown:
         problems = [_not_found(key, base if at < _SUGGESTIONS else None) for at, key in enumerate(unknown)]
         raise UserError(f"{first_few(unknown)} does not exist", code="not_found", problems=problems)
-    if problems := refusals(going):
+    if problems := deletion_problems(going):
         raise Refused("hosts are not deleted as other objects are", code="host", problems=problems)
     problems = [problem for key in sorted(going) if (problem := _in_use(key, going, base))]
-    problems += _lost_routes(base, going)
+    problems += _broken_routes(base, going)
     if problems:
         names = first_few(list(dict.fromkeys(f"{problem.kind}/{problem.name}" for problem in problems)))
         hint = "change what uses it, or delete that as well"
@@ -133,12 +140,14 @@ def admit_delete(base: Inventory, keys: Iterable[Key]) -> Admission:
     return Admission(changes=tuple(change_of(key, base.get(key), None) for key in ordered))
 
 
-def _reassigned(base: Inventory, draft: Draft, changing: Mapping[Key, Document], revision: int) -> tuple[Key, ...]:
+def _release_stale_assignments(
+    base: Inventory, draft: Draft, changing: Mapping[Key, Document], revision: int
+) -> tuple[Key, ...]:
     """Take away what other objects were assigned and cannot keep after this change; return those objects."""
     found = []
-    for key in dict.fromkeys(asking_anew(base, draft, changing)):
+    for key in dict.fromkeys(balancers_to_reassign(base, draft, changing)):
         old = draft.get(key)
-        if key in changing or old is None or (assigned := kept(old, old.spec, draft)) == old.assigned:
+        if key in changing or old is None or (assigned := retained_assignment(old, old.spec, draft)) == old.assigned:
             continue
         draft.put(replace(old, assigned=assigned, revision=revision))
         found.append(key)
@@ -148,7 +157,7 @@ def _reassigned(base: Inventory, draft: Draft, changing: Mapping[Key, Document],
 _DELETE_ORDER = ("LoadBalancer", "FloatingIP", "Port", "Network", "SecurityGroup", "Router", "ExternalNetwork")
 
 
-def _repeated(documents: Sequence[Document]) -> list[Problem]:
+def _duplicate_problems(documents: Sequence[Document]) -> list[Problem]:
     first: dict[Key, Document] = {}
     problems = []
     for document in documents:
@@ -167,13 +176,15 @@ def _check_link_local(base: Inventory, changing: Mapping[Key, Document], found: 
         if isinstance(spec, Network) and spec.cidr != before and parse_subnet(spec.cidr).overlaps(_LINK_LOCAL):
             message = f"{spec.cidr} overlaps {_LINK_LOCAL}, addresses that hosts give themselves and no router leads to"
             hint = "use a part of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16"
-            found.problem(message, Place(key, ("cidr",)), hint=hint)
+            found.problem(message, FieldRef(key, ("cidr",)), hint=hint)
 
 
-def _check(base: Inventory, draft: Draft, changing: Iterable[Key], objects: Checks, topology: TopologyChecks) -> None:
+def _check(
+    base: Inventory, draft: Draft, changing: Iterable[Key], objects: ObjectChecks, topology: TopologyChecks
+) -> None:
     """Check everything that changes, and everything that a change may break."""
     touched = dict.fromkeys(changing)
-    routers, segments = _around(base, draft, touched)
+    routers, segments = _affected_topology(base, draft, touched)
     for key in tuple(touched):
         if base.get(key) is not None:
             touched.update(dict.fromkeys(sorted(_dependants(base, draft, key))))
@@ -186,7 +197,7 @@ def _check(base: Inventory, draft: Draft, changing: Iterable[Key], objects: Chec
         topology.check_segment(physnet, vlan)
 
 
-def _around(
+def _affected_topology(
     base: Inventory, draft: Draft, changing: Iterable[Key]
 ) -> tuple[dict[str, None], dict[tuple[str, int | None], None]]:
     """Return the routers, and the physical networks with their VLANs, that changed objects are or were on."""
@@ -196,7 +207,7 @@ def _around(
             continue  # on none of itself
         for declared in (base.get(key), draft.get(key)):
             if declared:
-                routers.update(dict.fromkeys(_routers_around(draft, declared)))
+                routers.update(dict.fromkeys(_affected_routers(draft, declared)))
                 if isinstance(declared.spec, ExternalNetwork | Network) and declared.spec.physnet is not None:
                     segments[declared.spec.physnet, declared.spec.vlan] = None
     return routers, segments
@@ -217,19 +228,19 @@ def _dependants(base: Inventory, draft: Draft, key: Key) -> set[Key]:
             if (before.router, before.cidr6) != (after.router, after.cidr6):
                 found |= {user for port in ports for user in draft.users(port)}
             return found
-        case (Router() as before, Router() as after) if _outward(before) != _outward(after):
+        case (Router() as before, Router() as after) if _external_settings(before) != _external_settings(after):
             return {each.key for each in (*draft.floating_ips_of(key.name), *draft.load_balancers_of(key.name))}
         case (Port() as before, Port() as after) if before.network != after.network:
             return set(draft.users(key))
     return set()
 
 
-def _outward(spec: Router) -> tuple[object, ...]:
+def _external_settings(spec: Router) -> tuple[object, ...]:
     """Return what leads inward depends on of a router."""
     return spec.externals, is_pinned(spec)
 
 
-def _routers_around(draft: Draft, declared: Declared) -> Iterable[str]:
+def _affected_routers(draft: Draft, declared: Declared) -> Iterable[str]:
     match declared.spec:
         case Router():
             return (declared.name,)
@@ -240,22 +251,22 @@ def _routers_around(draft: Draft, declared: Declared) -> Iterable[str]:
     return ()
 
 
-def _exhausted(key: Key, draft: Draft, probed: Probed) -> str:
+def _exhaustion_message(key: Key, draft: Draft, probed: ProbeResults) -> str:
     declared = draft.get(key)
-    space, ranges = room_for(declared.spec, draft) if declared else (key, ())
+    space, ranges = allocation_ranges(declared.spec, draft) if declared else (key, ())
     if declared and isinstance(declared.spec, Router) and declared.assigned.address:
         # The main leg has its address: it is a further one that found none.
-        network = leg_networks(declared.spec)[1 + declared.assigned.others.index("")]
+        network = gateway_port_networks(declared.spec)[1 + declared.assigned.others.index("")]
         external = draft.spec(ExternalNetwork, network)
         space, ranges = Key("ExternalNetwork", network), pool_of(external) if external else ()
     if (
         declared
         and declared.assigned.address
-        and (lacking := [n for n, at in asking_addresses(declared).items() if not at])
+        and (lacking := [n for n, at in probe_sources(declared).items() if not at])
     ):
         # It has its own address: there is none to ask its targets from.
         space = Key("Network", lacking[0])
-        ranges = room_for(Port(network=lacking[0]), draft)[1]
+        ranges = allocation_ranges(Port(network=lacking[0]), draft)[1]
     count = sum(last - first + 1 for first, last in ranges)
     taken = probed.taken(space.name) if space.kind == "ExternalNetwork" else ()
     foreign = f", {len(taken)} of them by other machines" if taken else ""
@@ -280,7 +291,7 @@ def _in_use(key: Key, going: set[Key], base: Inventory) -> Problem | None:
     return Problem(message=f"is used by {first_few(users)}", kind=key.kind, name=key.name, hint=hint)
 
 
-def _lost_routes(base: Inventory, going: set[Key]) -> list[Problem]:
+def _broken_routes(base: Inventory, going: set[Key]) -> list[Problem]:
     """Return the networks that routers' static routes lead through."""
     draft = Draft(base)
     for key in going:

@@ -17,14 +17,14 @@ from ovenbird.model.addresses import (
     Range,
     derived_mac,
     format_address,
-    gateway_of,
+    gateway_address,
     parse_address,
     parse_range,
     parse_subnet,
 )
 from ovenbird.model.objects import (
+    CLUSTER_KINDS,
     KINDS,
-    OF_HOSTS,
     Assigned,
     Declared,
     ExternalNetwork,
@@ -37,13 +37,13 @@ from ovenbird.model.objects import (
     SecurityGroup,
     Spec,
 )
-from ovenbird.plan.declared.health_checks import allocate_asking, kept_asking, lacks_addresses
+from ovenbird.plan.declared.health_checks import allocate_probe_sources, lacks_addresses, retained_probe_sources
 from ovenbird.plan.declared.inventory import Draft, InventoryView
-from ovenbird.plan.declared.legs import leg_networks
+from ovenbird.plan.declared.legs import gateway_port_networks
 
 _KIND_ORDER = {kind: at for at, kind in enumerate(KINDS)}
 _DIGITS = re.compile(r"(\d+)")
-_NOTHING = Assigned()
+_UNASSIGNED = Assigned()
 
 
 def kind_order(key: Key) -> int:
@@ -64,40 +64,42 @@ def pool_of(external: ExternalNetwork) -> tuple[Range, ...]:
     return tuple(map(parse_range, external.pool)) or (Range(subnet.first, subnet.last),)
 
 
-def kept(old: Declared | None, spec: Spec, view: InventoryView) -> Assigned:
+def retained_assignment(old: Declared | None, spec: Spec, view: InventoryView) -> Assigned:
     """Return what an object is assigned from its spec and from what it had, before anything is allocated.
 
     An address that no longer fits (another network, another cidr) is dropped, to be allocated anew.
     """
-    had = old.assigned if old else _NOTHING
+    had = old.assigned if old else _UNASSIGNED
     match spec:
         case Network():
-            return Assigned(address=gateway_of(spec.cidr, spec.gateway), mac=had.mac)
+            return Assigned(address=gateway_address(spec.cidr, spec.gateway), mac=had.mac)
         case Port():
             same = bool(old and isinstance(old.spec, Port) and old.spec.network == spec.network)
             address = spec.address or (had.address if same and _fits(had.address, spec, view) else "")
             mac = spec.mac or had.mac
-            return Assigned(address=address, mac=mac) if address or mac else _NOTHING
+            return Assigned(address=address, mac=mac) if address or mac else _UNASSIGNED
         case FloatingIP() | LoadBalancer():
-            others = kept_asking(old, spec, view) if isinstance(spec, LoadBalancer) else ()
+            others = retained_probe_sources(old, spec, view) if isinstance(spec, LoadBalancer) else ()
             same = bool(old and isinstance(old.spec, type(spec)) and old.spec.network == spec.network)
             address = spec.address or (had.address if same and _fits(had.address, spec, view) else "")
             return Assigned(address=address, mac=had.mac, others=others)
         case Router(external=external) if external:
-            addresses = _kept_legs(old, spec, view)
+            addresses = _retained_router_addresses(old, spec, view)
             return Assigned(address=addresses[0], mac=had.mac, others=addresses[1:])
-    return _NOTHING
+    return _UNASSIGNED
 
 
-def _kept_legs(old: Declared | None, spec: Router, view: InventoryView) -> tuple[str, ...]:
+def _retained_router_addresses(old: Declared | None, spec: Router, view: InventoryView) -> tuple[str, ...]:
     """Return the address of each leg: asked for, else what the router had in that network; "" is to be allocated."""
     had: dict[str, list[str]] = {}
     if old and isinstance(old.spec, Router):
-        for network, address in zip(leg_networks(old.spec), (old.assigned.address, *old.assigned.others), strict=False):
+        for network, address in zip(
+            gateway_port_networks(old.spec), (old.assigned.address, *old.assigned.others), strict=False
+        ):
             had.setdefault(network, []).append(address)
     asked = [leg.address or "" for leg in spec.externals]
     found: list[str] = []
-    for at, network in enumerate(leg_networks(spec)):
+    for at, network in enumerate(gateway_port_networks(spec)):
         wanted = asked[at] if at < len(asked) else ""
         left = [each for each in had.get(network, ()) if each not in asked and each not in found]
         found.append(wanted or next((each for each in left if _is_in(each, network, view)), ""))
@@ -111,14 +113,14 @@ def _is_in(address: str, external: str, view: InventoryView) -> bool:
 
 def _fits(address: str, spec: Spec, view: InventoryView) -> bool:
     """Whether an address is still in its network. That a pool was made smaller takes nobody's address away."""
-    space = room_for(spec, view)[0]
+    space = allocation_ranges(spec, view)[0]
     network = view.spec(Network, space.name) if space.kind == "Network" else view.spec(ExternalNetwork, space.name)
     if not address or network is None:
         return False
     return parse_address(address) in parse_subnet(network.cidr)
 
 
-def room_for(spec: Spec, view: InventoryView) -> tuple[Key, tuple[Range, ...]]:
+def allocation_ranges(spec: Spec, view: InventoryView) -> tuple[Key, tuple[Range, ...]]:
     """Return the network that an object takes its address from, and the addresses it may be given."""
     match spec:
         case Port(network=name):
@@ -141,7 +143,7 @@ def allocate(draft: Draft, keys: Iterable[Key]) -> list[Key]:
     rooms: dict[tuple[type[Spec], str], tuple[Key, tuple[Range, ...]]] = {}
     for key in sorted(keys, key=natural_order):
         declared = draft.get(key)
-        if declared is None or isinstance(declared.spec, (ExternalNetwork, SecurityGroup, *OF_HOSTS)):
+        if declared is None or isinstance(declared.spec, (ExternalNetwork, SecurityGroup, *CLUSTER_KINDS)):
             continue
         assigned, spec = declared.assigned, declared.spec
         if isinstance(spec, Router) and not spec.external:
@@ -151,7 +153,7 @@ def allocate(draft: Draft, keys: Iterable[Key]) -> list[Key]:
             continue
         space, free = key, 0
         if not address:
-            space, ranges = _room(rooms, spec, draft)
+            space, ranges = _cached_ranges(rooms, spec, draft)
             lowest = draft.lowest_free(space, ranges)
             if lowest is None:
                 without.append(key)
@@ -170,32 +172,32 @@ def allocate(draft: Draft, keys: Iterable[Key]) -> list[Key]:
         )
         took_mac = not assigned.mac and bool(mac)
         draft.assign(key, declared, space, free, took_address=not assigned.address, took_mac=took_mac)
-        if lacks_addresses(assigned.others) and not _allocate_further(draft, declared):
+        if lacks_addresses(assigned.others) and not _allocate_additional(draft, declared):
             without.append(key)
     return without
 
 
-def _room(
+def _cached_ranges(
     known: dict[tuple[type[Spec], str], tuple[Key, tuple[Range, ...]]], spec: Spec, view: InventoryView
 ) -> tuple[Key, tuple[Range, ...]]:
     """Return `room_for`, worked out once per network: thousands of ports share one."""
     if not isinstance(spec, Port | FloatingIP | LoadBalancer):
-        return room_for(spec, view)
+        return allocation_ranges(spec, view)
     identity = (type(spec), spec.network)
     found = known.get(identity)
     if found is None:
-        found = known[identity] = room_for(spec, view)
+        found = known[identity] = allocation_ranges(spec, view)
     return found
 
 
-def _allocate_further(draft: Draft, declared: Declared) -> bool:
+def _allocate_additional(draft: Draft, declared: Declared) -> bool:
     """Give a router the addresses of its further legs, a load balancer those to ask from; return whether it has all."""
     spec, others = declared.spec, list(declared.assigned.others)
     if isinstance(spec, LoadBalancer):
-        asking = allocate_asking(declared, draft)
+        asking = allocate_probe_sources(declared, draft)
         draft.put(replace(declared, assigned=replace(declared.assigned, others=asking)))
         return not lacks_addresses(asking)
-    for at, network in enumerate(leg_networks(spec)[1:] if isinstance(spec, Router) else ()):
+    for at, network in enumerate(gateway_port_networks(spec)[1:] if isinstance(spec, Router) else ()):
         external = draft.spec(ExternalNetwork, network)
         if others[at] or external is None:
             continue

@@ -20,7 +20,7 @@ _SUGGESTIONS = 20
 """Missing references that get a suggestion; a search through all names for each of thousands helps nobody."""
 
 
-class Place(NamedTuple):
+class FieldRef(NamedTuple):
     """A field of an object's spec; an empty path is the object itself."""
 
     key: Key
@@ -40,22 +40,22 @@ class Findings:
         self._suggestions = 0
         self._suggest: Callable[[Key], str] = lru_cache(maxsize=None)(self._nearest)
 
-    def problem(self, message: str, *places: Place, hint: str = "") -> None:
+    def problem(self, message: str, *places: FieldRef, hint: str = "") -> None:
         """Record a problem; its subject is the first place's object."""
         self.problems.append(self._at(message, places, hint))
 
-    def warn(self, message: str, *places: Place, hint: str = "") -> None:
+    def warn(self, message: str, *places: FieldRef, hint: str = "") -> None:
         """Record something that is accepted, but probably not meant."""
         self.warnings.append(self._at(message, places, hint))
 
-    def _at(self, message: str, places: tuple[Place, ...], hint: str) -> Problem:
+    def _at(self, message: str, places: tuple[FieldRef, ...], hint: str) -> Problem:
         subject = places[0].key
         for key, path in places:
             if document := self._changing.get(key):
                 return document.problem(message if key == subject else f"{subject}: {message}", *path, hint=hint)
         return Problem(message=message, kind=subject.kind, name=subject.name, hint=hint)
 
-    def missing(self, wanted: Key, place: Place) -> None:
+    def missing(self, wanted: Key, place: FieldRef) -> None:
         """Record a reference to an object that neither exists nor is declared in the same call."""
         self._suggestions += 1
         hint = self._suggest(wanted) if self._suggestions <= _SUGGESTIONS else ""
@@ -64,11 +64,11 @@ class Findings:
     def _nearest(self, wanted: Key) -> str:
         return did_you_mean(wanted.name, self._view.of_kind(wanted.kind)) or f"no {wanted.kind} is declared"
 
-    def first_of(self, keys: Iterable[Key]) -> Key:
+    def earliest(self, keys: Iterable[Key]) -> Key:
         """Return which of several claimants was there first: what exists, then networks, then the file's order."""
         return min(keys, key=self._rank)
 
-    def blamed_first(self, *places: Place) -> tuple[Place, ...]:
+    def latest_first(self, *places: FieldRef) -> tuple[FieldRef, ...]:
         """Return places with the one that came last first."""
         return tuple(sorted(places, key=lambda place: self._rank(place.key), reverse=True))
 

@@ -20,17 +20,17 @@ from ovenbird.model.objects import (
     Router,
     RouterGateways,
 )
-from ovenbird.plan.admission.findings import Findings, Place
+from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import SEVERAL, SHARED, is_pinned, legs_wanted
+from ovenbird.plan.declared.legs import ACTIVE_ACTIVE, SHARED, gateway_port_count, is_pinned
 from ovenbird.plan.declared.packet_sizes import is_bridged
 from ovenbird.plan.declared.reach import router_between
 from ovenbird.plan.declared.transit import TRANSIT
 
 _MODE = ("gateways", "mode")
 _REDIRECT = ("gateways", "redirect")
-_AGREED = ("count", "zones", "failback", "failback_delay_s")
+_SHARED_FIELDS = ("count", "zones", "failback", "failback_delay_s")
 """Fields of `gateways` that routers with one common list must have in common."""
 
 
@@ -47,7 +47,7 @@ class GatewayChecks:
 
     def check_all(self, base: InventoryView, changing: Iterable[Key]) -> None:
         """Record what is wrong with modes, and because of them, when these objects change."""
-        for bound in sorted({bound for key in changing for bound in _bound(base, self.view, key)}):
+        for bound in sorted({bound for key in changing for bound in _affected_objects(base, self.view, key)}):
             if declared := self.view.get(bound):
                 self._check(declared)
 
@@ -66,7 +66,7 @@ class GatewayChecks:
             if mode != RouterGateways().mode:
                 hint = "give it 'external', or leave 'gateways' out"
                 self.found.problem(
-                    f'mode "{mode}" has no meaning without an external leg', Place(key, _MODE), hint=hint
+                    f'mode "{mode}" has no meaning without an external leg', FieldRef(key, _MODE), hint=hint
                 )
             return
         for at, zone in enumerate(spec.gateways.zones):
@@ -74,41 +74,41 @@ class GatewayChecks:
                 there = f"gateways are in: {', '.join(sorted(self.zones))}" if self.zones else "no gateway has a zone"
                 hint = did_you_mean(zone, self.zones) or "give hosts a 'zone' in cluster.yaml"
                 self.found.problem(
-                    f"no gateway is in zone {zone!r}; {there}", Place(key, ("gateways", "zones", at)), hint=hint
+                    f"no gateway is in zone {zone!r}; {there}", FieldRef(key, ("gateways", "zones", at)), hint=hint
                 )
         external = self.view.spec(ExternalNetwork, spec.external.network)
         if external is None:
             return
         if is_pinned(spec):
             self._transit(key)
-            self._enough(key, spec, external.physnet)
+            self._check_gateway_count(key, spec, external.physnet)
         else:
             for at, leg in enumerate(spec.externals):
-                self._stands_by(key, spec, leg.network, ("external",) if at == 0 else ("further", at - 1))
+                self._check_redundancy(key, spec, leg.network, ("external",) if at == 0 else ("further", at - 1))
         if mode == SHARED:
-            self._agreed(key, spec, external.physnet)
+            self._check_shared_settings(key, spec, external.physnet)
 
     def _floating_ip(self, key: Key, spec: FloatingIP) -> None:
         name = router_between(spec.network, spec.port, self.view)
         router = self.view.spec(Router, name)
         if router is None or not is_pinned(router):
             return
-        mode, place = router.gateways.mode, Place(Key("Router", name or ""), _MODE)
+        mode, place = router.gateways.mode, FieldRef(Key("Router", name or ""), _MODE)
         if spec.distributed:
             self.found.problem(
                 f'cannot be distributed: Router/{name} is in mode "{mode}", and OVN translates on the workload\'s own '
                 "host only behind a distributed gateway port",
-                Place(key, ("distributed",)),
+                FieldRef(key, ("distributed",)),
                 place,
                 hint='leave "distributed" out, or use mode "active-standby" or "shared"',
             )
         balancers = sorted(user for user in self.view.users(Key("Port", spec.port)) if user.kind == "LoadBalancer")
-        if mode == SEVERAL and balancers:
+        if mode == ACTIVE_ACTIVE and balancers:
             self.found.problem(
                 f'Port/{spec.port} is a target of {balancers[0]} as well: in mode "{mode}" its replies can leave '
                 "through one gateway only",
-                Place(key, ("port",)),
-                Place(balancers[0]),
+                FieldRef(key, ("port",)),
+                FieldRef(balancers[0]),
                 place,
                 hint='remove one of both, or use mode "active-standby"',
             )
@@ -118,39 +118,41 @@ class GatewayChecks:
         if spec.external is None:
             hint = "give it 'external', or leave 'redirect' out"
             self.found.problem(
-                'redirect "bridged" has no meaning without an external leg', Place(key, _REDIRECT), hint=hint
+                'redirect "bridged" has no meaning without an external leg', FieldRef(key, _REDIRECT), hint=hint
             )
         for each in self.view.networks_of(key.name):
             if isinstance(each.spec, Network) and each.spec.vlan is None:
                 message = f'{key} has redirect "bridged", and what comes back to this network needs a tunnel'
                 hint = "give the network a 'physnet' and a 'vlan', or leave 'redirect' out"
-                self.found.problem(message, Place(each.key, ("vlan",)), Place(key, _REDIRECT), hint=hint)
+                self.found.problem(message, FieldRef(each.key, ("vlan",)), FieldRef(key, _REDIRECT), hint=hint)
 
     def _transit(self, key: Key) -> None:
         """Refuse networks that have the addresses between the router and its gateway routers."""
-        transit = _wide(parse_subnet(TRANSIT))
+        transit = _reserved_range(parse_subnet(TRANSIT))
         for each in self.view.networks_of(key.name):
             subnet = parse_subnet(each.spec.cidr) if isinstance(each.spec, Network) else None
             if subnet is not None and subnet.base <= transit[1] and subnet.broadcast >= transit[0]:
                 message = f"{subnet} overlaps {TRANSIT}, which {key} needs between itself and its gateway routers"
-                self.found.problem(message, Place(each.key, ("cidr",)), Place(key, _MODE), hint="choose another 'cidr'")
+                self.found.problem(
+                    message, FieldRef(each.key, ("cidr",)), FieldRef(key, _MODE), hint="choose another 'cidr'"
+                )
 
-    def _enough(self, key: Key, spec: Router, physnet: str) -> None:
+    def _check_gateway_count(self, key: Key, spec: Router, physnet: str) -> None:
         if self.gateways is None:
             return
-        there, wanted = self.gateways.get(physnet, 0), legs_wanted(spec)
-        if spec.gateways.mode == SEVERAL and there < wanted:
+        there, wanted = self.gateways.get(physnet, 0), gateway_port_count(spec)
+        if spec.gateways.mode == ACTIVE_ACTIVE and there < wanted:
             message = (
                 f"{wanted} gateways are to carry it at the same time, but only {there} with an uplink to {physnet}"
             )
             message += " exist" if there != 1 else " exists"
             hint = f"at most {there}" if there > 1 else 'use mode "active-standby"'
-            self.found.problem(message, Place(key, ("gateways", "active")), Place(key, _MODE), hint=hint)
+            self.found.problem(message, FieldRef(key, ("gateways", "active")), FieldRef(key, _MODE), hint=hint)
         elif there == 1:
             message = f"only one gateway has an uplink to {physnet}: nobody can take the router over"
-            self.found.warn(message, Place(key, _MODE))
+            self.found.warn(message, FieldRef(key, _MODE))
 
-    def _stands_by(self, key: Key, spec: Router, network: str, path: tuple[str | int, ...]) -> None:
+    def _check_redundancy(self, key: Key, spec: Router, network: str, path: tuple[str | int, ...]) -> None:
         """Warn of a leg that nobody can carry, or that nobody can take over."""
         external = self.view.spec(ExternalNetwork, network)
         if self.gateways is None or external is None:
@@ -160,23 +162,23 @@ class GatewayChecks:
         hint = "give two hosts or more the role gateway and an uplink to it"
         if there == 0:
             message = f"no gateway has an uplink to {physnet}: nothing of {key} gets to ExternalNetwork/{network}"
-            self.found.warn(message, Place(key, (*path, "network")), hint=hint)
+            self.found.warn(message, FieldRef(key, (*path, "network")), hint=hint)
         elif there == 1 and spec.gateways.count > 1:
             message = f"only one gateway has an uplink to {physnet}: nobody can take {key} over"
-            self.found.warn(message, Place(key, (*path, "network")), hint=hint)
+            self.found.warn(message, FieldRef(key, (*path, "network")), hint=hint)
 
-    def _agreed(self, key: Key, spec: Router, physnet: str) -> None:
+    def _check_shared_settings(self, key: Key, spec: Router, physnet: str) -> None:
         """Refuse shared routers of one physical network that want different things of their common list."""
         others = {
             each.key
             for each in self.view.of_kind("Router").values()
-            if isinstance(each.spec, Router) and self._shares(each.spec, physnet)
+            if isinstance(each.spec, Router) and self._is_shared_on(each.spec, physnet)
         }
-        first = self.found.first_of(others | {key})
+        first = self.found.earliest(others | {key})
         leader = self.view.spec(Router, first.name)
         if first == key or leader is None:
             return
-        for field in _AGREED:
+        for field in _SHARED_FIELDS:
             mine, theirs = getattr(spec.gateways, field), getattr(leader.gateways, field)
             if mine != theirs:
                 message = (
@@ -184,16 +186,16 @@ class GatewayChecks:
                     f"shared routers on physnet {physnet!r} have one list of gateways"
                 )
                 hint = "give all of them the same, or one of them a mode of its own"
-                self.found.problem(message, Place(key, ("gateways", field)), Place(key, _MODE), hint=hint)
+                self.found.problem(message, FieldRef(key, ("gateways", field)), FieldRef(key, _MODE), hint=hint)
 
-    def _shares(self, spec: Router, physnet: str) -> bool:
+    def _is_shared_on(self, spec: Router, physnet: str) -> bool:
         if spec.external is None or spec.gateways.mode != SHARED:
             return False
         external = self.view.spec(ExternalNetwork, spec.external.network)
         return external is not None and external.physnet == physnet
 
 
-def _bound(base: InventoryView, view: InventoryView, key: Key) -> Iterator[Key]:
+def _affected_objects(base: InventoryView, view: InventoryView, key: Key) -> Iterator[Key]:
     """Yield the routers and floating IPs that a changed object may bring into conflict with a mode."""
     declared, existed = view.get(key), base.get(key) is not None
     match declared.spec if declared else None:
@@ -209,7 +211,7 @@ def _bound(base: InventoryView, view: InventoryView, key: Key) -> Iterator[Key]:
             yield from (user for port in target_ports(balancer) for user in view.users(Key("Port", port)))
 
 
-def _wide(transit: Subnet) -> tuple[int, int]:
+def _reserved_range(transit: Subnet) -> tuple[int, int]:
     """Return the first and last of the addresses that are used beside a transit network as well."""
     return transit.base, transit.broadcast + 16
 

@@ -8,19 +8,19 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 
 from ovenbird.model.cluster import Cluster, Role
-from ovenbird.model.declared_cluster import cluster_of
+from ovenbird.model.declared_cluster import cluster_from_objects
 from ovenbird.model.documents import Document, bad_input
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.explain import did_you_mean
-from ovenbird.model.objects import OF_HOSTS, Host, Key
+from ovenbird.model.objects import CLUSTER_KINDS, Host, Key
 from ovenbird.model.objects import Cluster as Settings
-from ovenbird.plan.admission.findings import Findings, Place
+from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.declared.change import Change
 from ovenbird.plan.declared.inventory import Inventory, InventoryView
-from ovenbird.plan.pacemaker.site import obstacles, site_of
+from ovenbird.plan.pacemaker.site import site_of, site_problems
 
 CENTRAL = Role.CENTRAL.value
-HOST_KINDS = frozenset(kind.__name__ for kind in OF_HOSTS)
+HOST_KINDS = frozenset(kind.__name__ for kind in CLUSTER_KINDS)
 
 
 def check_hosts(
@@ -46,28 +46,28 @@ def check_hosts(
         if interfaces is not None and key.kind == "Host" and key.name not in joining:
             _check_uplinks(key, base.spec(Host, key.name), view.spec(Host, key.name), interfaces.get(key.name), found)
     if not found.problems:
-        _check_whole(view, found, cluster)
+        _check_cluster(view, found, cluster)
     if found.problems:
         raise bad_input(next(iter(ours.values())).file, found.problems)
     return tuple(found.warnings)
 
 
-def _check_whole(view: InventoryView, found: Findings, cluster: Cluster) -> None:
+def _check_cluster(view: InventoryView, found: Findings, cluster: Cluster) -> None:
     settings, hosts = view.spec(Settings, cluster.name), view.of_kind("Host")
     try:
-        described = cluster_of(cluster.name, settings, {name: host.spec for name, host in hosts.items()})
+        described = cluster_from_objects(cluster.name, settings, {name: host.spec for name, host in hosts.items()})
     except UserError as error:
         for problem in error.problems:
             found.problem(problem.message, _place(problem, hosts, cluster), hint=problem.hint)
     else:
         for problem in described.warnings:
             found.warn(problem.message, _place(problem, hosts, cluster), hint=problem.hint)
-        if described.cluster.has_backups:
-            for problem in obstacles(site_of(described.cluster)):
-                found.problem(problem.message, Place(Key("Cluster", cluster.name)), hint=problem.hint)
+        if described.cluster.is_active_backup:
+            for problem in site_problems(site_of(described.cluster)):
+                found.problem(problem.message, FieldRef(Key("Cluster", cluster.name)), hint=problem.hint)
 
 
-def refusals(keys: Iterable[Key]) -> list[Problem]:
+def deletion_problems(keys: Iterable[Key]) -> list[Problem]:
     """Return why hosts and settings are not deleted as other objects are."""
     hints = {
         "Host": "`ovenbird host remove {}` takes a host out of the cluster",
@@ -86,14 +86,14 @@ def check_remote(changes: Iterable[Change]) -> None:
         Problem(message=what, kind=change.key.kind, name=change.key.name)
         for change in changes
         if change.old is not None and change.new is not None
-        if (what := _privileged(change.old.spec, change.new.spec))
+        if (what := _privilege_reason(change.old.spec, change.new.spec))
     ]
     if problems:
         message = "only a user of a central host may make this change; nothing was changed"
         raise Refused(message, code="central_only", problems=problems, hint="run the command on a central host as root")
 
 
-def _privileged(before: object, after: object) -> str:
+def _privilege_reason(before: object, after: object) -> str:
     match before, after:
         case (Host() as old, Host() as new) if CENTRAL in new.roles and CENTRAL not in old.roles:
             return "would get the role central, and with it the CA key"
@@ -110,20 +110,20 @@ def _check_change(
     before, after = base.get(key), view.get(key)
     if not cluster.declared:
         hint = "change that file on every host, then restart the agents"
-        found.problem("this cluster is described in the file /etc/ovenbird/cluster.yaml", Place(key), hint=hint)
+        found.problem("this cluster is described in the file /etc/ovenbird/cluster.yaml", FieldRef(key), hint=hint)
     elif key.kind == "Cluster" and key.name != cluster.name:
-        found.problem("is not this cluster's name", Place(key), hint=f"it is {cluster.name}")
+        found.problem("is not this cluster's name", FieldRef(key), hint=f"it is {cluster.name}")
     elif key.kind == "Host" and before is None and key.name not in joining:
         hint = f"`ovenbird host add {key.name}` prints what to type on it"
-        found.problem("has not joined the cluster", Place(key), hint=hint)
+        found.problem("has not joined the cluster", FieldRef(key), hint=hint)
     if before is None or after is None:
         return
     match before.spec, after.spec:
         case (Host(address=old) as host, Host(address=new)) if old != new and CENTRAL in host.roles:
-            _check_move(key, old, base, view, found)
+            _check_address_change(key, old, base, view, found)
         case (Host(address=old), Host(address=new)) if old != new:
             hint = f"`ovenbird host remove {key.name}`, then have it join again with its new address"
-            found.problem(f"the address of a host cannot change; it is {old}", Place(key, ("address",)), hint=hint)
+            found.problem(f"the address of a host cannot change; it is {old}", FieldRef(key, ("address",)), hint=hint)
         case (Settings() as old, Settings() as new):
             _check_settings(key, old, new, found, len(_centrals(base)))
 
@@ -137,7 +137,7 @@ def _check_uplinks(
     for physnet, interface in after.uplinks.items():
         if before.uplinks.get(physnet) == interface:
             continue
-        place = Place(key, ("uplinks", physnet))
+        place = FieldRef(key, ("uplinks", physnet))
         if present is None:
             hint = "if the interface does not exist, `ovenbird status` names it once the host reports"
             found.warn(f"{key.name} does not report its interfaces, so {interface} was not checked", place, hint=hint)
@@ -150,18 +150,18 @@ def _check_uplinks(
 def _check_settings(key: Key, old: Settings, new: Settings, found: Findings, centrals: int) -> None:
     """Admit changes of what concerns all hosts only where these can follow."""
     if old.tls != new.tls:
-        found.problem("encryption cannot change while the cluster lives", Place(key, ("tls",)))
+        found.problem("encryption cannot change while the cluster lives", FieldRef(key, ("tls",)))
     if old.databases != new.databases and centrals > 1:
         hint = f"`ovenbird databases {new.databases}` does it step by step"
-        found.problem("databases cannot change their model on several hosts", Place(key, ("databases",)), hint=hint)
+        found.problem("databases cannot change their model on several hosts", FieldRef(key, ("databases",)), hint=hint)
     if set(new.unencrypted) - set(old.unencrypted) or len(old.unencrypted) - len(new.unencrypted) > 1:
         hint = "`ovenbird cert encrypt` takes one off when the one before is done"
-        found.problem("only one host at a time is encrypted", Place(key, ("unencrypted",)), hint=hint)
+        found.problem("only one host at a time is encrypted", FieldRef(key, ("unencrypted",)), hint=hint)
 
 
-def _check_move(key: Key, old: str, base: Inventory, view: InventoryView, found: Findings) -> None:
+def _check_address_change(key: Key, old: str, base: Inventory, view: InventoryView, found: Findings) -> None:
     """Admit a new address of a central host only where it can leave the databases and join them anew."""
-    place = Place(key, ("address",))
+    place = FieldRef(key, ("address",))
     before, centrals = base.of_kind("Host"), _centrals(base)
     after = {name: view.spec(Host, name) for name in centrals}
     moved = [name for name, spec in after.items() if spec is not None and spec.address != _address(before[name].spec)]
@@ -182,6 +182,6 @@ def _address(spec: object) -> str:
     return spec.address if isinstance(spec, Host) else ""
 
 
-def _place(problem: Problem, hosts: Mapping[str, object], cluster: Cluster) -> Place:
+def _place(problem: Problem, hosts: Mapping[str, object], cluster: Cluster) -> FieldRef:
     """Return which object a problem is about: `cluster_of` numbers the hosts."""
-    return Place(Key("Host", sorted(hosts)[problem.line - 1]) if problem.line else Key("Cluster", cluster.name))
+    return FieldRef(Key("Host", sorted(hosts)[problem.line - 1]) if problem.line else Key("Cluster", cluster.name))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from ovenbird.model.addresses6 import derived_address6, is_for_hosts, is_within, number6, router_address6
+from ovenbird.model.addresses6 import address6_to_int, derived_address6, is_assignable6, is_within, router_address6
 from ovenbird.model.objects import (
     ExternalNetwork,
     FloatingIP,
@@ -18,12 +18,12 @@ from ovenbird.model.objects import (
     Router,
     RouterExternal,
 )
-from ovenbird.plan.admission.findings import Findings, Place
-from ovenbird.plan.capabilities import LEAST, Capabilities
-from ovenbird.plan.declared.addressing6 import leg_address6
+from ovenbird.plan.admission.findings import FieldRef, Findings
+from ovenbird.plan.capabilities import BASELINE, Capabilities
+from ovenbird.plan.declared.addressing6 import gateway_port_address6
 from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import is_pinned, legs_of
+from ovenbird.plan.declared.legs import gateway_ports_of, is_pinned
 from ovenbird.plan.declared.reach import router_between
 from ovenbird.plan.declared.transit import TRANSIT6
 from ovenbird.plan.northbound.further import default_network
@@ -40,9 +40,9 @@ class Ipv6Checks:
 
     view: InventoryView
     found: Findings
-    capabilities: Capabilities = LEAST
+    capabilities: Capabilities = BASELINE
 
-    def check_leg(self, key: Key, spec: Router, leg: RouterExternal, path: Path) -> None:
+    def check_gateway_port(self, key: Key, spec: Router, leg: RouterExternal, path: Path) -> None:
         """Record what is wrong with what a router's leg into an external network asks for."""
         asked = [(*path, name) for name in ("address6", "snat6") if getattr(leg, name)]
         external = self.view.spec(ExternalNetwork, leg.network)
@@ -58,7 +58,7 @@ class Ipv6Checks:
         if (spec.dhcp6 or spec.dns6) and spec.router is None:
             path = ("dhcp6",) if spec.dhcp6 else ("dns6",)
             message = "without a router nobody tells workloads to ask by DHCPv6"
-            self.found.warn(message, Place(key, path), hint="give it 'router', or have workloads ask by themselves")
+            self.found.warn(message, FieldRef(key, path), hint="give it 'router', or have workloads ask by themselves")
 
     def check_floating_ip(self, key: Key, spec: FloatingIP) -> None:
         """Record what is wrong with a floating IP's IPv6 address."""
@@ -72,16 +72,16 @@ class Ipv6Checks:
         self._address(key, spec.address6, external.cidr6, Key("ExternalNetwork", spec.network), path)
         network = self.view.spec(Network, port.network)
         if network is not None and network.cidr6 is None:
-            self._leads_nowhere(key, spec.port, port)
+            self._target_lacks_ipv6(key, spec.port, port)
         name = router_between(spec.network, spec.port, self.view)
         router = self.view.spec(Router, name) if name else None
         if router is None:
             return  # which is told by the rules of floating IPs
-        there = Place(Key("Router", str(name)), ("gateways", "mode"))
+        there = FieldRef(Key("Router", str(name)), ("gateways", "mode"))
         if router.further and default_network(router, self.view, ipv6=True) != spec.network:
             message = f"answers would leave another way: Router/{name} has its IPv6 default route elsewhere"
             hint = "take address6 from the first of the router's external networks that has a gateway6"
-            self.found.problem(message, Place(key, path), there, hint=hint)
+            self.found.problem(message, FieldRef(key, path), there, hint=hint)
 
     def check_load_balancer(self, key: Key, spec: LoadBalancer) -> None:
         """Record what is wrong with a load balancer's IPv6 address; who may share one is for `InwardChecks`."""
@@ -93,20 +93,20 @@ class Ipv6Checks:
             self._lacks_prefix(key, path, space)
             return
         self._address(key, spec.address6, external.cidr6, space, path, beside=frozenset(("LoadBalancer",)))
-        if spec.affinity == "client" and not self.capabilities.chooses_by_ipv6:
+        if spec.affinity == "client" and not self.capabilities.supports_ipv6_affinity:
             # Its OpenFlow groups choose by the IPv4 fields, which an IPv6 packet does not have (ovs-ofctl dump-groups).
             message = 'affinity "client" does not work by IPv6: OVN before 25.03 leads all clients to one target'
             hint = "leave affinity out, or make a load balancer without it for address6"
-            self.found.problem(message, Place(key, ("affinity",)), Place(key, path), hint=hint)
+            self.found.problem(message, FieldRef(key, ("affinity",)), FieldRef(key, path), hint=hint)
         for name in target_ports(spec):
             port = self.view.spec(Port, name)
             network = self.view.spec(Network, port.network) if port else None
             if port and network and network.cidr6 is None:
-                self._leads_nowhere(key, name, port)
+                self._target_lacks_ipv6(key, name, port)
 
-    def _leads_nowhere(self, key: Key, name: str, port: Port) -> None:
+    def _target_lacks_ipv6(self, key: Key, name: str, port: Port) -> None:
         message = f"address6 leads nowhere: Port/{name} has no IPv6 address"
-        places = Place(key, ("address6",)), Place(Key("Network", port.network), ("cidr6",))
+        places = FieldRef(key, ("address6",)), FieldRef(Key("Network", port.network), ("cidr6",))
         self.found.problem(message, *places, hint=f"give Network/{port.network} a cidr6")
 
     def check_router(self, name: str) -> None:
@@ -122,7 +122,7 @@ class Ipv6Checks:
         for there, prefix in prefixes if is_pinned(router) else ():
             if prefix == TRANSIT6:
                 message = f"{prefix} is what {key} needs between itself and its gateway routers"
-                places = Place(there, ("cidr6",)), Place(key, ("gateways", "mode"))
+                places = FieldRef(there, ("cidr6",)), FieldRef(key, ("gateways", "mode"))
                 self.found.problem(message, *places, hint="choose another 'cidr6'")
         self._routes(key, router, [(there, prefix) for there, prefix in prefixes if prefix])
 
@@ -133,16 +133,16 @@ class Ipv6Checks:
         for at, route in enumerate(router.routes):
             if not route.is_ipv6:
                 continue
-            to, via = Place(key, ("routes", at, "to")), Place(key, ("routes", at, "via"))
+            to, via = FieldRef(key, ("routes", at, "to")), FieldRef(key, ("routes", at, "via"))
             there, prefix = next(((each, of) for each, of in prefixes if is_within(route.via, of)), (key, ""))
             if not prefix:
                 shown = ", ".join(f"{each} {of}" for each, of in prefixes[:_SHOWN])
                 more = f" and {len(prefixes) - _SHOWN} more" if len(prefixes) > _SHOWN else ""
                 hint = f"it is on {shown}{more}" if shown else "give a network of the router a cidr6"
                 message = f"route via {route.via} leads nowhere: no network of the router has that address"
-                self.found.problem(message, via, *(Place(each, ("cidr6",)) for each, _ in prefixes), hint=hint)
+                self.found.problem(message, via, *(FieldRef(each, ("cidr6",)) for each, _ in prefixes), hint=hint)
             elif self._is_own(key, router, there, prefix, route.via):
-                self.found.problem(f"route via {route.via} is {key}'s own address", via, Place(there, ("cidr6",)))
+                self.found.problem(f"route via {route.via} is {key}'s own address", via, FieldRef(there, ("cidr6",)))
             if route.to == ANYWHERE6 and default is not None:
                 message = f"a default route already leads to the external network's gateway6 {default.gateway6}"
                 self.found.problem(message, to, hint="remove this route, or the gateway6 of the ExternalNetwork")
@@ -155,9 +155,10 @@ class Ipv6Checks:
         if there.kind == "Network":
             return address == router_address6(prefix)
         external, declared = self.view.spec(ExternalNetwork, there.name), self.view.get(key)
-        legs = legs_of(declared) if declared and external else ()
+        legs = gateway_ports_of(declared) if declared and external else ()
         return any(
-            external and leg.network == there.name and leg_address6(leg, router, external) == address for leg in legs
+            external and leg.network == there.name and gateway_port_address6(leg, router, external) == address
+            for leg in legs
         )
 
     def check_segment(self, there: frozenset[Key], where: str) -> None:
@@ -170,29 +171,31 @@ class Ipv6Checks:
         for key, prefix in prefixes:
             other = first.setdefault(prefix, key) if prefix else key
             if other != key:
-                places = self.found.blamed_first(Place(key, ("cidr6",)), Place(other, ("cidr6",)))
+                places = self.found.latest_first(FieldRef(key, ("cidr6",)), FieldRef(other, ("cidr6",)))
                 known = places[1].key
                 message = f"{prefix} is already the prefix of {known}{self.found.line_note(known)}; {why}"
-                self.found.problem(message, *places, *map(Place, more))
+                self.found.problem(message, *places, *map(FieldRef, more))
 
     def _lacks_prefix(self, key: Key, path: Path, space: Key) -> None:
         hint = f"give {space} a cidr6, or leave {path[-1]} out"
-        self.found.problem(f"{space} has no IPv6 addresses", Place(key, path), Place(space, ("cidr6",)), hint=hint)
+        self.found.problem(
+            f"{space} has no IPv6 addresses", FieldRef(key, path), FieldRef(space, ("cidr6",)), hint=hint
+        )
 
     def _address(
         self, key: Key, address: str, prefix: str, space: Key, path: Path, *, beside: frozenset[str] = frozenset()
     ) -> None:
-        place = Place(key, path)
+        place = FieldRef(key, path)
         if not is_within(address, prefix):
-            self.found.problem(f"{address} is outside {space} ({prefix})", place, Place(space, ("cidr6",)))
+            self.found.problem(f"{address} is outside {space} ({prefix})", place, FieldRef(space, ("cidr6",)))
             return
-        if not is_for_hosts(address):
+        if not is_assignable6(address):
             derived = derived_address6(prefix, _EXAMPLE_MAC)
             hint = f"nor the prefix itself, nor one with ff:fe in the middle, such as {derived}: those follow from MACs"
             self.found.problem(f"{address} may not be chosen", place, hint=hint)
             return
-        claimants = self.view.address_owners(space, number6(address))
+        claimants = self.view.address_owners(space, address6_to_int(address))
         owners = {owner for owner in claimants if owner == key or owner.kind not in beside}
-        if len(owners) > 1 and (first := self.found.first_of(owners)) != key:
+        if len(owners) > 1 and (first := self.found.earliest(owners)) != key:
             message = f"{address} is already used by {first}{self.found.line_note(first)}"
-            self.found.problem(message, place, Place(space), hint="choose another address")
+            self.found.problem(message, place, FieldRef(space), hint="choose another address")

@@ -34,8 +34,8 @@ from ovenbird.model.objects import (
 )
 from ovenbird.model.router_leg import Outgoing
 from ovenbird.plan.admission.addresses import AddressChecks
-from ovenbird.plan.admission.findings import Findings, Place
-from ovenbird.plan.admission.inward import InwardChecks
+from ovenbird.plan.admission.findings import FieldRef, Findings
+from ovenbird.plan.admission.inward import InboundChecks
 from ovenbird.plan.admission.ipv6 import Ipv6Checks
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.declared.inventory import InventoryView
@@ -43,7 +43,7 @@ from ovenbird.plan.declared.packet_sizes import is_tunnelled
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Checks:
+class ObjectChecks:
     """The rules of single objects."""
 
     view: InventoryView
@@ -61,17 +61,17 @@ class Checks:
                 self._network(declared.key, network)
                 self.ipv6.check_network(declared.key, network)
             case SecurityGroup() as group:
-                for name in group.named_groups:
-                    self._group(declared.key, name, _naming(group, name))
+                for name in group.referenced_groups:
+                    self._group(declared.key, name, _reference_path(group, name))
             case Router() as router:
                 self._router(declared, router)
             case Port() as port:
                 self._port(declared, port)
             case FloatingIP() as floating:
-                self.inward.check_floating_ip(declared, floating)
+                self.inbound.check_floating_ip(declared, floating)
                 self.ipv6.check_floating_ip(declared.key, floating)
             case LoadBalancer() as balancer:
-                self.inward.check_load_balancer(declared, balancer)
+                self.inbound.check_load_balancer(declared, balancer)
                 self.ipv6.check_load_balancer(declared.key, balancer)
 
     @property
@@ -85,18 +85,18 @@ class Checks:
         return Ipv6Checks(view=self.view, found=self.found, capabilities=self.capabilities)
 
     @property
-    def inward(self) -> InwardChecks:
+    def inbound(self) -> InboundChecks:
         """The rules of what leads inward."""
-        return InwardChecks(view=self.view, found=self.found, addresses=self.addresses)
+        return InboundChecks(view=self.view, found=self.found, addresses=self.addresses)
 
-    def _twin(self, key: Key, other: str) -> None:
+    def _check_name_clash(self, key: Key, other: str) -> None:
         """Refuse one name for both kinds of network: their ports on a router would have the same name in OVN."""
         if self.view.get(Key(other, key.name)):
             hint = "networks and external networks share their names"
-            self.found.problem(f"there is {Key(other, key.name)} already", Place(key), hint=hint)
+            self.found.problem(f"there is {Key(other, key.name)} already", FieldRef(key), hint=hint)
 
     def _external(self, key: Key, spec: ExternalNetwork) -> None:
-        self._twin(key, "Network")
+        self._check_name_clash(key, "Network")
         self._physnet(key, spec.physnet)
         subnet = parse_subnet(spec.cidr)
         if spec.gateway:
@@ -106,17 +106,17 @@ class Checks:
             if first < subnet.first or last > subnet.last:
                 usable = f"{format_address(subnet.first)}-{format_address(subnet.last)}"
                 hint = f"hosts in {subnet} may have {usable}"
-                self.found.problem(f"pool {text} reaches outside {subnet}", Place(key, ("pool", at)), hint=hint)
+                self.found.problem(f"pool {text} reaches outside {subnet}", FieldRef(key, ("pool", at)), hint=hint)
 
     def _network(self, key: Key, spec: Network) -> None:
-        self._twin(key, "ExternalNetwork")
+        self._check_name_clash(key, "ExternalNetwork")
         subnet = parse_subnet(spec.cidr)
         if spec.gateway:
             self._gateway(key, spec.gateway, subnet)
         else:
-            self.addresses.taken(key, subnet.first, Place(key, ("cidr",)))
+            self.addresses.check_unused(key, subnet.first, FieldRef(key, ("cidr",)))
         if spec.router and not self.view.get(Key("Router", spec.router)):
-            self.found.missing(Key("Router", spec.router), Place(key, ("router",)))
+            self.found.missing(Key("Router", spec.router), FieldRef(key, ("router",)))
         if spec.physnet is not None:
             self._physnet(key, spec.physnet)
         self._groups(key, spec.security_groups, key)
@@ -126,7 +126,7 @@ class Checks:
             message = (
                 f"mtu {spec.mtu} plus Geneve's {GENEVE_OVERHEAD_BYTES} does not fit the underlay's {self.underlay_mtu}"
             )
-            self.found.problem(message, Place(key, ("mtu",)), hint=f"at most {greatest}; leave mtu out to get that")
+            self.found.problem(message, FieldRef(key, ("mtu",)), hint=f"at most {greatest}; leave mtu out to get that")
 
     def _groups(self, key: Key, groups: Sequence[str], network: Key) -> None:
         for at, name in enumerate(groups):
@@ -135,54 +135,54 @@ class Checks:
         if groups and there and there.domain and self.found.once("names and rules", network):
             message = "with a domain, UDP packets from port 53 reach its workloads whatever security groups say"
             hint = "OVN lets them in as answers to questions for names; leave out 'domain' where that matters"
-            self.found.warn(message, Place(network, ("domain",)), Place(key, ("security_groups",)), hint=hint)
+            self.found.warn(message, FieldRef(network, ("domain",)), FieldRef(key, ("security_groups",)), hint=hint)
 
     def _group(self, key: Key, name: str, path: tuple[str | int, ...]) -> None:
         if not self.view.get(Key("SecurityGroup", name)):
-            self.found.missing(Key("SecurityGroup", name), Place(key, path))
+            self.found.missing(Key("SecurityGroup", name), FieldRef(key, path))
 
     def _physnet(self, key: Key, physnet: str) -> None:
         if physnet not in self.physnets:
             hint = did_you_mean(physnet, self.physnets) or "no host has an uplink in cluster.yaml"
             known = f"; hosts have uplinks to: {', '.join(sorted(self.physnets))}" if self.physnets else ""
-            self.found.problem(f"unknown physnet {physnet!r}{known}", Place(key, ("physnet",)), hint=hint)
+            self.found.problem(f"unknown physnet {physnet!r}{known}", FieldRef(key, ("physnet",)), hint=hint)
 
     def _gateway(self, key: Key, gateway: str, subnet: Subnet) -> None:
-        place = Place(key, ("gateway",))
-        if self.addresses.usable(gateway, subnet, "the network", place, Place(key, ("cidr",))):
-            self.addresses.taken(key, parse_address(gateway), place)
+        place = FieldRef(key, ("gateway",))
+        if self.addresses.check_usable(gateway, subnet, "the network", place, FieldRef(key, ("cidr",))):
+            self.addresses.check_unused(key, parse_address(gateway), place)
 
     def _router(self, declared: Declared, spec: Router) -> None:
         addresses = (declared.assigned.address, *declared.assigned.others)
         for at, leg in enumerate(spec.externals):
             path = ("external",) if at == 0 else ("further", at - 1)
-            self._leg(declared, leg, path, addresses[at] if at < len(addresses) else "")
-            self.ipv6.check_leg(declared.key, spec, leg, path)
+            self._gateway_port(declared, leg, path, addresses[at] if at < len(addresses) else "")
+            self.ipv6.check_gateway_port(declared.key, spec, leg, path)
         if spec.externals:
-            self.addresses.mac(declared)
+            self.addresses.check_mac(declared)
 
-    def _leg(self, declared: Declared, leg: RouterExternal, path: tuple[str | int, ...], address: str) -> None:
+    def _gateway_port(self, declared: Declared, leg: RouterExternal, path: tuple[str | int, ...], address: str) -> None:
         key, space = declared.key, Key("ExternalNetwork", leg.network)
         leads_to = self.view.spec(ExternalNetwork, leg.network)
         if not leads_to:
-            self.found.missing(space, Place(key, (*path, "network")))
+            self.found.missing(space, FieldRef(key, (*path, "network")))
             return
         subnet, beside = parse_subnet(leads_to.cidr), frozenset(("LoadBalancer",))
         self.addresses.check(declared, space, subnet, (*path, "address"), beside=beside, address=address)
         if address:
-            self.inward.check_router_address(key, leg.network, address)
+            self.inbound.check_router_address(key, leg.network, address)
         for at, chosen in enumerate(leg.outgoing):
             place = (*path, "outgoing", at)
             self.addresses.check(declared, space, subnet, (*place, "address"), address=chosen.address)
-            self._translated(key, chosen, place)
+            self._check_outgoing(key, chosen, place)
 
-    def _translated(self, key: Key, chosen: Outgoing, path: tuple[str | int, ...]) -> None:
+    def _check_outgoing(self, key: Key, chosen: Outgoing, path: tuple[str | int, ...]) -> None:
         """Check that those for whom an address outside is chosen are behind the router."""
         for field, kind, names in (("networks", "Network", chosen.networks), ("ports", "Port", chosen.ports)):
             for at, name in enumerate(names):
                 port = self.view.spec(Port, name) if kind == "Port" else None
                 network = self.view.spec(Network, port.network if port else name)
-                place = Place(key, (*path, field, at))
+                place = FieldRef(key, (*path, field, at))
                 if not self.view.get(Key(kind, name)):
                     self.found.missing(Key(kind, name), place)
                 elif network and network.router != key.name:
@@ -194,31 +194,31 @@ class Checks:
     def _port(self, declared: Declared, spec: Port) -> None:
         network = self.view.spec(Network, spec.network)
         if not network:
-            self.found.missing(Key("Network", spec.network), Place(declared.key, ("network",)))
+            self.found.missing(Key("Network", spec.network), FieldRef(declared.key, ("network",)))
         elif declared.assigned.address:
             space = Key("Network", spec.network)
             self.addresses.check(declared, space, parse_subnet(network.cidr), ("address",))
         if declared.assigned.mac or spec.mac:
-            self.addresses.mac(declared)
+            self.addresses.check_mac(declared)
         self._groups(declared.key, spec.security_groups or (), Key("Network", spec.network))
         for at, name in enumerate(spec.holders):
-            self._holder(declared.key, spec, name, Place(declared.key, ("holders", at)))
+            self._holder(declared.key, spec, name, FieldRef(declared.key, ("holders", at)))
 
-    def _holder(self, key: Key, spec: Port, name: str, place: Place) -> None:
+    def _holder(self, key: Key, spec: Port, name: str, place: FieldRef) -> None:
         """Check that a port can hold the address of another."""
         holder, there = self.view.spec(Port, name), Key("Port", name)
         if holder is None:
             self.found.missing(there, place)
         elif holder.holders:
             message = f"{there} has no workload of its own that could hold {key.name}'s address"
-            self.found.problem(message, place, Place(there, ("holders",)), hint="name ports with workloads")
+            self.found.problem(message, place, FieldRef(there, ("holders",)), hint="name ports with workloads")
         elif holder.network != spec.network:
             message = f"{there} is in Network/{holder.network}, not in Network/{spec.network}"
             hint = "an address wanders between ports of its own network"
-            self.found.problem(message, place, Place(there, ("network",)), hint=hint)
+            self.found.problem(message, place, FieldRef(there, ("network",)), hint=hint)
 
 
-def _naming(spec: SecurityGroup, group: str) -> tuple[str | int, ...]:
+def _reference_path(spec: SecurityGroup, group: str) -> tuple[str | int, ...]:
     """Return where a security group's rules name another first."""
     sides = (("in", "from_groups", spec.inward), ("out", "to_groups", spec.outward))
     return next(

@@ -15,7 +15,7 @@ from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, Key, L
 from ovenbird.model.problems import first_few
 from ovenbird.plan.admission.allocation import pool_of
 from ovenbird.plan.declared.inventory import Draft
-from ovenbird.plan.declared.legs import legs_of
+from ovenbird.plan.declared.legs import gateway_ports_of
 
 SPARES = 16
 """Further addresses to probe, in case that the chosen ones are taken; more where many were."""
@@ -23,7 +23,7 @@ _KINDS = frozenset(("Router", "FloatingIP", "LoadBalancer"))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Probed:
+class ProbeResults:
     """What is known of external networks' addresses; everything is by the network's name."""
 
     is_free: Mapping[str, Mapping[int, bool]] = field(default_factory=dict)
@@ -34,10 +34,10 @@ class Probed:
         """Return the addresses that other machines answer for."""
         return sorted(address for address, is_free in self.is_free.get(network, {}).items() if not is_free)
 
-    def merged(self, newer: Probed) -> Probed:
+    def merged(self, newer: ProbeResults) -> ProbeResults:
         """Return what both know."""
         is_free = {name: {**self.is_free.get(name, {}), **known} for name, known in newer.is_free.items()}
-        return Probed(is_free={**self.is_free, **is_free}, given_up={**self.given_up, **newer.given_up})
+        return ProbeResults(is_free={**self.is_free, **is_free}, given_up={**self.given_up, **newer.given_up})
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ class Candidates:
     addresses: tuple[int, ...]
 
 
-class Unprobed(Refused):
+class ProbeRequired(Refused):
     """Addresses must be probed before they can be allocated."""
 
     def __init__(self, wanted: Iterable[Candidates]) -> None:
@@ -57,7 +57,7 @@ class Unprobed(Refused):
         self.wanted = tuple(wanted)
 
 
-def prepare(draft: Draft, keys: Iterable[Key], probed: Probed) -> list[Declared]:
+def prepare(draft: Draft, keys: Iterable[Key], probed: ProbeResults) -> list[Declared]:
     """Reserve the taken addresses before allocation; return the objects that lack an external address."""
     for name in probed.is_free:
         for address in probed.taken(name):
@@ -66,7 +66,7 @@ def prepare(draft: Draft, keys: Iterable[Key], probed: Probed) -> list[Declared]
     return [each for each in objects if not all(address for _, address in _external_addresses(each))]
 
 
-def check(draft: Draft, lacking: Iterable[Declared], probed: Probed) -> list[Problem]:
+def check(draft: Draft, lacking: Iterable[Declared], probed: ProbeResults) -> list[Problem]:
     """Return warnings about what was allocated to the objects of `prepare`. Raises `Unprobed`, and spoils the draft."""
     chosen: dict[str, list[int]] = {}
     for before in lacking:
@@ -81,17 +81,17 @@ def check(draft: Draft, lacking: Iterable[Declared], probed: Probed) -> list[Pro
         if addresses and name not in probed.given_up and (network := draft.spec(ExternalNetwork, name))
     ]
     if wanted:
-        raise Unprobed(wanted)
+        raise ProbeRequired(wanted)
     return [warning for name, addresses in unprobed.items() for warning in _warnings(name, addresses, probed)]
 
 
 def _external_addresses(declared: Declared) -> list[tuple[str, str]]:
     if isinstance(declared.spec, FloatingIP | LoadBalancer):
         return [(declared.spec.network, declared.assigned.address)]
-    return [(leg.network, leg.address) for leg in legs_of(declared)]
+    return [(leg.network, leg.address) for leg in gateway_ports_of(declared)]
 
 
-def _spares(draft: Draft, name: str, network: ExternalNetwork, probed: Probed) -> Iterator[int]:
+def _spares(draft: Draft, name: str, network: ExternalNetwork, probed: ProbeResults) -> Iterator[int]:
     key, pool = Key("ExternalNetwork", name), pool_of(network)
     for _ in range(SPARES + 3 * len(probed.taken(name))):
         if (address := draft.lowest_free(key, pool)) is None:
@@ -100,7 +100,7 @@ def _spares(draft: Draft, name: str, network: ExternalNetwork, probed: Probed) -
         yield address
 
 
-def _warnings(name: str, unprobed: list[int], probed: Probed) -> Iterator[Problem]:
+def _warnings(name: str, unprobed: list[int], probed: ProbeResults) -> Iterator[Problem]:
     if taken := probed.taken(name):
         message = f"not allocated, because other machines answer there: {_listed(taken)}"
         hint = "declare a `pool` without the addresses of other machines"

@@ -16,14 +16,14 @@ from ovenbird.model.explain import did_you_mean
 from ovenbird.model.objects import Key, Port
 from ovenbird.plan.declared.change import Change
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.port_settings import declared_settings, lacking
-from ovenbird.plan.declared.reach import why_not_on
+from ovenbird.plan.declared.port_settings import declared_settings, describe_differences
+from ovenbird.plan.declared.reach import attachment_blocker
 
 _SHOWN = 5
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plugged:
+class PortLocation:
     """Where a port is attached."""
 
     host: Host | None
@@ -33,18 +33,18 @@ class Plugged:
     """"" when the workload is a namespace."""
 
 
-Where = Callable[[str], Plugged | None]
+LocatePort = Callable[[str], PortLocation | None]
 """Tells where a port is attached; None: nowhere."""
 
 
-def misplaced(
-    changes: Iterable[Change], documents: Iterable[Document], where: Where, new: InventoryView
+def misplaced_ports(
+    changes: Iterable[Change], documents: Iterable[Document], where: LocatePort, new: InventoryView
 ) -> Iterator[Problem]:
     """Yield the ports that move to a network which does not reach the host that they are attached to."""
     asked: dict[Key, Document] = {}
     for change in changes:
         there = where(change.key.name) if _moves(change) else None
-        if there and there.host and (reason := why_not_on(there.host, change.key.name, new)):
+        if there and there.host and (reason := attachment_blocker(there.host, change.key.name, new)):
             asked = asked or {document.key: document for document in documents}
             message = f"is attached to {there.node} and cannot be there any more: {reason[0]}; {reason[1]}"
             hint = f"`ovenbird port detach {change.key.name}` first, and attach it where that network is"
@@ -71,8 +71,8 @@ def _moves(change: Change) -> bool:
     return (before.network, before.hosts, bool(before.holders)) != (after.network, after.hosts, bool(after.holders))
 
 
-def left_to_machines(
-    changes: Iterable[Change], where: Where, old: InventoryView, new: InventoryView, underlay_mtu: int
+def manual_change_warnings(
+    changes: Iterable[Change], where: LocatePort, old: InventoryView, new: InventoryView, underlay_mtu: int
 ) -> Iterator[Problem]:
     """Yield, per changed object, what machines behind interfaces must take over themselves."""
     for change in changes:
@@ -83,7 +83,7 @@ def left_to_machines(
             if (there := where(port)) is None or not there.interface:
                 continue
             has, wanted = declared_settings(port, old, underlay_mtu), declared_settings(port, new, underlay_mtu)
-            if has is not None and wanted is not None and (what := lacking(has, wanted)):
+            if has is not None and wanted is not None and (what := describe_differences(has, wanted)):
                 whose = "" if change.key.kind == "Port" else f" (Port/{port})"
                 told.append(f"the machine behind {there.interface} on {there.node}{whose} must take {what}")
         if told:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from ovenbird.model.addresses import parse_address, parse_subnet
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.objects import ExternalNetwork, FloatingIP, Key, Network, Router
-from ovenbird.plan.admission.findings import Findings, Place
+from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.packet_sizes import is_bridged
 
@@ -53,7 +53,7 @@ class RoutedChecks:
                     self._external(key, external)
                 case Network(physnet=str() as physnet) if physnet in self.routed.names:
                     message = f"{physnet} is routed: its hosts share no VLAN of it"
-                    self._problem(message, Place(key, ("physnet",)), "leave physnet and vlan out: tunnels carry it")
+                    self._problem(message, FieldRef(key, ("physnet",)), "leave physnet and vlan out: tunnels carry it")
                 case Router() as router if is_bridged(router):
                     self._bridged(key, router)
                 case FloatingIP(distributed=True) as floating:
@@ -62,35 +62,35 @@ class RoutedChecks:
     def _users(self, key: Key) -> Iterable[Key]:
         return self.view.users(key) if key.kind == "ExternalNetwork" else ()
 
-    def _problem(self, message: str, place: Place, hint: str) -> None:
+    def _problem(self, message: str, place: FieldRef, hint: str) -> None:
         self.found.problem(message, place, hint=hint)
 
     def _external(self, key: Key, spec: ExternalNetwork) -> None:
         if spec.vlan is not None:
             message = f"{spec.physnet} is routed: there is no wire that a VLAN could be on"
-            self._problem(message, Place(key, ("vlan",)), "leave vlan out")
+            self._problem(message, FieldRef(key, ("vlan",)), "leave vlan out")
         if spec.gateway is None:
             message = f"{spec.physnet} is routed: it needs a 'gateway', an address of its own on every gateway host"
-            self._problem(message, Place(key), "give it an address of the network that nothing else has")
+            self._problem(message, FieldRef(key), "give it an address of the network that nothing else has")
         if spec.cidr6 is not None:
             message = f"{spec.physnet} is routed, and gateways tell IPv4 routes only"
-            self._problem(message, Place(key, ("cidr6",)), "leave cidr6 out, or use a physical network with uplinks")
+            self._problem(message, FieldRef(key, ("cidr6",)), "leave cidr6 out, or use a physical network with uplinks")
         subnet = parse_subnet(spec.cidr)
         for address, owner in sorted(self.routed.taken.items()):
             if parse_address(address) in subnet:
                 message = f"{spec.cidr} holds {address}, the address of {owner}: gateways could not reach it any more"
-                self._problem(message, Place(key, ("cidr",)), "a network of its own, which nothing else is part of")
+                self._problem(message, FieldRef(key, ("cidr",)), "a network of its own, which nothing else is part of")
 
     def _bridged(self, key: Key, spec: Router) -> None:
         for leg in spec.externals:
             if (physnet := self._physnet(leg.network)) is not None:
                 message = f'redirect "bridged" needs a layer 2 that hosts share, and {physnet} is routed'
-                self._problem(message, Place(key, ("gateways", "redirect")), "leave 'redirect' out")
+                self._problem(message, FieldRef(key, ("gateways", "redirect")), "leave 'redirect' out")
 
     def _distributed(self, key: Key, spec: FloatingIP) -> None:
         if (physnet := self._physnet(spec.network)) is not None:
             message = f"cannot be distributed: {physnet} is routed, and only gateways tell routes"
-            self._problem(message, Place(key, ("distributed",)), "leave 'distributed' out")
+            self._problem(message, FieldRef(key, ("distributed",)), "leave 'distributed' out")
 
     def _physnet(self, network: str) -> str | None:
         """Return the routed physical network that an ExternalNetwork is on."""

@@ -10,14 +10,14 @@ from dataclasses import dataclass
 
 from ovenbird.model.addresses import Subnet, parse_address, parse_subnet
 from ovenbird.model.objects import ExternalNetwork, Key, Network, Router
-from ovenbird.plan.admission.findings import Findings, Place
+from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.ipv6 import Ipv6Checks
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.packet_sizes import CompileContext, network_mtu
 from ovenbird.plan.northbound.further import default_network
 
 _DEFAULT_ROUTE = "0.0.0.0/0"
-Leg = tuple[Subnet, Key]
+AttachedSubnet = tuple[Subnet, Key]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,7 +34,7 @@ class TopologyChecks:
         if not router:
             return
         key = Key("Router", name)
-        legs: list[Leg] = [
+        legs: list[AttachedSubnet] = [
             (parse_subnet(each.spec.cidr), each.key)
             for each in self.view.networks_of(name)
             if isinstance(each.spec, Network)
@@ -47,7 +47,7 @@ class TopologyChecks:
         default = default_network(router, self.view)
         external = self.view.spec(ExternalNetwork, default)
         for one, other in _overlapping(legs):
-            attached = (Place(key, ("external", "network")), Place(key, ("further",)))
+            attached = (FieldRef(key, ("external", "network")), FieldRef(key, ("further",)))
             self._overlap(one, other, f"both are on {key}", *attached)
         self._routes(key, router, legs, external)
 
@@ -56,20 +56,20 @@ class TopologyChecks:
         there = self.view.networks_on(physnet, vlan)
         where = f"physnet {physnet!r}" + (f" VLAN {vlan}" if vlan else " untagged")
         if len(there) > 1 and any(key.kind == "Network" for key in there):
-            places = self.found.blamed_first(*(Place(key, ("vlan",)) for key in sorted(there)))
+            places = self.found.latest_first(*(FieldRef(key, ("vlan",)) for key in sorted(there)))
             first = places[1].key
             message = f"{where} carries {first}{self.found.line_note(first)} already, and nothing may share it"
             self.found.problem(message, *places, hint="a Network needs a VLAN of its own")
             return
         found = ((key, self.view.spec(ExternalNetwork, key.name)) for key in there)
-        legs: list[Leg] = [(parse_subnet(spec.cidr), key) for key, spec in found if spec]
+        legs: list[AttachedSubnet] = [(parse_subnet(spec.cidr), key) for key, spec in found if spec]
         for one, other in _overlapping(legs):
             self._overlap(one, other, f"both are on {where}")
         Ipv6Checks(view=self.view, found=self.found).check_segment(frozenset(there), where)
 
-    def _overlap(self, one: Leg, other: Leg, why: str, *more: Place) -> None:
+    def _overlap(self, one: AttachedSubnet, other: AttachedSubnet, why: str, *more: FieldRef) -> None:
         subnet_of = {one[1]: one[0], other[1]: other[0]}
-        places = self.found.blamed_first(*(Place(key, ("cidr",)) for key in subnet_of))
+        places = self.found.latest_first(*(FieldRef(key, ("cidr",)) for key in subnet_of))
         blamed, first = places[0].key, places[1].key
         note = self.found.line_note(first)
         message = f"{subnet_of[blamed]} overlaps {first}{note}, {subnet_of[first]}; {why}"
@@ -82,42 +82,42 @@ class TopologyChecks:
             if mtu > external.mtu:
                 message = f"its mtu {mtu} is more than the {external.mtu} of {key}'s external network"
                 hint = "large packets to the outside will not get through; set a smaller 'mtu'"
-                self.found.warn(message, Place(each.key, ("mtu",)), Place(key), hint=hint)
+                self.found.warn(message, FieldRef(each.key, ("mtu",)), FieldRef(key), hint=hint)
 
-    def _routes(self, key: Key, router: Router, legs: list[Leg], external: ExternalNetwork | None) -> None:
+    def _routes(self, key: Key, router: Router, legs: list[AttachedSubnet], external: ExternalNetwork | None) -> None:
         seen: dict[tuple[str, str], int] = {}
         for at, route in enumerate(router.routes):
             if route.is_ipv6:
                 continue  # judged by `Ipv6Checks`
-            place = Place(key, ("routes", at, "via"))
+            place = FieldRef(key, ("routes", at, "via"))
             number = parse_address(route.via)
             leg = next((network for subnet, network in legs if number in subnet), None)
             if leg is None:
                 self._unreachable(route.via, place, key, legs)
-            elif key in self.view.address_owners(leg, number) or self._is_own_leg(leg, number):
-                self.found.problem(f"route via {route.via} is {key}'s own address", place, Place(leg, ("gateway",)))
+            elif key in self.view.address_owners(leg, number) or self._is_router_address(leg, number):
+                self.found.problem(f"route via {route.via} is {key}'s own address", place, FieldRef(leg, ("gateway",)))
             if route.to == _DEFAULT_ROUTE and external and external.gateway:
                 message = f"a default route already leads to the external network's gateway {external.gateway}"
                 hint = "remove this route, or the gateway of the ExternalNetwork"
-                self.found.problem(message, Place(key, ("routes", at, "to")), hint=hint)
+                self.found.problem(message, FieldRef(key, ("routes", at, "to")), hint=hint)
             if seen.setdefault((route.to, route.via), at) != at:
                 message = f"the route to {route.to} via {route.via} is given twice"
-                self.found.problem(message, Place(key, ("routes", at, "to")), hint="keep one of them")
+                self.found.problem(message, FieldRef(key, ("routes", at, "to")), hint="keep one of them")
 
-    def _is_own_leg(self, leg: Key, number: int) -> bool:
+    def _is_router_address(self, leg: Key, number: int) -> bool:
         return leg.kind == "Network" and leg in self.view.address_owners(leg, number)
 
-    def _unreachable(self, via: str, place: Place, key: Key, legs: list[Leg]) -> None:
+    def _unreachable(self, via: str, place: FieldRef, key: Key, legs: list[AttachedSubnet]) -> None:
         shown = ", ".join(f"{network} {subnet}" for subnet, network in legs[:5])
         more = f" and {len(legs) - 5} more" if len(legs) > 5 else ""
         hint = f"it is attached to {shown}{more}" if legs else "it is attached to no network"
         message = f"route via {via} leads nowhere: no network of the router has that address"
-        self.found.problem(message, place, *(Place(leg, ("cidr",)) for _, leg in legs), hint=hint)
+        self.found.problem(message, place, *(FieldRef(leg, ("cidr",)) for _, leg in legs), hint=hint)
 
 
-def _overlapping(legs: Iterable[Leg]) -> Iterable[tuple[Leg, Leg]]:
+def _overlapping(legs: Iterable[AttachedSubnet]) -> Iterable[tuple[AttachedSubnet, AttachedSubnet]]:
     """Yield pairs that overlap: each network with the widest before it, so n networks give at most n-1 pairs."""
-    widest: Leg | None = None
+    widest: AttachedSubnet | None = None
     for leg in sorted(legs):
         if widest and leg[0].base <= widest[0].broadcast:
             yield widest, leg

@@ -8,7 +8,7 @@ from ovenbird.model.facts import HostFacts
 from ovenbird.model.objects import Declared, FloatingIP, Key, LoadBalancer
 from ovenbird.plan.declared.addressing6 import addresses6_of
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import legs_of
+from ovenbird.plan.declared.legs import gateway_ports_of
 from ovenbird.plan.declared.names import localnet_port
 
 
@@ -32,5 +32,5 @@ def address_owners(view: InventoryView, reports: Iterable[HostFacts]) -> dict[tu
 def _addresses(declared: Declared, network: str, view: InventoryView) -> list[str]:
     if isinstance(declared.spec, FloatingIP | LoadBalancer):
         return [declared.assigned.address, declared.spec.address6 or ""]
-    legs = [leg for leg in legs_of(declared) if leg.network == network]
+    legs = [leg for leg in gateway_ports_of(declared) if leg.network == network]
     return [*(leg.address for leg in legs), *(leg.mac for leg in legs), *addresses6_of(declared, view)]

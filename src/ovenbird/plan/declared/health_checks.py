@@ -10,14 +10,14 @@ from collections.abc import Iterable, Iterator
 
 from ovenbird.model.addresses import Range, format_address, parse_address, parse_subnet
 from ovenbird.model.objects import Declared, Key, LoadBalancer, Network, Port
-from ovenbird.plan.declared.index_terms import asking_addresses, target_ports
+from ovenbird.plan.declared.index_terms import probe_sources, target_ports
 from ovenbird.plan.declared.inventory import Draft, InventoryView
 
 
-def kept_asking(old: Declared | None, spec: LoadBalancer, view: InventoryView) -> tuple[str, ...]:
+def retained_probe_sources(old: Declared | None, spec: LoadBalancer, view: InventoryView) -> tuple[str, ...]:
     """Return what a load balancer is assigned for each network of its targets: what it had, if that is still good."""
-    had = asking_addresses(old) if old is not None else {}
-    return tuple(f"{name} {_still_good(had.get(name, ''), name, view)}" for name in _asked_networks(spec, view))
+    had = probe_sources(old) if old is not None else {}
+    return tuple(f"{name} {_if_still_valid(had.get(name, ''), name, view)}" for name in _probed_networks(spec, view))
 
 
 def lacks_addresses(others: tuple[str, ...]) -> bool:
@@ -25,17 +25,17 @@ def lacks_addresses(others: tuple[str, ...]) -> bool:
     return any(not each or each.endswith(" ") for each in others)
 
 
-def allocate_asking(declared: Declared, draft: Draft) -> tuple[str, ...]:
+def allocate_probe_sources(declared: Declared, draft: Draft) -> tuple[str, ...]:
     """Return the assignments of a load balancer, with an address for each network that has a free one."""
     found = []
-    for name, address in asking_addresses(declared).items():
-        others = (draft.get(key) for key in draft.asking(Key("Network", name)))
-        shared = next((there for other in others if other and (there := asking_addresses(other).get(name))), "")
+    for name, address in probe_sources(declared).items():
+        others = (draft.get(key) for key in draft.probing_balancers(Key("Network", name)))
+        shared = next((there for other in others if other and (there := probe_sources(other).get(name))), "")
         found.append(f"{name} {address or shared or _lowest_free(name, draft)}")
     return tuple(found)
 
 
-def asking_anew(base: InventoryView, draft: Draft, changing: Iterable[Key]) -> Iterator[Key]:
+def balancers_to_reassign(base: InventoryView, draft: Draft, changing: Iterable[Key]) -> Iterator[Key]:
     """Yield load balancers with targets that moved to another network, or whose network has other addresses now."""
     for key in changing:
         old, new = base.get(key), draft.get(key)
@@ -43,18 +43,18 @@ def asking_anew(base: InventoryView, draft: Draft, changing: Iterable[Key]) -> I
             case (Port(network=before), Port(network=after)) if before != after:
                 users = draft.users(key)
             case (Network(cidr=before), Network(cidr=after)) if before != after:
-                users = draft.asking(key)
+                users = draft.probing_balancers(key)
             case _:
                 continue
         yield from (user for user in users if user.kind == "LoadBalancer")
 
 
-def _asked_networks(spec: LoadBalancer, view: InventoryView) -> tuple[str, ...]:
+def _probed_networks(spec: LoadBalancer, view: InventoryView) -> tuple[str, ...]:
     ports = (view.spec(Port, name) for name in target_ports(spec)) if spec.health_check is not None else ()
     return tuple(dict.fromkeys(port.network for port in ports if port is not None))
 
 
-def _still_good(address: str, name: str, view: InventoryView) -> str:
+def _if_still_valid(address: str, name: str, view: InventoryView) -> str:
     network = view.spec(Network, name)
     if not address or network is None or parse_address(address) not in parse_subnet(network.cidr):
         return ""

@@ -12,47 +12,47 @@ from typing import Any
 from ovenbird.plan.declared.rows import row_uuid
 
 ROLE = "host"
-RIGHTS_TABLES = ("RBAC_Role", "RBAC_Permission")
+RBAC_TABLES = ("RBAC_Role", "RBAC_Permission")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Right:
+class TablePermission:
     """What may be done to the rows of a table that are a host's own."""
 
     owner: str
     """Column with the host's name."""
     update: frozenset[str]
     """Columns that it may change."""
-    makes: bool = False
+    insert_delete: bool = False
     """Whether it also makes and deletes such rows."""
 
 
-RIGHTS: Mapping[str, Right] = {
+PERMISSIONS: Mapping[str, TablePermission] = {
     # Agents of older versions write the name at each heartbeat; `impostors` are taken away.
-    "Node": Right(
+    "Node": TablePermission(
         owner="name",
         update=frozenset({"name", "address", "roles", "physnets", "boot_id", "heartbeat_s", "facts"}),
-        makes=True,
+        insert_delete=True,
     ),
-    "Attachment": Right(owner="node", update=frozenset({"status"})),
-    "Handover": Right(owner="gateway", update=frozenset({"held", "silent"})),
+    "Attachment": TablePermission(owner="node", update=frozenset({"status"})),
+    "Handover": TablePermission(owner="gateway", update=frozenset({"held", "silent"})),
 }
 
 
-def right_rows() -> Iterator[tuple[str, str, dict[str, Any]]]:
+def rbac_rows() -> Iterator[tuple[str, str, dict[str, Any]]]:
     """Yield table, UUID and columns of the rows by which database servers know all this."""
-    for table, right in RIGHTS.items():
+    for table, right in PERMISSIONS.items():
         columns = {
             "table": table,
             "authorization": frozenset({right.owner}),
-            "insert_delete": right.makes,
+            "insert_delete": right.insert_delete,
             "update": right.update,
         }
         yield "RBAC_Permission", row_uuid("RBAC_Permission", table), columns
-    permissions = {table: row_uuid("RBAC_Permission", table) for table in RIGHTS}
+    permissions = {table: row_uuid("RBAC_Permission", table) for table in PERMISSIONS}
     yield "RBAC_Role", row_uuid("RBAC_Role", ROLE), {"name": ROLE, "permissions": permissions}
 
 
-def impostors(nodes: Mapping[str, str]) -> frozenset[str]:
+def spoofed_nodes(nodes: Mapping[str, str]) -> frozenset[str]:
     """Return the rows of Node, from UUID to name, that stand in the way of another host's: see `plan.declared.rows`."""
     return frozenset(uuid for uuid, name in nodes.items() if uuid != row_uuid("Node", name))

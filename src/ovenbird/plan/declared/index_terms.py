@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ovenbird.model.addresses import gateway_of, parse_address
-from ovenbird.model.addresses6 import number6
+from ovenbird.model.addresses import gateway_address, parse_address
+from ovenbird.model.addresses6 import address6_to_int
 from ovenbird.model.objects import (
     Declared,
     ExternalNetwork,
@@ -20,15 +20,15 @@ from ovenbird.model.objects import (
     Router,
     SecurityGroup,
 )
-from ovenbird.plan.declared.legs import leg_networks
+from ovenbird.plan.declared.legs import gateway_port_networks
 
 Term = tuple[object, ...]
 """What an index is asked for: a tuple whose first item names the index."""
 
-USER, MAC, ADDRESS, SEGMENT, BACKED, TRANSLATED = "user", "mac", "address", "segment", "backed", "translated"
-ASKING = "asking"
+USER, MAC, ADDRESS, SEGMENT, VLAN_BACKED, TRANSLATED = "user", "mac", "address", "segment", "backed", "translated"
+PROBING = "asking"
 """The indexes."""
-TRANSLATORS = frozenset({"FloatingIP", "LoadBalancer"})
+NAT_KINDS = frozenset({"FloatingIP", "LoadBalancer"})
 """Kinds that lead to ports."""
 
 
@@ -42,7 +42,7 @@ def references(declared: Declared) -> tuple[Key, ...]:
         case Port(network=network, security_groups=groups, holders=holders):
             return (Key("Network", network), *_groups(groups or ()), *(Key("Port", holder) for holder in holders))
         case SecurityGroup() as spec:
-            return _groups(name for name in spec.named_groups if name != declared.name)
+            return _groups(name for name in spec.referenced_groups if name != declared.name)
         case FloatingIP(network=network, port=port):
             return (Key("ExternalNetwork", network), Key("Port", port))
         case LoadBalancer(network=network) as spec:
@@ -66,7 +66,7 @@ def claimed_address(declared: Declared) -> tuple[Key, str] | None:
         case Port():
             space, address = Key("Network", spec.network), address or spec.address or ""
         case Network():
-            space, address = declared.key, address or gateway_of(spec.cidr, spec.gateway)
+            space, address = declared.key, address or gateway_address(spec.cidr, spec.gateway)
         case FloatingIP() | LoadBalancer():
             space, address = Key("ExternalNetwork", spec.network), address or spec.address or ""
         case Router(external=external) if external is not None:
@@ -106,7 +106,7 @@ def terms_of(declared: Declared | None) -> list[Term]:
     if isinstance(spec, ExternalNetwork | Network) and spec.physnet is not None:
         terms.append((SEGMENT, spec.physnet, spec.vlan))
         if isinstance(spec, Network) and spec.router is not None:
-            terms.append((BACKED, spec.router))
+            terms.append((VLAN_BACKED, spec.router))
     return terms
 
 
@@ -118,18 +118,18 @@ def claims_of(declared: Declared) -> list[Term]:
     if claim := claimed_address(declared):
         terms.append((ADDRESS, claim[0], parse_address(claim[1])))
     if declared.assigned.others and isinstance(declared.spec, Router):
-        legs = zip(leg_networks(declared.spec)[1:], declared.assigned.others, strict=False)
+        legs = zip(gateway_port_networks(declared.spec)[1:], declared.assigned.others, strict=False)
         terms += [(ADDRESS, Key("ExternalNetwork", network), parse_address(other)) for network, other in legs if other]
-    for network, address in asking_addresses(declared).items():
+    for network, address in probe_sources(declared).items():
         space = Key("Network", network)
-        terms += [(ASKING, space), (ADDRESS, space, parse_address(address))] if address else []
+        terms += [(PROBING, space), (ADDRESS, space, parse_address(address))] if address else []
     for leg in declared.spec.externals if isinstance(declared.spec, Router) else ():
         terms += [(ADDRESS, Key("ExternalNetwork", leg.network), parse_address(one.address)) for one in leg.outgoing]
-    terms += [(ADDRESS, space, number6(address)) for space, address in claimed_addresses6(declared)]
+    terms += [(ADDRESS, space, address6_to_int(address)) for space, address in claimed_addresses6(declared)]
     return terms
 
 
-def asking_addresses(declared: Declared) -> dict[str, str]:
+def probe_sources(declared: Declared) -> dict[str, str]:
     """Return, per network, the address that a load balancer asks its targets from; "" is to be allocated."""
     if not isinstance(declared.spec, LoadBalancer):
         return {}
@@ -154,7 +154,7 @@ def claimed_addresses6(declared: Declared) -> list[tuple[Key, str]]:
 
 def translated_candidates(key: Key, old: Declared | None, new: Declared | None) -> set[Key]:
     """Return the ports whose place among their network's translated ports a change may alter."""
-    if key.kind in TRANSLATORS:
+    if key.kind in NAT_KINDS:
         return {target for each in (old, new) if each for target in references(each) if target.kind == "Port"}
     if key.kind != "Port":
         return set()

@@ -19,13 +19,13 @@ from ovenbird.model.addresses import Range, parse_address
 from ovenbird.model.objects import Declared, Key, Network, Port, Spec
 from ovenbird.plan.declared.index_terms import (
     ADDRESS,
-    ASKING,
-    BACKED,
     MAC,
+    NAT_KINDS,
+    PROBING,
     SEGMENT,
     TRANSLATED,
-    TRANSLATORS,
     USER,
+    VLAN_BACKED,
     Term,
     claims_of,
     terms_of,
@@ -65,7 +65,7 @@ class InventoryView(Protocol):
     def mac_owner(self, mac: str) -> Key | None:
         """Return who has a MAC (lower case)."""
 
-    def asking(self, network: Key) -> AbstractSet[Key]:
+    def probing_balancers(self, network: Key) -> AbstractSet[Key]:
         """Return the LoadBalancers that ask targets in a Network whether they answer."""
 
     def lowest_free(self, network: Key, ranges: Iterable[Range]) -> int | None:
@@ -128,7 +128,7 @@ class _Indexed(ABC):
         old = self.get(key)
         if old is new:
             return
-        if old is None and new is not None and key[0] not in TRANSLATORS:
+        if old is None and new is not None and key[0] not in NAT_KINDS:
             self._insert(key, new)
             return
         if old and new and old.spec is new.spec:
@@ -142,11 +142,11 @@ class _Indexed(ABC):
         for term in before:
             if term not in after:
                 self._discard(term, key)
-                self._mark(term)
+                self._sync_bitmap(term)
         for term in after:
             if term not in before:
                 self._add(term, key)
-                self._mark(term)
+                self._sync_bitmap(term)
         for port in ports:
             self._index_translated(port, present=True)
 
@@ -156,7 +156,7 @@ class _Indexed(ABC):
         for term in terms_of(new):
             self._add(term, key)
             if term[0] is ADDRESS:
-                self._use(term)
+                self._mark_used(term)
         if key[0] == "Port":
             self._index_translated(key, present=True)
 
@@ -170,13 +170,13 @@ class _Indexed(ABC):
         if took_address:
             term = (ADDRESS, space, address)
             self._add(term, key)
-            self._use(term)
+            self._mark_used(term)
 
     def reserve(self, space: Key, address: int) -> None:
         """Keep `lowest_free` from returning an address that no object has."""
-        self._use((ADDRESS, space, address))
+        self._mark_used((ADDRESS, space, address))
 
-    def _use(self, term: Term) -> None:
+    def _mark_used(self, term: Term) -> None:
         """Mark an address as used."""
         _, space, number = cast("tuple[str, Key, int]", term)
         block = (space, number >> _BLOCK_BITS)
@@ -191,7 +191,7 @@ class _Indexed(ABC):
             change = self._add if present else self._discard
             change((TRANSLATED, Key("Network", declared.spec.network)), port)
 
-    def _mark(self, term: Term) -> None:
+    def _sync_bitmap(self, term: Term) -> None:
         """Keep the bitmap of used addresses in step with the members of an address."""
         if term[0] != ADDRESS:
             return
@@ -221,14 +221,14 @@ class _Indexed(ABC):
     def mac_owner(self, mac: str) -> Key | None:
         return min(self.mac_owners(mac), default=None)
 
-    def asking(self, network: Key) -> AbstractSet[Key]:
-        return self._members((ASKING, network))
+    def probing_balancers(self, network: Key) -> AbstractSet[Key]:
+        return self._members((PROBING, network))
 
     def networks_on(self, physnet: str, vlan: int | None) -> AbstractSet[Key]:
         return self._members((SEGMENT, physnet, vlan))
 
     def physnets_of(self, router: str) -> frozenset[str]:
-        found = (self.spec(Network, key.name) for key in self._members((BACKED, router)))
+        found = (self.spec(Network, key.name) for key in self._members((VLAN_BACKED, router)))
         return frozenset(spec.physnet for spec in found if spec is not None and spec.physnet is not None)
 
     def lowest_free(self, network: Key, ranges: Iterable[Range]) -> int | None:
@@ -263,7 +263,7 @@ def _bits(low: int, high: int) -> int:
     return ((1 << (high + 1)) - 1) & ~((1 << low) - 1)
 
 
-_NOBODY: frozenset[Key] = frozenset()
+_EMPTY: frozenset[Key] = frozenset()
 _Members = dict[Term, Key | set[Key]]
 """Who stands under a term. Most addresses and MACs have one owner: a set is made only for the second."""
 
@@ -324,7 +324,7 @@ class Inventory(_Indexed):
     def _members(self, term: Term) -> AbstractSet[Key]:
         found = self._terms.get(term)
         if found is None:
-            return _NOBODY
+            return _EMPTY
         return found if isinstance(found, set) else {found}
 
     def _add(self, term: Term, key: Key) -> None:

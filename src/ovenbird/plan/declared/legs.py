@@ -19,13 +19,13 @@ from ovenbird.plan.declared.rows import row_uuid
 PINNED_MODES = frozenset({"gateway-router", "active-active"})
 """Modes whose legs are gateway routers."""
 SHARED = "shared"
-SEVERAL = "active-active"
+ACTIVE_ACTIVE = "active-active"
 DEFAULT_ACTIVE = 2
 """Legs of an active-active router when `gateways.active` is not given."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Leg:
+class GatewayPort:
     """One leg of a router."""
 
     name: str
@@ -70,24 +70,24 @@ def is_pinned(spec: Router) -> bool:
     return spec.external is not None and spec.gateways.mode in PINNED_MODES
 
 
-def legs_wanted(spec: Router) -> int:
+def gateway_port_count(spec: Router) -> int:
     """Return how many legs, and so how many external addresses, a router has."""
     if spec.external is None:
         return 0
-    return (spec.gateways.active or DEFAULT_ACTIVE) if spec.gateways.mode == SEVERAL else len(spec.externals)
+    return (spec.gateways.active or DEFAULT_ACTIVE) if spec.gateways.mode == ACTIVE_ACTIVE else len(spec.externals)
 
 
-def leg_networks(spec: Router) -> tuple[str, ...]:
+def gateway_port_networks(spec: Router) -> tuple[str, ...]:
     """Return the ExternalNetwork of each of a router's legs."""
-    if spec.gateways.mode != SEVERAL:
+    if spec.gateways.mode != ACTIVE_ACTIVE:
         return tuple(external.network for external in spec.externals)
-    return (spec.external.network,) * legs_wanted(spec) if spec.external else ()
+    return (spec.external.network,) * gateway_port_count(spec) if spec.external else ()
 
 
-def leg_names(router: str, spec: Router) -> tuple[str, ...]:
+def gateway_port_names(router: str, spec: Router) -> tuple[str, ...]:
     """Return the names of a router's legs."""
-    wanted = legs_wanted(spec)
-    if spec.gateways.mode != SEVERAL:
+    wanted = gateway_port_count(spec)
+    if spec.gateways.mode != ACTIVE_ACTIVE:
         return (router,)[:wanted] + tuple(f"{router}_{each.network}" for each in spec.further)
     return tuple(f"{router}_{number}" for number in range(1, wanted + 1))
 
@@ -97,17 +97,17 @@ def router_of(leg: str) -> str:
     return leg.partition("_")[0]
 
 
-def legs_of(declared: Declared) -> Iterator[Leg]:
+def gateway_ports_of(declared: Declared) -> Iterator[GatewayPort]:
     """Yield the legs of a declared router, in their order."""
     spec, assigned = declared.spec, declared.assigned
     if not isinstance(spec, Router) or spec.external is None:
         return
     addresses = (assigned.address, *assigned.others)
-    networks = leg_networks(spec)
-    for at, name in enumerate(leg_names(declared.name, spec)):
+    networks = gateway_port_networks(spec)
+    for at, name in enumerate(gateway_port_names(declared.name, spec)):
         address = addresses[at] if at < len(addresses) else ""
         own = assigned.mac if at == 0 else ""
-        yield Leg(
+        yield GatewayPort(
             name=name,
             router=declared.name,
             number=at + 1,
@@ -118,7 +118,7 @@ def legs_of(declared: Declared) -> Iterator[Leg]:
         )
 
 
-def inward_leg(router: Declared, port: str) -> Leg | None:
+def floating_ip_gateway_port(router: Declared, port: str) -> GatewayPort | None:
     """Return the leg that a port's floating IP is on; the same as long as the router has as many legs."""
-    legs = tuple(legs_of(router))
+    legs = tuple(gateway_ports_of(router))
     return legs[int(row_uuid("Leg", port)[:8], 16) % len(legs)] if legs else None

@@ -11,7 +11,7 @@ from functools import lru_cache
 
 from ovenbird.plan.declared.rows import row_uuid
 
-_REMEMBERED = 4096
+_CACHE_SIZE = 4096
 """Networks whose UUIDs are kept: each of its ports asks for them."""
 
 
@@ -30,7 +30,7 @@ def localnet_port(network: str) -> str:
     return f"{network}_localnet"
 
 
-def vlans_of(physnet: str) -> str:
+def vlan_physnet(physnet: str) -> str:
     """Return the name that OVN knows a physical network by where Networks have VLANs of it.
 
     `ovn-chassis-mac-mappings` is set per name. A gateway needs a chassis MAC on these VLANs, and must not have one on
@@ -69,7 +69,7 @@ def gateway_router(leg: str) -> str:
     return row_uuid("Logical_Router", gateway_router_name(leg))
 
 
-@lru_cache(_REMEMBERED)
+@lru_cache(_CACHE_SIZE)
 def network_switch(network: str) -> str:
     """Return the UUID of a Network's Logical_Switch."""
     return row_uuid("Logical_Switch", f"Network/{network}")
@@ -103,19 +103,19 @@ def port_group_name(group: str) -> str:
     return f"sg_{group.replace('-', '_')}"
 
 
-@lru_cache(_REMEMBERED)
+@lru_cache(_CACHE_SIZE)
 def port_group(group: str) -> str:
     """Return the UUID of a SecurityGroup's Port_Group."""
     return row_uuid("Port_Group", group)
 
 
-@lru_cache(_REMEMBERED)
+@lru_cache(_CACHE_SIZE)
 def dhcp_options(network: str) -> str:
     """Return the UUID of a Network's DHCP_Options."""
     return row_uuid("DHCP_Options", network)
 
 
-@lru_cache(_REMEMBERED)
+@lru_cache(_CACHE_SIZE)
 def dhcpv6_options(network: str) -> str:
     """Return the UUID of a Network's DHCP_Options for IPv6."""
     return row_uuid("DHCP_Options", f"{network} IPv6")

@@ -12,7 +12,7 @@ from ovenbird.model.addresses import PHYSICAL_MTU, geneve_mtu
 from ovenbird.model.objects import ExternalNetwork, Network, Router
 from ovenbird.plan.declared.rows import Placement
 
-IPV6_LEAST_MTU = 1280
+IPV6_MIN_MTU = 1280
 """RFC 8200 section 5: a router cannot report less."""
 VLAN_TAG_BYTES = 4
 
@@ -79,4 +79,4 @@ def _gateway_mtu(mtu: int, vlan: int | None) -> int:
     """
     if vlan is None:
         return mtu
-    return max(mtu - VLAN_TAG_BYTES, IPV6_LEAST_MTU) if mtu >= IPV6_LEAST_MTU else mtu - VLAN_TAG_BYTES
+    return max(mtu - VLAN_TAG_BYTES, IPV6_MIN_MTU) if mtu >= IPV6_MIN_MTU else mtu - VLAN_TAG_BYTES

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network, IPv6Network
 
 from ovenbird.model.addresses import parse_address, parse_subnet
-from ovenbird.model.addresses6 import is_within, number6
+from ovenbird.model.addresses6 import address6_to_int, is_within
 from ovenbird.model.objects import Key, Network, Port, Route, Router
 from ovenbird.plan.declared.inventory import InventoryView
 
@@ -24,10 +24,10 @@ def routed_prefixes(network: Network, own: Iterable[str], inventory: InventoryVi
         return []
     hops = frozenset(own)
     found = dict.fromkeys(route.to for route in router.routes if route.via in hops)
-    return [prefix for to in found for prefix in _without_neighbours(to, network)]
+    return [prefix for to in found for prefix in _without_local_subnet(to, network)]
 
 
-def _without_neighbours(to: str, network: Network) -> list[str]:
+def _without_local_subnet(to: str, network: Network) -> list[str]:
     """Return a prefix without the next hop's own network, which no router sends there.
 
     A workload that a default route leads to must neither answer for its neighbours nor speak as their router.
@@ -43,7 +43,7 @@ def _without_neighbours(to: str, network: Network) -> list[str]:
     return [str(part) for part in sorted(whole.address_exclude(own))] if own.subnet_of(whole) else [to]
 
 
-def ports_on_the_way(routes: Iterable[Route], networks: Iterable[Key], view: InventoryView) -> Iterator[Key]:
+def next_hop_ports(routes: Iterable[Route], networks: Iterable[Key], view: InventoryView) -> Iterator[Key]:
     """Yield the ports in these networks that are next hops of these routes."""
     found = [(key, spec) for key in networks if (spec := view.spec(Network, key.name)) is not None]
     for route in routes:
@@ -52,7 +52,7 @@ def ports_on_the_way(routes: Iterable[Route], networks: Iterable[Key], view: Inv
                 number = parse_address(route.via)
                 owners = view.address_owners(key, number) if number in parse_subnet(network.cidr) else ()
             elif network.cidr6 and is_within(route.via, network.cidr6):
-                owners = view.mac_owners(_mac_behind(route.via))
+                owners = view.mac_owners(_mac_from_eui64(route.via))
             else:
                 continue
             for owner in owners:
@@ -60,7 +60,7 @@ def ports_on_the_way(routes: Iterable[Route], networks: Iterable[Key], view: Inv
                     yield from (owner, *(Key("Port", holder) for holder in port.holders))
 
 
-def _mac_behind(address: str) -> str:
+def _mac_from_eui64(address: str) -> str:
     """Return the MAC that an IPv6 address follows from (RFC 4291 appendix A)."""
-    octets = (number6(address) & 0xFFFFFFFFFFFFFFFF).to_bytes(8)
+    octets = (address6_to_int(address) & 0xFFFFFFFFFFFFFFFF).to_bytes(8)
     return (bytes((octets[0] ^ 0x02,)) + octets[1:3] + octets[5:]).hex(":")

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields
 from typing import Any, Self
 
-from ovenbird.model.addresses import gateway_of
+from ovenbird.model.addresses import gateway_address
 from ovenbird.model.objects import Declared, Key, Network, Port, Router
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.packet_sizes import CompileContext, network_mtu
@@ -45,7 +45,7 @@ class PortSettings:
         return cls(mtu=mtu, **{name: str(text) for name, text in known.items()})
 
 
-def lacking(has: PortSettings, wanted: PortSettings) -> str:
+def describe_differences(has: PortSettings, wanted: PortSettings) -> str:
     """Return what an interface must take over to be as declared, in words; "" when there is nothing."""
     pairs = [
         ("the MAC address", has.mac, wanted.mac),
@@ -65,7 +65,7 @@ def settings_for(port: Declared, network: Declared, router: Router | None, under
         network=network.name,
         mac=port.assigned.mac,
         address=f"{port.assigned.address}/{spec.cidr.partition('/')[2]}",
-        gateway=gateway_of(spec.cidr, spec.gateway) if spec.router else "",
+        gateway=gateway_address(spec.cidr, spec.gateway) if spec.router else "",
         mtu=network_mtu(spec, router, CompileContext(underlay_mtu=underlay_mtu)),
         prefix6=spec.cidr6 or "",
     )

@@ -26,7 +26,7 @@ def groups_of(port: Port, network: Network) -> tuple[str, ...]:
     return network.security_groups if port.security_groups is None else port.security_groups
 
 
-def why_not_on(host: Host, port: str, inventory: InventoryView) -> tuple[str, str] | None:
+def attachment_blocker(host: Host, port: str, inventory: InventoryView) -> tuple[str, str] | None:
     """Return what keeps a port from working on a host, and why it matters; None when nothing does."""
     spec = inventory.spec(Port, port)
     if spec and spec.holders:

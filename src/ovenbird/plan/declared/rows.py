@@ -21,16 +21,16 @@ Columns = Mapping[str, Any]
 
 OWNER = "ovenbird-owner"
 """external_ids key on every row of ours: "Kind/name" of the declared object that the row exists for."""
-HOME = "ovenbird-home"
+PREFERRED_KEY = "ovenbird-home"
 """external_ids key of a router's HA_Chassis_Group: the gateway that should carry it when all are good."""
-HOME_REQUEST = "ovenbird-home-request"
+PREFERRED_REQUEST_KEY = "ovenbird-home-request"
 """external_ids key beside it: number of the operator's request that was carried out last."""
 ANNOUNCED6 = "ovenbird-announced6"
 """external_ids key of a switch's port to a router, copied to SB: "MAC ADDRESS...", the IPv6 addresses that the router's
 active gateway answers for. OVN names only the IPv4 ones there (ovn-sb(5), Port_Binding.nat_addresses)."""
-APART = "ovenbird-apart"
+PARTITIONED_KEY = "ovenbird-apart"
 """external_ids key of the group of a watch port: which pairs of gateways are apart, and why; "; " between them."""
-SILENT = "ovenbird-silent"
+UNREACHABLE_HOPS_KEY = "ovenbird-silent"
 """external_ids key of a router's HA_Chassis_Group: next hops of static routes that were taken out, a space between."""
 VACANT = "ovenbird-vacant"
 """Chassis name of a member that is nobody and stands for a gateway which was taken out. A group of one would have no
@@ -38,7 +38,7 @@ BFD at all, and its sessions would have to come up anew, with an outage, when th
 NAMESPACE = uuid.UUID("6f76656e-6269-7264-8000-4e4220726f77")
 
 
-_NAMED = hashlib.sha1(NAMESPACE.bytes, usedforsecurity=False)
+_NAMESPACE_HASH = hashlib.sha1(NAMESPACE.bytes, usedforsecurity=False)
 
 
 def row_uuid(table: str, identity: str) -> str:
@@ -46,7 +46,7 @@ def row_uuid(table: str, identity: str) -> str:
 
     It is `uuid.uuid5(NAMESPACE, "table:identity")` (RFC 4122 section 4.3), put together by hand: four times as fast.
     """
-    digest = _NAMED.copy()
+    digest = _NAMESPACE_HASH.copy()
     digest.update(f"{table}:{identity}".encode())
     text = digest.hexdigest()
     variant = "89ab"[int(text[16], 16) & 3]
@@ -178,7 +178,7 @@ class Placement:
 
     routers: Mapping[str, tuple[tuple[str, int], ...]] = field(default_factory=dict)
     """router -> ((gateway, priority), ...)"""
-    homes: Mapping[str, str] = field(default_factory=dict)
+    preferred: Mapping[str, str] = field(default_factory=dict)
     """router -> the gateway that should carry it when all are good; one that is not here has its first gateway."""
 
     requests: Mapping[str, int] = field(default_factory=dict)
@@ -188,14 +188,14 @@ class Placement:
     """Routers with a single gateway left because the others were taken out: the group has a member `VACANT` beside."""
     watched: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """Physical network -> all of its gateways, while some of them are apart."""
-    apart: frozenset[str] = frozenset()
+    partitioned: frozenset[str] = frozenset()
     """Pairs of gateways that are in no group together, as `ovenbird.plan.gateways.partition` writes them."""
-    silent: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    unreachable_hops: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """router -> next hops of its static routes that do not answer its gateway (`plan.gateways.silent_hops`)."""
 
-    def home(self, router: str) -> str:
+    def preferred_gateway(self, router: str) -> str:
         """Return a router's home gateway; "" when it has none."""
-        return self.homes.get(router) or self.first(router)
+        return self.preferred.get(router) or self.first(router)
 
     def first(self, router: str) -> str:
         """Return the gateway that is most wanted for a router; "" when it has none."""

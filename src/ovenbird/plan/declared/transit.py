@@ -7,7 +7,7 @@ network of the same addresses behind the router would; admission refuses that.
 from __future__ import annotations
 
 from ovenbird.model.addresses import format_address, parse_address
-from ovenbird.model.addresses6 import shifted6
+from ovenbird.model.addresses6 import offset_address6
 
 TRANSIT = "169.254.64.0/28"
 """Link-local (RFC 3927), away from 169.254.169.254."""
@@ -27,7 +27,7 @@ def transit_address(number: int) -> str:
 
 def transit_address6(number: int) -> str:
     """Return the IPv6 address of the gateway router of leg 1, 2, ..."""
-    return shifted6(DISTRIBUTED_ADDRESS6, number)
+    return offset_address6(DISTRIBUTED_ADDRESS6, number)
 
 
 def watch_address(number: int) -> str:

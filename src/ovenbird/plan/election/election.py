@@ -16,7 +16,14 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 
 from ovenbird.plan.declared.rows import row_uuid
-from ovenbird.plan.election.heartbeat import Ask, Doubt, Pulse, PulseTimers, Take, suspect
+from ovenbird.plan.election.heartbeat import (
+    ControllerHeartbeat,
+    HeartbeatTimers,
+    RecordSuspicion,
+    Suspicion,
+    TakeOver,
+    check_heartbeat,
+)
 
 CONTROL_TABLE = "Address_Set"
 CONTROL_NAME = "ovenbird_controller"
@@ -64,7 +71,7 @@ def _number(text: str | None) -> int:
     return int(text) if text and text.isascii() and text.isdigit() else 0
 
 
-PATIENT_OBJECTS = 5000
+TIMER_SCALE_OBJECTS = 5000
 """So many objects make a candidate twice as patient as none, and each as many more once more so."""
 
 
@@ -79,9 +86,9 @@ class Timers:
     backoff_s: float = 5.0
     """How long a leader that gave up for a hung NB lets others try; doubles with every failure in a row."""
     backoff_max_s: float = 30.0
-    courtesy_s: float = 1.0
+    holdoff_s: float = 1.0
     """How long a leader that was superseded lets its successor alone."""
-    look_again_s: float = 0.2
+    retry_s: float = 0.2
     """How long a candidate that cannot see a database waits for news: that it can again changes no content."""
     row_s: float = 0.002
     """Added to the deadline per row of a transaction in flight: a great write is slow, not hung."""
@@ -90,16 +97,16 @@ class Timers:
     stuck_s: float = 60.0
     """Whose reconciler got nowhere for so long, with no write to NB under way, does not act. Its slowest steps, a plan
     for 10,000 objects in a thread or a planned move, take a tenth of that."""
-    pulse: PulseTimers = field(default_factory=PulseTimers)
+    pulse: HeartbeatTimers = field(default_factory=HeartbeatTimers)
 
-    def with_declared(self, objects: int) -> Timers:
+    def scaled_for(self, objects: int) -> Timers:
         """Return them for a cluster of so many objects.
 
         Its database servers, and controllers, do single things for longer: who is busy is neither hung nor dead.
         """
-        if objects < PATIENT_OBJECTS:
+        if objects < TIMER_SCALE_OBJECTS:
             return self
-        times = 1 + objects / PATIENT_OBJECTS
+        times = 1 + objects / TIMER_SCALE_OBJECTS
         pulse = replace(self.pulse, doubt_s=times * self.pulse.doubt_s, grace_s=times * self.pulse.grace_s)
         return replace(
             self,
@@ -110,7 +117,7 @@ class Timers:
         )
 
 
-class Why(Enum):
+class ResignReason(Enum):
     """Why leadership ended, or was not won."""
 
     LOCK_LOST = "lock lost"
@@ -127,7 +134,7 @@ class Why(Enum):
     @property
     def is_hang(self) -> bool:
         """Whether others should have a try before this candidate stands again."""
-        return self in (Why.NB_HUNG, Why.STORE_HUNG, Why.STUCK)
+        return self in (ResignReason.NB_HUNG, ResignReason.STORE_HUNG, ResignReason.STUCK)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -142,7 +149,7 @@ class Tenure:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Sight:
+class CandidateState:
     """What a candidate sees. None is unknown, never zero."""
 
     now_s: float
@@ -150,21 +157,21 @@ class Sight:
     store_epoch: int | None
     nb: Control | None
     tenure: Tenure | None = None
-    stand_from_s: float = 0.0
+    eligible_from_s: float = 0.0
     """Not to stand before this time."""
-    fit: bool = True
+    can_read_all: bool = True
     """Whether this candidate understands everything that is declared."""
-    is_in_place: bool = True
+    may_lead: bool = True
     """Whether it runs beside the active databases, where one host has them."""
     busy_since_s: float | None = None
     """Since when this candidate's reconciler has got nowhere; None while it has nothing to do."""
-    looked_s: float | None = None
+    checked_s: float | None = None
     """When this candidate last looked."""
-    pulse: Pulse | None = None
+    pulse: ControllerHeartbeat | None = None
     """The acting controller's heartbeat."""
-    doubt: Doubt | None = None
+    doubt: Suspicion | None = None
     """The latest doubt of this candidate."""
-    thefts: int = 0
+    takeovers: int = 0
     """How often a place was taken of late from one who had hardly begun."""
 
 
@@ -189,7 +196,7 @@ class Claim:
     epoch: int
     store_epoch: int
     nb: Control
-    robbed: Pulse | None = None
+    preempted: ControllerHeartbeat | None = None
     """Take the lock from the holder of this heartbeat, unless it has moved."""
 
 
@@ -202,71 +209,73 @@ class Beat:
 class Resign:
     """Stop acting now."""
 
-    why: Why
+    why: ResignReason
 
 
-Decision = Idle | Queue | Ask | Claim | Beat | Resign
+Decision = Idle | Queue | RecordSuspicion | Claim | Beat | Resign
 
 
-def decide(sight: Sight, timers: Timers) -> Decision:
+def decide(sight: CandidateState, timers: Timers) -> Decision:
     """Return what the candidate does next."""
-    if not (sight.is_in_place and sight.fit):
-        why = Why.UNFIT if sight.is_in_place else Why.MOVED
+    if not (sight.may_lead and sight.can_read_all):
+        why = ResignReason.UNFIT if sight.may_lead else ResignReason.MOVED
         return Resign(why) if sight.tenure or sight.lock_held else Idle()
     if _is_stuck(sight, timers):
-        return Resign(Why.STUCK) if sight.tenure or sight.lock_held else Idle(sight.now_s + timers.pulse.beat_s)
+        return (
+            Resign(ResignReason.STUCK) if sight.tenure or sight.lock_held else Idle(sight.now_s + timers.pulse.beat_s)
+        )
     if sight.tenure is not None:
         return _as_leader(sight, sight.tenure, timers)
-    if sight.now_s < sight.stand_from_s:
-        return Idle(sight.stand_from_s)
+    if sight.now_s < sight.eligible_from_s:
+        return Idle(sight.eligible_from_s)
     if not sight.lock_held:
         return _as_standby(sight, timers)
     if sight.store_epoch is None or sight.nb is None:
-        return Idle(sight.now_s + timers.look_again_s)
+        return Idle(sight.now_s + timers.retry_s)
     return Claim(max(sight.store_epoch, sight.nb.epoch) + 1, sight.store_epoch, sight.nb)
 
 
-def _is_stuck(sight: Sight, timers: Timers) -> bool:
+def _is_stuck(sight: CandidateState, timers: Timers) -> bool:
     """Whether the reconciler hangs. A write under way is no evidence: it has a deadline of its own."""
     writes = sight.tenure is not None and sight.tenure.in_flight_rows is not None
     return sight.busy_since_s is not None and not writes and sight.now_s - sight.busy_since_s >= timers.stuck_s
 
 
-def _as_standby(sight: Sight, timers: Timers) -> Decision:
+def _as_standby(sight: CandidateState, timers: Timers) -> Decision:
     pulse, later_s = sight.pulse, sight.now_s + timers.pulse.beat_s
     if sight.store_epoch is None or sight.nb is None:
-        return Queue(sight.now_s + timers.look_again_s)  # who could not act better than the holder does not rob it
+        return Queue(sight.now_s + timers.retry_s)  # who could not act better than the holder does not rob it
     if pulse is None or pulse.epoch != sight.store_epoch:
         return Queue(later_s)  # of this epoch's holder it is not known that it beats at all
-    match suspect(pulse, sight.doubt, sight.thefts, sight.now_s, timers.pulse):
-        case Take():
-            return Claim(max(sight.store_epoch, sight.nb.epoch) + 1, sight.store_epoch, sight.nb, robbed=pulse)
-        case Ask() as ask:
+    match check_heartbeat(pulse, sight.doubt, sight.takeovers, sight.now_s, timers.pulse):
+        case TakeOver():
+            return Claim(max(sight.store_epoch, sight.nb.epoch) + 1, sight.store_epoch, sight.nb, preempted=pulse)
+        case RecordSuspicion() as ask:
             return ask
         case waiting:
             return Queue(min(waiting.until_s, later_s))
 
 
-def _as_leader(sight: Sight, tenure: Tenure, timers: Timers) -> Decision:
+def _as_leader(sight: CandidateState, tenure: Tenure, timers: Timers) -> Decision:
     if not sight.lock_held:
-        return Resign(Why.LOCK_LOST)
+        return Resign(ResignReason.LOCK_LOST)
     # Only a greater epoch is a reason: either view may lag behind the claim that was just confirmed.
     if sight.store_epoch is not None and sight.store_epoch > tenure.epoch:
-        return Resign(Why.SUPERSEDED)
+        return Resign(ResignReason.SUPERSEDED)
     if sight.nb is not None and sight.nb.epoch > tenure.epoch:
-        return Resign(Why.FENCED)
+        return Resign(ResignReason.FENCED)
     expires_s = tenure.confirmed_s + timers.deadline_s + timers.row_s * (tenure.in_flight_rows or 0)
     if sight.now_s >= expires_s:
-        paused = sight.looked_s is not None and sight.now_s - sight.looked_s >= timers.paused_s
-        return Resign(Why.PAUSED if paused else Why.NB_HUNG)
+        paused = sight.checked_s is not None and sight.now_s - sight.checked_s >= timers.paused_s
+        return Resign(ResignReason.PAUSED if paused else ResignReason.NB_HUNG)
     if tenure.in_flight_rows is not None:
         return Idle(expires_s)
     beat_s = tenure.confirmed_s + timers.heartbeat_s
     return Beat() if sight.now_s >= beat_s else Idle(beat_s)
 
 
-def stand_again_s(why: Why, failures: int, now_s: float, timers: Timers) -> float:
+def next_candidacy_s(why: ResignReason, failures: int, now_s: float, timers: Timers) -> float:
     """Return from when a candidate may stand again; `failures` counts hangs in a row, this one included."""
     if why.is_hang:
         return now_s + min(timers.backoff_max_s, timers.backoff_s * 2.0 ** max(0, failures - 1))
-    return now_s if why is Why.LOCK_LOST else now_s + timers.courtesy_s
+    return now_s if why is ResignReason.LOCK_LOST else now_s + timers.holdoff_s

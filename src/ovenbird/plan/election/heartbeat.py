@@ -11,12 +11,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-PATIENCE_DOUBLINGS = 3
+MAX_TIMEOUT_DOUBLINGS = 3
 """With so many nobody is robbed sooner than the database server itself gives a silent client up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PulseTimers:
+class HeartbeatTimers:
     """Times of the heartbeat in the Ovenbird database, in seconds."""
 
     beat_s: float = 1.0
@@ -33,7 +33,7 @@ class PulseTimers:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Pulse:
+class ControllerHeartbeat:
     """The acting controller's heartbeat as this candidate sees it."""
 
     epoch: int
@@ -46,7 +46,7 @@ class Pulse:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Doubt:
+class Suspicion:
     """A doubt that the database has committed while the heartbeat stood at this beat."""
 
     epoch: int
@@ -62,30 +62,32 @@ class Wait:
 
 
 @dataclass(frozen=True, slots=True)
-class Ask:
+class RecordSuspicion:
     """Write a doubt about this heartbeat."""
 
-    pulse: Pulse
+    pulse: ControllerHeartbeat
 
 
 @dataclass(frozen=True, slots=True)
-class Take:
+class TakeOver:
     """Take the place of the holder of this heartbeat."""
 
-    pulse: Pulse
+    pulse: ControllerHeartbeat
 
 
-def suspect(pulse: Pulse, doubt: Doubt | None, thefts: int, now_s: float, timers: PulseTimers) -> Wait | Ask | Take:
+def check_heartbeat(
+    pulse: ControllerHeartbeat, doubt: Suspicion | None, thefts: int, now_s: float, timers: HeartbeatTimers
+) -> Wait | RecordSuspicion | TakeOver:
     """Return what to do about a heartbeat; `thefts` counts those from unsettled holders in the last `memory_s`."""
-    patience = 2 ** min(thefts, PATIENCE_DOUBLINGS)
+    patience = 2 ** min(thefts, MAX_TIMEOUT_DOUBLINGS)
     if doubt is None or (doubt.epoch, doubt.beat) != (pulse.epoch, pulse.beat) or doubt.at_s < pulse.since_s:
         doubt_s = pulse.since_s + patience * timers.doubt_s
-        return Wait(doubt_s) if now_s < doubt_s else Ask(pulse)
+        return Wait(doubt_s) if now_s < doubt_s else RecordSuspicion(pulse)
     take_s = doubt.at_s + patience * timers.grace_s
-    return Wait(take_s) if now_s < take_s else Take(pulse)
+    return Wait(take_s) if now_s < take_s else TakeOver(pulse)
 
 
-def evidence(pulse: Pulse, now_s: float) -> str:
+def takeover_evidence(pulse: ControllerHeartbeat, now_s: float) -> str:
     """Return why the place of this heartbeat's holder is taken, for people."""
     still_s = now_s - pulse.since_s
     which = f"beat {pulse.beat} of epoch {pulse.epoch}"

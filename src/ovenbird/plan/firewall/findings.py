@@ -17,7 +17,7 @@ from ovenbird.plan.firewall.ruleset import INPUT, OUTPUT, Action, Address, Packe
 ANYWHERE = IPv4Network("0.0.0.0/0")
 _SSH_PORT = 22
 _SAMPLES = 4
-_STRANGERS = (IPv4Address("192.0.2.1"), IPv6Address("2001:db8::1"))
+_EXTERNAL_CLIENTS = (IPv4Address("192.0.2.1"), IPv6Address("2001:db8::1"))
 
 
 class Severity(Enum):
@@ -73,7 +73,11 @@ class Attachment:
 def findings(firewall: Firewall, host: Attachment) -> list[Finding]:
     """Return everything that the firewall would break. Their commands must be run in this order."""
     bridges = {move.interface: move.bridge for move in host.moves}
-    lost = {move.interface: ports for move in host.moves if (ports := _lost(firewall.ruleset, move, host.listening))}
+    lost = {
+        move.interface: ports
+        for move in host.moves
+        if (ports := _locked_out_ports(firewall.ruleset, move, host.listening))
+    }
     commands = tuple(firewall.copy_commands(bridges, lost))
     found = [_unbound(firewall.name, bridges, lost, commands)] if lost or commands else []
     # If there is such a finding, the bridge is about to get the interface's rules.
@@ -93,11 +97,11 @@ def _unbound(name: str, bridges: Mapping[str, str], lost: Mapping[str, set[int]]
     return Finding(Severity.LOCKOUT if lost else Severity.BLOCKER, message, commands, hint)
 
 
-def _lost(ruleset: Ruleset, move: Move, listening: Collection[int]) -> set[int]:
+def _locked_out_ports(ruleset: Ruleset, move: Move, listening: Collection[int]) -> set[int]:
     """Return the ports in use that some client reaches through the interface, but not through the bridge."""
     if not any(name != "lo" for name in ruleset.values("interface")):
         return set()
-    clients = {*_STRANGERS, *map(address_of, _edges(ruleset, "saddr", range(addresses("::/0").stop)))}
+    clients = {*_EXTERNAL_CLIENTS, *map(address_of, _edges(ruleset, "saddr", range(addresses("::/0").stop)))}
     packets = (
         Packet(chain=INPUT, interface=move.interface, local=local, remote=remote, protocol="tcp", port=port)
         for port in {_SSH_PORT, *listening}

@@ -13,7 +13,7 @@ from ovenbird.plan.firewall.ruleset import INPUT, Packet, Ruleset
 
 _IPV6 = re.compile(r":[0-9a-f]*:")
 _ZONE = re.compile(r"IN_(?!policy_|allow-host-ipv6)(.+)")
-_STRANGER = IPv4Address("192.0.2.1")
+_UNZONED_ADDRESS = IPv4Address("192.0.2.1")
 """Is in no zone by its address."""
 
 
@@ -90,7 +90,9 @@ class Firewalld:
         return commands
 
     def _zone_of(self, interface: str) -> str:
-        packet = Packet(chain=INPUT, interface=interface, local=_STRANGER, remote=_STRANGER, protocol="tcp", port=1)
+        packet = Packet(
+            chain=INPUT, interface=interface, local=_UNZONED_ADDRESS, remote=_UNZONED_ADDRESS, protocol="tcp", port=1
+        )
         return self._zone(packet)
 
     def _zone(self, packet: Packet) -> str:

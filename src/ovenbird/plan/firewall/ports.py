@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum
 
-from ovenbird.model.cluster import DOOR_PORT, Database, Role
+from ovenbird.model.cluster import JOIN_PORT, Database, Role
 
 WITNESS_PORT = 5403
 _NB, _SB, _OWN = Database.NB, Database.SB, Database.OVENBIRD
@@ -38,7 +38,7 @@ class Service:
 
 
 SERVICES = (
-    Service("API", "tcp", (DOOR_PORT,), Group.CENTRAL, Group.HOSTS),
+    Service("API", "tcp", (JOIN_PORT,), Group.CENTRAL, Group.HOSTS),
     Service("databases", "tcp", (_SB.client_port, _OWN.client_port), Group.CENTRAL, Group.HOSTS),
     Service("databases", "tcp", (_NB.client_port,), Group.CENTRAL, Group.CENTRAL),
     Service("databases", "tcp", (_SB.central_port, _OWN.central_port), Group.RAFT, Group.RAFT),
@@ -48,7 +48,7 @@ SERVICES = (
     Service("Geneve", "udp", (6081,), Group.CHASSIS, Group.CHASSIS),
     Service("BGP", "tcp", (179,), Group.BGP, Group.BGP),
     Service("BFD", "udp", (3784,), Group.BGP, Group.BGP),
-    Service("monitoring", "tcp", (DOOR_PORT,), Group.NOT_CENTRAL, Group.CENTRAL, is_optional=True),
+    Service("monitoring", "tcp", (JOIN_PORT,), Group.NOT_CENTRAL, Group.CENTRAL, is_optional=True),
 )
 
 

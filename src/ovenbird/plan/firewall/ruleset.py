@@ -89,7 +89,7 @@ class Packet:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class FilterResult:
     """What happens to a packet."""
 
     is_blocked: bool
@@ -104,19 +104,19 @@ class Ruleset:
 
     chains: Mapping[str, tuple[Rule, ...]]
 
-    def verdict(self, packet: Packet) -> Verdict:
+    def verdict(self, packet: Packet) -> FilterResult:
         """Follow a packet through the chains."""
         entered: list[str] = []
-        ends = self._ends(packet.chain, packet.fields, entered)
+        ends = self._outcomes(packet.chain, packet.fields, entered)
         is_blocked = all(action is Action.DROP for action, _ in ends)
-        return Verdict(is_blocked, tuple(entered), ends[-1][1] if is_blocked else "")
+        return FilterResult(is_blocked, tuple(entered), ends[-1][1] if is_blocked else "")
 
     def values(self, field: str) -> Iterator[Value]:
         """Yield everything that any rule compares a field with."""
         for rules in self.chains.values():
             yield from (one for rule in rules for match in rule.matches if match.field == field for one in match.values)
 
-    def _ends(self, chain: str, fields: Mapping[str, int | str], entered: list[str]) -> list[tuple[Action, str]]:
+    def _outcomes(self, chain: str, fields: Mapping[str, int | str], entered: list[str]) -> list[tuple[Action, str]]:
         """Return how the packet can leave a chain: accepted, dropped or returned, and by which chain."""
         entered.append(chain)
         ends: list[tuple[Action, str]] = []
@@ -124,7 +124,7 @@ class Ruleset:
             applies = [match.applies(fields) for match in rule.matches]
             if False in applies:
                 continue
-            found = self._ends(rule.target, fields, entered) if rule.target else [(rule.action, chain)]
+            found = self._outcomes(rule.target, fields, entered) if rule.target else [(rule.action, chain)]
             final = [end for end in found if rule.action is not Action.JUMP or end[0] is not Action.RETURN]
             ends += final
             if None not in applies and final == found:

@@ -39,7 +39,7 @@ def hop_name(network: str, gateways: Collection[str | None], address: str) -> st
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Sight:
+class Measurements:
     """What is known of one gateway."""
 
     name: str
@@ -50,7 +50,7 @@ class Sight:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Need:
+class Requirements:
     """What a router's leg needs of the gateway that carries it, beside the daemons."""
 
     physnets: frozenset[str]
@@ -60,9 +60,9 @@ class Need:
     routes: frozenset[str] = frozenset()
     """Measurements of its static routes' next hops."""
 
-    def __or__(self, other: Need) -> Need:
+    def __or__(self, other: Requirements) -> Requirements:
         """Return the need of routers that move together."""
-        return Need(
+        return Requirements(
             physnets=self.physnets | other.physnets,
             next_hops=self.next_hops | other.next_hops,
             routes=self.routes | other.routes,
@@ -83,7 +83,7 @@ class Need:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Policy:
+class HealthPolicy:
     """How long news must stand. Seconds."""
 
     patience_s: Mapping[str, float] = field(default_factory=lambda: {OVN_CONTROLLER: 2.0})
@@ -96,35 +96,35 @@ class Policy:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Verdict:
+class HealthStatus:
     """What is thought of one gateway for one need."""
 
     cause: str = ""
     """Measurement for which it was found unfit; "": it is fit."""
     why: str = ""
     """The cause with its evidence, for people."""
-    seen_s: Mapping[str, float] = field(default_factory=dict)
+    failing_since_s: Mapping[str, float] = field(default_factory=dict)
     """Bad measurement -> since when it has been told."""
-    good_since_s: float | None = None
+    recovered_since_s: float | None = None
     """While unfit: since when it lacks no more than those that are fit."""
-    falls_s: tuple[float, ...] = ()
+    failures_s: tuple[float, ...] = ()
     """When it was found unfit, lately."""
 
     @property
-    def is_fit(self) -> bool:
+    def is_healthy(self) -> bool:
         """Whether it may carry routers."""
         return not self.cause
 
 
-Spot = tuple[str, Need]
+HealthKey = tuple[str, Requirements]
 """(gateway, what is needed of it)"""
-Verdicts = Mapping[Spot, Verdict]
-Told = Mapping[str, Mapping[str, Finding]]
+HealthStatuses = Mapping[HealthKey, HealthStatus]
+Findings = Mapping[str, Mapping[str, Finding]]
 """Gateway -> measurement that matters -> what it says. Empty for one that is silent."""
-_FIT = Verdict()
+_HEALTHY = HealthStatus()
 
 
-def corroborated(sights: Sequence[Sight]) -> tuple[Sight, ...]:
+def corroborated(sights: Sequence[Measurements]) -> tuple[Measurements, ...]:
     """Return the sights, with a next hop that has never answered one gateway as bad if it answers another one.
 
     On its own such silence proves nothing: the next hop may ignore probes. Beside an answer it shows a wrong uplink.
@@ -142,7 +142,7 @@ def corroborated(sights: Sequence[Sight]) -> tuple[Sight, ...]:
             return finding
         return Finding(State.BAD, f"{finding.evidence}, but answers {answered[physnet, what]}", finding.since_s)
 
-    def of(sight: Sight) -> dict[str, dict[str, Finding]]:
+    def of(sight: Measurements) -> dict[str, dict[str, Finding]]:
         return {
             net: {what: judged(net, what, one) for what, one in all_.items()} for net, all_ in sight.physnets.items()
         }
@@ -150,51 +150,59 @@ def corroborated(sights: Sequence[Sight]) -> tuple[Sight, ...]:
     return tuple(replace(sight, physnets=of(sight)) for sight in sights)
 
 
-def judge(
-    sights: Sequence[Sight], needs: Iterable[Need], before: Verdicts, now_s: float, policy: Policy | None = None
-) -> dict[Spot, Verdict]:
+def evaluate(
+    sights: Sequence[Measurements],
+    needs: Iterable[Requirements],
+    before: HealthStatuses,
+    now_s: float,
+    policy: HealthPolicy | None = None,
+) -> dict[HealthKey, HealthStatus]:
     """Return the verdicts on gateways, need by need; those that are fit and were all the time are left out.
 
     `now_s` is any clock that only goes forward.
     """
-    policy = policy or Policy()
-    bad = {what for sight in sights for findings in sight.physnets.values() for what in _bad(findings)}
+    policy = policy or HealthPolicy()
+    bad = {what for sight in sights for findings in sight.physnets.values() for what in _failing(findings)}
     remembered = {need for _, need in before}
-    found: dict[Spot, Verdict] = {}
+    found: dict[HealthKey, HealthStatus] = {}
     for need in needs:
         if need not in remembered and need.measured.isdisjoint(bad):
             continue
-        told = {sight.name: _told(sight, need) for sight in sights if need.physnets <= sight.physnets.keys()}
-        judged = _judged(told, {name: before.get((name, need), _FIT) for name in told}, need, now_s, policy)
-        found |= {(name, need): verdict for name, verdict in judged.items() if verdict != _FIT}
+        told = {
+            sight.name: _relevant_findings(sight, need) for sight in sights if need.physnets <= sight.physnets.keys()
+        }
+        judged = _evaluate_all(told, {name: before.get((name, need), _HEALTHY) for name in told}, need, now_s, policy)
+        found |= {(name, need): verdict for name, verdict in judged.items() if verdict != _HEALTHY}
     return found
 
 
-def unfit(verdicts: Verdicts) -> dict[Need, frozenset[str]]:
+def unhealthy_gateways(verdicts: HealthStatuses) -> dict[Requirements, frozenset[str]]:
     """Return, by need, the gateways that must not carry such routers while another one can."""
-    found: dict[Need, set[str]] = {}
+    found: dict[Requirements, set[str]] = {}
     for (name, need), verdict in verdicts.items():
-        if not verdict.is_fit:
+        if not verdict.is_healthy:
             found.setdefault(need, set()).add(name)
     return {need: frozenset(names) for need, names in found.items()}
 
 
-def lacking(sight: Sight, need: Need) -> tuple[str, ...]:
+def failed_checks(sight: Measurements, need: Requirements) -> tuple[str, ...]:
     """Return what a gateway lacks of what is needed, the worst first, each with its evidence."""
-    told = _told(sight, need)
-    return tuple(f"{what}: {told[what].evidence}" for what in sorted(_bad(told), key=lambda what: _order(need, what)))
+    told = _relevant_findings(sight, need)
+    return tuple(
+        f"{what}: {told[what].evidence}" for what in sorted(_failing(told), key=lambda what: _order(need, what))
+    )
 
 
-def is_waiting(verdicts: Verdicts, now_s: float, policy: Policy) -> bool:
+def is_waiting(verdicts: HealthStatuses, now_s: float, policy: HealthPolicy) -> bool:
     """Whether something bad may not have stood for long enough yet: look again soon."""
     longest_s = 1.0 + max(policy.settle_s, policy.next_hop_s, *policy.patience_s.values())
     return any(
-        verdict.is_fit and any(now_s - seen_s < longest_s for seen_s in verdict.seen_s.values())
+        verdict.is_healthy and any(now_s - seen_s < longest_s for seen_s in verdict.failing_since_s.values())
         for verdict in verdicts.values()
     )
 
 
-def _told(sight: Sight, need: Need) -> dict[str, Finding]:
+def _relevant_findings(sight: Measurements, need: Requirements) -> dict[str, Finding]:
     """Return the measurements that matter; of the same one on several physical networks, the worst."""
     found: dict[str, Finding] = {}
     for physnet in sorted(need.physnets) if sight.is_fresh else ():
@@ -205,91 +213,97 @@ def _told(sight: Sight, need: Need) -> dict[str, Finding]:
     return found
 
 
-def _bad(findings: Mapping[str, Finding]) -> list[str]:
+def _failing(findings: Mapping[str, Finding]) -> list[str]:
     return [what for what, finding in findings.items() if finding.state is State.BAD]
 
 
-def _order(need: Need, what: str) -> tuple[int, str]:
+def _order(need: Requirements, what: str) -> tuple[int, str]:
     return (need.weight(what), what)
 
 
-Lack = tuple[int, int, int, int]
+Score = tuple[int, int, int, int]
 """How many measurements of each weight are bad: of two gateways, the one with the lesser lacks less."""
 
 
-def _lack(need: Need, bad: Iterable[str]) -> Lack:
+def _score(need: Requirements, bad: Iterable[str]) -> Score:
     weights = [need.weight(what) for what in bad]
     return (min(1, weights.count(0)), weights.count(1), weights.count(2), weights.count(3))
 
 
-def _judged(told: Told, before: Mapping[str, Verdict], need: Need, now_s: float, policy: Policy) -> dict[str, Verdict]:
-    lacks = {name: _lack(need, _bad(findings)) for name, findings in told.items()}
-    least = min((lacks[name] for name, verdict in before.items() if verdict.is_fit), default=(9, 0, 0, 0))
+def _evaluate_all(
+    told: Findings, before: Mapping[str, HealthStatus], need: Requirements, now_s: float, policy: HealthPolicy
+) -> dict[str, HealthStatus]:
+    lacks = {name: _score(need, _failing(findings)) for name, findings in told.items()}
+    least = min((lacks[name] for name, verdict in before.items() if verdict.is_healthy), default=(9, 0, 0, 0))
     judged = {}
     for name, verdict in before.items():
         # What all others lack as well holds nobody down.
-        noted = _noted(verdict, told[name], now_s, policy, as_good=lacks[name] <= least)
-        judged[name] = _restored(noted, told[name], now_s, policy, is_best=lacks[name] < least)
-    return _fallen(told, judged, need, now_s, policy)
+        noted = _update_timestamps(verdict, told[name], now_s, policy, as_good=lacks[name] <= least)
+        judged[name] = _recover(noted, told[name], now_s, policy, is_best=lacks[name] < least)
+    return _mark_unhealthy(told, judged, need, now_s, policy)
 
 
-def _noted(
-    verdict: Verdict, findings: Mapping[str, Finding], now_s: float, policy: Policy, *, as_good: bool
-) -> Verdict:
+def _update_timestamps(
+    verdict: HealthStatus, findings: Mapping[str, Finding], now_s: float, policy: HealthPolicy, *, as_good: bool
+) -> HealthStatus:
     """Note since when what is bad has been bad, and since when one that is unfit is as good as the others."""
-    seen = {what: verdict.seen_s.get(what, now_s) for what in _bad(findings)}
-    falls_s = tuple(at_s for at_s in verdict.falls_s if at_s > now_s - policy.hold_down.memory_s)
+    seen = {what: verdict.failing_since_s.get(what, now_s) for what in _failing(findings)}
+    falls_s = tuple(at_s for at_s in verdict.failures_s if at_s > now_s - policy.hold_down.memory_s)
     # A measurement that is no longer made (its network is gone) holds nobody down; one that failed does.
     cause = findings.get(verdict.cause, Finding(State.OK))
-    good = not verdict.is_fit and bool(findings) and as_good and cause.state is not State.UNKNOWN
-    since_s = (now_s if verdict.good_since_s is None else verdict.good_since_s) if good else None
-    return replace(verdict, seen_s=seen, falls_s=falls_s, good_since_s=since_s)
+    good = not verdict.is_healthy and bool(findings) and as_good and cause.state is not State.UNKNOWN
+    since_s = (now_s if verdict.recovered_since_s is None else verdict.recovered_since_s) if good else None
+    return replace(verdict, failing_since_s=seen, failures_s=falls_s, recovered_since_s=since_s)
 
 
-def _restored(
-    verdict: Verdict, findings: Mapping[str, Finding], now_s: float, policy: Policy, *, is_best: bool
-) -> Verdict:
+def _recover(
+    verdict: HealthStatus, findings: Mapping[str, Finding], now_s: float, policy: HealthPolicy, *, is_best: bool
+) -> HealthStatus:
     """Let one return that has been good for long enough, or at once if all others are worse."""
-    if verdict.is_fit or not findings:
+    if verdict.is_healthy or not findings:
         return verdict
     known = findings.get(verdict.cause, Finding(State.OK)).state is not State.UNKNOWN
-    hold_down_s = policy.hold_down.after(verdict.falls_s, now_s)
-    stood = verdict.good_since_s is not None and now_s - verdict.good_since_s >= hold_down_s
-    if stood or (is_best and known and OVN_CONTROLLER not in _bad(findings)):
-        return replace(verdict, cause="", why="", good_since_s=None)
+    hold_down_s = policy.hold_down.duration_s(verdict.failures_s, now_s)
+    stood = verdict.recovered_since_s is not None and now_s - verdict.recovered_since_s >= hold_down_s
+    if stood or (is_best and known and OVN_CONTROLLER not in _failing(findings)):
+        return replace(verdict, cause="", why="", recovered_since_s=None)
     return verdict
 
 
-def _fallen(told: Told, judged: Mapping[str, Verdict], need: Need, now_s: float, policy: Policy) -> dict[str, Verdict]:
+def _mark_unhealthy(
+    told: Findings, judged: Mapping[str, HealthStatus], need: Requirements, now_s: float, policy: HealthPolicy
+) -> dict[str, HealthStatus]:
     """Find those unfit whose bad news has stood, as long as one stays that lacks less."""
     found = dict(judged)
-    for name in sorted(judged, key=lambda name: min(judged[name].seen_s.values(), default=now_s)):
+    for name in sorted(judged, key=lambda name: min(judged[name].failing_since_s.values(), default=now_s)):
         verdict = judged[name]
-        if not verdict.is_fit:
+        if not verdict.is_healthy:
             continue
-        stood = [what for what in verdict.seen_s if _has_stood(what, need, verdict, told, now_s, policy)]
-        others = [told[other] for other, its in found.items() if other != name and its.is_fit and told[other]]
+        stood = [what for what in verdict.failing_since_s if _has_persisted(what, need, verdict, told, now_s, policy)]
+        others = [told[other] for other, its in found.items() if other != name and its.is_healthy and told[other]]
         if cause := next(filter(None, (_reason(need, stood, other) for other in others)), ""):
             why = f"{cause}: {told[name][cause].evidence}"
-            falls_s = policy.hold_down.noted(verdict.falls_s, now_s)
-            found[name] = replace(verdict, cause=cause, why=why, falls_s=falls_s, good_since_s=None)
+            falls_s = policy.hold_down.add_failure(verdict.failures_s, now_s)
+            found[name] = replace(verdict, cause=cause, why=why, failures_s=falls_s, recovered_since_s=None)
     return found
 
 
-def _reason(need: Need, stood: Sequence[str], other: Mapping[str, Finding]) -> str:
+def _reason(need: Requirements, stood: Sequence[str], other: Mapping[str, Finding]) -> str:
     """Return the worst of what a gateway lacks and another one has; "" if that one is no better place to go to."""
-    bad = _bad(other)
-    if OVN_CONTROLLER in bad or _lack(need, bad) >= _lack(need, stood):
+    bad = _failing(other)
+    if OVN_CONTROLLER in bad or _score(need, bad) >= _score(need, stood):
         return ""
     better = [what for what in stood if other.get(what, Finding()).state is State.OK]
     return min(better, key=lambda what: _order(need, what), default="")
 
 
-def _has_stood(what: str, need: Need, verdict: Verdict, told: Told, now_s: float, policy: Policy) -> bool:
+def _has_persisted(
+    what: str, need: Requirements, verdict: HealthStatus, told: Findings, now_s: float, policy: HealthPolicy
+) -> bool:
     """Whether one bad measurement is a reason to move: when most say the same, it is waited whether all do."""
     states = [finding.state for findings in told.values() if (finding := findings.get(what)) is not None]
     own_s = policy.next_hop_s if what in need.next_hops else policy.patience_s.get(what, 0.0)
     if what in need.routes:
         own_s = policy.settle_s  # where another route leads there, this one is out by then
     wait_s = max(own_s, policy.settle_s if states.count(State.BAD) > states.count(State.OK) else 0.0)
-    return now_s - verdict.seen_s[what] >= wait_s
+    return now_s - verdict.failing_since_s[what] >= wait_s

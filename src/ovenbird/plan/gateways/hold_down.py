@@ -25,11 +25,11 @@ class HoldDown:
         """Return the hold-down that a cluster's gateways have."""
         return cls(first_s=times.hold_down_s, longest_s=times.longest_hold_down_s)
 
-    def after(self, falls_s: Sequence[float], now_s: float) -> float:
+    def duration_s(self, falls_s: Sequence[float], now_s: float) -> float:
         """Return for how long it must be well, if it fell at those moments, the last one included."""
         relapses = sum(at_s > now_s - self.memory_s for at_s in falls_s) - 1
         return min(self.longest_s, self.first_s * 2.0 ** min(20, max(0, relapses)))
 
-    def noted(self, falls_s: Sequence[float], now_s: float) -> tuple[float, ...]:
+    def add_failure(self, falls_s: Sequence[float], now_s: float) -> tuple[float, ...]:
         """Return those moments that still count, and this one."""
         return (*(at_s for at_s in falls_s if at_s > now_s - self.memory_s), now_s)

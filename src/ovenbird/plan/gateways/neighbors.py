@@ -12,17 +12,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-FORGOTTEN_AFTER_S = 30
+MAC_BINDING_AGE_S = 30
 """OVN 23.03 forgets an answer so long after it was given, newer ones after the machine was last heard, which they note
 with a delay of up to as long again: a minute at most."""
-KEPT_AFTER_S = 18.0
+REFRESH_AFTER_S = 18.0
 """An answer of that age that is still right is renewed."""
-ALONG_AFTER_S = 8.0
+BATCH_AFTER_S = 8.0
 """And with it all of that age: few transactions, each with many."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Binding:
+class MacBinding:
     """What OVN remembers of one neighbor of a router's port."""
 
     uuid: str
@@ -37,17 +37,17 @@ class Binding:
 class Correction:
     """A binding with the hardware address that its neighbor has."""
 
-    binding: Binding
+    binding: MacBinding
     mac: str
 
     @property
-    def is_news(self) -> bool:
+    def has_changed(self) -> bool:
         """Whether another machine is there."""
         return self.mac != self.binding.mac
 
 
 def corrections(
-    bindings: Iterable[Binding], seen: Mapping[str, Mapping[str, str]], now_ms: int
+    bindings: Iterable[MacBinding], seen: Mapping[str, Mapping[str, str]], now_ms: int
 ) -> tuple[Correction, ...]:
     """Return what is to be written now. `seen`: router's port -> address -> hardware address, by its gateway."""
     known = [
@@ -56,5 +56,5 @@ def corrections(
         if (mac := seen.get(binding.port, {}).get(binding.address))
     ]
     ages_s = [(now_ms - each.binding.at_ms) / 1000 for each in known]
-    least_s = ALONG_AFTER_S if any(age_s >= KEPT_AFTER_S for age_s in ages_s) else float("inf")
-    return tuple(each for each, age_s in zip(known, ages_s, strict=True) if each.is_news or age_s >= least_s)
+    least_s = BATCH_AFTER_S if any(age_s >= REFRESH_AFTER_S for age_s in ages_s) else float("inf")
+    return tuple(each for each, age_s in zip(known, ages_s, strict=True) if each.has_changed or age_s >= least_s)

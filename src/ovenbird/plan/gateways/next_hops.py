@@ -14,9 +14,9 @@ from typing import Any
 from ovenbird.model.addresses import parse_address, parse_subnet
 from ovenbird.model.addresses6 import is_within
 from ovenbird.model.objects import ExternalNetwork, Route, Router
-from ovenbird.plan.gateways.fitness import Need, hop_name
+from ovenbird.plan.gateways.fitness import Requirements, hop_name
 
-ANYWHERE = ("0.0.0.0/0", "::/0")
+DEFAULT_ROUTES = ("0.0.0.0/0", "::/0")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,12 +32,15 @@ class Hop:
     """Whether it is the network's own next hop, not one of a static route."""
 
 
-def hops_asked(networks: Mapping[str, Mapping[str, Any]], routers: Iterable[Mapping[str, Any]]) -> dict[str, Hop]:
+def hops_to_probe(networks: Mapping[str, Mapping[str, Any]], routers: Iterable[Mapping[str, Any]]) -> dict[str, Hop]:
     """Return what is to be asked in these external networks, by the name of the measurement.
 
     Specs are as they are stored; those of another version may hold less, or more.
     """
-    legs = [(_legs(router), [str(route.get("via", "")) for route in router.get("routes") or ()]) for router in routers]
+    legs = [
+        (_external_networks(router), [str(route.get("via", "")) for route in router.get("routes") or ()])
+        for router in routers
+    ]
     found = {}
     for name, spec in networks.items():
         upstream = [str(spec[field]) for field in ("gateway", "gateway6") if spec.get(field)]
@@ -60,7 +63,7 @@ def shared_vias(routers: Iterable[Mapping[str, Any]]) -> frozenset[str]:
     return frozenset(found)
 
 
-def _legs(router: Mapping[str, Any]) -> frozenset[str]:
+def _external_networks(router: Mapping[str, Any]) -> frozenset[str]:
     """Return the external networks of a stored router."""
     legs = (router.get("external"), *(router.get("further") or ()))
     return frozenset(str(leg.get("network")) for leg in legs if isinstance(leg, Mapping))
@@ -90,7 +93,7 @@ def watched_routes(spec: Router, network: str, external: ExternalNetwork) -> Map
     return {route: watched_name(network, external, route.via) for route in spec.routes if is_on(route.via, external)}
 
 
-def need_of(spec: Router, network: str, external: ExternalNetwork, inward: frozenset[str]) -> Need:
+def requirements_of(spec: Router, network: str, external: ExternalNetwork, inward: frozenset[str]) -> Requirements:
     """Return what a router's leg in an external network needs of its gateway.
 
     `inward`: physical networks that carry networks behind the router.
@@ -100,12 +103,12 @@ def need_of(spec: Router, network: str, external: ExternalNetwork, inward: froze
     # A declared default route takes the place of the implied one.
     implied = (
         gateway
-        for gateway, anywhere in zip((external.gateway, external.gateway6), ANYWHERE, strict=True)
+        for gateway, anywhere in zip((external.gateway, external.gateway6), DEFAULT_ROUTES, strict=True)
         if gateway and not (is_first and anywhere in declared)
     )
     routes = watched_routes(spec, network, external)
-    onward = {name for route, name in routes.items() if route.to in ANYWHERE}
-    return Need(
+    onward = {name for route, name in routes.items() if route.to in DEFAULT_ROUTES}
+    return Requirements(
         physnets=inward | {external.physnet},
         next_hops=frozenset(onward | {watched_name(network, external, gateway) for gateway in implied}),
         routes=frozenset(set(routes.values()) - onward),

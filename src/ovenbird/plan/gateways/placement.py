@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 
 from ovenbird.plan.declared.rows import Gateway, Placement
-from ovenbird.plan.gateways.fitness import Need
+from ovenbird.plan.gateways.fitness import Requirements
 
 TOP_PRIORITY = 100
 PRIORITY_STEP = 10
@@ -39,7 +39,7 @@ class RouterNeed:
     """Whether OVN leaves it where it is, whatever BFD says: only the controller moves it."""
     apart: str = ""
     """Legs of the same one are on different gateways as far as there are enough."""
-    fitness: Need | None = None
+    requirements: Requirements | None = None
     """What its gateway must measure well; legs that share an order need the same."""
 
     @property
@@ -80,7 +80,7 @@ class Schedule:
     unplaced: tuple[Unplaced, ...] = ()
 
 
-def may_carry(gateway: Gateway, router: RouterNeed) -> bool:
+def is_eligible(gateway: Gateway, router: RouterNeed) -> bool:
     """Whether a gateway is eligible for a leg: by physical networks and by zone."""
     return router.physnets <= gateway.physnets and (not router.zones or gateway.zone in router.zones)
 
@@ -115,7 +115,7 @@ def schedule(
     for router in sorted(routers, key=lambda router: router.name):
         barred_here = (barred or {}).get(router.name, frozenset())
         eligible[router.name] = sorted(
-            gateway.name for gateway in gateways if may_carry(gateway, router) and gateway.name not in barred_here
+            gateway.name for gateway in gateways if is_eligible(gateway, router) and gateway.name not in barred_here
         )
         if not eligible[router.name]:
             names = tuple(sorted(gateway.name for gateway in gateways))
@@ -131,16 +131,18 @@ def schedule(
             continue
         there = current.routers.get(router.name, ())
         members = [member for member in there if member[0] in eligible[router.name]]
-        held = _held(router.name, members, carriers)
+        held = _must_keep(router.name, members, carriers)
         kept[router.name] = tuple(each for at, each in enumerate(members) if at < router.count or each[0] in held)
-        load.add_all(_home_first([gateway for gateway, _ in kept[router.name]], current.homes.get(router.name)))
+        load.add_all(
+            _preferred_first([gateway for gateway, _ in kept[router.name]], current.preferred.get(router.name))
+        )
     needs = {router.name: router for router in routers if router.name in kept}
     last = {name: excluded | (unfit or {}).get(name, frozenset()) for name in needs}
-    placement = _placed(needs, kept, eligible, current, last, load)
+    placement = _fill_orders(needs, kept, eligible, current, last, load)
     return Schedule(placement=placement, unplaced=tuple(unplaced))
 
 
-def _placed(
+def _fill_orders(
     needs: Mapping[str, RouterNeed],
     kept: Mapping[str, tuple[tuple[str, int], ...]],
     eligible: Mapping[str, Sequence[str]],
@@ -167,22 +169,22 @@ def _placed(
         fit = [gateway for gateway in eligible[name] if gateway not in last[name]]
         order = load.extend(order, fit, need.count + useless, taken)
         placed[name] = _with_priorities(there, load.extend(order, eligible[name], need.count, taken))
-        homes[name] = _home(name, placed[name], current, taken, fit)
-    return replace(current, routers=placed, homes=homes)
+        homes[name] = _preferred(name, placed[name], current, taken, fit)
+    return replace(current, routers=placed, preferred=homes)
 
 
-def _home(
+def _preferred(
     name: str, order: Sequence[tuple[str, int]], current: Placement, taken: frozenset[str], fit: Sequence[str]
 ) -> str:
     """Return a leg's home: the one that it has, but that of none of its siblings while another gateway is fit."""
-    home = current.homes.get(name) or order[0][0]
+    home = current.preferred.get(name) or order[0][0]
     own = (gateway for gateway, _ in order if gateway in fit and gateway not in taken)
     return next(own, home) if home in taken else home
 
 
 def _with_one_order(routers: Sequence[RouterNeed], current: Placement) -> Placement:
     """Return a placement in which legs that share an order have the one that most of them have, those that have any."""
-    placed, homes = dict(current.routers), dict(current.homes)
+    placed, homes = dict(current.routers), dict(current.preferred)
     lists: dict[str, list[str]] = {}
     for router in sorted(routers, key=lambda router: router.name):
         if router.together and router.name in placed:
@@ -192,9 +194,9 @@ def _with_one_order(routers: Sequence[RouterNeed], current: Placement) -> Placem
         leader = max(names, key=lambda name: votes[placed[name]])
         for name in names:
             placed[name] = placed[leader]
-            if home := current.homes.get(leader):
+            if home := current.preferred.get(leader):
                 homes[name] = home
-    return replace(current, routers=placed, homes=homes)
+    return replace(current, routers=placed, preferred=homes)
 
 
 def renumbered(members: Sequence[tuple[str, int]], order: Sequence[str]) -> tuple[tuple[str, int], ...]:
@@ -204,7 +206,9 @@ def renumbered(members: Sequence[tuple[str, int]], order: Sequence[str]) -> tupl
     return _with_priorities(members[:shared] if names[:shared] == list(order[:shared]) else (), order)
 
 
-def _held(router: str, members: Sequence[tuple[str, int]], carriers: Mapping[str, str | None] | None) -> frozenset[str]:
+def _must_keep(
+    router: str, members: Sequence[tuple[str, int]], carriers: Mapping[str, str | None] | None
+) -> frozenset[str]:
     """Return the members that must not be dropped now."""
     if carriers is None:
         return frozenset()
@@ -212,7 +216,7 @@ def _held(router: str, members: Sequence[tuple[str, int]], carriers: Mapping[str
     return frozenset(gateway for gateway, _ in members if carrier in (None, gateway))
 
 
-def _home_first(order: Sequence[str], home: str | None) -> list[str]:
+def _preferred_first(order: Sequence[str], home: str | None) -> list[str]:
     """Return where a router is when all is good: one that had to move away for a while still counts at home."""
     return [*(gateway for gateway in order if gateway == home), *(gateway for gateway in order if gateway != home)]
 

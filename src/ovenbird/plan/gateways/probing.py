@@ -12,17 +12,17 @@ from dataclasses import dataclass
 
 from ovenbird.model.facts import State
 
-TRIES_TO_LEAVE = 5
-TRIES_TO_RETURN = 3
-USUAL_S = 0.15
-CLOSE_S = 0.05
-SLOW_S = 1.05
+FAILURE_THRESHOLD = 5
+SUCCESS_THRESHOLD = 3
+NORMAL_INTERVAL_S = 0.15
+FAST_INTERVAL_S = 0.05
+SLOW_INTERVAL_S = 1.05
 """Times between tries: of what answers; of what is in doubt; of what is silent."""
-CLOSE_TRIES_WHEN_BAD = 6
+FAST_PROBES_AFTER_FAILURE = 6
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Probing:
+class ProbeState:
     """A row of tries of the same kind."""
 
     state: State = State.UNKNOWN
@@ -38,24 +38,24 @@ class Probing:
         """Time from one try to the next, seconds: also how long the answer to a try is waited for."""
         match self.state:
             case State.OK:
-                return CLOSE_S if self.missed else USUAL_S
+                return FAST_INTERVAL_S if self.missed else NORMAL_INTERVAL_S
             case State.BAD:
-                return CLOSE_S if self.tries < CLOSE_TRIES_WHEN_BAD else SLOW_S
+                return FAST_INTERVAL_S if self.tries < FAST_PROBES_AFTER_FAILURE else SLOW_INTERVAL_S
             case _:
-                return SLOW_S
+                return SLOW_INTERVAL_S
 
-    def heard(self) -> Probing:
+    def after_reply(self) -> ProbeState:
         """Return what is known after an answer."""
         answered = self.answered + 1
-        good = self.state is not State.BAD or answered >= TRIES_TO_RETURN
+        good = self.state is not State.BAD or answered >= SUCCESS_THRESHOLD
         return self._after(State.OK if good else State.BAD, missed=0, answered=answered)
 
-    def silence(self) -> Probing:
+    def after_timeout(self) -> ProbeState:
         """Return what is known after a try without an answer."""
         missed = self.missed + 1
-        bad = self.state is State.OK and missed >= TRIES_TO_LEAVE
+        bad = self.state is State.OK and missed >= FAILURE_THRESHOLD
         return self._after(State.BAD if bad else self.state, missed=missed, answered=0)
 
-    def _after(self, state: State, *, missed: int, answered: int) -> Probing:
+    def _after(self, state: State, *, missed: int, answered: int) -> ProbeState:
         tries = self.tries + 1 if state is self.state else 0
-        return Probing(state=state, missed=missed, answered=answered, tries=tries)
+        return ProbeState(state=state, missed=missed, answered=answered, tries=tries)

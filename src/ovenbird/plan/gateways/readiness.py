@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-HEARD_S = 15.0
+HEARTBEAT_TIMEOUT_S = 15.0
 """Three heartbeats of an agent."""
 BEHIND_S = 5.0
 """How long a chassis may take to confirm what NB asks for; every change is not confirmed for a moment."""
@@ -44,15 +44,15 @@ class GatewayFacts:
 class Readiness:
     """One gateway, judged."""
 
-    good: bool | None
+    healthy: bool | None
     """None: not known."""
     why: str = ""
     """What speaks against it, or is not known."""
 
 
-def judge_readiness(facts: GatewayFacts, *, behind_for_s: float = 0.0) -> Readiness:
+def evaluate_readiness(facts: GatewayFacts, *, behind_for_s: float = 0.0) -> Readiness:
     """Return whether a gateway is good; `behind_for_s`: for how long it has been behind."""
-    heard = facts.heartbeat_age_s is not None and facts.heartbeat_age_s <= HEARD_S
+    heard = facts.heartbeat_age_s is not None and facts.heartbeat_age_s <= HEARTBEAT_TIMEOUT_S
     # What its agent said counts only while it is heard.
     evidence: tuple[tuple[bool | None, str], ...] = (
         (facts.registered, "not registered in SB"),
@@ -71,8 +71,8 @@ def judge_readiness(facts: GatewayFacts, *, behind_for_s: float = 0.0) -> Readin
         for said, why in evidence:
             if said is answer:
                 unsure = answer is None and why != "its agent is not heard"
-                return Readiness(good=answer, why=f"not known whether: {why}" if unsure else why)
-    return Readiness(good=True)
+                return Readiness(healthy=answer, why=f"not known whether: {why}" if unsure else why)
+    return Readiness(healthy=True)
 
 
 def _negated(held: bool | None) -> bool | None:
@@ -93,13 +93,13 @@ class ReadinessWatch:
     """One that was not known to be good for so long is lost."""
     since_s: dict[str, float] = field(default_factory=dict)
     """Good now, and since when."""
-    verdicts: dict[str, Readiness] = field(default_factory=dict)
+    statuses: dict[str, Readiness] = field(default_factory=dict)
     _missed_since_s: dict[str, float] = field(default_factory=dict)
     """Not known to be good, and since when."""
     _incarnations: dict[str, str] = field(default_factory=dict)
     _behind_since_s: dict[str, float] = field(default_factory=dict)
 
-    def look(self, gateways: Iterable[GatewayFacts], now_s: float) -> Mapping[str, float]:
+    def update(self, gateways: Iterable[GatewayFacts], now_s: float) -> Mapping[str, float]:
         """Take in what is known now; return those known to be good, and since when."""
         for facts in gateways:
             name = facts.name
@@ -108,10 +108,10 @@ class ReadinessWatch:
             else:
                 self._behind_since_s.pop(name, None)
             behind_for_s = now_s - self._behind_since_s.get(name, now_s)
-            verdict = self.verdicts[name] = judge_readiness(facts, behind_for_s=behind_for_s)
-            if not verdict.good or self._incarnations.get(name, facts.incarnation) != facts.incarnation:
+            verdict = self.statuses[name] = evaluate_readiness(facts, behind_for_s=behind_for_s)
+            if not verdict.healthy or self._incarnations.get(name, facts.incarnation) != facts.incarnation:
                 self.since_s.pop(name, None)
-            if verdict.good:
+            if verdict.healthy:
                 self.since_s.setdefault(name, now_s)
                 self._missed_since_s.pop(name, None)
             else:

@@ -11,14 +11,14 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seat:
+class Assignment:
     """Where a router counts."""
 
     router: str
     at: str
     """Gateway that it is on, or will be by itself."""
-    home: str
-    places: frozenset[str]
+    preferred: str
+    candidates: frozenset[str]
     """Good gateways that may carry it."""
 
 
@@ -31,17 +31,17 @@ class Move:
     after: str
 
 
-def rebalance(seats: Sequence[Seat], weights: Mapping[str, int] | None = None) -> tuple[Move, ...]:
+def rebalance(seats: Sequence[Assignment], weights: Mapping[str, int] | None = None) -> tuple[Move, ...]:
     """Return the moves, by router. `weights`: gateway -> how much it should carry; 1 for those that are not in it.
 
     If all routers may be on the same gateways, those then have as many routers each, give or take one, and no fewer
     moves would do. A router goes home rather than elsewhere.
     """
-    at: dict[str, dict[str, Seat]] = {}
+    at: dict[str, dict[str, Assignment]] = {}
     for seat in seats:
-        for place in seat.places:
+        for place in seat.candidates:
             at.setdefault(place, {})
-        if seat.at in seat.places:
+        if seat.at in seat.candidates:
             at[seat.at][seat.router] = seat
     moves: dict[str, Move] = {}
     while (step := _step(at, weights or {})) is not None:
@@ -52,7 +52,7 @@ def rebalance(seats: Sequence[Seat], weights: Mapping[str, int] | None = None) -
     return tuple(sorted(move for move in moves.values() if move.before != move.after))
 
 
-def _step(at: dict[str, dict[str, Seat]], weights: Mapping[str, int]) -> tuple[Seat, str, str] | None:
+def _step(at: dict[str, dict[str, Assignment]], weights: Mapping[str, int]) -> tuple[Assignment, str, str] | None:
     """Return the next single move: from a fullest gateway to an emptiest that may take a router of it."""
 
     def filled(name: str, more: int = 0) -> float:
@@ -62,10 +62,10 @@ def _step(at: dict[str, dict[str, Seat]], weights: Mapping[str, int]) -> tuple[S
         for target in sorted(at, key=lambda name: (filled(name, 1), name)):
             if filled(target, 1) >= filled(source):
                 break
-            fitting = [seat for seat in at[source].values() if target in seat.places]
+            fitting = [seat for seat in at[source].values() if target in seat.candidates]
             if fitting:
                 return (
-                    min(fitting, key=lambda seat: (seat.home != target, seat.home == source, seat.router)),
+                    min(fitting, key=lambda seat: (seat.preferred != target, seat.preferred == source, seat.router)),
                     source,
                     target,
                 )

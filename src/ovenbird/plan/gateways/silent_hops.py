@@ -16,89 +16,93 @@ from dataclasses import dataclass, replace
 from ovenbird.model.facts import State
 from ovenbird.model.objects import ExternalNetwork, Route, Router
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import is_pinned, leg_names, leg_networks
-from ovenbird.plan.declared.port_security import ports_on_the_way
+from ovenbird.plan.declared.legs import gateway_port_names, gateway_port_networks, is_pinned
+from ovenbird.plan.declared.port_security import next_hop_ports
 from ovenbird.plan.gateways.hold_down import HoldDown
 from ovenbird.plan.gateways.next_hops import watched_routes
 
-Spot = tuple[str, str]
+HopKey = tuple[str, str]
 """(leg, address of a next hop behind it)"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Hop:
+class HopStatus:
     """What is thought of a next hop that has been silent."""
 
-    is_out: bool = True
-    good_since_s: float | None = None
+    is_withdrawn: bool = True
+    recovered_since_s: float | None = None
     """While it is out: since when it answers."""
-    falls_s: tuple[float, ...] = ()
+    failures_s: tuple[float, ...] = ()
     """When it was taken out, lately."""
 
 
-def judge(told: Mapping[Spot, State], before: Mapping[Spot, Hop], now_s: float, hold_down: HoldDown) -> dict[Spot, Hop]:
+def evaluate(
+    told: Mapping[HopKey, State], before: Mapping[HopKey, HopStatus], now_s: float, hold_down: HoldDown
+) -> dict[HopKey, HopStatus]:
     """Return the next hops that are out, or were lately; `told` has all that are watched."""
     found = {}
     for spot, state in told.items():
-        hop = _judged(before.get(spot, Hop(is_out=False)), state, now_s, hold_down)
-        if hop.is_out or hop.falls_s:
+        hop = _evaluate_hop(before.get(spot, HopStatus(is_withdrawn=False)), state, now_s, hold_down)
+        if hop.is_withdrawn or hop.failures_s:
             found[spot] = hop
     return found
 
 
-def _judged(hop: Hop, state: State, now_s: float, hold_down: HoldDown) -> Hop:
-    if not hop.is_out:
+def _evaluate_hop(hop: HopStatus, state: State, now_s: float, hold_down: HoldDown) -> HopStatus:
+    if not hop.is_withdrawn:
         if state is State.BAD:
-            return Hop(falls_s=hold_down.noted(hop.falls_s, now_s))
-        return replace(hop, falls_s=tuple(at_s for at_s in hop.falls_s if at_s > now_s - hold_down.memory_s))
+            return HopStatus(failures_s=hold_down.add_failure(hop.failures_s, now_s))
+        return replace(hop, failures_s=tuple(at_s for at_s in hop.failures_s if at_s > now_s - hold_down.memory_s))
     if state is not State.OK:
-        return replace(hop, good_since_s=None)
-    since_s = now_s if hop.good_since_s is None else hop.good_since_s
-    return replace(hop, good_since_s=since_s, is_out=now_s - since_s < hold_down.after(hop.falls_s, now_s))
+        return replace(hop, recovered_since_s=None)
+    since_s = now_s if hop.recovered_since_s is None else hop.recovered_since_s
+    return replace(
+        hop, recovered_since_s=since_s, is_withdrawn=now_s - since_s < hold_down.duration_s(hop.failures_s, now_s)
+    )
 
 
-Hops = tuple[str, str]
+RouteKey = tuple[str, str]
 """Of a route: the prefix, and the next hop."""
 
 
-def installed(routes: Iterable[Hops], silent: frozenset[str]) -> tuple[Hops, ...]:
+def installed(routes: Iterable[RouteKey], silent: frozenset[str]) -> tuple[RouteKey, ...]:
     """Return the routes that OVN is to have; `silent`: next hops that are out."""
     routes = tuple(routes)
     alive = {to for to, via in routes if via not in silent}
     return tuple((to, via) for to, via in routes if via not in silent or to not in alive)
 
 
-def silent_for(router: str, spec: Router, silent: Mapping[str, frozenset[str]]) -> frozenset[str]:
+def dead_hops_of(router: str, spec: Router, silent: Mapping[str, frozenset[str]]) -> frozenset[str]:
     """Return the next hops that are out for any leg of a router."""
-    return frozenset[str]().union(*(silent.get(leg, frozenset()) for leg in leg_names(router, spec)))
+    return frozenset[str]().union(*(silent.get(leg, frozenset()) for leg in gateway_port_names(router, spec)))
 
 
-def shared_hops(inventory: InventoryView) -> dict[Spot, str]:
+def shared_hops(inventory: InventoryView) -> dict[HopKey, str]:
     """Return the next hops to watch, those of prefixes with several routes, and what their measurements are called."""
-    found: dict[Spot, str] = {}
+    found: dict[HopKey, str] = {}
     for name, declared in inventory.of_kind("Router").items():
-        spec, several = declared.spec, _several(declared.spec)
+        spec, several = declared.spec, _ecmp_prefixes(declared.spec)
         if not several or not isinstance(spec, Router):
             continue
-        for leg, network in zip(leg_names(name, spec), leg_networks(spec), strict=True):
+        for leg, network in zip(gateway_port_names(name, spec), gateway_port_networks(spec), strict=True):
             external = inventory.spec(ExternalNetwork, network)
             watched = watched_routes(spec, network, external) if external is not None else {}
             found |= {(leg, route.via): what for route, what in watched.items() if route.to in several}
     return found
 
 
-def workload_hops(inventory: InventoryView) -> dict[Spot, str]:
+def workload_hops(inventory: InventoryView) -> dict[HopKey, str]:
     """Return the next hops of such prefixes that are workloads, with their ports."""
-    found: dict[Spot, str] = {}
+    found: dict[HopKey, str] = {}
     for name, declared in inventory.of_kind("Router").items():
-        spec, several = declared.spec, _several(declared.spec)
+        spec, several = declared.spec, _ecmp_prefixes(declared.spec)
         if not several or not isinstance(spec, Router) or not spec.externals or is_pinned(spec):
             continue
         networks = [network.key for network in inventory.networks_of(name)]
         for route in spec.routes:
-            port = next(ports_on_the_way((route,), networks, inventory), None) if route.to in several else None
+            port = next(next_hop_ports((route,), networks, inventory), None) if route.to in several else None
             if port is not None:
-                found[leg_names(name, spec)[0], route.via] = port.name
+                found[gateway_port_names(name, spec)[0], route.via] = port.name
     return found
 
 
@@ -116,7 +120,7 @@ def workload_state(told: Mapping[str, State], dead: Collection[str], attached_to
     return State.BAD if told else State.UNKNOWN
 
 
-def _several(spec: object) -> set[str]:
+def _ecmp_prefixes(spec: object) -> set[str]:
     """Return the prefixes to which a router has more than one route."""
     return {to for to, count in Counter(route.to for route in _routes(spec)).items() if count > 1}
 

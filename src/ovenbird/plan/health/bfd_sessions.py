@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import combinations, product
 
-from ovenbird.plan.gateways.death import Watcher, dead_peers
+from ovenbird.plan.gateways.death import BfdEndpoint, dead_peers
 from ovenbird.plan.health.observation import HEARTBEAT_STALE_S, RouterView, Snapshot
 
 
@@ -24,9 +24,9 @@ def sessions_needed(routers: tuple[RouterView, ...]) -> list[tuple[str, str]]:
     return sorted(pairs)
 
 
-def unheard(snapshot: Snapshot) -> frozenset[str]:
+def down_by_bfd(snapshot: Snapshot) -> frozenset[str]:
     """Return the chassis that most of those that watch them by BFD see down."""
     return dead_peers(
-        Watcher(host=one.host, peer=one.peer, up=one.up, is_heard=one.age_s <= HEARTBEAT_STALE_S)
+        BfdEndpoint(host=one.host, peer=one.peer, up=one.up, has_heartbeat=one.age_s <= HEARTBEAT_STALE_S)
         for one in snapshot.bfd
     )

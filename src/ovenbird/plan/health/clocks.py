@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-FAR_S = 5.0
+MAX_SKEW_S = 5.0
 """A sign takes a second or two to come from a host that is busy."""
 
 
 def clock_warnings(ahead_s: Mapping[str, float], observer: str) -> Iterator[str]:
     """Yield, for people, whose clock is wrong; `ahead_s`: how far each host's is ahead of the observer's."""
-    far = {name: by_s for name, by_s in sorted(ahead_s.items()) if abs(by_s) > FAR_S and name != observer}
+    far = {name: by_s for name, by_s in sorted(ahead_s.items()) if abs(by_s) > MAX_SKEW_S and name != observer}
     others = [by_s for name, by_s in ahead_s.items() if name != observer]
     if len(far) > 1 and 2 * len(far) > len(others) and len({by_s > 0 for by_s in far.values()}) == 1:
         by_s = sorted(far.values())[len(far) // 2]

@@ -14,25 +14,25 @@ from functools import cached_property
 
 from ovenbird.model.objects import FloatingIP
 from ovenbird.plan.declared.legs import router_of
-from ovenbird.plan.health.advice import is_reachable, lost_hosts
-from ovenbird.plan.health.health import Health, lives, unfit
+from ovenbird.plan.health.advice import is_reachable, unresponsive_hosts
+from ovenbird.plan.health.health import Health, gateway_liveness, why_unhealthy
 from ovenbird.plan.health.observation import RouterView, Snapshot
-from ovenbird.plan.health.rules.gateways import gateway_is_fit
+from ovenbird.plan.health.rules.gateways import is_gateway_healthy
 from ovenbird.plan.health.rules.load_balancers import LoadBalancerHealth, TargetState
-from ovenbird.plan.health.verdict import Reason, Verdict
+from ovenbird.plan.health.verdict import HealthStatus, Reason
 from ovenbird.plan.workloads.running import GatewayPort, State, Workload
 
-WELL, CARE, BAD, DRAINED, UNKNOWN = "well", "care", "bad", "drained", "unknown"
-WORST_FIRST = (BAD, CARE, UNKNOWN, DRAINED, WELL)
+HEALTHY, WARNING, BAD, DRAINED, UNKNOWN = "well", "care", "bad", "drained", "unknown"
+WORST_FIRST = (BAD, WARNING, UNKNOWN, DRAINED, HEALTHY)
 _BAD_RULES = ("router.no_gateway", "load_balancer.no_target", "problem")
 _NO_GATEWAY = ("router.no_gateway", "router.unknown")
-_OF_CENTRALS = ("database", "northd")
+_CENTRAL_SECTIONS = ("database", "northd")
 """Sections whose subject is a service, and whose messages name the host."""
-_OF_PAIRS = ("bfd", "tunnel", "gateway")
+_PAIR_SECTIONS = ("bfd", "tunnel", "gateway")
 """Sections whose subject may be two hosts, `a-b`."""
-_NOT_FORWARDING = (*_OF_CENTRALS, "certificate", "pacemaker", "workload", "foreign_router")
+_NOT_FORWARDING = (*_CENTRAL_SECTIONS, "certificate", "pacemaker", "workload", "foreign_router")
 """Sections that say nothing about whether a host forwards packets."""
-_RISKS = {
+_SHORT_NOTES = {
     "router.last_gateway": "no standby",
     "router.drained_standby": "no standby",
     "router.moved": "not on its preferred gateway",
@@ -47,7 +47,7 @@ _RISKS = {
 class Condition:
     """A state, and why in a few words."""
 
-    state: str = WELL
+    state: str = HEALTHY
     note: str = ""
 
 
@@ -56,10 +56,12 @@ def worst_of(conditions: Iterable[Condition]) -> Condition:
     return min(conditions, key=lambda each: WORST_FIRST.index(each.state), default=Condition())
 
 
-def _of(reason: Reason) -> Condition:
-    is_bad = reason.rule in _BAD_RULES or (reason.verdict is Verdict.DOWN and reason.section not in _OF_CENTRALS)
-    state = UNKNOWN if reason.is_unknown or reason.rule.endswith("unknown") else BAD if is_bad else CARE
-    return Condition(state, _RISKS.get(reason.rule, reason.message))
+def _condition_of(reason: Reason) -> Condition:
+    is_bad = reason.rule in _BAD_RULES or (
+        reason.verdict is HealthStatus.DOWN and reason.section not in _CENTRAL_SECTIONS
+    )
+    state = UNKNOWN if reason.is_unknown or reason.rule.endswith("unknown") else BAD if is_bad else WARNING
+    return Condition(state, _SHORT_NOTES.get(reason.rule, reason.message))
 
 
 class Conditions:
@@ -67,12 +69,12 @@ class Conditions:
 
     def __init__(self, snapshot: Snapshot, health: Health) -> None:
         self.snapshot = snapshot
-        self._live = lives(snapshot)
-        self._off = {host for host, is_off in lost_hosts(snapshot, health).items() if is_off}
-        self._off |= {reason.subject for reason in health.reasons if reason.rule == "chassis.dead"}
+        self._live = gateway_liveness(snapshot)
+        self._down = {host for host, is_off in unresponsive_hosts(snapshot, health).items() if is_off}
+        self._down |= {reason.subject for reason in health.reasons if reason.rule == "chassis.dead"}
         self._about = defaultdict[str, list[Reason]](list)
         self._about_host = defaultdict[str, list[Reason]](list)
-        self._fit: dict[str, bool | None] = {}
+        self._healthy: dict[str, bool | None] = {}
         self._broken = set[tuple[str, str]]()
         hosts = {*(one.name for one in snapshot.chassis), *(one.host for one in snapshot.northds)}
         for reason in health.reasons:
@@ -80,21 +82,25 @@ class Conditions:
             named = self._hosts_of(reason, hosts)
             for host in named:
                 self._about_host[host].append(reason)
-            if reason.section in ("bfd", "tunnel") and _of(reason).state != UNKNOWN and len(named - self._off) == 2:
+            if (
+                reason.section in ("bfd", "tunnel")
+                and _condition_of(reason).state != UNKNOWN
+                and len(named - self._down) == 2
+            ):
                 self._broken.add((min(named), max(named)))
-        self._legs = defaultdict[str, list[RouterView]](list)
+        self._router_ports = defaultdict[str, list[RouterView]](list)
         for leg in snapshot.routers or ():
-            self._legs[router_of(leg.name)].append(leg)
+            self._router_ports[router_of(leg.name)].append(leg)
 
     def _hosts_of(self, reason: Reason, hosts: set[str]) -> set[str]:
         subject = reason.subject
         if subject in hosts:
             return set() if reason.section == "router" else {subject}
-        if reason.section in _OF_CENTRALS:
+        if reason.section in _CENTRAL_SECTIONS:
             return hosts & {word.rstrip(".") for word in re.findall(r"[\w.-]+", reason.message)}
-        for dash in re.finditer("-", subject) if reason.section in _OF_PAIRS else ():
+        for dash in re.finditer("-", subject) if reason.section in _PAIR_SECTIONS else ():
             if (pair := {subject[: dash.start()], subject[dash.end() :]}) <= hosts:
-                return (pair & self._off) or pair  # a host that is off explains it
+                return (pair & self._down) or pair  # a host that is off explains it
         return set()
 
     def host(self, name: str) -> Condition:
@@ -102,45 +108,47 @@ class Conditions:
         return self._host(name, (), is_drained=name in self.snapshot.drained)
 
     def _host(self, name: str, ignored: tuple[str, ...], *, is_drained: bool = False) -> Condition:
-        if name in self._off:
-            return self._lost(name)
-        found = [_of(reason) for reason in self._about_host.get(name, ()) if reason.section not in ignored]
-        if not self.snapshot.knows_declared:
+        if name in self._down:
+            return self._unreachable(name)
+        found = [_condition_of(reason) for reason in self._about_host.get(name, ()) if reason.section not in ignored]
+        if not self.snapshot.is_store_readable:
             found.append(Condition(UNKNOWN, "its reports cannot be read"))
         return worst_of([*found, Condition(DRAINED, "drained") if is_drained else Condition()])
 
     def gateway(self, name: str, leg: RouterView | None = None) -> Condition:
         """Return whether a gateway is known to be fit: for one gateway port, or for all that it could serve."""
-        if name in self._off or self._live.get(name) is False:
-            return self._lost(name)
+        if name in self._down or self._live.get(name) is False:
+            return self._unreachable(name)
         if name in self.snapshot.drained:
             return Condition(DRAINED, "drained")
-        if why := unfit(self.snapshot, leg, name) if leg else self._unfit(name):
-            return Condition(CARE, f"unfit: {why}")
-        is_known = self._live.get(name, True) and self.is_fit(name) is not None
+        if why := why_unhealthy(self.snapshot, leg, name) if leg else self._why_unhealthy(name):
+            return Condition(WARNING, f"unfit: {why}")
+        is_known = self._live.get(name, True) and self.is_gateway_healthy(name) is not None
         # Its fitness was judged above, for what this gateway port needs.
         found = [self._host(name, (*_NOT_FORWARDING, "gateway") if leg else _NOT_FORWARDING)]
         return worst_of(found if is_known else [*found, Condition(UNKNOWN, "no fresh health checks")])
 
-    def _unfit(self, name: str) -> str:
+    def _why_unhealthy(self, name: str) -> str:
         there = (one for one in self.snapshot.fitness if one.name == name)
         return next(("; ".join(one.bad) or one.unfit or "held down" for one in there), "")
 
-    def _lost(self, name: str) -> Condition:
+    def _unreachable(self, name: str) -> Condition:
         return Condition(BAD, "not responding" if is_reachable(self.snapshot, name) else "off or cut off")
 
-    def is_fit(self, name: str) -> bool | None:
+    def is_gateway_healthy(self, name: str) -> bool | None:
         """Whether a gateway passes all its health checks; None while evidence is missing."""
-        if name not in self._fit:
-            self._fit[name] = gateway_is_fit(self.snapshot, name)
-        return self._fit[name]
+        if name not in self._healthy:
+            self._healthy[name] = is_gateway_healthy(self.snapshot, name)
+        return self._healthy[name]
 
     def uplink(self, name: str, physnet: str) -> Condition:
         """Return whether a gateway reaches a physical network."""
         is_cut = any(one.bad for one in self.snapshot.fitness if (one.name, one.physnet) == (name, physnet))
-        if is_cut or name in self._off or self._live.get(name) is False:
+        if is_cut or name in self._down or self._live.get(name) is False:
             return Condition(BAD, "no gateway reaches it")
-        return Condition() if self.is_fit(name) is not None else Condition(UNKNOWN, "no fresh health checks")
+        return (
+            Condition() if self.is_gateway_healthy(name) is not None else Condition(UNKNOWN, "no fresh health checks")
+        )
 
     def physnet(self, physnet: str, gateways: Iterable[str]) -> Condition:
         """Return whether any of these gateways reaches a physical network."""
@@ -155,25 +163,25 @@ class Conditions:
 
     def standbys(self, leg: RouterView) -> list[str]:
         """Return the gateways that are known to be able to take a gateway port over."""
-        return [name for name, _ in leg.gateways if name != leg.active and self.gateway(name, leg).state == WELL]
+        return [name for name, _ in leg.gateways if name != leg.active and self.gateway(name, leg).state == HEALTHY]
 
     def declared(self, kind: str, name: str) -> Condition:
         """Return what the reasons say about one declared object."""
-        found = [_of(reason) for reason in self._about.get(f"{kind}/{name}", ())]
+        found = [_condition_of(reason) for reason in self._about.get(f"{kind}/{name}", ())]
         is_known = self.snapshot.problems is not None
         return worst_of(found if is_known else [*found, Condition(UNKNOWN, "not known to be realised")])
 
-    def leg(self, leg: RouterView) -> Condition:
+    def router_port(self, leg: RouterView) -> Condition:
         """Return the condition of a router's gateway port, its standbys included."""
-        reasons = [_of(reason) for reason in self._about.get(leg.name, ()) if reason.section == "router"]
+        reasons = [_condition_of(reason) for reason in self._about.get(leg.name, ()) if reason.section == "router"]
         return worst_of([self.forwarding(leg), *reasons])
 
     def forwarding(self, leg: RouterView) -> Condition:
         """Return whether a router's gateway port passes traffic now."""
         if reason := self.without_gateway(leg):
-            return _of(reason)
+            return _condition_of(reason)
         active = self.gateway(leg.active or "", leg)
-        if active.state in (WELL, DRAINED):
+        if active.state in (HEALTHY, DRAINED):
             return Condition()
         return Condition(active.state, f"gateway {leg.active}: {active.note}")
 
@@ -181,43 +189,49 @@ class Conditions:
         """Return the reason why a gateway port is not known to have a live gateway, if there is one."""
         return next((one for one in self._about.get(leg.name, ()) if one.rule in _NO_GATEWAY), None)
 
-    def cut_off(self, leg: RouterView) -> str:
+    def why_not_forwarding(self, leg: RouterView) -> str:
         """Return why a gateway port has no live gateway, or one that fails a check it needs; else ""."""
         if reason := self.without_gateway(leg):
             return reason.message
-        why = unfit(self.snapshot, leg, leg.active or "")
+        why = why_unhealthy(self.snapshot, leg, leg.active or "")
         is_failing = why and self.uplink(leg.active or "", leg.physnet).state == BAD  # not merely held down
         return f"{leg.name} is on {leg.active}, which is unfit: {why}" if is_failing else ""
 
     def router(self, name: str) -> Condition:
         """Return the condition of a router with all its gateway ports."""
-        return worst_of([self.declared("Router", name), *self._unlisted(), *map(self.leg, self.legs(name))])
+        return worst_of(
+            [self.declared("Router", name), *self._unlisted(), *map(self.router_port, self.router_ports(name))]
+        )
 
-    def legs(self, router: str) -> list[RouterView]:
+    def router_ports(self, router: str) -> list[RouterView]:
         """Return a router's gateway ports."""
-        return self._legs.get(router, [])
+        return self._router_ports.get(router, [])
 
     def _unlisted(self) -> Iterator[Condition]:
         if self.snapshot.routers is None:
-            yield Condition(UNKNOWN, _RISKS["router.unknown"])
+            yield Condition(UNKNOWN, _SHORT_NOTES["router.unknown"])
 
-    def _through(self, router: str) -> Iterator[Condition]:
+    def _behind_router(self, router: str) -> Iterator[Condition]:
         """Yield what a router means for the addresses behind it."""
-        for found in (self.declared("Router", router), *self._unlisted(), *map(self.forwarding, self.legs(router))):
-            if found.state != WELL:
+        for found in (
+            self.declared("Router", router),
+            *self._unlisted(),
+            *map(self.forwarding, self.router_ports(router)),
+        ):
+            if found.state != HEALTHY:
                 yield Condition(found.state, f"Router/{router}: {found.note}")
 
     @cached_property
-    def _forwarders(self) -> dict[str, Condition]:
+    def _workload_hosts(self) -> dict[str, Condition]:
         """By host with workloads: its condition as far as it concerns them."""
         running = self.snapshot.running
         ignored = (*_NOT_FORWARDING, "gateway", "address")
         return {name: self._host(name, ignored) for name in {*running.by_host, *running.bound.values()}}
 
-    def _on(self, host: str) -> Condition:
-        there = self._forwarders[host]
+    def _workload_host(self, host: str) -> Condition:
+        there = self._workload_hosts[host]
         if there.state == BAD or host in self.snapshot.running.down:
-            return Condition(UNKNOWN, f"{host} is down" if host in self._off else f"{host} does not report")
+            return Condition(UNKNOWN, f"{host} is down" if host in self._down else f"{host} does not report")
         if self.snapshot.running.unreadable:
             return Condition(UNKNOWN, "SB cannot be read")
         return there
@@ -225,11 +239,11 @@ class Conditions:
     def workload(self, each: Workload) -> Condition:
         """Return whether a workload has its network."""
         if each.fault is not None:
-            return Condition(CARE if each.fault.is_guests_own else BAD, each.detail)
+            return Condition(WARNING if each.fault.is_guest_error else BAD, each.detail)
         if each.state not in (State.ATTACHED, State.UNKNOWN):
-            return Condition(CARE, each.detail or each.state.value)
+            return Condition(WARNING, each.detail or each.state.value)
         own = Condition(UNKNOWN, each.detail) if each.state is State.UNKNOWN else Condition()
-        return worst_of([self._on(each.host), own])
+        return worst_of([self._workload_host(each.host), own])
 
     def gateway_port(self, each: GatewayPort) -> Condition:
         """Return the condition of a gateway port that others created."""
@@ -238,7 +252,9 @@ class Conditions:
         if self.snapshot.running.unreadable:
             return Condition(UNKNOWN, "SB cannot be read")
         there = self.gateway(each.host)
-        found = [_of(reason) for reason in self._about.get(each.router, ()) if reason.section == "foreign_router"]
+        found = [
+            _condition_of(reason) for reason in self._about.get(each.router, ()) if reason.section == "foreign_router"
+        ]
         return worst_of([*found, Condition() if there.state == DRAINED else there])
 
     @cached_property
@@ -255,12 +271,14 @@ class Conditions:
         if workload := self._workloads.get(spec.port):
             port = self.workload(workload)
         elif host := self.snapshot.running.bound.get(spec.port):
-            port = self._on(host)
+            port = self._workload_host(host)
         else:
             port = Condition(
                 UNKNOWN, "SB cannot be read" if self.snapshot.running.unreadable else "no guest is running"
             )
-        return worst_of([self.declared("FloatingIP", name), *(() if spec.distributed else self._through(router)), port])
+        return worst_of(
+            [self.declared("FloatingIP", name), *(() if spec.distributed else self._behind_router(router)), port]
+        )
 
     def load_balancer(self, each: LoadBalancerHealth) -> Condition:
         """Return whether a load balancer is known to serve connections with all its targets."""
@@ -270,8 +288,8 @@ class Conditions:
         if each.dead_listeners(by_cluster=True):
             state = BAD
         elif counts.keys() - {TargetState.UP, TargetState.UNKNOWN, TargetState.UNCHECKED}:
-            state = CARE
+            state = WARNING
         else:
-            state = WELL if counts.keys() == {TargetState.UP} else UNKNOWN
-        others = [*self._through(each.view.router), self.declared("LoadBalancer", each.view.name)]
+            state = HEALTHY if counts.keys() == {TargetState.UP} else UNKNOWN
+        others = [*self._behind_router(each.view.router), self.declared("LoadBalancer", each.view.name)]
         return worst_of([Condition(state, note), *others])

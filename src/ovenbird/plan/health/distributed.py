@@ -8,11 +8,13 @@ from ovenbird.model.facts import State
 from ovenbird.model.objects import FloatingIP, Key
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.gateways.fitness import NEXT_HOP
-from ovenbird.plan.health.observation import CutOff, Report
-from ovenbird.plan.workloads.running import Running
+from ovenbird.plan.health.observation import CutOffFloatingIP, Report
+from ovenbird.plan.workloads.running import WorkloadInventory
 
 
-def cut_off_floating_ips(reports: Mapping[str, Report], running: Running, view: InventoryView) -> Iterator[CutOff]:
+def cut_off_floating_ips(
+    reports: Mapping[str, Report], running: WorkloadInventory, view: InventoryView
+) -> Iterator[CutOffFloatingIP]:
     """Yield them. A next hop that answers no gateway either is not the host's fault, and is reported for gateways."""
     answering = {
         what
@@ -31,4 +33,4 @@ def cut_off_floating_ips(reports: Mapping[str, Report], running: Running, view: 
             for user in sorted(view.users(Key("Port", workload.port))):
                 spec = view.spec(FloatingIP, user.name) if user.kind == "FloatingIP" else None
                 if spec is not None and spec.distributed and (evidence := silent.get(NEXT_HOP + spec.network)):
-                    yield CutOff(host=host, floating_ip=user.name, evidence=evidence)
+                    yield CutOffFloatingIP(host=host, floating_ip=user.name, evidence=evidence)

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ovenbird.model.facts import NorthdState
-from ovenbird.plan.health.bfd_sessions import sessions_needed, unheard
-from ovenbird.plan.health.certificates import troubles
+from ovenbird.plan.health.bfd_sessions import down_by_bfd, sessions_needed
+from ovenbird.plan.health.certificates import certificate_problems
 from ovenbird.plan.health.observation import HEARTBEAT_STALE_S as HEARTBEAT_STALE_S  # noqa: PLC0414 - exported
 from ovenbird.plan.health.observation import Chassis, Controller, Northd, RouterView, Snapshot
 from ovenbird.plan.health.rules.addresses import address_rules
@@ -23,7 +23,7 @@ from ovenbird.plan.health.rules.load_balancers import load_balancer_rules
 from ovenbird.plan.health.rules.pacemaker import pacemaker_rules
 from ovenbird.plan.health.rules.tunnels import tunnel_rules
 from ovenbird.plan.health.rules.workloads import workload_rules
-from ovenbird.plan.health.verdict import Reason, Verdict, because, degraded, down, unknown
+from ovenbird.plan.health.verdict import HealthStatus, Reason, because, degraded, down, unknown
 
 CONFIRM_STALE_S = 10.0
 """Twice the time after which a controller whose writes are not confirmed gives up."""
@@ -35,23 +35,23 @@ LAG_GRACE_S = 10.0
 class Health:
     """The verdict and every reason for it, worst first."""
 
-    verdict: Verdict
+    verdict: HealthStatus
     reasons: tuple[Reason, ...] = ()
 
-    def about(self, section: str, subject: str) -> Verdict:
+    def about(self, section: str, subject: str) -> HealthStatus:
         """Return the verdict on one subject of a section."""
         return worst(reason for reason in self.reasons if reason.section == section and reason.subject == subject)
 
 
-SEVERITY = (Verdict.HEALTHY, Verdict.DEGRADED, Verdict.DOWN)
+SEVERITY = (HealthStatus.HEALTHY, HealthStatus.DEGRADED, HealthStatus.DOWN)
 
 
-def worst(reasons: Iterator[Reason] | tuple[Reason, ...] | list[Reason]) -> Verdict:
+def worst(reasons: Iterator[Reason] | tuple[Reason, ...] | list[Reason]) -> HealthStatus:
     """Return the worst verdict among reasons; healthy when there are none."""
-    return max((reason.verdict for reason in reasons), key=SEVERITY.index, default=Verdict.HEALTHY)
+    return max((reason.verdict for reason in reasons), key=SEVERITY.index, default=HealthStatus.HEALTHY)
 
 
-def judge(snapshot: Snapshot) -> Health:
+def evaluate_health(snapshot: Snapshot) -> Health:
     """Return the verdict on a snapshot."""
     reasons = [reason for rule in RULES for reason in rule(snapshot)]
     ordered = sorted(reasons, key=lambda reason: SEVERITY.index(reason.verdict), reverse=True)
@@ -66,7 +66,7 @@ def northd_rules(snapshot: Snapshot) -> Iterator[Reason]:
     for northd in snapshot.northds:
         by_state[northd.state].append(northd)
     active, unasked = by_state[NorthdState.ACTIVE], by_state[NorthdState.UNKNOWN]
-    told = ", ".join(f"{northd.host} {northd.state.value}{_told(northd.age_s)}" for northd in snapshot.northds)
+    told = ", ".join(f"{northd.host} {northd.state.value}{_age_suffix(northd.age_s)}" for northd in snapshot.northds)
     if not active and not unasked and any(northd.age_s is not None for northd in by_state[NorthdState.STANDBY]):
         yield degraded("northd.taking_over", "northd", f"no ovn-northd says that it is active yet: {told}")
     elif not active and not unasked:
@@ -95,7 +95,7 @@ def _northd(northd: Northd, *, is_covered: bool) -> Iterator[Reason]:
 def progress_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Judge whether what NB asks for reaches SB, whatever ovn-northd says of itself."""
     silent_s = snapshot.northd_silent_s
-    if silent_s is None or silent_s <= snapshot.northd_patience_s:
+    if silent_s is None or silent_s <= snapshot.northd_timeout_s:
         return
     active = ", ".join(one.host for one in snapshot.northds if one.state is NorthdState.ACTIVE)
     message = (
@@ -106,11 +106,11 @@ def progress_rules(snapshot: Snapshot) -> Iterator[Reason]:
     yield degraded("northd.behind", "northd", message, hint)
 
 
-def _told(age_s: float | None) -> str:
+def _age_suffix(age_s: float | None) -> str:
     return "" if age_s is None else f" ({age_s:.0f} s ago)"
 
 
-def acting(seen: Controller) -> str | None:
+def active_controller(seen: Controller) -> str | None:
     """Return who acts as controller; "" for nobody, though one may be written down, and None if it is not known."""
     if seen.holder and seen.confirmed_age_s is not None and seen.confirmed_age_s > CONFIRM_STALE_S:
         return "" if seen.nb_epoch is not None else None
@@ -182,9 +182,9 @@ def _lags(snapshot: Snapshot, nb_cfg: int | None) -> bool:
     return (nb_cfg or 0) < (snapshot.sb_cfg_due if is_recent else snapshot.sb_cfg)
 
 
-def dead_rules(snapshot: Snapshot) -> Iterator[Reason]:
+def unreachable_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Name hosts that their peers hear no more: BFD knows it long before a heartbeat is missed."""
-    for name in sorted(unheard(snapshot)):
+    for name in sorted(down_by_bfd(snapshot)):
         by = ", ".join(sorted({one.host for one in snapshot.bfd if one.peer == name and one.up is False}))
         message = f"{name} is dead or cut off: {by} hear it no more"
         yield degraded("chassis.dead", name, message, f"see its power and its network; what {name} last said is old")
@@ -204,7 +204,7 @@ def bfd_rules(snapshot: Snapshot) -> Iterator[Reason]:
             yield degraded("bfd.down", subject, f"BFD between {first} and {second} is down")
 
 
-def alive(snapshot: Snapshot, name: str) -> bool | None:
+def is_gateway_up(snapshot: Snapshot, name: str) -> bool | None:
     """Tell whether a gateway lives, by its registration and by what others see of it; None when nobody can tell."""
     seen = next((chassis for chassis in snapshot.chassis if chassis.name == name), None)
     if seen is not None and seen.registered is False:
@@ -221,10 +221,10 @@ def alive(snapshot: Snapshot, name: str) -> bool | None:
     return True if seen.heartbeat_age_s <= HEARTBEAT_STALE_S else None
 
 
-def lives(snapshot: Snapshot) -> dict[str, bool | None]:
+def gateway_liveness(snapshot: Snapshot) -> dict[str, bool | None]:
     """Tell of every gateway that carries a router, or may, whether it lives."""
     names = {name for router in snapshot.routers or () for name in _candidates(router)}
-    return {name: alive(snapshot, name) for name in names}
+    return {name: is_gateway_up(snapshot, name) for name in names}
 
 
 def router_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -234,17 +234,17 @@ def router_rules(snapshot: Snapshot) -> Iterator[Reason]:
             "router.unknown", "routers", f"who carries the routers is not known{because(snapshot.routers_why)}"
         )
         return
-    live = lives(snapshot)
-    stranded = [router.name for router in snapshot.routers if _is_stranded(router, live)]
-    verdict = Verdict.DOWN if len(stranded) == len(snapshot.routers) else Verdict.DEGRADED
+    live = gateway_liveness(snapshot)
+    stranded = [router.name for router in snapshot.routers if _has_no_gateway(router, live)]
+    verdict = HealthStatus.DOWN if len(stranded) == len(snapshot.routers) else HealthStatus.DEGRADED
     for router in snapshot.routers:
         if router.name in stranded:
-            yield _stranded(router, verdict)
+            yield _no_gateway_reason(router, verdict)
         elif router.active is None:
             message = f"which gateway carries {router.name} is not known{because(router.why)}"
             yield unknown("router.unknown", router.name, message)
         else:
-            yield from _gateways(router, live, snapshot.drained)
+            yield from _redundancy_reasons(router, live, snapshot.drained)
 
 
 def gateway_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -253,7 +253,7 @@ def gateway_rules(snapshot: Snapshot) -> Iterator[Reason]:
     yield from (unknown(*found) for found in unanswered_next_hops(snapshot))
 
 
-def unfit(snapshot: Snapshot, router: RouterView, name: str) -> str:
+def why_unhealthy(snapshot: Snapshot, router: RouterView, name: str) -> str:
     """Return why a gateway must not carry a router while others can; "" when there is no reason, or none is known."""
     if router.lacking is not None:
         return router.lacking.get(name, "")
@@ -265,11 +265,11 @@ def _candidates(router: RouterView) -> set[str]:
     return {name for name, _ in router.gateways} | ({router.active} if router.active else set())
 
 
-def _is_stranded(router: RouterView, live: dict[str, bool | None]) -> bool:
+def _has_no_gateway(router: RouterView, live: dict[str, bool | None]) -> bool:
     return router.active == "" or (router.active is not None and live.get(router.active) is False)
 
 
-def _stranded(router: RouterView, verdict: Verdict) -> Reason:
+def _no_gateway_reason(router: RouterView, verdict: HealthStatus) -> Reason:
     carrier = f"{router.active} is dead and nobody took over" if router.active else "no gateway has claimed it"
     candidates = ", ".join(name for name, _ in router.gateways)
     # Without any in SB, there is no gateway for it, or ovn-northd has not told SB yet.
@@ -278,7 +278,7 @@ def _stranded(router: RouterView, verdict: Verdict) -> Reason:
     return Reason(verdict=verdict, rule="router.no_gateway", subject=router.name, message=message, hint=hint)
 
 
-def _gateways(router: RouterView, live: dict[str, bool | None], drained: frozenset[str]) -> Iterator[Reason]:
+def _redundancy_reasons(router: RouterView, live: dict[str, bool | None], drained: frozenset[str]) -> Iterator[Reason]:
     wanted = router.gateways[0][0] if router.gateways else router.active
     if router.active != wanted:
         message = f"{router.name} is carried by {router.active}, most wanted is {wanted}"
@@ -302,7 +302,10 @@ def standbys(router: RouterView, live: Mapping[str, bool | None]) -> list[str]:
 
 def certificate_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Judge the hosts' certificates."""
-    yield from (degraded(*found) for found in troubles(snapshot.certificates, snapshot.at_s, snapshot.own_keys))
+    yield from (
+        degraded(*found)
+        for found in certificate_problems(snapshot.certificates, snapshot.at_s, snapshot.manual_tls_dir)
+    )
 
 
 def problem_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -312,7 +315,7 @@ def problem_rules(snapshot: Snapshot) -> Iterator[Reason]:
 
 
 RULES: tuple[Callable[[Snapshot], Iterator[Reason]], ...] = (
-    dead_rules,
+    unreachable_rules,
     host_rules,
     database_rules,
     pacemaker_rules,

@@ -7,25 +7,25 @@ from dataclasses import dataclass
 from enum import Enum
 
 from ovenbird.model.problems import first_few
-from ovenbird.plan.health.health import lives, standbys
+from ovenbird.plan.health.health import gateway_liveness, standbys
 from ovenbird.plan.health.observation import DatabaseView, MemberState, RouterView, Snapshot
-from ovenbird.plan.workloads.running import Running
+from ovenbird.plan.workloads.running import WorkloadInventory
 
 
-class Fate(Enum):
+class Impact(Enum):
     """What becomes of something; the values are what people read."""
 
     STOPS = "stops"
-    WEAKER = "weaker"
+    LOSES_REDUNDANCY = "weaker"
     """It goes on, and the next failure could end it."""
-    GOES_ON = "goes on"
+    CONTINUES = "goes on"
 
 
 @dataclass(frozen=True, slots=True)
 class Consequence:
     """One of them."""
 
-    fate: Fate
+    fate: Impact
     text: str
 
 
@@ -33,18 +33,20 @@ def consequences(snapshot: Snapshot, host: str) -> tuple[Consequence, ...]:
     """Return what the death of a host would do, worst first."""
     found = [*_databases(snapshot.databases, host), *_routers(snapshot, host), *_running(snapshot.running, host)]
     if not found:
-        found.append(Consequence(Fate.GOES_ON, "everything: it carries nothing now"))
-    return tuple(sorted(found, key=lambda each: list(Fate).index(each.fate)))
+        found.append(Consequence(Impact.CONTINUES, "everything: it carries nothing now"))
+    return tuple(sorted(found, key=lambda each: list(Impact).index(each.fate)))
 
 
-def _running(running: Running, host: str) -> Iterator[Consequence]:
+def _running(running: WorkloadInventory, host: str) -> Iterator[Consequence]:
     if workloads := [each.port for each in running.on(host)]:
-        yield Consequence(Fate.STOPS, f"{_count(workloads, 'workload')} on it: {first_few(workloads)}")
+        yield Consequence(Impact.STOPS, f"{_count(workloads, 'workload')} on it: {first_few(workloads)}")
     if routers := sorted({each.router for each in running.gateway_ports_on(host)}):
         what = f"{_count(routers, 'router')} that others created: {first_few(routers)}"
-        yield Consequence(Fate.STOPS, f"{what}; unless their creator has set up a standby, and OVN fails over to it")
+        yield Consequence(Impact.STOPS, f"{what}; unless their creator has set up a standby, and OVN fails over to it")
     if running.unreadable:
-        yield Consequence(Fate.STOPS, f"perhaps guests, and others' routers: SB cannot be read ({running.unreadable})")
+        yield Consequence(
+            Impact.STOPS, f"perhaps guests, and others' routers: SB cannot be read ({running.unreadable})"
+        )
 
 
 def _databases(views: Sequence[DatabaseView], host: str) -> Iterator[Consequence]:
@@ -57,53 +59,61 @@ def _databases(views: Sequence[DatabaseView], host: str) -> Iterator[Consequence
 
 
 def _database(view: DatabaseView, host: str) -> Consequence:
-    others = [one.host for one in view.having(MemberState.LEADER, MemberState.FOLLOWER) if one.host != host]
-    if view.has_backups:
-        return _copies(view, host, others)
+    others = [one.host for one in view.members_in(MemberState.LEADER, MemberState.FOLLOWER) if one.host != host]
+    if view.is_active_backup:
+        return _active_backup_database(view, host, others)
     if not any(one.host != host for one in view.voters):
-        return Consequence(Fate.STOPS, "nobody else has what is declared; see `ovenbird backup list` there")
+        return Consequence(Impact.STOPS, "nobody else has what is declared; see `ovenbird backup list` there")
     left = f"{len(others)} of {len(view.voters)} members are left"
     if len(others) < view.quorum:
-        return Consequence(Fate.STOPS, f"{left}, too few: nothing can be changed until it is back; packets go on")
+        return Consequence(Impact.STOPS, f"{left}, too few: nothing can be changed until it is back; packets go on")
     if len(others) == view.quorum:
-        return Consequence(Fate.WEAKER, f"{left}, and all of them are needed; nothing that was confirmed is lost")
-    return Consequence(Fate.GOES_ON, f"{left}; nothing that was confirmed is lost")
+        return Consequence(
+            Impact.LOSES_REDUNDANCY, f"{left}, and all of them are needed; nothing that was confirmed is lost"
+        )
+    return Consequence(Impact.CONTINUES, f"{left}; nothing that was confirmed is lost")
 
 
-def _copies(view: DatabaseView, host: str, others: Sequence[str]) -> Consequence:
-    is_active = any(one.host == host for one in view.having(MemberState.LEADER))
+def _active_backup_database(view: DatabaseView, host: str, others: Sequence[str]) -> Consequence:
+    is_active = any(one.host == host for one in view.members_in(MemberState.LEADER))
     if not others:
-        return Consequence(Fate.STOPS, "no other host has a copy that follows: nothing can be changed until it is back")
+        return Consequence(
+            Impact.STOPS, "no other host has a copy that follows: nothing can be changed until it is back"
+        )
     late_s = max((one.behind_s or 0 for one in view.members if one.host in others), default=0)
     lost = f"without what was changed in the last {max(1, late_s)} s"
     then = f"{' or '.join(others)} takes over, perhaps {lost}" if is_active else "the active one goes on"
-    return Consequence(Fate.WEAKER if len(others) == 1 else Fate.GOES_ON, then)
+    return Consequence(Impact.LOSES_REDUNDANCY if len(others) == 1 else Impact.CONTINUES, then)
 
 
 def _routers(snapshot: Snapshot, host: str) -> Iterator[Consequence]:
     if snapshot.routers is None:
-        yield Consequence(Fate.STOPS, f"perhaps routers: who carries them is not known ({snapshot.routers_why})")
+        yield Consequence(Impact.STOPS, f"perhaps routers: who carries them is not known ({snapshot.routers_why})")
         return
-    live = lives(snapshot)
+    live = gateway_liveness(snapshot)
     moves: dict[str, list[str]] = {}
     alone: list[str] = []
     for router in snapshot.routers:
         left = [name for name in standbys(router, live) if name != host]
         if router.active == host:
             moves.setdefault(left[0] if left else "", []).append(router.name)
-        if _is_alone(router, host, left, live):
+        if _loses_last_standby(router, host, left, live):
             alone.append(router.name)
     for gateway, names in moves.items():
         what = f"{_count(names, 'router')}: {first_few(names)}"
         if gateway:
-            yield Consequence(Fate.GOES_ON, f"{what}; {gateway} takes over")
+            yield Consequence(Impact.CONTINUES, f"{what}; {gateway} takes over")
         else:
-            yield Consequence(Fate.STOPS, f"{what}; no other gateway lives, and what is behind is cut off from outside")
+            yield Consequence(
+                Impact.STOPS, f"{what}; no other gateway lives, and what is behind is cut off from outside"
+            )
     if alone:
-        yield Consequence(Fate.WEAKER, f"{_count(alone, 'router')} without a standby then: {first_few(alone)}")
+        yield Consequence(
+            Impact.LOSES_REDUNDANCY, f"{_count(alone, 'router')} without a standby then: {first_few(alone)}"
+        )
 
 
-def _is_alone(router: RouterView, host: str, left: Sequence[str], live: Mapping[str, bool | None]) -> bool:
+def _loses_last_standby(router: RouterView, host: str, left: Sequence[str], live: Mapping[str, bool | None]) -> bool:
     """Whether the death would cost a router the last one that could take over from who carries it then."""
     if router.active == host:
         return len(left) == 1

@@ -15,7 +15,7 @@ from ovenbird.model.facts import CertificateReport, HostFacts, NorthdState
 from ovenbird.plan.health.load_balancers import LoadBalancerView
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.raft.quorum import majority
-from ovenbird.plan.workloads.running import Running
+from ovenbird.plan.workloads.running import WorkloadInventory
 
 HEARTBEAT_STALE_S = 15.0
 """Three times the agents' period."""
@@ -64,9 +64,9 @@ class DatabaseView:
     members: tuple[Member, ...]
     listed: tuple[Member, ...] | None = None
     """Those on the database's own list, dead ones included: they count for the majority. None: not known."""
-    has_backups: bool = False
+    is_active_backup: bool = False
     """Whether one host has it and the others follow; no majority is needed then."""
-    why_not_here: str = ""
+    promotion_blocker: str = ""
     """With backups: why the observer's own copy must not become the active one."""
     inconsistent: tuple[str, ...] = ()
     """Hosts whose members are known to lack a change."""
@@ -77,7 +77,7 @@ class DatabaseView:
         return self.members if self.listed is None else self.listed
 
     @property
-    def strangers(self) -> tuple[Member, ...]:
+    def stale_members(self) -> tuple[Member, ...]:
         """Return members on the list that no declared host has."""
         hosts = {member.host for member in self.members}
         return tuple(one for one in self.listed or () if one.state is MemberState.GONE or one.host not in hosts)
@@ -85,9 +85,9 @@ class DatabaseView:
     @property
     def quorum(self) -> int:
         """Members that are needed."""
-        return 1 if self.has_backups else majority(len(self.voters))
+        return 1 if self.is_active_backup else majority(len(self.voters))
 
-    def having(self, *states: MemberState) -> list[Member]:
+    def members_in(self, *states: MemberState) -> list[Member]:
         """Return the members in one of these states."""
         return [member for member in self.members if member.state in states]
 
@@ -177,7 +177,7 @@ class RouterView:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GatewayFitness:
+class GatewayHealthView:
     """A gateway on one physical network, by what its agent measured and the acting controller made of it."""
 
     name: str
@@ -202,7 +202,7 @@ class Autonomy:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class NotLearnt:
+class UnlearnedAddress:
     """An address that a gateway carries, and to which what its next hop sends does not arrive there."""
 
     gateway: str
@@ -239,7 +239,7 @@ class Drift:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CutOff:
+class CutOffFloatingIP:
     """A distributed floating IP on a host whose uplink does not lead to the upstream router."""
 
     host: str
@@ -271,7 +271,7 @@ class Report:
     host_now_s: float
     """The present time by that host's clock, in Unix seconds."""
 
-    def lasted_s(self, since_s: float) -> float:
+    def elapsed_s(self, since_s: float) -> float:
         """Return how long ago a time in the facts was, however wrong the host's clock is."""
         return max(0.0, self.host_now_s - since_s)
 
@@ -292,8 +292,8 @@ class Snapshot:
     """By host; only those whose last heartbeat is recent."""
     contacts: Mapping[str, Contact] = field(default_factory=dict)
     """By host; only those whose agents do not report."""
-    cut_off: tuple[CutOff, ...] = ()
-    running: Running = field(default_factory=Running)
+    cut_off: tuple[CutOffFloatingIP, ...] = ()
+    running: WorkloadInventory = field(default_factory=WorkloadInventory)
     load_balancers: tuple[LoadBalancerView, ...] = ()
     address_owners: Mapping[tuple[str, str], str] = field(default_factory=dict)
     """Localnet port and an IP or MAC address with a conflict -> Kind/name of its owner."""
@@ -311,7 +311,7 @@ class Snapshot:
     """The number that SB itself has of it (`SB_Global.nb_cfg`)."""
     northd_silent_s: float | None = None
     """For how long ovn-northd has owed an answer to that without any progress; None: it owes none."""
-    northd_patience_s: float = 15.0
+    northd_timeout_s: float = 15.0
     """How long it may: it needs longer where more is declared."""
     sb_cfg: int | None = None
     """The nb_cfg that ovn-northd has put before the chassis (`NB_Global.sb_cfg`)."""
@@ -323,7 +323,7 @@ class Snapshot:
     """Only of agents that were heard lately."""
     certificates: Mapping[str, CertificateReport] = field(default_factory=dict)
     """By host, as its agent last told."""
-    own_keys: str = ""
+    manual_tls_dir: str = ""
     """Directory of the hosts' keys, where people make and renew them themselves."""
     chassis: tuple[Chassis, ...] = ()
     bfd: tuple[Bfd, ...] = ()
@@ -331,11 +331,11 @@ class Snapshot:
     """How soon BFD should notice a lost gateway now."""
     routers: tuple[RouterView, ...] | None = ()
     routers_why: str = ""
-    fitness: tuple[GatewayFitness, ...] = ()
+    fitness: tuple[GatewayHealthView, ...] = ()
     """Gateways with something bad, or that are unfit."""
     autonomy: tuple[Autonomy, ...] = ()
     """Every gateway host's."""
-    not_learnt: tuple[NotLearnt, ...] = ()
+    unlearned: tuple[UnlearnedAddress, ...] = ()
     """Only of agents that were heard lately."""
     drained: frozenset[str] = frozenset()
     """Gateways that operators have told to carry nothing."""
@@ -351,6 +351,6 @@ class Snapshot:
     """The latest repairs, oldest first; None where another host's controller acts. They are news, not illness."""
 
     @property
-    def knows_declared(self) -> bool:
+    def is_store_readable(self) -> bool:
         """Whether the Ovenbird database could be read: what hosts and operators said last may be old otherwise."""
         return self.controller.holder is not None

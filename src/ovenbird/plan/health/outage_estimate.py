@@ -12,10 +12,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ovenbird.model.facts import ClaimReport, Learnt
+from ovenbird.model.facts import ClaimReport, ClaimState
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.fitness import BRIDGE, NEXT_HOP, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
-from ovenbird.plan.host.next_hop_answers import TOLD_S
+from ovenbird.plan.host.next_hop_answers import REPORT_FOR_S
 
 PREEMPTED = "preempted"
 PARTITION = "partition"
@@ -24,7 +24,7 @@ NEW_CONNECTIONS = "new connections"
 """The kernel goes on forwarding what it knows while ovs-vswitchd is away; only what it has to ask for waits."""
 NEAR_MS = 15_000
 """A claim that is further than this from the change that SB told of is another one (clocks may differ)."""
-NOTICED_MS = {UPLINK: 200, BRIDGE: 200, NEXT_HOP: 550, OVS_VSWITCHD: 650}
+DETECTION_MS = {UPLINK: 200, BRIDGE: 200, NEXT_HOP: 550, OVS_VSWITCHD: 650}
 """How long an agent needs to find something bad (its tries) and to tell (some 50 ms); others cost traffic nothing."""
 
 
@@ -59,7 +59,7 @@ class Estimate:
 NO_ESTIMATE = Estimate()
 
 
-def read(told: Mapping[str, Any]) -> Estimate:
+def read_estimate(told: Mapping[str, Any]) -> Estimate:
     """Return what `to_json` has put into the database."""
     numbers = {name: _number(told.get(name)) for name in ("detected_ms", "outage_ms", "outside_ms")}
     return Estimate(
@@ -71,7 +71,7 @@ def read(told: Mapping[str, Any]) -> Estimate:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class FailoverEvidence:
     """What the hosts concerned have told of one change."""
 
     at_ms: int
@@ -86,13 +86,13 @@ class Seen:
     """What BFD needs to find a peer dead, at most."""
     bad: tuple[str, int] | None = None
     """What was bad of the old gateway, and for how many milliseconds the controller had been told so."""
-    kernel_went_on: bool = False
+    kernel_kept_forwarding: bool = False
     """Whether the old gateway lacked nothing but its ovs-vswitchd, and its kernel forwards."""
 
 
-def estimate(seen: Seen) -> Estimate:
+def estimate(seen: FailoverEvidence) -> Estimate:
     """Return what can be said."""
-    claim = _as_retaken(seen)
+    claim = _effective_claim(seen)
     if claim is None or claim.taken_ms is None or not _is_near(claim.taken_ms, seen.at_ms):
         return NO_ESTIMATE
     outside, answered_ms = claim.state.value if claim.state else "", claim.answered_ms
@@ -102,10 +102,10 @@ def estimate(seen: Seen) -> Estimate:
     detected_ms, unheard_ms, why = _until_claim(seen, claim, claim.taken_ms)
     if unheard_ms is None:
         return Estimate(outside=outside, outside_ms=answered_ms, evidence=why)
-    if answered_ms is None and outside != Learnt.UNKNOWN.value:
+    if answered_ms is None and outside != ClaimState.UNKNOWN.value:
         return Estimate(detected_ms=detected_ms, outside=outside, evidence=f"{why}; the outside has not answered")
     told = f"answered {answered_ms} ms after the claim" if answered_ms is not None else "nobody outside could be asked"
-    went_on = seen.kernel_went_on and seen.cause in BY_BFD | {Cause.UNFIT.value}
+    went_on = seen.kernel_kept_forwarding and seen.cause in BY_BFD | {Cause.UNFIT.value}
     if went_on:
         told += f"; only ovs-vswitchd of {seen.before} was away, and its kernel went on forwarding what it knew"
     return Estimate(
@@ -118,7 +118,7 @@ def estimate(seen: Seen) -> Estimate:
     )
 
 
-def completed(known: Estimate, found: Estimate) -> Estimate:
+def merge_estimates(known: Estimate, found: Estimate) -> Estimate:
     """Return what is known of a change after another look at what its hosts tell: it may grow, and is never lost.
 
     Agents forget: one that was started again, or whose gateway has lost the router meanwhile, tells nothing of the
@@ -127,13 +127,13 @@ def completed(known: Estimate, found: Estimate) -> Estimate:
     numbers = ((known.detected_ms, found.detected_ms), (known.outage_ms, found.outage_ms))
     if not found.outside or any(before is not None and now is None for before, now in numbers):
         return known
-    is_final = known.outside == Learnt.ANSWERED.value
+    is_final = known.outside == ClaimState.ANSWERED.value
     if is_final and (found.outside, found.outside_ms) != (known.outside, known.outside_ms):
         return known
     return replace(found, felt_by=found.felt_by or known.felt_by)
 
 
-def _as_retaken(seen: Seen) -> ClaimReport | None:
+def _effective_claim(seen: FailoverEvidence) -> ClaimReport | None:
     """Return the new gateway's claim; that of before as one of now, if it never let go.
 
     A router that goes back in the middle of a planned move finds its old gateway held, with its flows
@@ -142,13 +142,13 @@ def _as_retaken(seen: Seen) -> ClaimReport | None:
     taken_ms = seen.claim.taken_ms if seen.claim is not None else None
     if seen.claim is None or taken_ms is None or seen.cause in BY_BFD | {PREEMPTED, PARTITION}:
         return seen.claim
-    if not NEAR_MS < seen.at_ms - taken_ms <= 1000 * TOLD_S:
+    if not NEAR_MS < seen.at_ms - taken_ms <= 1000 * REPORT_FOR_S:
         return seen.claim
-    is_answered = seen.claim.state is Learnt.ANSWERED
+    is_answered = seen.claim.state is ClaimState.ANSWERED
     return ClaimReport(taken_ms=seen.at_ms, state=seen.claim.state, answered_ms=0 if is_answered else None)
 
 
-def _until_claim(seen: Seen, claim: ClaimReport, taken_ms: int) -> tuple[int | None, int | None, str]:
+def _until_claim(seen: FailoverEvidence, claim: ClaimReport, taken_ms: int) -> tuple[int | None, int | None, str]:
     """Return how long it took to notice, how long before the claim all was well, and what says so."""
     down_ms = claim.lost.get(seen.before)
     if seen.cause in BY_BFD:
@@ -158,7 +158,7 @@ def _until_claim(seen: Seen, claim: ClaimReport, taken_ms: int) -> tuple[int | N
         return seen.detect_ms, seen.detect_ms + down_ms, why
     if seen.cause == Cause.UNFIT.value and seen.bad is not None and seen.bad[0] != OVN_CONTROLLER:
         what, told_ms = seen.bad
-        noticed_ms = next((ms for name, ms in NOTICED_MS.items() if what.startswith(name)), 0)
+        noticed_ms = next((ms for name, ms in DETECTION_MS.items() if what.startswith(name)), 0)
         why = f"{what} of {seen.before} was told to be bad for {told_ms} ms, after some {noticed_ms} ms"
         return noticed_ms + told_ms, noticed_ms + told_ms, why
     if seen.released_ms is not None and _is_near(seen.released_ms, taken_ms):

@@ -14,12 +14,12 @@ from ovenbird.model.cluster import Host, Role
 from ovenbird.model.objects import ExternalNetwork, Network, Port
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.legs import router_of
-from ovenbird.plan.health.conditions import BAD, DRAINED, UNKNOWN, WELL, WORST_FIRST, Conditions, worst_of
+from ovenbird.plan.health.conditions import BAD, DRAINED, HEALTHY, UNKNOWN, WORST_FIRST, Conditions, worst_of
 from ovenbird.plan.workloads.running import Workload
 
-MOST = 16
+MAX_NODES = 16
 """So many of a layer are drawn because of their names."""
-MOST_TROUBLED = 8
+MAX_UNHEALTHY_NODES = 8
 """And so many more because they are not well."""
 
 
@@ -30,7 +30,7 @@ class Node:
     id: str
     name: str
     note: str = ""
-    state: str = WELL
+    state: str = HEALTHY
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,18 +56,18 @@ class Link:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Picture:
+class Diagram:
     """All that is drawn."""
 
     layers: tuple[Layer, ...]
     links: tuple[Link, ...]
 
 
-def draw(conditions: Conditions, hosts: Sequence[Host], view: InventoryView) -> Picture:
+def draw(conditions: Conditions, hosts: Sequence[Host], view: InventoryView) -> Diagram:
     """Return the network as it is drawn."""
     gateways = sorted((each for each in hosts if Role.GATEWAY in each.roles), key=lambda each: each.name)
     layers = (
-        _layer("Outside", "ovenbird get externalnetwork", _outside(conditions, gateways, view)),
+        _layer("Outside", "ovenbird get externalnetwork", _external_networks(conditions, gateways, view)),
         _layer("Gateways", "ovenbird gateway list", _gateways(conditions, gateways)),
         _layer("Routers", "ovenbird get router", _routers(conditions, view)),
         _layer("Networks", "ovenbird get network", _networks(conditions, view)),
@@ -76,7 +76,7 @@ def draw(conditions: Conditions, hosts: Sequence[Host], view: InventoryView) -> 
     drawn = {node.id for layer in layers for node in layer.nodes}
     links = [
         *_uplinks(conditions, gateways, view),
-        *_legs(conditions),
+        *_gateway_links(conditions),
         *(Link(f"router {each.router}", f"network {name}", "joins") for name, each in _specs(view) if each.router),
         *(
             Link(f"network {node.id.split()[1]}", node.id, "broken" if node.state in (BAD, UNKNOWN) else "joins")
@@ -84,17 +84,17 @@ def draw(conditions: Conditions, hosts: Sequence[Host], view: InventoryView) -> 
         ),
         *(Link(f"gateway {one}", f"gateway {other}", "broken") for one, other in conditions.broken_tunnels()),
     ]
-    return Picture(layers=layers, links=tuple(each for each in links if {each.one, each.other} <= drawn))
+    return Diagram(layers=layers, links=tuple(each for each in links if {each.one, each.other} <= drawn))
 
 
 def _layer(title: str, command: str, nodes: Iterable[Node]) -> Layer:
     found = list(nodes)
-    ill = [node for node in found[MOST:] if node.state not in (WELL, DRAINED)]
-    shown = (*found[:MOST], *sorted(ill, key=lambda node: WORST_FIRST.index(node.state))[:MOST_TROUBLED])
+    ill = [node for node in found[MAX_NODES:] if node.state not in (HEALTHY, DRAINED)]
+    shown = (*found[:MAX_NODES], *sorted(ill, key=lambda node: WORST_FIRST.index(node.state))[:MAX_UNHEALTHY_NODES])
     return Layer(title=title, command=command, nodes=shown, more=len(found) - len(shown))
 
 
-def _outside(conditions: Conditions, gateways: Sequence[Host], view: InventoryView) -> Iterator[Node]:
+def _external_networks(conditions: Conditions, gateways: Sequence[Host], view: InventoryView) -> Iterator[Node]:
     for name, spec in _externals(view):
         reached = conditions.physnet(spec.physnet, [host.name for host in gateways if spec.physnet in host.physnets])
         found = worst_of([conditions.declared("ExternalNetwork", name), reached])
@@ -114,7 +114,7 @@ def _gateways(conditions: Conditions, gateways: Sequence[Host]) -> Iterator[Node
 def _routers(conditions: Conditions, view: InventoryView) -> Iterator[Node]:
     for name in sorted(view.of_kind("Router")):
         found = conditions.router(name)
-        active = ", ".join(dict.fromkeys(leg.active for leg in conditions.legs(name) if leg.active))
+        active = ", ".join(dict.fromkeys(leg.active for leg in conditions.router_ports(name) if leg.active))
         where = f"by {active}" if active and found.state != BAD else ""
         note = ", ".join(filter(None, (where, found.note))) or "no external network"
         yield Node(id=f"router {name}", name=name, note=note, state=found.state)
@@ -148,7 +148,7 @@ def _uplinks(conditions: Conditions, gateways: Sequence[Host], view: InventoryVi
                 yield Link(f"outside {name}", f"gateway {host.name}", "broken" if is_broken else "joins")
 
 
-def _legs(conditions: Conditions) -> Iterator[Link]:
+def _gateway_links(conditions: Conditions) -> Iterator[Link]:
     kinds: dict[tuple[str, str], str] = {}
     for leg in conditions.snapshot.routers or ():
         router = router_of(leg.name)

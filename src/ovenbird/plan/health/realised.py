@@ -16,7 +16,7 @@ from enum import Enum
 
 DEAD_AFTER_S = 20.0
 """Silence that counts: four missed heartbeats of an agent."""
-WORKLOADS_SHOWN = 5
+MAX_WORKLOADS_SHOWN = 5
 
 
 class Realised(Enum):
@@ -57,7 +57,7 @@ class ChassisFacts:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChassisVerdict:
+class ChassisProgress:
     """One chassis, judged."""
 
     name: str
@@ -68,27 +68,29 @@ class ChassisVerdict:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RealisedVerdict:
+class ClusterProgress:
     """The whole network, judged. DEAD: all that can still answer are done, so waiting longer is pointless."""
 
     state: Realised
     nb_cfg: int
     detail: str
-    chassis: tuple[ChassisVerdict, ...]
+    chassis: tuple[ChassisProgress, ...]
 
 
-def judge_realised(
+def evaluate_realised(
     target: int, southbound: SouthboundFacts, chassis: Sequence[ChassisFacts], *, dead_after_s: float = DEAD_AFTER_S
-) -> RealisedVerdict:
+) -> ClusterProgress:
     """Judge whether nb_cfg `target` is realised on every chassis given: those in SB and those that should be there."""
     verdicts = tuple(
-        _judge_chassis(target, southbound, facts, dead_after_s) for facts in sorted(chassis, key=lambda c: c.name)
+        _evaluate_chassis(target, southbound, facts, dead_after_s) for facts in sorted(chassis, key=lambda c: c.name)
     )
-    state, detail = _judge_all(target, southbound, verdicts)
-    return RealisedVerdict(state=state, nb_cfg=target, detail=detail, chassis=verdicts)
+    state, detail = _evaluate_all(target, southbound, verdicts)
+    return ClusterProgress(state=state, nb_cfg=target, detail=detail, chassis=verdicts)
 
 
-def _judge_all(target: int, southbound: SouthboundFacts, verdicts: Sequence[ChassisVerdict]) -> tuple[Realised, str]:
+def _evaluate_all(
+    target: int, southbound: SouthboundFacts, verdicts: Sequence[ChassisProgress]
+) -> tuple[Realised, str]:
     reached = southbound.sb_cfg is not None and southbound.sb_cfg >= target
     if (not reached and any(verdict.state is not Realised.DONE for verdict in verdicts)) or not (reached or verdicts):
         return Realised.LAGGING, _northd_detail(target, southbound)
@@ -107,11 +109,11 @@ def _northd_detail(target: int, southbound: SouthboundFacts) -> str:
     return f"northd has written nb_cfg {southbound.sb_cfg} to SB, not yet {target}"
 
 
-def _judge_chassis(
+def _evaluate_chassis(
     target: int, southbound: SouthboundFacts, facts: ChassisFacts, dead_after_s: float
-) -> ChassisVerdict:
+) -> ChassisProgress:
     state, detail = _state_of(target, southbound, facts, dead_after_s)
-    return ChassisVerdict(name=facts.name, state=state, nb_cfg=facts.nb_cfg, detail=detail)
+    return ChassisProgress(name=facts.name, state=state, nb_cfg=facts.nb_cfg, detail=detail)
 
 
 def _state_of(
@@ -121,7 +123,7 @@ def _state_of(
         if facts.workloads_behind:
             return _state_of_workloads(facts, dead_after_s)
         return Realised.DONE, f"has realised nb_cfg {facts.nb_cfg}"
-    place = _place(target, facts)
+    place = _describe_progress(target, facts)
     beat = facts.heartbeat_age_s
     fresh = beat is not None and beat <= dead_after_s
     if fresh and facts.controller_running is False:
@@ -139,7 +141,7 @@ def _state_of(
 
 def _state_of_workloads(facts: ChassisFacts, dead_after_s: float) -> tuple[Realised, str]:
     """Judge a chassis that has the change, while its workloads do not: its agent sets them up."""
-    shown, more = facts.workloads_behind[:WORKLOADS_SHOWN], len(facts.workloads_behind) - WORKLOADS_SHOWN
+    shown, more = facts.workloads_behind[:MAX_WORKLOADS_SHOWN], len(facts.workloads_behind) - MAX_WORKLOADS_SHOWN
     detail = "; ".join(shown) + (f"; nor have {more} more" if more > 0 else "")
     beat = facts.heartbeat_age_s
     if beat is not None and beat > dead_after_s:
@@ -147,7 +149,7 @@ def _state_of_workloads(facts: ChassisFacts, dead_after_s: float) -> tuple[Reali
     return Realised.LAGGING, detail
 
 
-def _place(target: int, facts: ChassisFacts) -> str:
+def _describe_progress(target: int, facts: ChassisFacts) -> str:
     if facts.registered is False:
         return "is not registered in SB"
     if facts.nb_cfg is None:

@@ -40,12 +40,12 @@ from ovenbird.model.cluster import Access, Cluster, Role
 from ovenbird.model.facts import AccessReport, CertificateReport
 from ovenbird.model.objects import ExternalNetwork, FloatingIP, Router
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.names import vlans_of
-from ovenbird.plan.declared.reach import why_not_on
+from ovenbird.plan.declared.names import vlan_physnet
+from ovenbird.plan.declared.reach import attachment_blocker
 from ovenbird.plan.declared.rows import VACANT
-from ovenbird.plan.health.certificates import troubles
+from ovenbird.plan.health.certificates import certificate_problems
 from ovenbird.plan.health.observation import DatabaseView
-from ovenbird.plan.operations.access import waiting_for
+from ovenbird.plan.operations.access import access_blockers
 
 
 class Severity(Enum):
@@ -69,7 +69,7 @@ class Finding:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChassisSight:
+class ChassisView:
     """A chassis as SB has it."""
 
     name: str
@@ -96,7 +96,7 @@ class GatewayPort:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SwitchSight:
+class SwitchView:
     """A switch in NB with the physical networks of its localnet and l2gateway ports; anybody's."""
 
     name: str
@@ -109,9 +109,9 @@ class Topology:
 
     cluster: Cluster
     inventory: InventoryView
-    chassis: Mapping[str, ChassisSight] | None = None
+    chassis: Mapping[str, ChassisView] | None = None
     ports: tuple[GatewayPort, ...] | None = None
-    switches: tuple[SwitchSight, ...] | None = None
+    switches: tuple[SwitchView, ...] | None = None
     databases: tuple[DatabaseView, ...] = ()
     """With the members that they have by their own lists, where those are known."""
     drained: frozenset[str] = frozenset()
@@ -148,9 +148,9 @@ def database_rules(topology: Topology) -> Iterator[Finding]:
     names = ", ".join(host.name for host in topology.cluster.centrals)
     if count == 1:
         message = f"{names} alone keeps the databases: without it nothing can be changed"
-        wanted = "a second host" if topology.cluster.has_backups else "3 hosts"
+        wanted = "a second host" if topology.cluster.is_active_backup else "3 hosts"
         yield _warning("database.single", names, message, f"give the role central to {wanted}")
-    elif topology.cluster.has_backups:
+    elif topology.cluster.is_active_backup:
         return
     elif count == 2:
         message = f"{names}: both are needed for every write, so the loss of either stops all changes"
@@ -163,13 +163,13 @@ def database_rules(topology: Topology) -> Iterator[Finding]:
 def member_rules(topology: Topology) -> Iterator[Finding]:
     """Judge whom the databases count for their majority."""
     for view in topology.databases:
-        if view.strangers:
-            names = ", ".join(one.host for one in view.strangers)
+        if view.stale_members:
+            names = ", ".join(one.host for one in view.stale_members)
             message = (
                 f"it counts {len(view.voters)} members, so that {view.quorum} must live; of them {names} "
                 "is gone for good, or no central host of this cluster"
             )
-            hint = f"`ovenbird host list` shows them, `ovenbird host remove {view.strangers[0].host}` takes it off"
+            hint = f"`ovenbird host list` shows them, `ovenbird host remove {view.stale_members[0].host}` takes it off"
             yield _unsafe("database.dead_member", view.name, message, hint)
 
 
@@ -203,7 +203,7 @@ def gateway_rules(topology: Topology) -> Iterator[Finding]:
             yield _unsafe("gateway.drained", physnet, message, f"`ovenbird gateway undrain {drained.split(', ')[0]}`")
 
 
-def list_rules(topology: Topology) -> Iterator[Finding]:
+def gateway_list_rules(topology: Topology) -> Iterator[Finding]:
     """Judge the lists of gateways in NB, ours and foreign ones."""
     chassis = topology.chassis
     for port in topology.ports or ():
@@ -255,7 +255,7 @@ def wiring_rules(topology: Topology) -> Iterator[Finding]:
             yield _unsafe("loop.two_localnets", switch.name, message, "one such port per switch")
     for one in (topology.chassis or {}).values():
         by_bridge: dict[str, list[str]] = {}
-        own = {vlans_of(physnet) for physnet in one.mappings}
+        own = {vlan_physnet(physnet) for physnet in one.mappings}
         for physnet, bridge in sorted(one.mappings.items()):
             if physnet not in own:
                 by_bridge.setdefault(bridge, []).append(physnet)
@@ -271,7 +271,7 @@ def wiring_rules(topology: Topology) -> Iterator[Finding]:
             yield _warning("gateway.not_one_l2", f"ExternalNetwork/{network}", message, hint)
 
 
-def floating_rules(topology: Topology) -> Iterator[Finding]:
+def floating_ip_rules(topology: Topology) -> Iterator[Finding]:
     """Judge where workloads with distributed floating IPs are."""
     for name, declared in sorted(topology.inventory.of_kind("FloatingIP").items()):
         spec = declared.spec
@@ -287,11 +287,11 @@ def floating_rules(topology: Topology) -> Iterator[Finding]:
             yield _unsafe("floating_ip.no_uplink", f"FloatingIP/{name}", message, hint)
 
 
-def carried_rules(topology: Topology) -> Iterator[Finding]:
+def vlan_rules(topology: Topology) -> Iterator[Finding]:
     """Judge where workloads of networks are that a physical network carries."""
     for port, node in sorted((topology.places or {}).items()):
         host = topology.cluster.host(node)
-        if host is not None and (reason := why_not_on(host, port, topology.inventory)):
+        if host is not None and (reason := attachment_blocker(host, port, topology.inventory)):
             message = f"it is on {host.name}, and {reason[0]}; {reason[1]}"
             yield _unsafe("network.unfit_host", f"Port/{port}", message, "move the workload to another host")
 
@@ -299,7 +299,7 @@ def carried_rules(topology: Topology) -> Iterator[Finding]:
 def certificate_rules(topology: Topology) -> Iterator[Finding]:
     """Judge the hosts' certificates, and who could make new ones."""
     cluster = topology.cluster
-    for found in troubles(topology.certificates, topology.at_s, "" if cluster.declared else cluster.tls):
+    for found in certificate_problems(topology.certificates, topology.at_s, "" if cluster.declared else cluster.tls):
         yield _unsafe(*found)
     told = {host.name: topology.certificates.get(host.name) for host in cluster.centrals}
     signing = [name for name, one in told.items() if one is not None and one.signs]
@@ -315,7 +315,7 @@ def access_rules(topology: Topology) -> Iterator[Finding]:
         message = f"databases of {plain} still speak plain TCP: whoever reaches them can change everything"
         hint = "`ovenbird cert encrypt` on a central host goes on with them"
         yield _unsafe("encryption.unfinished", topology.cluster.name, message, hint)
-    why = ", ".join(waiting_for(topology.cluster.access, topology.access))
+    why = ", ".join(access_blockers(topology.cluster.access, topology.access))
     if why and topology.cluster.access is not Access.BY_ROLE:
         message = f"every host may write to all databases still, because {why}"
         hint = (
@@ -340,11 +340,11 @@ RULES: tuple[Callable[[Topology], Iterator[Finding]], ...] = (
     database_rules,
     member_rules,
     gateway_rules,
-    list_rules,
+    gateway_list_rules,
     obsolete_rules,
     wiring_rules,
-    floating_rules,
-    carried_rules,
+    floating_ip_rules,
+    vlan_rules,
     certificate_rules,
     access_rules,
 )

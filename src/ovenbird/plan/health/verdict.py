@@ -9,7 +9,7 @@ UNKNOWN_GRACE_S = 15.0
 """A measurement may be missing for this long, as after a start or a change, before it degrades the cluster."""
 
 
-class Verdict(Enum):
+class HealthStatus(Enum):
     """How it is; the values are what people read."""
 
     HEALTHY = "healthy"
@@ -21,7 +21,7 @@ class Verdict(Enum):
 class Reason:
     """Why it is not healthy."""
 
-    verdict: Verdict
+    verdict: HealthStatus
     rule: str
     """Name of the rule, `section.rule`."""
     subject: str
@@ -39,17 +39,19 @@ class Reason:
 
 def degraded(rule: str, subject: str, message: str, hint: str = "") -> Reason:
     """Return a reason that makes it degraded."""
-    return Reason(verdict=Verdict.DEGRADED, rule=rule, subject=subject, message=message, hint=hint)
+    return Reason(verdict=HealthStatus.DEGRADED, rule=rule, subject=subject, message=message, hint=hint)
 
 
 def unknown(rule: str, subject: str, message: str, hint: str = "") -> Reason:
     """Return a reason for missing evidence: it degrades, and never makes anything down."""
-    return Reason(verdict=Verdict.DEGRADED, rule=rule, subject=subject, message=message, hint=hint, is_unknown=True)
+    return Reason(
+        verdict=HealthStatus.DEGRADED, rule=rule, subject=subject, message=message, hint=hint, is_unknown=True
+    )
 
 
 def down(rule: str, subject: str, message: str, hint: str = "") -> Reason:
     """Return a reason that makes it down."""
-    return Reason(verdict=Verdict.DOWN, rule=rule, subject=subject, message=message, hint=hint)
+    return Reason(verdict=HealthStatus.DOWN, rule=rule, subject=subject, message=message, hint=hint)
 
 
 def because(why: str) -> str:

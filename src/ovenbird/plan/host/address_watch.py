@@ -15,17 +15,17 @@ from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_interface, ip_network
 
 from ovenbird.model.address_facts import AddressConflict
-from ovenbird.plan.host.announcing import LATELY_S, Announcement, Owner
+from ovenbird.plan.host.announcing import RECENT_S, Announcement, Owner
 
-TURN_S = 1.0
-PER_TURN = 20
+ROUND_S = 1.0
+PER_ROUND = 20
 """Addresses that are probed in one turn, beside the suspects."""
 PERIOD_S = 5.0
 RECHECK_S = 2.0
 """Between two probes of a suspect."""
-IN_A_ROW = 3
+CONFIRMATIONS = 3
 """Answered probes that confirm a conflict, and unanswered ones that end it. They span more than a planned move."""
-MOST_SUSPECTS = 16
+MAX_SUSPECTS = 16
 PROXY_S = 60.0
 """How long an answer for a control address counts."""
 UNSPECIFIED = "0.0.0.0"
@@ -74,10 +74,10 @@ class AddressWatch:
     def watch(self, owners: Mapping[Announcement, Owner], now_s: float) -> None:
         """Probe these from now on. A new one waits until the previous gateway has let go: its answer moves the MAC."""
         self._owners = owners
-        self._due_s = {one: self._due_s.get(one, now_s + LATELY_S) for one in owners if one.address}
+        self._due_s = {one: self._due_s.get(one, now_s + RECENT_S) for one in owners if one.address}
         self._suspects = {key: each for key, each in self._suspects.items() if key[0] in owners}
 
-    def hear(self, answers: Iterable[tuple[Probe, str]], now_s: float) -> set[Announcement]:
+    def handle_replies(self, answers: Iterable[tuple[Probe, str]], now_s: float) -> set[Announcement]:
         """Take in answered probes, each with the MAC address in the answer; return what a second gateway answered."""
         heard = dict.fromkeys(answers)
         self._note_controls(heard, now_s)
@@ -91,22 +91,22 @@ class AddressWatch:
                 duplicated.add(one)
             if (suspect := self._suspects.get((one, mac))) is not None:
                 suspect.answered, suspect.missed = suspect.answered + bool(suspect.missed), 0
-            elif len(self._suspects) < MOST_SUSPECTS:
-                self._suspects[one, mac] = _Suspect(now_s + RECHECK_S - TURN_S)
+            elif len(self._suspects) < MAX_SUSPECTS:
+                self._suspects[one, mac] = _Suspect(now_s + RECHECK_S - ROUND_S)
         self._suspects = {key: each for key, each in self._suspects.items() if not self._is_proxy(*key)}
         return duplicated
 
     def due(self, now_s: float) -> list[Probe]:
         """Return the probes to send now; they count as sent."""
-        soon_s = now_s + TURN_S / 2  # turns are never exactly on time
+        soon_s = now_s + ROUND_S / 2  # turns are never exactly on time
         again = {key: each for key, each in self._suspects.items() if each.due_s <= soon_s}
         for key, suspect in again.items():
             suspect.due_s, suspect.missed = now_s + RECHECK_S, suspect.missed + 1
-            if suspect.missed > IN_A_ROW:
+            if suspect.missed > CONFIRMATIONS:
                 del self._suspects[key]
         suspected = {one for one, _ in self._suspects}
         waiting = (one for one, due_s in self._due_s.items() if due_s <= soon_s and one not in suspected)
-        chosen = [*heapq.nsmallest(PER_TURN, waiting, key=self._due_s.__getitem__), *(one for one, _ in again)]
+        chosen = [*heapq.nsmallest(PER_ROUND, waiting, key=self._due_s.__getitem__), *(one for one, _ in again)]
         self._due_s |= dict.fromkeys(chosen, now_s + PERIOD_S)
         controls = {probe for one, mac in again if mac != one.mac for probe in self._controls_of(one)}
         self._controls = {probe for one, mac in self._suspects if mac != one.mac for probe in self._controls_of(one)}
@@ -126,7 +126,7 @@ class AddressWatch:
                 other_mac=mac,
             )
             for one, mac in sorted(self._suspects)
-            if self._suspects[one, mac].answered >= IN_A_ROW
+            if self._suspects[one, mac].answered >= CONFIRMATIONS
         )
 
     def _probes(self, chosen: Iterable[Announcement]) -> Iterator[Probe]:

@@ -22,10 +22,10 @@ LATE_OFFSETS_S = (8.0, 16.0, 32.0)
 """Afterwards as well, as long as nobody outside has been heard to know."""
 REFRESH_S = 60.0
 """Afterwards: a switch that was restarted, or forgot, learns again."""
-REASSERTED_S = (0.3, 0.6, 1.0, 1.5, 2.0, 3.0, 4.0)
+REANNOUNCE_OFFSETS_S = (0.3, 0.6, 1.0, 1.5, 2.0, 3.0, 4.0)
 """After another gateway was lost, or is back. One that loses all others loses them one by one, and for a moment takes
 what those carry that it misses first: it announces that, and falls silent. The outside then sends to nobody."""
-LATELY_S = 5.0
+RECENT_S = 5.0
 """Longer than a gateway that lost an address may go on forwarding for it (`ovenbird.host.gateway.move_pause`)."""
 _MAC = re.compile(r"([0-9a-f]{2}:){5}[0-9a-f]{2}$", re.IGNORECASE)
 _RESIDENT = re.compile(r'is_chassis_resident\("(.+)"\)')
@@ -46,11 +46,11 @@ class Announcement:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Held:
+class ServedAddresses:
     """What a gateway carries."""
 
-    those: frozenset[Announcement] = frozenset()
-    is_sure: bool = False
+    addresses: frozenset[Announcement] = frozenset()
+    is_known: bool = False
     """Whether it is known."""
 
 
@@ -167,30 +167,30 @@ class _Progress:
 class Schedule:
     """When what is due; moments are of one clock, in seconds."""
 
-    _there: dict[Announcement, _Progress] = field(default_factory=dict)
+    _progress: dict[Announcement, _Progress] = field(default_factory=dict)
 
-    def want(self, carried: frozenset[Announcement], now_s: float) -> frozenset[Announcement]:
+    def set_addresses(self, carried: frozenset[Announcement], now_s: float) -> frozenset[Announcement]:
         """Announce these and no others from now on; return those that are new."""
-        for gone in self._there.keys() - carried:
-            del self._there[gone]
-        new = carried - self._there.keys()
+        for gone in self._progress.keys() - carried:
+            del self._progress[gone]
+        new = carried - self._progress.keys()
         for one in new:
-            self._there[one] = _Progress(now_s, now_s)
+            self._progress[one] = _Progress(now_s, now_s)
         return new
 
-    def fresh(self, now_s: float) -> frozenset[Announcement]:
+    def recent(self, now_s: float) -> frozenset[Announcement]:
         """Return what was taken lately."""
-        return frozenset(one for one, progress in self._there.items() if now_s - progress.since_s <= LATELY_S)
+        return frozenset(one for one, progress in self._progress.items() if now_s - progress.since_s <= RECENT_S)
 
-    def repeat(self, now_s: float) -> None:
+    def restart_recent(self, now_s: float) -> None:
         """Begin anew with what was taken lately."""
-        for progress in self._there.values():
-            if now_s - progress.since_s <= LATELY_S:
+        for progress in self._progress.values():
+            if now_s - progress.since_s <= RECENT_S:
                 progress.since_s = progress.next_s = now_s
 
-    def again(self, now_s: float, only: Collection[Announcement] | None = None) -> None:
+    def send_now(self, now_s: float, only: Collection[Announcement] | None = None) -> None:
         """Send everything once more now, or only some."""
-        for one, progress in self._there.items():
+        for one, progress in self._progress.items():
             if only is None or one in only:
                 progress.next_s = min(progress.next_s, now_s)
 
@@ -199,10 +199,10 @@ class Schedule:
 
         Of several times that were missed, while this process did not run, one counts.
         """
-        ready = [one for one, progress in self._there.items() if progress.next_s <= now_s]
-        ready.sort(key=lambda one: (-self._there[one].since_s, one))
+        ready = [one for one, progress in self._progress.items() if progress.next_s <= now_s]
+        ready.sort(key=lambda one: (-self._progress[one].since_s, one))
         for one in ready:
-            progress = self._there[one]
+            progress = self._progress[one]
             offsets_s = OFFSETS_S + LATE_OFFSETS_S if one.mac in unlearnt else OFFSETS_S
             progress.next_s = progress.since_s + _next_offset_s(one, now_s - progress.since_s, offsets_s)
         return ready
@@ -210,7 +210,7 @@ class Schedule:
     @property
     def next_s(self) -> float:
         """When something is due next; infinite when nothing is."""
-        return min((progress.next_s for progress in self._there.values()), default=math.inf)
+        return min((progress.next_s for progress in self._progress.values()), default=math.inf)
 
 
 def _next_offset_s(one: Announcement, elapsed_s: float, offsets_s: tuple[float, ...]) -> float:

@@ -120,10 +120,10 @@ def uplink_finding(sessions: Iterable[Session]) -> Finding:
     sessions = tuple(sessions)
     if good := [each.address for each in sessions if each.is_up and each.imported]:
         return Finding(State.OK, f"BGP with {', '.join(good)}")
-    return Finding(State.BAD, "; ".join(_lack(each) for each in sessions) or "BIRD knows of no neighbor")
+    return Finding(State.BAD, "; ".join(_session_problem(each) for each in sessions) or "BIRD knows of no neighbor")
 
 
-def _lack(session: Session) -> str:
+def _session_problem(session: Session) -> str:
     if session.is_up:
         return f"{session.address} sends no default route"
     # Active, Connect and OpenSent follow each other while nobody answers: each would be news.

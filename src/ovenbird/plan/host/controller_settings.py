@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.cluster import Cluster, Database, Host, Role
-from ovenbird.plan.declared.names import vlans_of
+from ovenbird.plan.declared.names import vlan_physnet
 
 SB_PROBE_MS = 5000
 """ovn-controller finds a silent SB member after this and the same again, then asks the next member."""
@@ -38,7 +38,7 @@ def _chassis_macs(host: Host) -> str | None:
     carry a router also for what they hand its gateway over the external network.
     """
     also = () if Role.GATEWAY in host.roles else tuple(host.uplinks)
-    macs = {name: chassis_mac(host.name, name) for name in (*map(vlans_of, host.uplinks), *also)}
+    macs = {name: chassis_mac(host.name, name) for name in (*map(vlan_physnet, host.uplinks), *also)}
     return ",".join(f"{name}:{mac}" for name, mac in sorted(macs.items())) or None
 
 

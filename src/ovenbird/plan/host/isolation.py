@@ -27,10 +27,10 @@ WORKS_S = 2.0
 """ovn-controller must have been working for so long before what it left is trusted: its flows come after that."""
 SETTLED_S = 0.5
 """All gateways must have been in sight for so long: ovn-controller computes after it has seen the last one."""
-LONGEST_S = 3.0
+MAX_RECOVERY_S = 3.0
 """After the first tunnel is back nobody is waited for longer: if all were cut off at once, nobody else answers."""
 
-LEFT_BEHIND_S = 0.7
+STALE_AFTER_S = 0.7
 """Another gateway must have claimed it for so long: hosts that send have turned there by then."""
 
 T = TypeVar("T")
@@ -40,9 +40,9 @@ T = TypeVar("T")
 class Isolation:
     """What is remembered from one look to the next; moments by a clock that only goes forward."""
 
-    silent: bool = False
+    blocked: bool = False
     """Whether the host is to say nothing on its provider networks."""
-    wary: bool = False
+    restricted: bool = False
     """Whether it is to say nothing for what it did not carry while it was cut off."""
     alone_since_s: float | None = None
     works_since_s: float | None = None
@@ -53,17 +53,17 @@ class Isolation:
     """Since when it sees all other gateways, and works with what the members say."""
 
     @property
-    def returning(self) -> bool:
+    def recovering(self) -> bool:
         """Whether it sees some again, and does not know yet who carries what."""
-        return self.wary and self.back_since_s is not None
+        return self.restricted and self.back_since_s is not None
 
 
-def is_alone(sessions: Mapping[str, bool | None]) -> bool:
+def is_isolated(sessions: Mapping[str, bool | None]) -> bool:
     """Whether no tunnel with BFD works; `sessions`: its ends of them, by peer."""
     return bool(sessions) and all(up is False for up in sessions.values())
 
 
-def judge(
+def evaluate(
     sessions: Mapping[str, bool | None],
     gateways: Collection[str],
     works: bool | None,
@@ -76,25 +76,27 @@ def judge(
 
     `works`: its ovn-controller, None: not known; `fresh`: it works with the members' SB, and no copy of before.
     """
-    alone = is_alone(sessions)
+    alone = is_isolated(sessions)
     alone_since_s = _since(before.alone_since_s, alone, now_s)
     works_since_s = _since(before.works_since_s, bool(works), now_s)
     fails_since_s = _since(before.fails_since_s, works is False, now_s)
-    silent = before.silent
+    silent = before.blocked
     if alone_since_s is None or (works_since_s is not None and now_s - works_since_s >= WORKS_S):
         silent = False
     elif fails_since_s is not None and now_s - alone_since_s >= ALONE_S and now_s - fails_since_s >= FAILS_S:
         silent = True
     now = replace(
-        before, silent=silent, alone_since_s=alone_since_s, works_since_s=works_since_s, fails_since_s=fails_since_s
+        before, blocked=silent, alone_since_s=alone_since_s, works_since_s=works_since_s, fails_since_s=fails_since_s
     )
     if alone_since_s is not None:
-        wary = before.wary or now_s - alone_since_s >= ALONE_S
-        return replace(now, wary=wary, back_since_s=None, settled_since_s=None)
-    return _returned(now, sessions, gateways, fresh and works is not False, now_s) if before.wary else now
+        wary = before.restricted or now_s - alone_since_s >= ALONE_S
+        return replace(now, restricted=wary, back_since_s=None, settled_since_s=None)
+    return (
+        _evaluate_recovery(now, sessions, gateways, fresh and works is not False, now_s) if before.restricted else now
+    )
 
 
-def _returned(
+def _evaluate_recovery(
     now: Isolation, sessions: Mapping[str, bool | None], gateways: Collection[str], fresh: bool, now_s: float
 ) -> Isolation:
     """Judge one that was cut off and sees somebody: whether it may trust what it sees."""
@@ -102,21 +104,21 @@ def _returned(
     settled = fresh and all(up for peer, up in sessions.items() if peer in gateways)
     settled_since_s = _since(now.settled_since_s, settled, now_s)
     enough = settled_since_s is not None and now_s - settled_since_s >= SETTLED_S
-    if enough or now_s - back_since_s >= LONGEST_S or not sessions:
-        return replace(now, wary=False, back_since_s=None, settled_since_s=None)
+    if enough or now_s - back_since_s >= MAX_RECOVERY_S or not sessions:
+        return replace(now, restricted=False, back_since_s=None, settled_since_s=None)
     return replace(now, back_since_s=back_since_s, settled_since_s=settled_since_s)
 
 
 def muted(known: frozenset[T], carried: frozenset[T], before: frozenset[T], judged: Isolation) -> frozenset[T]:
     """Return for which of the known addresses nothing is to be said; `carried`: here, by the flows there are."""
-    if not judged.wary:
+    if not judged.restricted:
         return frozenset()
-    if judged.returning:
+    if judged.recovering:
         return before & known
-    return known if judged.silent else known - carried
+    return known if judged.blocked else known - carried
 
 
-def left_behind(
+def stale_addresses(
     carried: Collection[T], elsewhere: Collection[T], works: bool, before_s: Mapping[T, float], now_s: float
 ) -> dict[T, float]:
     """Return what only the flows of an ovn-controller that does not work carry here, and since when others claim it.

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from ovenbird.model.addresses import parse_address, parse_subnet
 from ovenbird.model.objects import Declared, ExternalNetwork, Network, Router
-from ovenbird.plan.declared.legs import legs_of
+from ovenbird.plan.declared.legs import gateway_ports_of
 from ovenbird.plan.host.announcing import Announcement
 from ovenbird.plan.host.switch import provider_bridge
 
@@ -38,7 +38,7 @@ class RoutedNetwork:
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class CarriedRoute:
+class AdvertisedRoute:
     """One route of the table."""
 
     prefix: str
@@ -54,21 +54,21 @@ class CarriedRoute:
         return f"{self.prefix}{via} dev {self.bridge} proto {PROTOCOL} table {TABLE}{onlink}"
 
 
-def carried_routes(held: Collection[Announcement], networks: Iterable[RoutedNetwork]) -> frozenset[CarriedRoute]:
+def advertised_routes(held: Collection[Announcement], networks: Iterable[RoutedNetwork]) -> frozenset[AdvertisedRoute]:
     """Return the routes to what a gateway carries."""
     by_physnet: dict[str, set[str]] = {}
     for one in held:
         if "." in one.address and not one.vlan:
             by_physnet.setdefault(one.physnet, set()).add(one.address)
-    found: dict[str, CarriedRoute] = {}
+    found: dict[str, AdvertisedRoute] = {}
     for network in networks:
         subnet, bridge = parse_subnet(network.cidr), provider_bridge(network.physnet)
         ours = {each for each in by_physnet.get(network.physnet, ()) if parse_address(each) in subnet}
-        found |= {address: CarriedRoute(address, bridge) for address in ours}
+        found |= {address: AdvertisedRoute(address, bridge) for address in ours}
         # Of several legs of one router that are here together one leads to its networks.
         for router, prefix in network.behind:
             if router in ours:
-                found.setdefault(prefix, CarriedRoute(prefix, bridge, router))
+                found.setdefault(prefix, AdvertisedRoute(prefix, bridge, router))
     return frozenset(found.values())
 
 
@@ -118,7 +118,7 @@ def filter_chains(physnets: Iterable[str], hosts: Iterable[str]) -> str:
 """
 
 
-def changes(wanted: Collection[CarriedRoute], there: Collection[CarriedRoute]) -> tuple[str, ...]:
+def changes(wanted: Collection[AdvertisedRoute], there: Collection[AdvertisedRoute]) -> tuple[str, ...]:
     """Return lines for `ip -batch`: what is new first."""
     new, gone = set(wanted) - set(there), set(there) - set(wanted)
     kept = {each.prefix for each in wanted}
@@ -138,7 +138,7 @@ def routed_networks(declared: Collection[Declared], physnets: Collection[str]) -
     for each in declared:
         if isinstance(each.spec, Router):
             plain = {external.network for external in each.spec.externals if not external.snat}
-            for leg in legs_of(each):
+            for leg in gateway_ports_of(each):
                 if leg.network in plain and leg.address:
                     behind.setdefault(leg.network, []).extend(
                         (leg.address, cidr) for cidr in prefixes.get(each.name, ())

@@ -36,7 +36,7 @@ class Step(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class SouthboundState:
     """What a host sees of SB."""
 
     path: Path
@@ -50,7 +50,7 @@ class Seen:
     """Whether there is a copy of this very loss."""
 
 
-def next_step(seen: Seen) -> Step:
+def next_step(seen: SouthboundState) -> Step:
     """Return what to do now."""
     if seen.path is Path.COPY:
         return Step.LEAVE_COPY if seen.members and seen.for_s >= BACK_S else Step.STAY
@@ -61,7 +61,7 @@ def next_step(seen: Seen) -> Step:
     return Step.SERVE_OLD_COPY if seen.copy_on_disk else Step.STAY
 
 
-def works_alone(seen: Seen, *, copy_served: bool) -> tuple[bool, str]:
+def works_alone(seen: SouthboundState, *, copy_served: bool) -> tuple[bool, str]:
     """Return whether gateways would fail over here with the central tier away, and why not."""
     if seen.path is Path.COPY:
         return copy_served, "" if copy_served else "its copy of SB is not being served"

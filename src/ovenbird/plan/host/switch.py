@@ -15,7 +15,7 @@ from zlib import crc32
 
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.cluster import Cluster, Host, Role
-from ovenbird.plan.declared.names import vlans_of
+from ovenbird.plan.declared.names import vlan_physnet
 from ovenbird.plan.host.controller_settings import controller_settings
 
 MARK = "ovenbird-port"
@@ -198,7 +198,7 @@ def vlan_bridge(physnet: str) -> str:
 
     They cannot share the provider bridge: Neutron rejects a chassis that maps one bridge twice.
     """
-    return provider_bridge(vlans_of(physnet))
+    return provider_bridge(vlan_physnet(physnet))
 
 
 def localnet_patch(localnet: str) -> str:
@@ -210,7 +210,7 @@ def sharing_a_bridge(mappings: str) -> list[str]:
     """Return the physical networks whose VLAN Networks are mapped to the provider bridge, as by earlier versions."""
     pairs = mappings.split(",")
     names = (pair.partition(":")[0] for pair in pairs)
-    return [name for name in names if f"{vlans_of(name)}:{provider_bridge(name)}" in pairs]
+    return [name for name in names if f"{vlan_physnet(name)}:{provider_bridge(name)}" in pairs]
 
 
 def remapped(mappings: str, bridges: Mapping[str, str]) -> str:
@@ -251,7 +251,7 @@ def wanted_switch(
                 datapath=datapath,
                 mac=underlay_mac if provider_bridge(physnet) == underlay_bridge else "",
                 not_mac=underlay_mac if provider_bridge(physnet) != underlay_bridge else "",
-                ports=(WantedPort(name=interface, mark="uplink"), _patch(physnet, vlans_of(physnet), TO_VLANS)),
+                ports=(WantedPort(name=interface, mark="uplink"), _patch(physnet, vlan_physnet(physnet), TO_VLANS)),
             )
             for physnet, interface in sorted(host.uplinks.items())
         ),
@@ -271,7 +271,7 @@ def wanted_switch(
 
 
 def _wanted_vlan_bridge(physnet: str, datapath: Datapath) -> WantedBridge:
-    patch = _patch(vlans_of(physnet), physnet, FROM_VLANS)
+    patch = _patch(vlan_physnet(physnet), physnet, FROM_VLANS)
     return WantedBridge(name=vlan_bridge(physnet), datapath=datapath, ports=(patch,))
 
 
@@ -294,7 +294,7 @@ def keeping_flows(wanted: WantedSwitch, host: Host, *, has_flows: bool | None) -
 
 
 def _external_ids(cluster: Cluster, host: Host, datapath: Datapath) -> dict[str, str | None]:
-    names = sorted((*host.physnets, *map(vlans_of, host.uplinks)))
+    names = sorted((*host.physnets, *map(vlan_physnet, host.uplinks)))
     return {
         **controller_settings(cluster, host),
         "ovn-bridge": INTEGRATION_BRIDGE,
@@ -309,7 +309,7 @@ def plan_switch(wanted: WantedSwitch, view: SwitchView) -> tuple[SwitchStep, ...
     keys = {key: value for key, value in wanted.external_ids.items() if value is not None}
     if MAPPINGS in keys:  # an old mapping changes only together with its patch ports (`plan.host.vlan_move`)
         shared = sharing_a_bridge(view.external_ids.get(MAPPINGS, ""))
-        keys[MAPPINGS] = remapped(keys[MAPPINGS], {vlans_of(name): provider_bridge(name) for name in shared})
+        keys[MAPPINGS] = remapped(keys[MAPPINGS], {vlan_physnet(name): provider_bridge(name) for name in shared})
     set_keys = {key: value for key, value in keys.items() if view.external_ids.get(key) != value}
     remove = frozenset(key for key, value in wanted.external_ids.items() if value is None and key in view.external_ids)
     if set_keys or remove or not view.uuid:
@@ -333,7 +333,7 @@ def plan_switch(wanted: WantedSwitch, view: SwitchView) -> tuple[SwitchStep, ...
     return tuple(steps)
 
 
-def in_words(steps: Iterable[SwitchStep], view: SwitchView) -> str:
+def describe_steps(steps: Iterable[SwitchStep], view: SwitchView) -> str:
     """Return what steps put right."""
     bridges = {bridge.uuid: name for name, bridge in view.bridges.items()}
 

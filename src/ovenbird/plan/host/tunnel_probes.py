@@ -20,7 +20,7 @@ SUSPECT_LOSSES = 3
 """After so many losses in a row it is worth finding out whether OVN uses the tunnel."""
 FAILED_LOSSES = 10
 USE_VALID_ROUNDS = 10
-MOST_FAULTS = 16
+MAX_FAULTS = 16
 SMALL_BYTES = 100
 STEP_BYTES = 10
 """Resolution of the path MTU. Many drivers take 4 bytes more than their MTU, for a VLAN tag."""
@@ -110,4 +110,4 @@ def faults(tunnels: Mapping[str, Tunnel]) -> tuple[TunnelFault, ...]:
         for peer, one in tunnels.items()
         if one.losses >= FAILED_LOSSES and one.is_used
     )
-    return tuple(TunnelFault(peer=peer, path_mtu=path_mtu) for _, peer, path_mtu in failed[:MOST_FAULTS])
+    return tuple(TunnelFault(peer=peer, path_mtu=path_mtu) for _, peer, path_mtu in failed[:MAX_FAULTS])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from fnmatch import fnmatch
 
-from ovenbird.plan.declared.names import vlans_of
+from ovenbird.plan.declared.names import vlan_physnet
 from ovenbird.plan.host.switch import (
     MAPPINGS,
     MovePort,
@@ -32,7 +32,7 @@ def plan_vlan_move(view: SwitchView, localnets: Mapping[str, str]) -> tuple[Swit
         old, new = view.bridges.get(provider_bridge(physnet)), view.bridges.get(vlan_bridge(physnet))
         if old is None or new is None or any(fnmatch(name, localnet_patch("*")) for name in old.ports.keys() - known):
             continue
-        bridges[vlans_of(physnet)] = vlan_bridge(physnet)
-        names = sorted(localnet_patch(port) for port, network in localnets.items() if network == vlans_of(physnet))
+        bridges[vlan_physnet(physnet)] = vlan_bridge(physnet)
+        names = sorted(localnet_patch(port) for port, network in localnets.items() if network == vlan_physnet(physnet))
         moves += [MovePort(old.uuid, new.uuid, old.ports[name].uuid, name) for name in names if name in old.ports]
     return (SetKeys({MAPPINGS: remapped(mappings, bridges)}, frozenset()), *moves) if bridges else ()

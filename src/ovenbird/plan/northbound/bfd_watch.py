@@ -11,7 +11,7 @@ from __future__ import annotations
 from ovenbird.model.objects import Declared, ExternalNetwork
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.packet_sizes import CompileContext
-from ovenbird.plan.declared.rows import APART, OWNER, NbRow, Parent, row_uuid
+from ovenbird.plan.declared.rows import OWNER, PARTITIONED_KEY, NbRow, Parent, row_uuid
 
 
 def watch_rows(declared: Declared, spec: ExternalNetwork, context: CompileContext) -> tuple[NbRow, ...]:
@@ -23,7 +23,7 @@ def watch_rows(declared: Declared, spec: ExternalNetwork, context: CompileContex
     name = names.watch(declared.name)
     group = row_uuid("HA_Chassis_Group", name)
     parent = Parent("HA_Chassis_Group", group, "ha_chassis")
-    apart = {APART: "; ".join(sorted(context.placement.apart))}
+    apart = {PARTITIONED_KEY: "; ".join(sorted(context.placement.partitioned))}
     return (
         NbRow("HA_Chassis_Group", group, {"name": name, "external_ids": {**owner, **apart}}, declared.key),
         *(

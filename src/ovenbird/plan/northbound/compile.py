@@ -34,15 +34,15 @@ from ovenbird.model.objects import (
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.addressing6 import port_address6
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import inward_leg, legs_of
+from ovenbird.plan.declared.legs import floating_ip_gateway_port, gateway_ports_of
 from ovenbird.plan.declared.packet_sizes import CompileContext
 from ovenbird.plan.declared.port_security import routed_prefixes
 from ovenbird.plan.declared.reach import groups_of, router_between
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.northbound.bfd_watch import watch_rows
-from ovenbird.plan.northbound.further import own_leg_policy
+from ovenbird.plan.northbound.further import reroute_policy
 from ovenbird.plan.northbound.load_balancer import load_balancer_rows
-from ovenbird.plan.northbound.network import external_network_rows, network_rows, snat_row, tells_by_dhcpv6
+from ovenbird.plan.northbound.network import external_network_rows, network_rows, snat_row, uses_dhcpv6
 from ovenbird.plan.northbound.pinning import floating_ip_pin, target_address
 from ovenbird.plan.northbound.qos import qos_rows
 from ovenbird.plan.northbound.router import router_rows
@@ -103,7 +103,7 @@ def _port_rows(declared: Declared, spec: Port, inventory: InventoryView) -> tupl
                 "name": declared.name,
                 "type": "",
                 "addresses": frozenset(addresses),
-                **(virtual_columns(declared, spec) if spec.holders else {"options": _hosts(spec)}),
+                **(virtual_columns(declared, spec) if spec.holders else {"options": _chassis_options(spec)}),
                 "port_security": frozenset(security),
                 "dhcpv4_options": names.dhcp_options(spec.network) if network.dhcp and not spec.holders else None,
                 **({"dhcpv6_options": _dhcpv6(spec.network, network)} if network.cidr6 and not spec.holders else {}),
@@ -115,7 +115,7 @@ def _port_rows(declared: Declared, spec: Port, inventory: InventoryView) -> tupl
                 Parent("Port_Group", names.port_group(group), "ports") for group in groups_of(spec, network)
             ),
         ),
-        *_name_rows(declared, spec, network.domain, own),
+        *_dns_rows(declared, spec, network.domain, own),
         *qos_rows(declared, spec.qos, names.network_switch(spec.network), declared.name),
         *_outgoing_rows(declared, address, network, inventory),
     )
@@ -125,11 +125,11 @@ def _outgoing_rows(declared: Declared, inside: str, network: Network, inventory:
     """Yield the translations to addresses outside that were chosen for a port; they count before its network's."""
     router = inventory.get(Key("Router", network.router)) if network.router else None
     for external in router.spec.externals if router and isinstance(router.spec, Router) else ():
-        if router and (address := external.outgoing_of("Port", declared.name)):
+        if router and (address := external.outgoing_address("Port", declared.name)):
             yield snat_row(declared, router, f"{declared.key} {external.network}", inside, address)
 
 
-def _hosts(spec: Port) -> dict[str, str]:
+def _chassis_options(spec: Port) -> dict[str, str]:
     """Return on which chassis a port may be, in the words of ovn-nb(5), Logical_Switch_Port.options."""
     hosts = dict.fromkeys(spec.hosts)
     if not hosts:
@@ -139,7 +139,7 @@ def _hosts(spec: Port) -> dict[str, str]:
     return {"requested-chassis": ",".join(hosts), **moving}
 
 
-def _name_rows(declared: Declared, spec: Port, domain: str | None, addresses: list[str]) -> Iterator[NbRow]:
+def _dns_rows(declared: Declared, spec: Port, domain: str | None, addresses: list[str]) -> Iterator[NbRow]:
     """Yield what answers for a workload's name and addresses: a row for each, so that one more changes no other."""
     if domain is None:
         return
@@ -155,7 +155,7 @@ def _name_rows(declared: Declared, spec: Port, domain: str | None, addresses: li
 
 
 def _dhcpv6(name: str, network: Network) -> str | None:
-    return names.dhcpv6_options(name) if tells_by_dhcpv6(network) else None
+    return names.dhcpv6_options(name) if uses_dhcpv6(network) else None
 
 
 def _floating_ip_rows(declared: Declared, spec: FloatingIP, inventory: InventoryView) -> tuple[NbRow, ...]:
@@ -164,7 +164,7 @@ def _floating_ip_rows(declared: Declared, spec: FloatingIP, inventory: Inventory
     router = inventory.get(Key("Router", name)) if name else None
     if router is None or port is None or not port.assigned.address or not declared.assigned.address:
         return ()
-    leg = inward_leg(router, spec.port)
+    leg = floating_ip_gateway_port(router, spec.port)
     where = names.gateway_router(leg.name) if leg and leg.pinned else names.logical_router(router.name)
     # northd translates on the workload's chassis only when both are set (ovn-nb(5), NAT.external_mac).
     distributed = spec.distributed and bool(declared.assigned.mac)
@@ -191,8 +191,12 @@ def _floating_ip_rows(declared: Declared, spec: FloatingIP, inventory: Inventory
         for identity, outside, inside in translations
     ]
     rows += floating_ip_pin(declared, router, spec.port, (inside for _, _, inside in translations))
-    rows += own_leg_policy(declared, spec, router, port.assigned.address, inventory)
-    if at := leg if leg and leg.pinned else next((one for one in legs_of(router) if one.network == spec.network), None):
+    rows += reroute_policy(declared, spec, router, port.assigned.address, inventory)
+    if (
+        at := leg
+        if leg and leg.pinned
+        else next((one for one in gateway_ports_of(router) if one.network == spec.network), None)
+    ):
         outside = [address for _, address, _ in translations]
         rows += qos_rows(declared, spec.qos, names.external_switch(spec.network), at.peer, outside)
     return tuple(rows)

@@ -25,7 +25,7 @@ from ovenbird.plan.northbound.view import (
     MEMBER_SETS,
     NAME_SPACES,
     REFERENCES,
-    STANDING,
+    ROOT_CHILD_TABLES,
     STRONG,
     TABLES,
     ActualRow,
@@ -68,13 +68,13 @@ class _Differ:
         self._updates: list[Step] = []
         self._mutations: dict[Holder, tuple[set[str], set[str]]] = {}
         self._names: dict[tuple[str, str], NbRow] = {}
-        self._leaving: dict[str, ActualRow] = {}
+        self._obsolete: dict[str, ActualRow] = {}
 
     def plan(self) -> Plan:
-        self._find_leaving()
+        self._find_obsolete()
         for row in sorted(self._wanted.values(), key=lambda row: _TABLE_ORDER[row.table]):
-            self._want(row)
-        deletes = [self._remove(row) for row in self._leaving.values()]
+            self._ensure_row(row)
+        deletes = [self._remove(row) for row in self._obsolete.values()]
         return Plan(
             (*self._insert_steps(), *self._updates, *self._mutate_steps(), *(step for step in deletes if step)),
             tuple(self._conflicts),
@@ -82,39 +82,41 @@ class _Differ:
 
     # Rows that should go.
 
-    def _find_leaving(self) -> None:
+    def _find_obsolete(self) -> None:
         marked = (row for key in self._keys for row in self._actual.rows_of(key) if row.uuid not in self._wanted)
         # Children first: whether a root row may go depends on which rows that refer to it go.
         leaving = sorted(marked, key=lambda row: (row.table in CHILD_SETS, _TABLE_ORDER[row.table], row.uuid))
         for row in leaving:
-            if self._may_leave(row):
-                self._leaving[row.uuid] = row
+            if self._may_remove(row):
+                self._obsolete[row.uuid] = row
 
-    def _may_leave(self, row: ActualRow) -> bool:
-        if row.table in STANDING:
+    def _may_remove(self, row: ActualRow) -> bool:
+        if row.table in ROOT_CHILD_TABLES:
             return True
         if row.table not in CHILD_SETS:
             foreign = [holder for holder in self._actual.holders(row.uuid) if not self._ours(holder)]
             if foreign:
-                self._conflict(ConflictKind.FOREIGN_HOLDER, row, f"is held by {_listed(foreign)}, not ours")
+                self._conflict(ConflictKind.FOREIGN_HOLDER, row, f"is held by {_describe_rows(foreign)}, not ours")
             return not foreign
         children = [child for child in self._children(row) if child.owner is None and child.uuid not in self._wanted]
         if children:
-            self._conflict(ConflictKind.FOREIGN_CHILDREN, row, f"should go but holds {_listed(children)}, not ours")
+            self._conflict(
+                ConflictKind.FOREIGN_CHILDREN, row, f"should go but holds {_describe_rows(children)}, not ours"
+            )
             return False
-        users = [user for user in self._actual.referrers(row.uuid) if self._stays(user, row)]
+        users = [user for user in self._actual.referrers(row.uuid) if self._still_references(user, row)]
         if users:
-            self._conflict(ConflictKind.FOREIGN_HOLDER, row, f"should go but is used by {_listed(users)}")
+            self._conflict(ConflictKind.FOREIGN_HOLDER, row, f"should go but is used by {_describe_rows(users)}")
         return not users
 
-    def _stays(self, user: Holder, row: ActualRow) -> bool:
+    def _still_references(self, user: Holder, row: ActualRow) -> bool:
         """Whether a row will go on holding another after this plan."""
         if user.column in MEMBER_SETS.get(user.table, ()):
             return not self._ours(user)
         if user.column not in STRONG:
             return False
         wanted = self._wanted.get(user.uuid)
-        return wanted.columns.get(user.column) == row.uuid if wanted else user.uuid not in self._leaving
+        return wanted.columns.get(user.column) == row.uuid if wanted else user.uuid not in self._obsolete
 
     def _children(self, row: ActualRow) -> Iterator[ActualRow]:
         for column, table in CHILD_SETS[row.table].items():
@@ -124,26 +126,26 @@ class _Differ:
 
     def _remove(self, row: ActualRow) -> Delete | None:
         for user in self._actual.referrers(row.uuid):
-            if user.column in MEMBER_SETS.get(user.table, ()) and user.uuid not in self._leaving:
+            if user.column in MEMBER_SETS.get(user.table, ()) and user.uuid not in self._obsolete:
                 self._mutation(user)[1].add(row.uuid)
         for place in self._actual.lists(row.uuid) if row.table == "DNS" else ():
             # ovn-northd 25.03 overlooks a name that the server takes out of the list while a port goes, and keeps it.
-            if place.uuid not in self._leaving and self._ours(place):
+            if place.uuid not in self._obsolete and self._ours(place):
                 self._mutation(place)[1].add(row.uuid)
-        if row.table in CHILD_SETS or row.table in STANDING:
+        if row.table in CHILD_SETS or row.table in ROOT_CHILD_TABLES:
             return Delete(row.table, row.uuid, f"{row.owner} no longer needs it")
         for holder in self._actual.holders(row.uuid):
-            if holder.uuid not in self._leaving:
+            if holder.uuid not in self._obsolete:
                 self._mutation(holder)[1].add(row.uuid)
         # The server counts references before it collects rows: those of a row that will be collected still count.
-        held = [column for column in REFERENCES.get(row.table, ()) if row.columns.get(column) in self._leaving]
+        held = [column for column in REFERENCES.get(row.table, ()) if row.columns.get(column) in self._obsolete]
         if dropped := {column: None for column in held if column in STRONG}:
             self._updates.append(Update(row.table, row.uuid, dropped, f"{row.owner} no longer needs it"))
         return None
 
     # Rows that should be.
 
-    def _want(self, row: NbRow) -> None:
+    def _ensure_row(self, row: NbRow) -> None:
         current = self._actual.row(row.table, row.uuid)
         if not self._name_is_free(row, current) or not self._references_exist(row):
             return
@@ -157,12 +159,12 @@ class _Differ:
             maps = {name: current.columns.get(name) or {} for name, new in changed.items() if isinstance(new, Mapping)}
             self._updates.append(Update(row.table, row.uuid, changed, reason, maps))
         if row.parent:
-            self._hang(row, Holder(row.parent.table, row.parent.uuid, row.parent.column))
-        self._list(row)
+            self._ensure_parent(row, Holder(row.parent.table, row.parent.uuid, row.parent.column))
+        self._ensure_listed(row)
         for column, members in row.members.items():
-            self._join(row, column, members)
+            self._ensure_members(row, column, members)
 
-    def _list(self, row: NbRow) -> None:
+    def _ensure_listed(self, row: NbRow) -> None:
         """See to it that these sets list the row, and no others of ours do."""
         wanted = {Holder(place.table, place.uuid, place.column) for place in row.listed}
         have = set() if row.uuid in self._inserts else set(self._actual.lists(row.uuid))
@@ -172,10 +174,10 @@ class _Differ:
             else:
                 self._mutation(place)[0].add(row.uuid)
         for place in sorted(have - wanted):
-            if place.uuid not in self._leaving and self._ours(place):
+            if place.uuid not in self._obsolete and self._ours(place):
                 self._mutation(place)[1].add(row.uuid)
 
-    def _join(self, row: NbRow, column: str, members: frozenset[str]) -> None:
+    def _ensure_members(self, row: NbRow, column: str, members: frozenset[str]) -> None:
         """See to it that a shared set holds these members, and no others that are ours."""
         table = MEMBER_SETS[row.table][column]
         for missing in sorted(uuid for uuid in members if not self._exists(table, uuid)):
@@ -209,13 +211,13 @@ class _Differ:
             return True
         is_foreign = isinstance(rival, ActualRow) and rival.owner is None
         cure = "; others made it: remove it there, or declare another name" if is_foreign else ""
-        taken = f"cannot be called {name!r}: {_listed([rival])} has that name{cure}"
+        taken = f"cannot be called {name!r}: {_describe_rows([rival])} has that name{cure}"
         self._conflict(ConflictKind.NAME_TAKEN, row, taken)
         return False
 
     def _keeps_name(self, other: ActualRow) -> bool:
         wanted = self._wanted.get(other.uuid)
-        return other.uuid not in self._leaving and (wanted is None or wanted.columns["name"] == other.columns["name"])
+        return other.uuid not in self._obsolete and (wanted is None or wanted.columns["name"] == other.columns["name"])
 
     def _references_exist(self, row: NbRow) -> bool:
         for column, table in REFERENCES.get(row.table, {}).items():
@@ -235,9 +237,9 @@ class _Differ:
         """Whether a row will be there after this plan."""
         if uuid in self._inserts:
             return True
-        return uuid not in self._leaving and self._actual.row(table, uuid) is not None
+        return uuid not in self._obsolete and self._actual.row(table, uuid) is not None
 
-    def _hang(self, row: NbRow, place: Holder) -> None:
+    def _ensure_parent(self, row: NbRow, place: Holder) -> None:
         """See to it that the parent's set holds the row, and no other set of ours does."""
         holders = [] if row.uuid in self._inserts else list(self._actual.holders(row.uuid))
         if place.uuid in self._inserts:
@@ -245,12 +247,14 @@ class _Differ:
         elif place not in holders:
             self._mutation(place)[0].add(row.uuid)
         for holder in holders:
-            if holder == place or holder.uuid in self._leaving:
+            if holder == place or holder.uuid in self._obsolete:
                 continue
             if self._ours(holder):
                 self._mutation(holder)[1].add(row.uuid)
             else:
-                self._conflict(ConflictKind.FOREIGN_HOLDER, row, f"is also held by {_listed([holder])}, not ours")
+                self._conflict(
+                    ConflictKind.FOREIGN_HOLDER, row, f"is also held by {_describe_rows([holder])}, not ours"
+                )
 
     def _ours(self, holder: Holder) -> bool:
         if holder.uuid in self._wanted:
@@ -301,7 +305,7 @@ def _changed(row: NbRow, current: Mapping[str, Any]) -> dict[str, Any]:
     return changed
 
 
-def _listed(rows: Sequence[NbRow | ActualRow | Holder]) -> str:
+def _describe_rows(rows: Sequence[NbRow | ActualRow | Holder]) -> str:
     """Return rows as people look them up, at most three of them."""
     texts = [f"{row.table} {_label(row)}" for row in rows[:3]]
     return ", ".join(texts) + (f" and {len(rows) - 3} more" if len(rows) > 3 else "")

@@ -21,12 +21,12 @@ from ovenbird.model.objects import (
 )
 from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import is_pinned, legs_wanted, router_of
+from ovenbird.plan.declared.legs import gateway_port_count, is_pinned, router_of
 from ovenbird.plan.declared.packet_sizes import is_bridged
-from ovenbird.plan.declared.port_security import ports_on_the_way
+from ovenbird.plan.declared.port_security import next_hop_ports
 from ovenbird.plan.declared.reach import router_between
 from ovenbird.plan.declared.rows import Placement
-from ovenbird.plan.northbound.virtual import held_by
+from ovenbird.plan.northbound.virtual import holder_keys
 
 
 def dirty(changed: Iterable[Key], old: InventoryView, new: InventoryView) -> frozenset[Key]:
@@ -43,12 +43,12 @@ def dirty(changed: Iterable[Key], old: InventoryView, new: InventoryView) -> fro
         found.add(key)
         for view, state in ((old, before), (new, after)):
             if state:
-                followers = set(_followers(key, before, after, view))
-                found.update(followers, _announcing(followers | {key}, view))
+                followers = set(_dependents(key, before, after, view))
+                found.update(followers, _announcing_routers(followers | {key}, view))
     return frozenset(found)
 
 
-def _announcing(keys: Iterable[Key], view: InventoryView) -> Iterator[Key]:
+def _announcing_routers(keys: Iterable[Key], view: InventoryView) -> Iterator[Key]:
     """Yield the routers that name others' IPv6 addresses, of floating IPs and load balancers, in rows of their own."""
     for key in keys:
         declared = view.get(key)
@@ -75,13 +75,13 @@ def dirty_by_placement(old: Placement, new: Placement) -> frozenset[Key]:
 def _placed(placement: Placement, router: str) -> tuple[object, ...]:
     return (
         placement.routers.get(router),
-        placement.home(router),
+        placement.preferred_gateway(router),
         placement.requests.get(router, 0),
         router in placement.vacant,
     )
 
 
-def _followers(key: Key, before: Declared | None, after: Declared | None, view: InventoryView) -> Iterator[Key]:
+def _dependents(key: Key, before: Declared | None, after: Declared | None, view: InventoryView) -> Iterator[Key]:
     """Yield, from one of both inventories, the users of a changed object whose rows depend on what changed."""
     match (after or before, before, after):
         case (Declared(spec=ExternalNetwork()), _, _):
@@ -98,21 +98,21 @@ def _followers(key: Key, before: Declared | None, after: Declared | None, view: 
         case (Declared(spec=Router()), _, _):
             # Port security lets through what is routed there.
             networks = [user for user in view.users(key) if user.kind == "Network"]
-            yield from ports_on_the_way(_routes(before) ^ _routes(after), networks, view)
+            yield from next_hop_ports(_routes(before) ^ _routes(after), networks, view)
             yield from (Key("Port", name) for name, _ in _outgoing(before).items() ^ _outgoing(after).items())
-            if _leg(before) != _leg(after):
+            if _router_inputs(before) != _router_inputs(after):
                 yield from networks
-                if _leg(before)[:3] != _leg(after)[:3]:
+                if _router_inputs(before)[:3] != _router_inputs(after)[:3]:
                     yield from (fip.key for fip in view.floating_ips_of(key.name))
                     yield from (balancer.key for balancer in view.load_balancers_of(key.name))
         case (Declared(spec=Port()), _, _):
             # Port security lets those that hold its address have it.
-            yield from (*view.users(key), *held_by(before), *held_by(after))
+            yield from (*view.users(key), *holder_keys(before), *holder_keys(after))
         case (Declared(spec=Network()), _, _):
-            yield from _followers_of_network(key, before, after, view)
+            yield from _network_dependents(key, before, after, view)
 
 
-def _followers_of_network(
+def _network_dependents(
     key: Key, before: Declared | None, after: Declared | None, view: InventoryView
 ) -> Iterator[Key]:
     old, new = _network(before), _network(after)
@@ -120,10 +120,10 @@ def _followers_of_network(
     if old is None or new is None or (old.router, old.cidr) != (new.router, new.cidr):
         routers = {each.router for each in (old, new) if each is not None}
         routes = {route for name in routers if (router := view.spec(Router, name)) for route in router.routes}
-        yield from ports_on_the_way(routes, (key,), view)
+        yield from next_hop_ports(routes, (key,), view)
         chosen = {name for router in routers if router for name in _outgoing(view.get(Key("Router", router)))}
         yield from (port for name in sorted(chosen) if (port := Key("Port", name)) in view.users(key))
-    ports_differ = not same_place or (old and new and _told(old) != _told(new))
+    ports_differ = not same_place or (old and new and _port_inputs(old) != _port_inputs(new))
     fips_differ = not same_place or (old and new and (old.router, old.cidr6) != (new.router, new.cidr6))
     if not ports_differ and not fips_differ:
         return
@@ -134,7 +134,7 @@ def _followers_of_network(
             yield from view.users(user)
 
 
-def _leg(declared: Declared | None) -> tuple[object, ...]:
+def _router_inputs(declared: Declared | None) -> tuple[object, ...]:
     """Return what networks and what leads inward read of a router.
 
     Its existence, external network and legs come first: what leads inward reads no more. Then SNAT, addresses, and
@@ -145,7 +145,7 @@ def _leg(declared: Declared | None) -> tuple[object, ...]:
     externals = declared.spec.externals
     if not externals:
         return (True,)
-    legs = legs_wanted(declared.spec) if is_pinned(declared.spec) else 0
+    legs = gateway_port_count(declared.spec) if is_pinned(declared.spec) else 0
     networks, snat = tuple(leg.network for leg in externals), tuple(leg.snat for leg in externals)
     # The MAC brings the IPv6 address about.
     snat6 = tuple((leg.address6, declared.assigned.mac) if leg.snat6 else None for leg in externals)
@@ -166,7 +166,7 @@ def _routes(declared: Declared | None) -> frozenset[Route]:
     )
 
 
-def _told(network: Network) -> tuple[object, ...]:
+def _port_inputs(network: Network) -> tuple[object, ...]:
     """Return what ports read of their network."""
     return network.dhcp, network.cidr6, network.dhcp6, bool(network.dns6), network.security_groups, network.domain
 

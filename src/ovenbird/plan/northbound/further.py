@@ -17,7 +17,7 @@ from ovenbird.plan.declared import names
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 
-_OWN_LEG = 1000
+_REROUTE_PRIORITY = 1000
 """Priority."""
 
 
@@ -30,7 +30,7 @@ def default_network(spec: Router, inventory: InventoryView, *, ipv6: bool = Fals
     return None
 
 
-def own_leg_policy(
+def reroute_policy(
     declared: Declared, spec: FloatingIP, router: Declared, inside: str, inventory: InventoryView
 ) -> Iterator[NbRow]:
     """Yield the policy of a floating IP in a network that the default route does not lead to.
@@ -47,7 +47,7 @@ def own_leg_policy(
         "Logical_Router_Policy",
         row_uuid("Logical_Router_Policy", f"{declared.key}"),
         {
-            "priority": _OWN_LEG,
+            "priority": _REROUTE_PRIORITY,
             "match": f'ip4.src == {inside} && outport == "{names.router_port(router.name, default)}"',
             "action": "reroute",
             "nexthops": frozenset((external.gateway,)),

@@ -23,9 +23,9 @@ from ovenbird.model.addresses import derived_mac, parse_address, parse_subnet
 from ovenbird.model.addresses6 import PREFIX_LEN, is_link_local, is_within
 from ovenbird.model.objects import Declared, ExternalNetwork, Network, Router
 from ovenbird.plan.declared import names
-from ovenbird.plan.declared.addressing6 import announced6, leg_address6
+from ovenbird.plan.declared.addressing6 import announced_addresses6, gateway_port_address6
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import Leg, legs_of
+from ovenbird.plan.declared.legs import GatewayPort, gateway_ports_of
 from ovenbird.plan.declared.packet_sizes import CompileContext, external_gateway_mtu
 from ovenbird.plan.declared.rows import ANNOUNCED6, OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.declared.transit import (
@@ -37,18 +37,18 @@ from ovenbird.plan.declared.transit import (
     transit_address6,
     watch_address,
 )
-from ovenbird.plan.gateways.neighbors import FORGOTTEN_AFTER_S
+from ovenbird.plan.gateways.neighbors import MAC_BINDING_AGE_S
 from ovenbird.plan.gateways.silent_hops import installed
-from ovenbird.plan.northbound.pinning import inside_row
+from ovenbird.plan.northbound.pinning import internal_traffic_policy
 from ovenbird.plan.northbound.qos import qos_rows
 
 ANYWHERE, ANYWHERE6 = "0.0.0.0/0", "::/0"
-ON_SHARED_SWITCH = {"always_learn_from_arp_request": "false", "dynamic_neigh_routers": "true"}
+SHARED_SWITCH_OPTIONS = {"always_learn_from_arp_request": "false", "dynamic_neigh_routers": "true"}
 """Routers with an external leg share its switch, perhaps with a thousand others that they never talk to. By default
 northd makes flows for every pair of them and each learns every ARP it overhears (ovn-nb(5)): quadratic, for nothing.
 A changed MAC of a known neighbour, such as an upstream router's failover, is still learnt."""
 
-FORGETS = {"mac_binding_age_threshold": str(FORGOTTEN_AFTER_S)}
+MAC_BINDING_AGING = {"mac_binding_age_threshold": str(MAC_BINDING_AGE_S)}
 """Machines outside may be replaced behind their addresses: no router remembers them for ever (ovn-nb(5))."""
 
 
@@ -59,19 +59,19 @@ def pinned_rows(
 
     Gateway routers are there before they have a gateway: what others hang under them must not wait.
     """
-    legs = tuple(legs_of(declared))
+    legs = tuple(gateway_ports_of(declared))
     yield from _transit_rows(declared, external)
     for leg in legs:
         gateways = context.placement.routers.get(leg.name, ()) if leg.address else ()
         chassis = gateways[0][0] if gateways else ""
         yield _gateway_router_row(declared, leg, chassis)
         if chassis:
-            yield from _leg_rows(declared, spec, leg, external, inventory, context)
+            yield from _gateway_port_rows(declared, spec, leg, external, inventory, context)
     for family in _families(spec, external):
-        yield from _route_rows(declared, family, legs, context.placement.silent)
+        yield from _route_rows(declared, family, legs, context.placement.unreachable_hops)
 
 
-def watch_rows(declared: Declared, legs: Sequence[Leg]) -> Iterator[NbRow]:
+def watch_rows(declared: Declared, legs: Sequence[GatewayPort]) -> Iterator[NbRow]:
     """Yield the router that makes chassis watch the legs' gateways; `legs` are those that have a group."""
     router = row_uuid("Logical_Router", f"{declared.name}_watch")
     yield _row(declared, "Logical_Router", router, {"name": f"{declared.name}_watch", "options": {}})
@@ -90,17 +90,17 @@ def watch_rows(declared: Declared, legs: Sequence[Leg]) -> Iterator[NbRow]:
         yield _row(declared, "Logical_Router_Port", row_uuid("Logical_Router_Port", port), columns, _ports(router))
 
 
-def network_leg_rows(
+def network_gateway_rows(
     declared: Declared, spec: Network, router: Declared, router_spec: Router, inventory: InventoryView
 ) -> Iterator[NbRow]:
     """Yield what makes a network reachable from each gateway router of its router, and SNAT there."""
     outward = router_spec.external
     external = inventory.spec(ExternalNetwork, outward.network) if outward else None
     prefix6 = spec.cidr6 if external and external.cidr6 else None
-    yield from inside_row(declared, router, spec.cidr)
+    yield from internal_traffic_policy(declared, router, spec.cidr)
     if prefix6:
-        yield from inside_row(declared, router, prefix6)
-    for leg in legs_of(router):
+        yield from internal_traffic_policy(declared, router, prefix6)
+    for leg in gateway_ports_of(router):
         parent, who = names.gateway_router(leg.name), f"{leg.name} {declared.name}"
         yield _route(declared, parent, who, spec.cidr, DISTRIBUTED_ADDRESS, None)
         if outward and outward.snat and leg.address:
@@ -108,7 +108,7 @@ def network_leg_rows(
         if prefix6 and external:
             yield _route(declared, parent, f"{who} IPv6", prefix6, DISTRIBUTED_ADDRESS6, None)
             if outward and outward.snat6 and leg.address:
-                address6 = leg_address6(leg, router_spec, external)
+                address6 = gateway_port_address6(leg, router_spec, external)
                 yield _snat(declared, parent, f"Network/{declared.name} {leg.name} IPv6", prefix6, address6)
 
 
@@ -136,13 +136,13 @@ def _transit_networks(external: ExternalNetwork, address: str, address6: str) ->
     return frozenset(found | {f"{address6}/{PREFIX_LEN}"} if external.cidr6 else found)
 
 
-def _gateway_router_row(declared: Declared, leg: Leg, chassis: str) -> NbRow:
+def _gateway_router_row(declared: Declared, leg: GatewayPort, chassis: str) -> NbRow:
     return NbRow(
         "Logical_Router",
         names.gateway_router(leg.name),
         {
             "name": names.gateway_router_name(leg.name),
-            "options": {**ON_SHARED_SWITCH, **FORGETS, "chassis": chassis} if chassis else {},
+            "options": {**SHARED_SWITCH_OPTIONS, **MAC_BINDING_AGING, "chassis": chassis} if chassis else {},
             "external_ids": {OWNER: str(declared.key)},
         },
         declared.key,
@@ -153,10 +153,10 @@ def _gateway_router_row(declared: Declared, leg: Leg, chassis: str) -> NbRow:
     )
 
 
-def _leg_rows(
+def _gateway_port_rows(
     declared: Declared,
     spec: Router,
-    leg: Leg,
+    leg: GatewayPort,
     external: ExternalNetwork,
     inventory: InventoryView,
     context: CompileContext,
@@ -165,9 +165,9 @@ def _leg_rows(
     networks = _transit_networks(external, transit_address(leg.number), transit_address6(leg.number))
     yield from _transit_port(declared, names.gateway_router_name(leg.name), router, networks)
     addresses, announced = [f"{leg.address}/{external.cidr.partition('/')[2]}"], {}
-    if address6 := leg_address6(leg, spec, external):
+    if address6 := gateway_port_address6(leg, spec, external):
         addresses.append(f"{address6}/{PREFIX_LEN}")
-        announced[ANNOUNCED6] = announced6(declared, leg, address6, inventory)
+        announced[ANNOUNCED6] = announced_addresses6(declared, leg, address6, inventory)
     port = names.pinned_port(leg.name, leg.network)
     mtu = external_gateway_mtu(external, None, context)
     columns = {
@@ -195,7 +195,7 @@ class _Family:
     """Those of the next hops that are in the external network."""
     distributed: str
     """The distributed router's address in the transit switch."""
-    leg_address: Callable[[int], str]
+    gateway_router_address: Callable[[int], str]
 
     @property
     def outward(self) -> list[str]:
@@ -211,7 +211,7 @@ def _families(spec: Router, external: ExternalNetwork) -> Iterator[_Family]:
         outside=external.cidr,
         hops_outside=frozenset(via for _, via in routes if parse_address(via) in outside),
         distributed=DISTRIBUTED_ADDRESS,
-        leg_address=transit_address,
+        gateway_router_address=transit_address,
     )
     prefix6 = external.cidr6 or ""
     routes = _with_default(spec, ANYWHERE6, external.gateway6)
@@ -220,7 +220,7 @@ def _families(spec: Router, external: ExternalNetwork) -> Iterator[_Family]:
         outside=prefix6,
         hops_outside=frozenset(via for _, via in routes if is_link_local(via) or (prefix6 and is_within(via, prefix6))),
         distributed=DISTRIBUTED_ADDRESS6,
-        leg_address=transit_address6,
+        gateway_router_address=transit_address6,
     )
 
 
@@ -233,7 +233,7 @@ def _with_default(spec: Router, anywhere: str, gateway: str | None) -> tuple[tup
 
 
 def _route_rows(
-    declared: Declared, family: _Family, legs: Sequence[Leg], silent: Mapping[str, frozenset[str]]
+    declared: Declared, family: _Family, legs: Sequence[GatewayPort], silent: Mapping[str, frozenset[str]]
 ) -> Iterator[NbRow]:
     """Yield static routes: what lies outside is behind the gateway routers, what lies inside behind the router."""
     distributed, port, outward = names.logical_router(declared.name), _transit_name(declared.name), family.outward
@@ -246,12 +246,14 @@ def _route_rows(
             hop = via if is_outside else family.distributed
             yield _route(declared, own, f"{leg.name} {to} via {via}", to, hop, leaves_by)
         for to in outward:
-            yield _route(declared, distributed, f"{leg.name} {to} outward", to, family.leg_address(leg.number), port)
+            yield _route(
+                declared, distributed, f"{leg.name} {to} outward", to, family.gateway_router_address(leg.number), port
+            )
     for to, via in family.routes:
         if to not in outward:
             yield _route(declared, distributed, f"{declared.name} {to} via {via}", to, via, None)
             if to not in (ANYWHERE, ANYWHERE6):
-                yield from inside_row(declared, declared, to)
+                yield from internal_traffic_policy(declared, declared, to)
 
 
 def _transit_switch(router: str) -> str:

@@ -63,7 +63,7 @@ class NbIndex:
             for column, child_table in sets.get(table, {}).items():
                 was, now = _members(before, column), _members(after, column)
                 children = (self._rows[child_table].get(child) for child in was ^ now)
-                _rehang(index, Holder(table, uuid, column), was - now, now - was)
+                _update_holders(index, Holder(table, uuid, column), was - now, now - was)
                 touched.update(child.owner for child in children if child)
         return frozenset(owner for owner in touched if owner)
 
@@ -139,7 +139,9 @@ def _members(row: ActualRow | None, column: str) -> frozenset[str]:
     return members
 
 
-def _rehang(index: dict[str, tuple[Holder, ...]], holder: Holder, gone: Iterable[str], come: Iterable[str]) -> None:
+def _update_holders(
+    index: dict[str, tuple[Holder, ...]], holder: Holder, gone: Iterable[str], come: Iterable[str]
+) -> None:
     for child in gone:
         _drop(index, child, holder)
     for child in come:

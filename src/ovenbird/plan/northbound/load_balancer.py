@@ -9,19 +9,19 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ovenbird.model.addresses6 import address_beside
+from ovenbird.model.addresses6 import embed_ipv4
 from ovenbird.model.cluster import bracketed
 from ovenbird.model.objects import BalancedPort, Declared, Key, LoadBalancer, Network, Port
 from ovenbird.model.targets import Listener, TargetView
 from ovenbird.plan.declared import names
-from ovenbird.plan.declared.index_terms import asking_addresses, target_ports
+from ovenbird.plan.declared.index_terms import probe_sources, target_ports
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.reach import router_between
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.northbound.pinning import load_balancer_pins, target_address
 
-_SAME_CLIENT = frozenset(("ip_src", "ip_dst"))
-_SAME_CLIENT6 = frozenset(("ipv6_src", "ipv6_dst"))
+_AFFINITY_FIELDS = frozenset(("ip_src", "ip_dst"))
+_AFFINITY_FIELDS6 = frozenset(("ipv6_src", "ipv6_dst"))
 """Fields to choose the target by. `options:affinity_timeout` keeps clients together too, but OVN 23.03 loses the first
 packet of each client for it (measured), and what it learnt is lost with the gateway."""
 
@@ -59,11 +59,11 @@ def load_balancer_rows(declared: Declared, spec: LoadBalancer, inventory: Invent
                 "name": declared.name,
                 "vips": vips,
                 "protocol": spec.protocol,
-                "selection_fields": _chosen_by(spec),
+                "selection_fields": _selection_fields(spec),
                 # A UDP client that goes on sending never notices that its target was taken away: its conntrack entry
                 # must be flushed. A TCP connection may come to its end on the target that it began with.
                 "options": {"ct_flush": "true"} if spec.protocol == "udp" else {},
-                **({"ip_port_mappings": _asked(declared, spec, inventory)} if checks else {}),
+                **({"ip_port_mappings": _ip_port_mappings(declared, spec, inventory)} if checks else {}),
                 "external_ids": {OWNER: str(declared.key)},
             },
             declared.key,
@@ -74,10 +74,10 @@ def load_balancer_rows(declared: Declared, spec: LoadBalancer, inventory: Invent
     )
 
 
-def _chosen_by(spec: LoadBalancer) -> frozenset[str]:
+def _selection_fields(spec: LoadBalancer) -> frozenset[str]:
     if spec.affinity != "client":
         return frozenset()
-    return _SAME_CLIENT | _SAME_CLIENT6 if spec.address6 else _SAME_CLIENT
+    return _AFFINITY_FIELDS | _AFFINITY_FIELDS6 if spec.address6 else _AFFINITY_FIELDS
 
 
 def _health_checks(declared: Declared, spec: LoadBalancer, parent: str, vips: Iterable[str]) -> list[NbRow]:
@@ -103,9 +103,9 @@ def _health_checks(declared: Declared, spec: LoadBalancer, parent: str, vips: It
     ]
 
 
-def _asked(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> dict[str, str]:
+def _ip_port_mappings(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> dict[str, str]:
     """Return, per address of a target, its port and the address that it is asked from."""
-    asking, found = asking_addresses(declared), {}
+    asking, found = probe_sources(declared), {}
     for name in target_ports(spec):
         port = inventory.get(Key("Port", name))
         name_of_network = port.spec.network if port and isinstance(port.spec, Port) else ""
@@ -114,7 +114,7 @@ def _asked(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> 
             continue
         found[port.assigned.address] = f"{name}:{source}"
         if spec.address6 and network.cidr6 and (address6 := target_address(port, inventory, ipv6=True)):
-            found[f"[{address6}]"] = f"{name}:[{address_beside(network.cidr6, source)}]"
+            found[f"[{address6}]"] = f"{name}:[{embed_ipv4(network.cidr6, source)}]"
     return found
 
 

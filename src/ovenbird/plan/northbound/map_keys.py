@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ovenbird.plan.northbound.gateway_router import FORGETS, ON_SHARED_SWITCH
-from ovenbird.plan.northbound.network import ADVERTISED_EVERY_S, DHCP_LEASE_S
+from ovenbird.plan.northbound.gateway_router import MAC_BINDING_AGING, SHARED_SWITCH_OPTIONS
+from ovenbird.plan.northbound.network import DHCP_LEASE_S, RA_MAX_INTERVAL_S
 
 IDS = "external_ids"
 PREFIX = "ovenbird-"
 """Of our keys in every row's external_ids."""
 
-OURS: Mapping[tuple[str, str], frozenset[str]] = {
+OWNED_KEYS: Mapping[tuple[str, str], frozenset[str]] = {
     ("Logical_Router", "options"): frozenset({"chassis"}),
     ("Logical_Router_Port", "options"): frozenset({"gateway_mtu", "redirect-type"}),
     ("Logical_Router_Port", "ipv6_ra_configs"): frozenset({"address_mode", "send_periodic", "mtu", "rdnss"}),
@@ -39,8 +39,8 @@ OURS: Mapping[tuple[str, str], frozenset[str]] = {
 }
 
 DEFAULTS: Mapping[tuple[str, str], Mapping[str, str]] = {
-    ("Logical_Router", "options"): {**ON_SHARED_SWITCH, **FORGETS},
-    ("Logical_Router_Port", "ipv6_ra_configs"): {"max_interval": ADVERTISED_EVERY_S},
+    ("Logical_Router", "options"): {**SHARED_SWITCH_OPTIONS, **MAC_BINDING_AGING},
+    ("Logical_Router_Port", "ipv6_ra_configs"): {"max_interval": RA_MAX_INTERVAL_S},
     ("DHCP_Options", "options"): {"lease_time": str(DHCP_LEASE_S)},
 }
 
@@ -48,13 +48,13 @@ DEFAULTS: Mapping[tuple[str, str], Mapping[str, str]] = {
 def merged(table: str, column: str, wanted: Mapping[str, str], have: Mapping[str, str]) -> Mapping[str, str]:
     """Return what a map should hold: what is wanted, and what others have put there."""
     place = (table, column)
-    if column != IDS and place not in OURS:
+    if column != IDS and place not in OWNED_KEYS:
         return wanted
     defaults = DEFAULTS.get(place, {})
 
     def is_theirs(key: str, value: str) -> bool:
         if column == IDS:
             return not key.startswith(PREFIX)
-        return key not in OURS[place] and defaults.get(key) != value
+        return key not in OWNED_KEYS[place] and defaults.get(key) != value
 
     return {**wanted, **{key: value for key, value in have.items() if is_theirs(key, value)}}

@@ -8,18 +8,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ovenbird.model.addresses import derived_mac, gateway_of
+from ovenbird.model.addresses import derived_mac, gateway_address
 from ovenbird.model.addresses6 import PREFIX_LEN, router_address6
 from ovenbird.model.objects import Declared, ExternalNetwork, Key, Network, Router
 from ovenbird.plan.declared import names
-from ovenbird.plan.declared.addressing6 import leg_address6
+from ovenbird.plan.declared.addressing6 import gateway_port_address6
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import is_pinned, legs_of
-from ovenbird.plan.declared.packet_sizes import IPV6_LEAST_MTU, CompileContext, internal_gateway_mtu, network_mtu
+from ovenbird.plan.declared.legs import gateway_ports_of, is_pinned
+from ovenbird.plan.declared.packet_sizes import IPV6_MIN_MTU, CompileContext, internal_gateway_mtu, network_mtu
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
-from ovenbird.plan.northbound.gateway_router import network_leg_rows
+from ovenbird.plan.northbound.gateway_router import network_gateway_rows
 
-ADVERTISED_EVERY_S = "60"
+RA_MAX_INTERVAL_S = "60"
 """At most. Who starts asks; this is for workloads that were there before the network had its prefix."""
 DHCP_LEASE_S = 43200
 """An address never changes while its port lives, so a long lease costs nothing and outlasts a controller's outage."""
@@ -76,7 +76,7 @@ def network_rows(
     ]
     router_spec = router.spec if router and isinstance(router.spec, Router) else None
     if spec.physnet is not None:
-        rows.append(_localnet_row(declared, switch, names.vlans_of(spec.physnet), spec.vlan))
+        rows.append(_localnet_row(declared, switch, names.vlan_physnet(spec.physnet), spec.vlan))
     if spec.dhcp:
         options = _dhcp_options(declared, spec, router_spec, context)
         rows.append(
@@ -87,7 +87,7 @@ def network_rows(
                 declared.key,
             )
         )
-    if tells_by_dhcpv6(spec):
+    if uses_dhcpv6(spec):
         rows.append(
             NbRow(
                 "DHCP_Options",
@@ -99,7 +99,7 @@ def network_rows(
     if router and router_spec:
         rows += _attachment_rows(declared, spec, router, router_spec, context)
         if is_pinned(router_spec):
-            rows += network_leg_rows(declared, spec, router, router_spec, inventory)
+            rows += network_gateway_rows(declared, spec, router, router_spec, inventory)
         else:
             rows += _snat_rows(declared, spec, router, router_spec, inventory)
     return tuple(rows)
@@ -111,7 +111,7 @@ def router_port_mac(network: Declared) -> str:
 
 
 def _dhcp_options(network: Declared, spec: Network, router: Router | None, context: CompileContext) -> dict[str, str]:
-    gateway = gateway_of(spec.cidr, spec.gateway)
+    gateway = gateway_address(spec.cidr, spec.gateway)
     options = {
         "lease_time": str(DHCP_LEASE_S),
         "server_id": gateway,
@@ -127,7 +127,7 @@ def _dhcp_options(network: Declared, spec: Network, router: Router | None, conte
     return options
 
 
-def tells_by_dhcpv6(spec: Network) -> bool:
+def uses_dhcpv6(spec: Network) -> bool:
     """Whether workloads of a network are told anything by DHCPv6."""
     return spec.dhcp6 or bool(spec.dns6)
 
@@ -146,8 +146,8 @@ def _router_advertisements(spec: Network, router: Router, context: CompileContex
     told = {
         "address_mode": "dhcpv6_stateful" if spec.dhcp6 else "dhcpv6_stateless" if spec.dns6 else "slaac",
         "send_periodic": "true",
-        "max_interval": ADVERTISED_EVERY_S,
-        "mtu": str(max(network_mtu(spec, router, context), IPV6_LEAST_MTU)),
+        "max_interval": RA_MAX_INTERVAL_S,
+        "mtu": str(max(network_mtu(spec, router, context), IPV6_MIN_MTU)),
     }
     return {**told, "rdnss": spec.dns6[0]} if spec.dns6 else told
 
@@ -157,7 +157,7 @@ def _attachment_rows(
 ) -> list[NbRow]:
     owner = {OWNER: str(declared.key)}
     port, peer = names.router_port(router.name, declared.name), names.peer_port(declared.name, router.name)
-    addresses = [f"{gateway_of(spec.cidr, spec.gateway)}/{spec.cidr.partition('/')[2]}"]
+    addresses = [f"{gateway_address(spec.cidr, spec.gateway)}/{spec.cidr.partition('/')[2]}"]
     if spec.cidr6:
         addresses.append(f"{router_address6(spec.cidr6)}/{PREFIX_LEN}")
     mtu = internal_gateway_mtu(spec, router_spec, context)
@@ -197,12 +197,12 @@ def _snat_rows(
     declared: Declared, spec: Network, router: Declared, router_spec: Router, inventory: InventoryView
 ) -> Iterator[NbRow]:
     """Yield the translations at each leg of the router that has some."""
-    for at, (leg, external) in enumerate(zip(legs_of(router), router_spec.externals, strict=True)):
+    for at, (leg, external) in enumerate(zip(gateway_ports_of(router), router_spec.externals, strict=True)):
         identity = f"Network/{declared.name}" if at == 0 else f"Network/{declared.name}/{leg.network}"
-        if address := external.outgoing_of("Network", declared.name) or (leg.address if external.snat else ""):
+        if address := external.outgoing_address("Network", declared.name) or (leg.address if external.snat else ""):
             yield snat_row(declared, router, identity, spec.cidr, address)
         leads_to = inventory.spec(ExternalNetwork, leg.network) if external.snat6 and spec.cidr6 else None
-        if leads_to and spec.cidr6 and leg.address and (address6 := leg_address6(leg, router_spec, leads_to)):
+        if leads_to and spec.cidr6 and leg.address and (address6 := gateway_port_address6(leg, router_spec, leads_to)):
             yield snat_row(declared, router, f"{identity} IPv6", spec.cidr6, address6)
 
 

@@ -15,19 +15,25 @@ from ovenbird.plan.declared import names
 from ovenbird.plan.declared.addressing6 import port_address6
 from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import Leg, inward_leg, is_pinned, legs_of, legs_wanted
+from ovenbird.plan.declared.legs import (
+    GatewayPort,
+    floating_ip_gateway_port,
+    gateway_port_count,
+    gateway_ports_of,
+    is_pinned,
+)
 from ovenbird.plan.declared.reach import router_between
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.declared.transit import transit_address, transit_address6
 
-_STAYS_INSIDE, _PINNED = 2000, 1000
+_INTERNAL_PRIORITY, _PIN_PRIORITY = 2000, 1000
 """Priorities; the greater one is looked at first."""
 
 
 def floating_ip_pin(declared: Declared, router: Declared, port: str, inside: Iterable[str]) -> Iterator[NbRow]:
     """Yield the policies that send what comes from a port's addresses back over the leg of its floating IP."""
-    leg = inward_leg(router, port)
-    if leg is not None and _has_several(router):
+    leg = floating_ip_gateway_port(router, port)
+    if leg is not None and _has_several_gateway_routers(router):
         for address in inside:
             yield _pin(declared, router.name, port, address, leg)
 
@@ -38,11 +44,11 @@ def load_balancer_pins(declared: Declared, spec: LoadBalancer, inventory: Invent
         router_name = router_between(spec.network, name, inventory)
         router = inventory.get(Key("Router", router_name)) if router_name else None
         port = inventory.get(Key("Port", name))
-        if router is None or port is None or not _has_several(router):
+        if router is None or port is None or not _has_several_gateway_routers(router):
             continue
         for ipv6 in (False, True) if spec.address6 else (False,):
             if address := target_address(port, inventory, ipv6=ipv6):
-                yield _pin(declared, router.name, name, address, next(legs_of(router)))
+                yield _pin(declared, router.name, name, address, next(gateway_ports_of(router)))
 
 
 def target_address(port: Declared, inventory: InventoryView, *, ipv6: bool) -> str:
@@ -53,11 +59,11 @@ def target_address(port: Declared, inventory: InventoryView, *, ipv6: bool) -> s
     return port_address6(port, network) if network else ""
 
 
-def inside_row(declared: Declared, router: Declared, cidr: str) -> Iterator[NbRow]:
+def internal_traffic_policy(declared: Declared, router: Declared, cidr: str) -> Iterator[NbRow]:
     """Yield the policy that keeps traffic to addresses behind the router inside."""
-    if _has_several(router):
+    if _has_several_gateway_routers(router):
         columns = {
-            "priority": _STAYS_INSIDE,
+            "priority": _INTERNAL_PRIORITY,
             "match": f"{_ip(cidr)}.dst == {cidr}",
             "action": "allow",
             "nexthops": frozenset[str](),
@@ -65,14 +71,14 @@ def inside_row(declared: Declared, router: Declared, cidr: str) -> Iterator[NbRo
         yield _policy(declared, router.name, f"{router.name} inside {cidr}", columns)
 
 
-def _has_several(router: Declared) -> bool:
-    return isinstance(router.spec, Router) and is_pinned(router.spec) and legs_wanted(router.spec) > 1
+def _has_several_gateway_routers(router: Declared) -> bool:
+    return isinstance(router.spec, Router) and is_pinned(router.spec) and gateway_port_count(router.spec) > 1
 
 
-def _pin(declared: Declared, router: str, port: str, address: str, leg: Leg) -> NbRow:
+def _pin(declared: Declared, router: str, port: str, address: str, leg: GatewayPort) -> NbRow:
     is_ipv6 = ":" in address
     columns = {
-        "priority": _PINNED,
+        "priority": _PIN_PRIORITY,
         "match": f"{_ip(address)}.src == {address}",
         "action": "reroute",
         "nexthops": frozenset((transit_address6(leg.number) if is_ipv6 else transit_address(leg.number),)),

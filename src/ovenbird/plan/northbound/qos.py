@@ -12,7 +12,7 @@ from ovenbird.model.objects import Declared
 from ovenbird.model.qos import Limit, Qos
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 
-OF_ONE_ADDRESS, OF_ALL = 2000, 1000
+ADDRESS_PRIORITY, PORT_PRIORITY = 2000, 1000
 """Priorities: a floating IP's before its router's."""
 
 
@@ -51,7 +51,7 @@ def _row(
         "QoS",
         row_uuid("QoS", f"{declared.key} {direction} {match}"),
         {
-            "priority": OF_ONE_ADDRESS if is_one else OF_ALL,
+            "priority": ADDRESS_PRIORITY if is_one else PORT_PRIORITY,
             "direction": direction,
             "match": match,
             "action": mark,

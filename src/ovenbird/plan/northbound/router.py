@@ -10,28 +10,28 @@ from __future__ import annotations
 from ovenbird.model.addresses6 import PREFIX_LEN
 from ovenbird.model.objects import Declared, ExternalNetwork, Router
 from ovenbird.plan.declared import names
-from ovenbird.plan.declared.addressing6 import announced6, leg_address6
+from ovenbird.plan.declared.addressing6 import announced_addresses6, gateway_port_address6
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import Leg, is_pinned, legs_of
+from ovenbird.plan.declared.legs import GatewayPort, gateway_ports_of, is_pinned
 from ovenbird.plan.declared.packet_sizes import CompileContext, external_gateway_mtu, is_bridged
 from ovenbird.plan.declared.rows import (
     ANNOUNCED6,
-    HOME,
-    HOME_REQUEST,
     OWNER,
-    SILENT,
+    PREFERRED_KEY,
+    PREFERRED_REQUEST_KEY,
+    UNREACHABLE_HOPS_KEY,
     VACANT,
     NbRow,
     Parent,
     row_uuid,
 )
-from ovenbird.plan.gateways.silent_hops import installed, silent_for
+from ovenbird.plan.gateways.silent_hops import dead_hops_of, installed
 from ovenbird.plan.northbound.further import default_network
 from ovenbird.plan.northbound.gateway_router import (
     ANYWHERE,
     ANYWHERE6,
-    FORGETS,
-    ON_SHARED_SWITCH,
+    MAC_BINDING_AGING,
+    SHARED_SWITCH_OPTIONS,
     pinned_rows,
     watch_rows,
 )
@@ -51,7 +51,7 @@ def router_rows(
             names.logical_router(declared.name),
             {
                 "name": declared.name,
-                "options": {**FORGETS, **(ON_SHARED_SWITCH if spec.external and not pinned else {})},
+                "options": {**MAC_BINDING_AGING, **(SHARED_SWITCH_OPTIONS if spec.external and not pinned else {})},
                 "external_ids": {OWNER: str(declared.key)},
             },
             declared.key,
@@ -59,7 +59,7 @@ def router_rows(
         ),
     ]
     external = inventory.spec(ExternalNetwork, spec.external.network) if spec.external else None
-    legs = [leg for leg in legs_of(declared) if leg.address and inventory.spec(ExternalNetwork, leg.network)]
+    legs = [leg for leg in gateway_ports_of(declared) if leg.address and inventory.spec(ExternalNetwork, leg.network)]
     placed = [leg for leg in legs if context.placement.routers.get(leg.name)]
     for leg in placed:
         rows += _group_rows(declared, leg.name, context)
@@ -70,7 +70,7 @@ def router_rows(
     declared_to = {route.to for route in spec.routes}
     for leg in placed:
         if leads_to := inventory.spec(ExternalNetwork, leg.network):
-            rows += _external_leg_rows(declared, spec, leg, leads_to, inventory, context)
+            rows += _gateway_port_rows(declared, spec, leg, leads_to, inventory, context)
             # A declared default route takes the place of the implied one: two would be an ECMP pair.
             if leg.network == default_network(spec, inventory) and ANYWHERE not in declared_to:
                 port = names.router_port(declared.name, leg.network)
@@ -78,7 +78,7 @@ def router_rows(
             if leg.network == default_network(spec, inventory, ipv6=True) and ANYWHERE6 not in declared_to:
                 port = names.router_port(declared.name, leg.network)
                 rows.append(_route_row(declared, "default IPv6", ANYWHERE6, str(leads_to.gateway6), port))
-    silent = silent_for(declared.name, spec, context.placement.silent)
+    silent = dead_hops_of(declared.name, spec, context.placement.unreachable_hops)
     routes = installed(((route.to, route.via) for route in spec.routes), silent)
     rows += [_route_row(declared, f"{to} via {via}", to, via) for to, via in routes]
     return tuple(rows)
@@ -92,11 +92,11 @@ def _group_rows(declared: Declared, leg: str, context: CompileContext) -> list[N
     gateways = placement.routers.get(leg, ())
     if leg in placement.vacant:
         gateways = (*gateways, (VACANT, 0))
-    intent = {HOME: placement.home(leg)}
+    intent = {PREFERRED_KEY: placement.preferred_gateway(leg)}
     if request := placement.requests.get(leg):
-        intent[HOME_REQUEST] = str(request)
-    if silent := placement.silent.get(leg):
-        intent[SILENT] = " ".join(sorted(silent))
+        intent[PREFERRED_REQUEST_KEY] = str(request)
+    if silent := placement.unreachable_hops.get(leg):
+        intent[UNREACHABLE_HOPS_KEY] = " ".join(sorted(silent))
     return [
         NbRow("HA_Chassis_Group", group, {"name": leg, "external_ids": {**owner, **intent}}, declared.key),
         *(
@@ -112,10 +112,10 @@ def _group_rows(declared: Declared, leg: str, context: CompileContext) -> list[N
     ]
 
 
-def _external_leg_rows(
+def _gateway_port_rows(
     declared: Declared,
     spec: Router,
-    leg: Leg,
+    leg: GatewayPort,
     external: ExternalNetwork,
     inventory: InventoryView,
     context: CompileContext,
@@ -123,9 +123,9 @@ def _external_leg_rows(
     owner, network = {OWNER: str(declared.key)}, leg.network
     addresses = [f"{leg.address}/{external.cidr.partition('/')[2]}"]
     told: dict[str, str] = {}
-    if address6 := leg_address6(leg, spec, external):
+    if address6 := gateway_port_address6(leg, spec, external):
         addresses.append(f"{address6}/{PREFIX_LEN}")
-        told[ANNOUNCED6] = announced6(declared, leg, address6, inventory)
+        told[ANNOUNCED6] = announced_addresses6(declared, leg, address6, inventory)
     port, peer, switch = names.router_port(declared.name, network), leg.peer, names.external_switch(network)
     qos = next((each.qos for each in spec.externals if each.network == network), None)
     mtu = external_gateway_mtu(external, spec, context)

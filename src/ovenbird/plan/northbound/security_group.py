@@ -17,12 +17,12 @@ from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 
 _ALLOWED, _DROPPED, _OTHERWISE = 1002, 1001, 1000
 """Priorities; the greatest one that matches counts. The last is below what another group of the port drops."""
-_LONGEST = 63
+_MAX_ACL_NAME = 63
 """Characters of an ACL's name."""
 _ALLOW = "allow-related"
 """With all that answers it, and ICMP errors about it."""
 _IN, _OUT = "to-lport", "from-lport"
-LOGGED_A_SECOND = 10
+LOG_RATE_PPS = 10
 """Packets of each rule and host: without a limit a flood of packets would be one of log lines."""
 _DHCP = ("udp.src == 68 && udp.dst == 67", "ip6.dst == ff02::1:2 && udp.src == 546 && udp.dst == 547")
 """What asks for an address. northd itself lets answers, ARP, neighbor discovery and router advertisements pass."""
@@ -44,7 +44,7 @@ def security_group_rows(declared: Declared, spec: SecurityGroup) -> tuple[NbRow,
                     "priority": acl.priority,
                     "match": acl.match,
                     "action": "drop" if acl.priority == _DROPPED else _ALLOW,
-                    **(_logged(declared.name, acl.rule, name) if acl.is_logged else {}),
+                    **(_log_columns(declared.name, acl.rule, name) if acl.is_logged else {}),
                     "external_ids": owner,
                 },
                 declared.key,
@@ -78,16 +78,16 @@ def _uuid(group: str, acl: _Acl) -> str:
     return row_uuid("ACL", " ".join(filter(None, (group, acl.direction, str(acl.priority), acl.match, log))))
 
 
-def _logged(group: str, rule: str, meter: str) -> dict[str, Any]:
+def _log_columns(group: str, rule: str, meter: str) -> dict[str, Any]:
     """Return what has the packets of a rule written down."""
-    name = f"{group[: _LONGEST - len(rule) - 1]} {rule}"
+    name = f"{group[: _MAX_ACL_NAME - len(rule) - 1]} {rule}"
     return {"log": True, "name": name, "severity": "info", "meter": meter}
 
 
 def _meter_rows(declared: Declared, name: str) -> tuple[NbRow, NbRow]:
     """Return the meter that limits how much is written down."""
     owner, meter = {OWNER: str(declared.key)}, row_uuid("Meter", declared.name)
-    band = {"action": "drop", "rate": LOGGED_A_SECOND, "burst_size": LOGGED_A_SECOND, "external_ids": owner}
+    band = {"action": "drop", "rate": LOG_RATE_PPS, "burst_size": LOG_RATE_PPS, "external_ids": owner}
     return (
         NbRow("Meter", meter, {"name": name, "unit": "pktps", "fair": True, "external_ids": owner}, declared.key),
         NbRow("Meter_Band", row_uuid("Meter_Band", declared.name), band, declared.key, Parent("Meter", meter, "bands")),
@@ -120,7 +120,7 @@ def _each_acl(spec: SecurityGroup, name: str) -> Iterator[_Acl]:
 def matches(rules: Iterable[Rule], side: str) -> Iterator[str]:
     """Yield what rules let through, one match for each sort of peer: ovn-controller updates simple ones in place."""
     for rule in rules:
-        what = _what(rule)
+        what = _protocol_match(rule)
         if not rule.peers and not rule.groups:
             yield what
         for family, is_ipv6 in (("ip4", False), ("ip6", True)):
@@ -130,7 +130,7 @@ def matches(rules: Iterable[Rule], side: str) -> Iterator[str]:
                 yield f"{family}.{side} == ${names.port_group_name(group)}_{family} && {what}"
 
 
-def _what(rule: Rule) -> str:
+def _protocol_match(rule: Rule) -> str:
     """Return the protocol with its ports or types."""
     if rule.types:
         old, new = (_set([str(ICMP_TYPES[each][at]) for each in rule.types]) for at in (0, 1))

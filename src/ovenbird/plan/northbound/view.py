@@ -29,7 +29,7 @@ CHILD_SETS: dict[str, dict[str, str]] = {
 }
 """Our root tables, parents before those that refer to them: column -> table of the rows in its set."""
 
-STANDING: frozenset[str] = frozenset({"Load_Balancer"})
+ROOT_CHILD_TABLES: frozenset[str] = frozenset({"Load_Balancer"})
 """Tables of CHILD_SETS whose rows the server keeps when no set holds them: they must be deleted."""
 
 MEMBER_SETS: dict[str, dict[str, str]] = {

@@ -15,7 +15,7 @@ from ovenbird.model.objects import Declared, Key, Port
 from ovenbird.plan.declared.inventory import InventoryView
 
 
-def held_by(declared: Declared | None) -> Iterator[Key]:
+def holder_keys(declared: Declared | None) -> Iterator[Key]:
     """Yield the ports that may hold a port's address."""
     if declared is not None and isinstance(declared.spec, Port):
         yield from (Key("Port", name) for name in declared.spec.holders)

@@ -15,38 +15,38 @@ from ovenbird.model.versions import as_numbers
 
 ACCESS_MARK = ":access"
 """Mark in the row `Cluster`: the step that all hosts are to take."""
-STEPS = (Access.SHARED, Access.APART, Access.BY_ROLE)
+STAGES = (Access.SHARED, Access.APART, Access.BY_ROLE)
 
 
-def access_of(marks: Mapping[str, str]) -> Access:
+def access_stage(marks: Mapping[str, str]) -> Access:
     """Return the step that a cluster's marks tell."""
-    return next((each for each in STEPS if each.value == marks.get(ACCESS_MARK)), Access.SHARED)
+    return next((each for each in STAGES if each.value == marks.get(ACCESS_MARK)), Access.SHARED)
 
 
-def later(one: Access, other: Access) -> Access:
+def later_stage(one: Access, other: Access) -> Access:
     """Return the later step of two: there is no way back."""
-    return max(one, other, key=STEPS.index)
+    return max(one, other, key=STAGES.index)
 
 
-def next_access(now: Access, centrals: Mapping[str, AccessReport | None]) -> Access:
+def next_access_stage(now: Access, centrals: Mapping[str, AccessReport | None]) -> Access:
     """Return the step that a cluster may take; `centrals`: what each central host tells, None if it was not heard."""
-    if now is Access.BY_ROLE or any(waiting_for(now, centrals)):
+    if now is Access.BY_ROLE or any(access_blockers(now, centrals)):
         return now
-    return STEPS[STEPS.index(now) + 1]
+    return STAGES[STAGES.index(now) + 1]
 
 
-def waiting_for(now: Access, centrals: Mapping[str, AccessReport | None]) -> Iterator[str]:
+def access_blockers(now: Access, centrals: Mapping[str, AccessReport | None]) -> Iterator[str]:
     """Yield what keeps a cluster from the next step."""
     for name, told in sorted(centrals.items()):
         if told is None:
             yield f"{name} is off, or its Ovenbird is of an older version"
         elif now is Access.SHARED and told.unreached:
             yield f"{name} does not reach {', '.join(told.unreached)}"
-        elif STEPS.index(told.access) < STEPS.index(now):
+        elif STAGES.index(told.access) < STAGES.index(now):
             yield f"{name} has not followed yet"
 
 
-def may_convert(there: str, own: str, read: Mapping[str, str]) -> bool:
+def may_convert_schema(there: str, own: str, read: Mapping[str, str]) -> bool:
     """Whether a database's schema may be replaced by this host's own.
 
     `read`: the newest that each central host can work with, "" if that is not known.

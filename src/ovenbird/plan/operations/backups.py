@@ -10,7 +10,7 @@ DAILY_S = 14 * DAY_S
 WEEKLY_S = 12 * 7 * DAY_S
 
 
-def superfluous(made_s: Iterable[int], now_s: int) -> set[int]:
+def expired_backups(made_s: Iterable[int], now_s: int) -> set[int]:
     """Return the times of the backups that may go. The first of each day, and of each week, stays longest."""
     kept: set[tuple[str, int]] = set()
     going: set[int] = set()

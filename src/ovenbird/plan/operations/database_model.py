@@ -27,7 +27,7 @@ def with_model(cluster: Cluster, databases: str, address: str = "", accepted_ris
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Change:
+class Conversion:
     """What somebody wants."""
 
     to: str
@@ -42,14 +42,14 @@ class Change:
     """Rows that were counted before."""
 
 
-def change_of(marks: Mapping[str, str]) -> Change | None:
+def current_conversion(marks: Mapping[str, str]) -> Conversion | None:
     """Return what is under way; None for nothing."""
-    return from_json(Change, read_object(marks.get(MARK, "")))
+    return from_json(Conversion, read_object(marks.get(MARK, "")))
 
 
-def reminders(marks: Mapping[str, str]) -> Iterator[str]:
+def conversion_warnings(marks: Mapping[str, str]) -> Iterator[str]:
     """Yield what people should know of a change that is not over."""
-    if (change := change_of(marks)) is not None:
+    if (change := current_conversion(marks)) is not None:
         address = f" --address {change.address}" if change.address else ""
         command = f"`ovenbird databases {change.to}{address}` there"
         yield f"{change.at} may have the only databases, which are on their way to {change.to}: {command} goes on"
@@ -63,7 +63,7 @@ class Settle:
 
 
 @dataclass(frozen=True, slots=True)
-class Retire:
+class RemoveCentralRole:
     """Take the role central from these hosts."""
 
     hosts: tuple[str, ...]
@@ -75,7 +75,7 @@ class Convert:
 
 
 @dataclass(frozen=True, slots=True)
-class Return:
+class RestoreCentralRole:
     """Give these hosts the role central again."""
 
     hosts: tuple[str, ...]
@@ -86,19 +86,19 @@ class Done:
     """All is as it was wanted."""
 
 
-Step = Settle | Retire | Convert | Return | Done
+Step = Settle | RemoveCentralRole | Convert | RestoreCentralRole | Done
 
 
-def next_step(cluster: Cluster, change: Change, unsettled: str) -> Step:
+def next_step(cluster: Cluster, change: Conversion, unsettled: str) -> Step:
     """Return what comes next. `unsettled`: why the databases are not as declared, or ""."""
     if unsettled:
         return Settle(unsettled)
     if cluster.databases == change.to:
         away = tuple(name for name in change.hosts if (host := cluster.host(name)) and not host.is_central)
-        return Return(away) if away else Done()
+        return RestoreCentralRole(away) if away else Done()
     others = tuple(host.name for host in cluster.centrals if host.name != change.at)
     if not others:
         return Convert()
     # Of a majority one goes at a time: two that leave could pass its leadership to each other for ever.
     # Of active-backup databases all go at once: two hosts alone would need a third vote.
-    return Retire(others if cluster.has_backups else others[-1:])
+    return RemoveCentralRole(others if cluster.is_active_backup else others[-1:])

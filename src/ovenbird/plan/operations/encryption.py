@@ -20,7 +20,7 @@ MARK = ":encryption"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Offer:
+class TlsMigration:
     """Where hosts without keys get them, and how far the database servers are."""
 
     at: str
@@ -32,13 +32,13 @@ class Offer:
     """Central hosts whose database servers have keys."""
 
 
-def offer_of(marks: Mapping[str, str]) -> Offer | None:
+def tls_migration(marks: Mapping[str, str]) -> TlsMigration | None:
     """Return what hosts are offered; None where nobody has begun."""
-    return from_json(Offer, read_object(marks.get(MARK, "")))
+    return from_json(TlsMigration, read_object(marks.get(MARK, "")))
 
 
 @dataclass(frozen=True, slots=True)
-class Certify:
+class AwaitCertificates:
     """Wait for the keys of these hosts."""
 
     hosts: tuple[str, ...]
@@ -70,7 +70,7 @@ class Done:
     """Nothing speaks plain TCP any more."""
 
 
-Step = Certify | Settle | Restart | Encrypt | Done
+Step = AwaitCertificates | Settle | Restart | Encrypt | Done
 
 
 def next_step(cluster: Cluster, certified: frozenset[str], restarted: frozenset[str], unsettled: str) -> Step:
@@ -79,7 +79,7 @@ def next_step(cluster: Cluster, certified: frozenset[str], restarted: frozenset[
     `certified`: hosts that tell of a certificate. `unsettled`: why the databases are not as declared, or "".
     """
     if waiting := tuple(host.name for host in cluster.hosts if host.name not in certified):
-        return Certify(waiting)
+        return AwaitCertificates(waiting)
     if unsettled:
         return Settle(unsettled)
     plain = [host.name for host in cluster.centrals if not cluster.is_encrypted(host)]
@@ -92,11 +92,11 @@ def next_step(cluster: Cluster, certified: frozenset[str], restarted: frozenset[
     return Encrypt(plain[0])
 
 
-def is_same(described: Cluster, own: Cluster) -> bool:
+def is_same_config(described: Cluster, own: Cluster) -> bool:
     """Whether a host's own cluster file says what is declared now, but for the encryption."""
-    return _plain(described) == _plain(own)
+    return _without_tls(described) == _without_tls(own)
 
 
-def _plain(cluster: Cluster) -> Cluster:
+def _without_tls(cluster: Cluster) -> Cluster:
     hosts = tuple(sorted(cluster.hosts, key=lambda host: host.name))
     return replace(cluster, hosts=hosts, tls="", unencrypted=(), declared=False)

@@ -18,7 +18,7 @@ from ovenbird.model.versions import as_numbers, is_older
 
 OVN, OVS = "ovn", "ovs"
 """Packages as agents name them in `HostFacts.versions`."""
-TRIED = {"23.03": "25.03"}
+TESTED_UPGRADES = {"23.03": "25.03"}
 """Rolling upgrades that OVN does not support, and that passed our own trial."""
 
 
@@ -41,16 +41,20 @@ def _is_lts(release: str) -> bool:
 
 def can_roll(old: str, new: str) -> bool:
     """Whether a rolling upgrade from one release to a later one is supported by OVN, or was tried."""
-    return new in (next_lts(old), TRIED.get(old)) or (_is_lts(old) and is_older(new, next_lts(old)))
+    return new in (next_lts(old), TESTED_UPGRADES.get(old)) or (_is_lts(old) and is_older(new, next_lts(old)))
 
 
 def rolling_targets(release: str) -> str:
     """Describe the releases for which `can_roll` holds."""
     supported = f"{'any release up to ' if _is_lts(release) else ''}{next_lts(release)} (supported by OVN)"
-    return f"{supported} or {TRIED[release]} (tried with Ovenbird only)" if release in TRIED else supported
+    return (
+        f"{supported} or {TESTED_UPGRADES[release]} (tried with Ovenbird only)"
+        if release in TESTED_UPGRADES
+        else supported
+    )
 
 
-def waiting_for(cluster: Cluster, acting: str, versions: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
+def schema_upgrade_blockers(cluster: Cluster, acting: str, versions: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
     """Yield what keeps the databases from the form that the acting host's OVN has.
 
     `versions`: of the daemons that run, by host; nothing of hosts that were not heard lately. A host without databases

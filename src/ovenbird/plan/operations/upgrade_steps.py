@@ -18,16 +18,16 @@ PACKAGES = (OVENBIRD, OVN, OVS)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HostNow:
+class HostUpgradeState:
     """A host, and what depends on it."""
 
     host: Host
     facts: HostFacts = field(default_factory=HostFacts)
     boot_id: str = ""
-    is_heard: bool = True
-    acts: bool = False
+    is_reporting: bool = True
+    is_active_controller: bool = False
     """Whether its controller is the acting one."""
-    carries: tuple[str, ...] = ()
+    active_routers: tuple[str, ...] = ()
     """Routers."""
     workloads: tuple[str, ...] = ()
     foreign_routers: tuple[str, ...] = ()
@@ -38,7 +38,7 @@ class HostNow:
     @property
     def leads(self) -> tuple[str, ...]:
         """Databases that others must lead before it restarts."""
-        return tuple(name for name, member in self.facts.databases.items() if member.leads)
+        return tuple(name for name, member in self.facts.databases.items() if member.is_leader)
 
 
 class Stage(Enum):
@@ -57,18 +57,18 @@ class Stage(Enum):
     DONE = "done"
 
 
-def newest(hosts: Iterable[HostNow]) -> dict[str, str]:
+def newest_versions(hosts: Iterable[HostUpgradeState]) -> dict[str, str]:
     """Return the newest version of each package that any host runs."""
     told = [one.facts.versions for one in hosts]
     return {name: max((one.get(name, "") for one in told), key=as_numbers, default="") for name in PACKAGES}
 
 
-def is_behind(one: HostNow, versions: Mapping[str, str]) -> bool:
+def is_behind(one: HostUpgradeState, versions: Mapping[str, str]) -> bool:
     """Whether a host runs something older than another one."""
     return any(is_older(one.facts.versions.get(name, ""), version) for name, version in versions.items())
 
 
-def in_order(hosts: Iterable[HostNow]) -> tuple[HostNow, ...]:
+def upgrade_order(hosts: Iterable[HostUpgradeState]) -> tuple[HostUpgradeState, ...]:
     """Return the hosts in the order in which they are to get newer packages.
 
     Those with databases come last: ovn-northd waits for all others. Who leads or forwards is late, so that this moves
@@ -76,31 +76,37 @@ def in_order(hosts: Iterable[HostNow]) -> tuple[HostNow, ...]:
     """
     return tuple(
         sorted(
-            hosts, key=lambda one: (one.host.is_central, bool(one.leads) + one.acts, bool(one.carries), one.host.name)
+            hosts,
+            key=lambda one: (
+                one.host.is_central,
+                bool(one.leads) + one.is_active_controller,
+                bool(one.active_routers),
+                one.host.name,
+            ),
         )
     )
 
 
-def why_here(one: HostNow) -> str:
+def order_reason(one: HostUpgradeState) -> str:
     """Return why a host has its place in the order."""
     if not one.host.is_central:
-        return "it has no databases" + (f", and carries {first_few(one.carries)}" if one.carries else "")
+        return "it has no databases" + (f", and carries {first_few(one.active_routers)}" if one.active_routers else "")
     does = [f"leads {first_few(one.leads)}"] if one.leads else []
-    does += ["has the acting controller"] if one.acts else []
-    does += [f"carries {first_few(one.carries)}"] if one.carries else []
+    does += ["has the acting controller"] if one.is_active_controller else []
+    does += [f"carries {first_few(one.active_routers)}"] if one.active_routers else []
     return f"it has databases, and {', '.join(does) if does else 'leads and carries nothing'}"
 
 
-def costs(one: HostNow) -> Iterator[str]:
+def upgrade_impact(one: HostUpgradeState) -> Iterator[str]:
     """Yield what is felt while a host is upgraded."""
-    if one.carries:
-        yield f"{first_few(one.carries)}: other gateways take over, as with `ovenbird gateway drain`"
-    if one.leads or one.acts:
+    if one.active_routers:
+        yield f"{first_few(one.active_routers)}: other gateways take over, as with `ovenbird gateway drain`"
+    if one.leads or one.is_active_controller:
         yield "other hosts take the lead: changes wait for a moment"
-    yield from interrupted(one)
+    yield from reboot_impact(one)
 
 
-def interrupted(one: HostNow) -> Iterator[str]:
+def reboot_impact(one: HostUpgradeState) -> Iterator[str]:
     """Yield what Ovenbird cannot move off a host before it reboots."""
     if one.workloads:
         yield f"{first_few(one.workloads)}: out of reach while the host reboots"
@@ -110,27 +116,29 @@ def interrupted(one: HostNow) -> Iterator[str]:
         yield "perhaps guests, and others' routers: SB cannot be read"
 
 
-def in_the_way(one: HostNow, hosts: Sequence[HostNow], under_way: Upgrading | None) -> Iterator[str]:
+def upgrade_blockers(
+    one: HostUpgradeState, hosts: Sequence[HostUpgradeState], under_way: Upgrading | None
+) -> Iterator[str]:
     """Yield why a host cannot be upgraded now, as far as other hosts are the reason."""
     if under_way is not None and not under_way.ended_s and under_way.host != one.host.name:
         yield f"{under_way.host} is being upgraded"
-    yield from (f"the agent of {other.host.name} is silent" for other in hosts if not other.is_heard)
-    versions = newest(hosts)
+    yield from (f"the agent of {other.host.name} is silent" for other in hosts if not other.is_reporting)
+    versions = newest_versions(hosts)
     first = [other.host.name for other in hosts if not other.host.is_central and is_behind(other, versions)]
     if one.host.is_central and first:
         why = "hosts without databases come before those with some"
         yield f"{first_few(first)} must have the newer packages first: {why}"
 
 
-def ovn_path(hosts: Sequence[HostNow]) -> str:
+def ovn_path(hosts: Sequence[HostUpgradeState]) -> str:
     """Return which OVN releases the hosts may get; "" if the present one is not known."""
     old = _northd_release(hosts)
     return f"from {old} to {rolling_targets(old)}" if old else ""
 
 
-def untried_jump(one: HostNow, hosts: Sequence[HostNow]) -> Iterator[str]:
+def unsupported_upgrade(one: HostUpgradeState, hosts: Sequence[HostUpgradeState]) -> Iterator[str]:
     """Yield why a host should not follow others to their OVN. The target is unknown until a first host runs it."""
-    old, new = _northd_release(hosts), release_of(newest(hosts)[OVN])
+    old, new = _northd_release(hosts), release_of(newest_versions(hosts)[OVN])
     ahead = [each.host.name for each in hosts if _release(each) == new]
     if is_older(old, new) and not can_roll(old, new) and one.host.name not in ahead:
         yield (
@@ -140,26 +148,26 @@ def untried_jump(one: HostNow, hosts: Sequence[HostNow]) -> Iterator[str]:
         )
 
 
-def _northd_release(hosts: Sequence[HostNow]) -> str:
+def _northd_release(hosts: Sequence[HostUpgradeState]) -> str:
     """Return the release of the ovn-northd that runs until the databases are converted."""
     releases = (_release(one) for one in hosts if one.host.is_central)
     return min(filter(None, releases), key=as_numbers, default="")
 
 
-def _release(one: HostNow) -> str:
+def _release(one: HostUpgradeState) -> str:
     return release_of(one.facts.versions.get(OVN, ""))
 
 
-def way_back() -> str:
+def rollback_note() -> str:
     """Return until when a host can go back to the older OVN."""
     return "until the last host runs the newer OVN, by `ovenbird host replace`; then the databases follow for good"
 
 
-def stage_of(under_way: Upgrading, one: HostNow) -> Stage:
+def stage_of(under_way: Upgrading, one: HostUpgradeState) -> Stage:
     """Return how far the upgrade of a host is."""
     if under_way.ended_s:
         return Stage.DONE
-    if not one.is_heard or one.facts.leaving:
+    if not one.is_reporting or one.facts.leaving:
         return Stage.AWAY
     if one.facts.packages.half_upgraded:
         return Stage.HALF
@@ -168,7 +176,7 @@ def stage_of(under_way: Upgrading, one: HostNow) -> Stage:
     return Stage.READY if one.boot_id == under_way.boot_id else Stage.RETURNING
 
 
-def is_at_work(facts: HostFacts) -> bool:
+def is_operational(facts: HostFacts) -> bool:
     """Whether a host that has booted does all its work again."""
     return (
         bool(facts.running)

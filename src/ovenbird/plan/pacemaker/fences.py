@@ -66,7 +66,7 @@ def fenced(cib: str, site: Site, fence: Fence) -> str:
         resource = primitive_of(name, f"stonith:{fence.agent}", options, _META, _OPERATIONS)
         put(section_of(configuration, "resources"), resource)
         put(section_of(configuration, "constraints"), Element("rsc_location", {"id": f"{name}-elsewhere", **away}))
-        settle(configuration, site)
+        reconcile_fencing(configuration, site)
 
     return changed(cib, add)
 
@@ -76,7 +76,7 @@ def without_fence(cib: str, site: Site, host: str) -> str:
 
     def remove(configuration: Element) -> None:
         _remove(configuration, host)
-        _count(configuration, site, had=True)
+        _update_stonith_enabled(configuration, site, had=True)
 
     return changed(cib, remove) if host in fenced_hosts(cib) else cib
 
@@ -87,20 +87,20 @@ def fenced_hosts(cib: str) -> frozenset[str]:
     return _hosts(configuration) if configuration is not None else frozenset()
 
 
-def settle(configuration: Element, site: Site) -> None:
+def reconcile_fencing(configuration: Element, site: Site) -> None:
     """Take away the fences of hosts that have left, and have the others count if none is missing."""
     had = _hosts(configuration)
     for host in had - site.hosts.keys():
         _remove(configuration, host)
-    _count(configuration, site, had=bool(had))
+    _update_stonith_enabled(configuration, site, had=bool(had))
 
 
-def _count(configuration: Element, site: Site, *, had: bool) -> None:
+def _update_stonith_enabled(configuration: Element, site: Site, *, had: bool) -> None:
     resources = section_of(configuration, "resources")
     if not had or any(each.get("class") == "stonith" and not _is_ours(each) for each in resources.iter("primitive")):
         return
     are_complete = site.hosts.keys() <= _hosts(configuration)
-    delay = _DELAY if site.lacks_third_vote else dict.fromkeys(_DELAY, "0s")
+    delay = _DELAY if site.is_two_node else dict.fromkeys(_DELAY, "0s")
     enabled = {"stonith-enabled": str(are_complete).lower()}
     set_properties(section_of(configuration, "crm_config"), {**enabled, **delay})
 

@@ -61,16 +61,16 @@ def merged(cib: str, site: Site, *, agent: str = AGENT, alone: bool) -> str:
     def add(configuration: Element) -> None:
         resources, constraints = (section_of(configuration, name) for name in ("resources", "constraints"))
         wanted = [_databases(agent), *([_address(site)] if site.address else [])]
-        _settle(resources, wanted)
-        _settle(constraints, list(_bonds()) if site.address else [])
+        _reconcile_section(resources, wanted)
+        _reconcile_section(constraints, list(_address_constraints()) if site.address else [])
         if alone:
             _set_properties(section_of(configuration, "crm_config"))
-            fences.settle(configuration, site)
+            fences.reconcile_fencing(configuration, site)
 
     return changed(cib, add)
 
 
-def kept_from_acting(host: str, until: str) -> str:
+def promotion_ban(host: str, until: str) -> str:
     """Return the constraint that lets a host follow, and not act, until then (`2026-12-24 10:00:00Z`).
 
     That of `crm_resource --ban --promoted --lifetime` also stops the copy that could follow, because Pacemaker does not
@@ -86,7 +86,7 @@ def kept_from_acting(host: str, until: str) -> str:
     return tostring(constraint, encoding="unicode")
 
 
-def without(cib: str) -> str:
+def without_our_resources(cib: str) -> str:
     """Return a CIB without anything of ours; the same text if there was nothing."""
 
     def remove(configuration: Element) -> None:
@@ -108,7 +108,7 @@ def _address(site: Site) -> Element:
     return primitive_of(ADDRESS, "ocf:heartbeat:IPaddr2", address_options(site), ADDRESS_META, ADDRESS_OPERATIONS)
 
 
-def _bonds() -> Iterator[Element]:
+def _address_constraints() -> Iterator[Element]:
     """Yield what keeps the address where the databases are active."""
     there = {"rsc": ADDRESS, "with-rsc": CLONE, "with-rsc-role": "Promoted", "score": "INFINITY"}
     yield Element("rsc_colocation", {"id": WITH_ACTIVE, **there})
@@ -120,7 +120,7 @@ def _is_ours(element: Element) -> bool:
     return element.get("id") in {CLONE, ADDRESS, WITH_ACTIVE, AFTER_ACTIVE}
 
 
-def _settle(section: Element, wanted: list[Element]) -> None:
+def _reconcile_section(section: Element, wanted: list[Element]) -> None:
     """Make those elements of a section that are ours the wanted ones."""
     names = {each.get("id") for each in wanted}
     for each in [each for each in section if _is_ours(each) and each.get("id") not in names]:

@@ -6,7 +6,7 @@ import re
 
 from ovenbird.plan.pacemaker.site import Site, node_number
 
-MARK = "# Written by Ovenbird from the declared hosts; what others change here is lost.\n"
+HEADER = "# Written by Ovenbird from the declared hosts; what others change here is lost.\n"
 """First line of each corosync.conf that is ours."""
 TOKEN_MS = 1500
 """A host that is silent for so long is on its way out; the others then agree on that for 1.2 times as long."""
@@ -55,8 +55,8 @@ def corosync_conf(site: Site, *, token_ms: int = TOKEN_MS) -> str:
     """Return the file for all central hosts: the same text on each."""
     return "".join(
         (
-            MARK,
-            _TOTEM.format(cluster=site.cluster, token_ms=token_ms, consensus=_CONSENSUS * site.lacks_third_vote),
+            HEADER,
+            _TOTEM.format(cluster=site.cluster, token_ms=token_ms, consensus=_CONSENSUS * site.is_two_node),
             "quorum {\n    provider: corosync_votequorum\n",
             *_votes(site),
             "}\nnodelist {\n",
@@ -74,17 +74,17 @@ def _votes(site: Site) -> list[str]:
         return []
     # After all were off, one host alone cannot know whether the other one has newer data: it waits for it.
     wait = "    wait_for_all: 1\n"
-    if site.asks_witness:
+    if site.uses_witness:
         return [wait, _DEVICE.format(witness=site.witness, timeout_ms=_WITNESS_MS)]
     return [wait, "    two_node: 1\n"]
 
 
 def is_ours(text: str) -> bool:
     """Whether Ovenbird has written this corosync.conf."""
-    return text.startswith(MARK)
+    return text.startswith(HEADER)
 
 
-def is_nobodys(text: str) -> bool:
+def is_unconfigured(text: str) -> bool:
     """Whether this corosync.conf makes no cluster: it is missing, or the sample that comes with the package."""
     addresses = re.findall(r"^\s*ring0_addr:\s*(\S+)", text, re.M)
     return not text.strip() or (bool(addresses) and all(address.startswith("127.") for address in addresses))

@@ -16,7 +16,7 @@ from ovenbird.model.errors import Problem, Refused, UserError
 
 RISK = "two-actives"
 """By this name people accept that two hosts without a witness may both become active."""
-MOST_HOSTS = 3
+MAX_HOSTS = 3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,12 +35,12 @@ class Site:
     accepted_risk: str = ""
 
     @property
-    def asks_witness(self) -> bool:
+    def uses_witness(self) -> bool:
         """Whether the witness has a vote: three hosts have a majority among themselves."""
         return bool(self.witness) and len(self.hosts) == 2
 
     @property
-    def lacks_third_vote(self) -> bool:
+    def is_two_node(self) -> bool:
         """Whether two hosts have nobody between them."""
         return len(self.hosts) == 2 and not self.witness
 
@@ -97,7 +97,7 @@ def prefix_length(address: str, hosts: Iterable[str], own: Iterable[str]) -> int
 
 def check(site: Site) -> None:
     """Raise Refused with all that speaks against running databases so."""
-    if problems := list(obstacles(site)):
+    if problems := list(site_problems(site)):
         first, *others = problems
         raise Refused(
             first.message,
@@ -108,9 +108,9 @@ def check(site: Site) -> None:
         )
 
 
-def obstacles(site: Site) -> Iterator[Problem]:
+def site_problems(site: Site) -> Iterator[Problem]:
     """Yield what speaks against running databases so."""
-    if len(site.hosts) > MOST_HOSTS:
+    if len(site.hosts) > MAX_HOSTS:
         message = f"{len(site.hosts)} hosts would keep active-backup databases: {', '.join(site.hosts)}"
         yield Problem(message=message, hint="two or three do; give the others roles without `central`")
     numbers: dict[int, str] = {}

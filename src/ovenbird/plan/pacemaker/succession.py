@@ -17,8 +17,8 @@ from ovenbird.model.errors import Refused, UserError
 
 ACTIVE_SCORE = 100
 """Of the host that was active last: it may have what did not reach the others any more."""
-HEIR_SCORE = 50
-_ACTS, _IN_SYNC = "acts", "in-sync"
+SUCCESSOR_SCORE = 50
+_ACTIVE, _IN_SYNC = "acts", "in-sync"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -28,10 +28,10 @@ class Term:
     number: int = 0
     """0: there never was one."""
     active: str = ""
-    heirs: frozenset[str] = frozenset()
+    successors: frozenset[str] = frozenset()
 
     def __str__(self) -> str:
-        return " ".join((str(self.number), self.active or "-", *sorted(self.heirs)))
+        return " ".join((str(self.number), self.active or "-", *sorted(self.successors)))
 
 
 def read_term(text: str) -> Term:
@@ -39,11 +39,11 @@ def read_term(text: str) -> Term:
     words = text.split()
     if len(words) < 2 or not words[0].isdecimal():
         return Term()
-    return Term(number=int(words[0]), active=words[1].strip("-"), heirs=frozenset(words[2:]))
+    return Term(number=int(words[0]), active=words[1].strip("-"), successors=frozenset(words[2:]))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Standing:
+class ReplicaStatus:
     """What a host tells the others of its databases."""
 
     term: Term = Term()
@@ -53,22 +53,22 @@ class Standing:
     """Whether they follow the active ones, and have all of them."""
 
     def __str__(self) -> str:
-        return f"{_ACTS if self.acts else _IN_SYNC if self.in_sync else '-'} {self.term}"
+        return f"{_ACTIVE if self.acts else _IN_SYNC if self.in_sync else '-'} {self.term}"
 
 
-def read_standing(text: str) -> Standing:
+def read_replica_status(text: str) -> ReplicaStatus:
     """Read what a host tells."""
     word, _, term = text.partition(" ")
-    return Standing(term=read_term(term), acts=word == _ACTS, in_sync=word == _IN_SYNC)
+    return ReplicaStatus(term=read_term(term), acts=word == _ACTIVE, in_sync=word == _IN_SYNC)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class PromotionState:
     """What a host knows at one moment."""
 
     host: str
     record: Term
-    others: Mapping[str, Standing]
+    others: Mapping[str, ReplicaStatus]
     """Of those that are there."""
     acts: bool
     """Whether this host's databases are the active ones."""
@@ -82,14 +82,14 @@ class Seen:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Step:
+class PromotionDecision:
     """What follows from that."""
 
-    standing: Standing
+    standing: ReplicaStatus
     """With the record to keep."""
     follow: int = 0
     """Number of the term whose active host is to be followed; 0: there is none."""
-    is_heir: bool = False
+    is_successor: bool = False
     """Whether this copy has followed the active one until now, or until that one left: to be given to the next look."""
     score: int | None = None
     """With which score this copy may become, or stay, the active one; None: it must not."""
@@ -97,21 +97,21 @@ class Step:
     """Why not."""
 
 
-def look(seen: Seen, *, was_heir: bool) -> Step:
+def decide_promotion(seen: PromotionState, *, was_heir: bool) -> PromotionDecision:
     """Return what a host has to do; `was_heir` is what the look before said."""
     if seen.acts:
-        return Step(standing=Standing(term=_with_heirs(seen), acts=True), score=ACTIVE_SCORE)
-    record = latest({**seen.others, seen.host: Standing(term=seen.record)})
+        return PromotionDecision(standing=ReplicaStatus(term=_updated_record(seen), acts=True), score=ACTIVE_SCORE)
+    record = latest_term({**seen.others, seen.host: ReplicaStatus(term=seen.record)})
     follow = max((one.term.number for one in seen.others.values() if one.acts), default=0)
     in_sync = bool(follow) and follow == seen.followed == record.number and seen.replicates
     is_heir = in_sync or (was_heir and not follow and seen.has_majority)
-    standing = Standing(term=record, in_sync=in_sync)
-    why = _why_not(seen.host, record, seen.others, is_heir=is_heir)
-    score = None if why else ACTIVE_SCORE if seen.host == record.active else HEIR_SCORE
-    return Step(standing=standing, follow=follow, is_heir=is_heir, score=score, why=why)
+    standing = ReplicaStatus(term=record, in_sync=in_sync)
+    why = _promotion_blocker(seen.host, record, seen.others, is_heir=is_heir)
+    score = None if why else ACTIVE_SCORE if seen.host == record.active else SUCCESSOR_SCORE
+    return PromotionDecision(standing=standing, follow=follow, is_successor=is_heir, score=score, why=why)
 
 
-def go_on_without(host: str, record: Term, others: Mapping[str, Standing], gone: Collection[str]) -> Term:
+def force_promotion(host: str, record: Term, others: Mapping[str, ReplicaStatus], gone: Collection[str]) -> Term:
     """Return the record with which a host goes on though hosts are gone that may have had later copies.
 
     A person says that they are, for good. Raises `Refused` or `UserError` with the reason.
@@ -120,12 +120,12 @@ def go_on_without(host: str, record: Term, others: Mapping[str, Standing], gone:
         raise Refused(f"{acting} has the active databases: there is nothing to recover", code="is_active", subject=host)
     if alive := sorted(others.keys() & set(gone)):
         raise UserError(f"{alive[0]} is not gone: its Pacemaker answers", subject=alive[0])
-    newest = latest({**others, host: Standing(term=record)})
+    newest = latest_term({**others, host: ReplicaStatus(term=record)})
     if newest != record or (record.active in others and record.active != host):
         better = newest.active if newest.active in others else _names(others.keys())
         hint = f"type the same command on {better}"
         raise Refused(f"{better} has a newer copy", code="not_the_newest", subject=host, hint=hint)
-    if left := (record.heirs | {record.active}) - others.keys() - {host} - set(gone) - {""}:
+    if left := (record.successors | {record.active}) - others.keys() - {host} - set(gone) - {""}:
         words = " ".join(f"--without {name}" for name in sorted(left | set(gone)))
         raise Refused(
             f"{_names(left)} may have a later copy: nothing was changed",
@@ -134,17 +134,17 @@ def go_on_without(host: str, record: Term, others: Mapping[str, Standing], gone:
             hint=f"switch it on, and the databases go on by themselves. Only if it is gone for good: "
             f"`ovenbird recover {words}`",
         )
-    return Term(number=record.number + 1, active=host, heirs=frozenset({host}))
+    return Term(number=record.number + 1, active=host, successors=frozenset({host}))
 
 
-def latest(standings: Mapping[str, Standing]) -> Term:
+def latest_term(standings: Mapping[str, ReplicaStatus]) -> Term:
     """Return the latest term that somebody knows of; by the word of who was active in it, if that one is there."""
     newest = max((one.term.number for one in standings.values()), default=0)
     knowing = {host: one.term for host, one in standings.items() if one.term.number == newest}
     return next((term for host, term in knowing.items() if term.active == host), next(iter(knowing.values()), Term()))
 
 
-def _with_heirs(seen: Seen) -> Term:
+def _updated_record(seen: PromotionState) -> Term:
     """Return the record of the active host as it should be now; an heir who left may have taken over for a while.
 
     Where two were active at once, Pacemaker has chosen this one: its term begins anew, later than the other's.
@@ -152,22 +152,22 @@ def _with_heirs(seen: Seen) -> Term:
     number = seen.record.number
     rival = max((one.term.number for one in seen.others.values() if one.term.active != seen.host), default=0)
     if rival >= number:
-        return Term(number=rival + 1, active=seen.host, heirs=frozenset({seen.host}))
+        return Term(number=rival + 1, active=seen.host, successors=frozenset({seen.host}))
     following = {host for host, one in seen.others.items() if one.in_sync and one.term.number == number}
-    former = frozenset[str]() if seen.is_settled else seen.record.heirs
-    return replace(seen.record, heirs=frozenset({seen.host, *following, *former}))
+    former = frozenset[str]() if seen.is_settled else seen.record.successors
+    return replace(seen.record, successors=frozenset({seen.host, *following, *former}))
 
 
-def _why_not(host: str, record: Term, there: Mapping[str, Standing], *, is_heir: bool) -> str:
+def _promotion_blocker(host: str, record: Term, there: Mapping[str, ReplicaStatus], *, is_heir: bool) -> str:
     if not record.number:
         return "no host has ever been active"
-    if host not in record.heirs:
-        return f"its copy is not complete: {_names(record.heirs)} had the latest"
+    if host not in record.successors:
+        return f"its copy is not complete: {_names(record.successors)} had the latest"
     if is_heir:
         return ""
     if host != record.active:
         return f"{record.active} may have a later copy"
-    away = record.heirs - there.keys() - {host}
+    away = record.successors - there.keys() - {host}
     return f"{_names(away)} may have a later copy" if away else ""
 
 

@@ -10,9 +10,9 @@ from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.pacemaker.site import RISK, Site
 
 
-def check_theirs(site: Site, report: PacemakerReport, conf: str) -> None:
+def check_external_pacemaker(site: Site, report: PacemakerReport, conf: str) -> None:
     """Raise Refused with all that speaks against it; `conf` is its corosync.conf."""
-    if problems := list(_obstacles(site, report, conf)):
+    if problems := list(_blockers(site, report, conf)):
         raise Refused(
             "the Pacemaker of this host cannot keep the databases as it is; nothing was changed",
             code="unsafe_site",
@@ -21,7 +21,7 @@ def check_theirs(site: Site, report: PacemakerReport, conf: str) -> None:
         )
 
 
-def _obstacles(site: Site, report: PacemakerReport, conf: str) -> Iterator[Problem]:
+def _blockers(site: Site, report: PacemakerReport, conf: str) -> Iterator[Problem]:
     hosts = {*report.online, *report.offline}
     if unknown := sorted(set(site.hosts) - hosts):
         message = f"it does not know {', '.join(unknown)}, only {', '.join(sorted(hosts))}"

@@ -13,14 +13,14 @@ from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.packet_sizes import CompileContext, network_mtu
 from ovenbird.plan.northbound.further import default_network
 from ovenbird.plan.northbound.pinning import target_address
-from ovenbird.plan.packet.ends import End
-from ovenbird.plan.packet.flow import Flow, Protocol, Stop, flow_of
+from ovenbird.plan.packet.ends import Endpoint
+from ovenbird.plan.packet.flow import DropReason, Flow, Protocol, flow_of
 
-MOST_WORKLOADS = 30
+MAX_WORKLOADS = 30
 """That ping; of more, some of every network on every host."""
-SMALL = 84
+DEFAULT_PING_BYTES = 84
 """Size of what ping(8) sends."""
-OPENING, OPENING6 = 40, 60
+SYN_BYTES, SYN6_BYTES = 40, 60
 """Size of what begins a connection of TCP."""
 _LOCAL = IPv6Network("fc00::/7")
 """Unique local addresses: nobody outside leads back to them."""
@@ -32,8 +32,8 @@ class Ping:
 
     about: str
     """What it shows: network, router, outside, floating IP, or named."""
-    source: End
-    target: End
+    source: Endpoint
+    target: Endpoint
     host: str
     """Host of the source."""
     mtu: int
@@ -43,14 +43,14 @@ class Ping:
     """Port of the workload that gets it, if it is one."""
 
 
-def chosen(places: Mapping[str, str], view: InventoryView) -> list[str]:
+def sample_ports(places: Mapping[str, str], view: InventoryView) -> list[str]:
     """Return the ports that ping: one of each network on each host, then a second one, and so on."""
     groups: dict[tuple[str, str], list[str]] = {}
     for port, host in sorted(places.items()):
         if spec := view.spec(Port, port):
             groups.setdefault((spec.network, host), []).append(port)
     turns = zip_longest(*(groups[key] for key in sorted(groups)))
-    return [port for port in chain.from_iterable(turns) if port is not None][:MOST_WORKLOADS]
+    return [port for port in chain.from_iterable(turns) if port is not None][:MAX_WORKLOADS]
 
 
 def pings_of(
@@ -77,21 +77,21 @@ def pings_of(
 
 def ping_to(
     port: str,
-    target: End,
+    target: Endpoint,
     about: str,
     places: Mapping[str, str],
     view: InventoryView,
     context: CompileContext,
     protocol: Protocol,
-) -> Ping | Stop:
+) -> Ping | DropReason:
     """Return one port's ping of somebody, or why there cannot be one."""
-    source = End(Key("Port", port))
+    source = Endpoint(Key("Port", port))
     flow = flow_of(source, target, protocol, view)
-    if isinstance(flow, Stop):
+    if isinstance(flow, DropReason):
         return flow
     mtu = min(_mtu(port, view, context), _mtu_of(target, port, view, context))
     if protocol.port:
-        mtu = 0 if protocol.name == "udp" else OPENING6 if ":" in target.address else OPENING
+        mtu = 0 if protocol.name == "udp" else SYN6_BYTES if ":" in target.address else SYN_BYTES
     return Ping(
         about=about,
         source=source,
@@ -105,7 +105,7 @@ def ping_to(
 
 def _targets(
     port: str, others: Sequence[str], places: Mapping[str, str], view: InventoryView, *, ipv6: bool
-) -> Iterator[tuple[str, End]]:
+) -> Iterator[tuple[str, Endpoint]]:
     """Yield whom a port pings: a neighbor, somebody behind its router, the upstream router, and a floating IP."""
     spec = view.spec(Port, port)
     network = view.spec(Network, spec.network) if spec else None
@@ -119,7 +119,7 @@ def _targets(
     }
     near = next((other for other, name in networks.items() if name == spec.network), None)
     if near:
-        yield "network", End(Key("Port", near), _address(near, view, ipv6=ipv6))
+        yield "network", Endpoint(Key("Port", near), _address(near, view, ipv6=ipv6))
     if network.router is None:
         return
     behind = [
@@ -127,7 +127,7 @@ def _targets(
     ]
     routed = next((other for other in behind if networks[other] != spec.network), None)
     if routed:
-        yield "router", End(Key("Port", routed), _address(routed, view, ipv6=ipv6))
+        yield "router", Endpoint(Key("Port", routed), _address(routed, view, ipv6=ipv6))
     router = view.spec(Router, network.router)
     way_out = default_network(router, view, ipv6=ipv6) if router else None
     own_fips: list[str | None] = [each.network for _, each in _floating_ips(port, view, ipv6=ipv6)]
@@ -135,7 +135,7 @@ def _targets(
         leg.snat6 if ipv6 else leg.snat for leg in (router.externals if router else ()) if leg.network == way_out
     )
     if upstream := _upstream(own, way_out, view, is_translated=is_translated):
-        yield "outside", End(None, upstream)
+        yield "outside", Endpoint(None, upstream)
     if not is_translated:
         return  # a workload behind the same router would answer from its own address, which no program takes
     # Who has a floating IP leaves by its network, and only what is there is reached without routers outside.
@@ -159,14 +159,14 @@ def _upstream(own: str, way_out: str | None, view: InventoryView, *, is_translat
     return upstream if is_known or IPv6Address(upstream) in _LOCAL else ""
 
 
-def _floating_ips(port: str, view: InventoryView, *, ipv6: bool) -> Iterator[tuple[End, FloatingIP]]:
+def _floating_ips(port: str, view: InventoryView, *, ipv6: bool) -> Iterator[tuple[Endpoint, FloatingIP]]:
     """Yield the floating IPs that lead to a port."""
     for user in sorted(view.users(Key("Port", port))):
         found = view.get(user)
         if found is not None and isinstance(found.spec, FloatingIP):
             address = found.spec.address6 if ipv6 else found.assigned.address
             if address:
-                yield End(user, address), found.spec
+                yield Endpoint(user, address), found.spec
 
 
 def _address(port: str, view: InventoryView, *, ipv6: bool) -> str:
@@ -174,7 +174,7 @@ def _address(port: str, view: InventoryView, *, ipv6: bool) -> str:
     return target_address(declared, view, ipv6=ipv6) if declared else ""
 
 
-def _receiver(target: End, view: InventoryView) -> str:
+def _receiver(target: Endpoint, view: InventoryView) -> str:
     """Return the port that packets to somebody come to, "" if it is not known to be a certain one."""
     declared = view.get(target.key) if target.key is not None else None
     match declared.spec if declared else None:
@@ -188,10 +188,10 @@ def _receiver(target: End, view: InventoryView) -> str:
 def _mtu(port: str, view: InventoryView, context: CompileContext) -> int:
     spec = view.spec(Port, port)
     network = view.spec(Network, spec.network) if spec else None
-    return network_mtu(network, view.spec(Router, network.router), context) if network else SMALL
+    return network_mtu(network, view.spec(Router, network.router), context) if network else DEFAULT_PING_BYTES
 
 
-def _mtu_of(target: End, port: str, view: InventoryView, context: CompileContext) -> int:
+def _mtu_of(target: Endpoint, port: str, view: InventoryView, context: CompileContext) -> int:
     """Return what a target takes: a workload by its network, others by the external network on the way from a port."""
     if receiver := _receiver(target, view):
         return _mtu(receiver, view, context)
@@ -199,4 +199,4 @@ def _mtu_of(target: End, port: str, view: InventoryView, context: CompileContext
     network = view.spec(Network, spec.network) if spec else None
     router = view.spec(Router, network.router) if network else None
     external = view.spec(ExternalNetwork, default_network(router, view, ipv6=":" in target.address)) if router else None
-    return external.mtu if external else SMALL
+    return external.mtu if external else DEFAULT_PING_BYTES

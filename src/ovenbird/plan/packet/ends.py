@@ -14,7 +14,7 @@ from ovenbird.model.errors import UserError
 from ovenbird.model.explain import did_you_mean
 from ovenbird.model.objects import Declared, FloatingIP, Key, Network, Port
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import legs_of
+from ovenbird.plan.declared.legs import gateway_ports_of
 from ovenbird.plan.northbound.pinning import target_address
 
 SENDERS = ("Port", "FloatingIP")
@@ -23,7 +23,7 @@ RECEIVERS = ("Port", "FloatingIP", "LoadBalancer", "Router")
 
 
 @dataclass(frozen=True, slots=True)
-class End:
+class Endpoint:
     """Who sends or receives."""
 
     key: Key | None
@@ -37,21 +37,21 @@ class End:
         return f"{self.key} ({self.address})" if self.address else str(self.key)
 
 
-def source_of(text: str, view: InventoryView) -> End:
+def resolve_source(text: str, view: InventoryView) -> Endpoint:
     """Return the port or the address outside that is meant; raises UserError."""
     if not (address := _address(text)):
         found = _named(text, SENDERS, view)
-        return End(_port_of(found))
+        return Endpoint(_port_of(found))
     owners = dict(_owners(address, view))
     ports = sorted({owner for owner in owners.values() if owner.kind == "Port"})
     if len(ports) > 1:
         raise _ambiguous(address, ports)
     if ports:
-        return End(ports[0], address)
+        return Endpoint(ports[0], address)
     for owner in owners.values():
         declared = view.get(owner)
         if declared is not None and owner.kind == "FloatingIP":
-            return End(_port_of(declared))
+            return Endpoint(_port_of(declared))
         raise UserError(
             f"{address} is an address of {owner}, which sends nothing by itself",
             code="no_sender",
@@ -59,46 +59,46 @@ def source_of(text: str, view: InventoryView) -> End:
             hint="packets are followed from ports and from addresses outside",
         )
     _refuse_unused(address, view)
-    return End(None, address)
+    return Endpoint(None, address)
 
 
-def target_of(text: str, source: End, view: InventoryView) -> End:
+def resolve_target(text: str, source: Endpoint, view: InventoryView) -> Endpoint:
     """Return who is meant to receive; raises UserError."""
     if not (address := _address(text)):
         return _named_target(_named(text, RECEIVERS, view), source, view)
     owners = dict(_owners(address, view))
-    near = _near(source, view)
+    near = _local_networks(source, view)
     found = sorted({owner for space, owner in owners.items() if space in near} or set(owners.values()))
     outside = [owner for space, owner in owners.items() if space.kind == "ExternalNetwork"]
     if len(found) > 1 and not outside:
         if source.key is None:
             raise _ambiguous(address, found)
-        return End(None, address)  # of others, who have the same addresses; its own router says where that leads
+        return Endpoint(None, address)  # of others, who have the same addresses; its own router says where that leads
     if source.key is None and not owners:
         message = f"neither {source.address} nor {address} is an address of what is declared"
         raise UserError(message, code="both_outside", subject=address, hint="one end at least must be")
-    return End((outside or found)[0] if owners else None, address)
+    return Endpoint((outside or found)[0] if owners else None, address)
 
 
-def _named_target(found: Declared, source: End, view: InventoryView) -> End:
+def _named_target(found: Declared, source: Endpoint, view: InventoryView) -> Endpoint:
     """Return an object as a receiver: a port behind another router by its floating IP, if it has one."""
     ipv6 = ":" in source.address
     if isinstance(found.spec, Port):
-        if Key("Network", found.spec.network) in _near(source, view):
-            return End(found.key, target_address(found, view, ipv6=ipv6))
+        if Key("Network", found.spec.network) in _local_networks(source, view):
+            return Endpoint(found.key, target_address(found, view, ipv6=ipv6))
         for user in sorted(view.users(found.key)):
             outer = view.get(user)
             if outer is not None and isinstance(outer.spec, FloatingIP) and (outer.spec.address6 or not ipv6):
-                return End(user, (outer.spec.address6 or "") if ipv6 else outer.assigned.address)
-        return End(found.key, target_address(found, view, ipv6=ipv6))
+                return Endpoint(user, (outer.spec.address6 or "") if ipv6 else outer.assigned.address)
+        return Endpoint(found.key, target_address(found, view, ipv6=ipv6))
     address = (getattr(found.spec, "address6", None) or "") if ipv6 else found.assigned.address
     if not address:
         family = "IPv6" if ipv6 else "IPv4"
         raise UserError(f"{found.key} has no {family} address", code="no_address", subject=str(found.key))
-    return End(found.key, address)
+    return Endpoint(found.key, address)
 
 
-def _near(source: End, view: InventoryView) -> frozenset[Key]:
+def _local_networks(source: Endpoint, view: InventoryView) -> frozenset[Key]:
     """Return the networks that a port reaches without leaving its router."""
     spec = view.spec(Port, source.key.name) if source.key is not None else None
     if spec is None:
@@ -123,7 +123,7 @@ def _owners(address: str, view: InventoryView) -> Iterator[tuple[Key, Key]]:
         for name, declared in view.of_kind(kind).items():
             space = Key(kind, name)
             owners = [each for each in view.address_owners(space, number) if each.kind != "ExternalNetwork"]
-            if not owners and kind == "Network" and ":" in address and _has(declared, address):
+            if not owners and kind == "Network" and ":" in address and _contains(declared, address):
                 owners = list(_ports6(space, address, view))
             if owners:
                 yield space, min(owners)
@@ -137,7 +137,7 @@ def _ports6(network: Key, address: str, view: InventoryView) -> Iterator[Key]:
             yield user
 
 
-def _has(declared: Declared, address: str) -> bool:
+def _contains(declared: Declared, address: str) -> bool:
     """Whether an address lies in a Network."""
     spec = declared.spec
     if not isinstance(spec, Network):
@@ -149,7 +149,7 @@ def _has(declared: Declared, address: str) -> bool:
 def _refuse_unused(address: str, view: InventoryView) -> None:
     """Raise UserError for a sender whose address lies in a network and is nobody's: it is not outside."""
     for name, declared in view.of_kind("Network").items():
-        if _has(declared, address):
+        if _contains(declared, address):
             raise UserError(
                 f"no port of Network/{name} has the address {address}",
                 code="not_found",
@@ -167,7 +167,7 @@ def outside_address(port: Key, external: str, view: InventoryView) -> str:
     spec = view.spec(Port, port.name)
     network = view.spec(Network, spec.network) if spec else None
     router = view.get(Key("Router", network.router)) if network and network.router else None
-    return next((leg.address for leg in legs_of(router) if leg.network == external), "") if router else ""
+    return next((leg.address for leg in gateway_ports_of(router) if leg.network == external), "") if router else ""
 
 
 def _port_of(declared: Declared) -> Key:

@@ -14,18 +14,18 @@ from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, Key, L
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import Leg, inward_leg, legs_of
+from ovenbird.plan.declared.legs import GatewayPort, floating_ip_gateway_port, gateway_ports_of
 from ovenbird.plan.declared.reach import router_between
 from ovenbird.plan.northbound.network import router_port_mac
 from ovenbird.plan.northbound.pinning import target_address
-from ovenbird.plan.packet.ends import End, owner_in
+from ovenbird.plan.packet.ends import Endpoint, owner_in
 
-FROM_PORT = 40000
+SOURCE_PORT = 40000
 """Of the sender, with TCP and UDP: one of those that systems choose."""
 
 
 @dataclass(frozen=True, slots=True)
-class Stop:
+class DropReason:
     """Why a packet gets no further."""
 
     rule: str
@@ -49,7 +49,7 @@ class Protocol:
         """Return it as OVN's expressions have it (ovn-sb(5))."""
         if self.name == "icmp":
             return "icmp6.type == 128 && icmp6.code == 0" if ipv6 else "icmp4.type == 8 && icmp4.code == 0"
-        return f"{self.name} && {self.name}.src == {FROM_PORT} && {self.name}.dst == {self.port}"
+        return f"{self.name} && {self.name}.src == {SOURCE_PORT} && {self.name}.dst == {self.port}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,27 +80,29 @@ class Flow:
         )
 
 
-def flow_of(source: End, target: End, protocol: Protocol, view: InventoryView) -> Flow | Stop:
+def flow_of(source: Endpoint, target: Endpoint, protocol: Protocol, view: InventoryView) -> Flow | DropReason:
     """Return the packet, or why there cannot be one."""
     port = view.get(source.key) if source.key is not None else None
     return _from_port(port, target, protocol, view) if port else _from_outside(source, target, protocol, view)
 
 
-def _from_port(port: Declared, target: End, protocol: Protocol, view: InventoryView) -> Flow | Stop:
+def _from_port(port: Declared, target: Endpoint, protocol: Protocol, view: InventoryView) -> Flow | DropReason:
     assert isinstance(port.spec, Port)
     name = port.spec.network
     network = view.get(Key("Network", name))
     own = target_address(port, view, ipv6=":" in target.address)
     if network is None or not isinstance(network.spec, Network) or not own:
         family = "IPv6" if ":" in target.address else "IPv4"
-        return Stop("no_address", f"{port.key} has no {family} address", f"`cidr6` of Network/{name} would give it one")
+        return DropReason(
+            "no_address", f"{port.key} has no {family} address", f"`cidr6` of Network/{name} would give it one"
+        )
     cidr = network.spec.cidr6 if ":" in target.address else network.spec.cidr
     if cidr and ip_address(target.address) in ip_network(cidr):
         owner = owner_in(name, target.address, view)
         if owner is None:
             return unknown_address(name, target.address)
         if target.key is not None and owner != target.key and target.key.kind == "Port":
-            return Stop(
+            return DropReason(
                 "same_addresses",
                 f"{target.key} is in another network with the addresses of Network/{name}, where {target.address} is "
                 f"{owner}",
@@ -109,7 +111,7 @@ def _from_port(port: Declared, target: End, protocol: Protocol, view: InventoryV
         found = view.get(owner)
         to_mac = found.assigned.mac if found is not None and owner.kind == "Port" else router_port_mac(network)
     elif network.spec.router is None:
-        return Stop(
+        return DropReason(
             "no_router",
             f"Network/{name} has no router, so {port.key} reaches only what has an address in {cidr}",
             "`router` of the Network names one",
@@ -126,19 +128,19 @@ def _from_port(port: Declared, target: End, protocol: Protocol, view: InventoryV
     )
 
 
-def unknown_address(network: str, address: str) -> Stop:
+def unknown_address(network: str, address: str) -> DropReason:
     """Return that nobody answers for an address of a Network."""
     hint = "`ovenbird port list` shows the addresses in use"
-    return Stop("unknown_address", f"no port of Network/{network} has the address {address}", hint)
+    return DropReason("unknown_address", f"no port of Network/{network} has the address {address}", hint)
 
 
-def _from_outside(source: End, target: End, protocol: Protocol, view: InventoryView) -> Flow | Stop:
+def _from_outside(source: Endpoint, target: Endpoint, protocol: Protocol, view: InventoryView) -> Flow | DropReason:
     """Return a packet that comes in over the external network in which the target has its address."""
     found = view.get(target.key) if target.key is not None else None
     if found is None:  # it went meanwhile
-        return Stop("unknown_address", f"nothing declared has the address {target.address}")
+        return DropReason("unknown_address", f"nothing declared has the address {target.address}")
     entry = _entry(found, view)
-    if isinstance(entry, Stop):
+    if isinstance(entry, DropReason):
         return entry
     external, mac = entry
     return Flow(
@@ -151,39 +153,43 @@ def _from_outside(source: End, target: End, protocol: Protocol, view: InventoryV
     )
 
 
-def _entry(target: Declared, view: InventoryView) -> tuple[str, str] | Stop:
+def _entry(target: Declared, view: InventoryView) -> tuple[str, str] | DropReason:
     """Return the external network by which something is reached, and the hardware address that answers for it there."""
     match target.spec:
         case FloatingIP(network=network, distributed=True):
             return network, target.assigned.mac
         case FloatingIP(network=network, port=port):
-            leg = _leg_to(network, (port,), view, of_port=True)
+            leg = _gateway_port_for(network, (port,), view, of_port=True)
         case LoadBalancer(network=network) as spec:
-            leg = _leg_to(network, target_ports(spec), view)
+            leg = _gateway_port_for(network, target_ports(spec), view)
         case Router():
-            leg = next(legs_of(target), None)
+            leg = next(gateway_ports_of(target), None)
         case Port(network=name):
             network_spec = view.spec(Network, name)
             router = view.get(Key("Router", network_spec.router)) if network_spec and network_spec.router else None
-            leg = next(legs_of(router), None) if router else None
+            leg = next(gateway_ports_of(router), None) if router else None
             if router is None or leg is None or not isinstance(router.spec, Router) or router.spec.externals[0].snat:
                 message = f"nothing outside leads to {target.key}: it has no floating IP"
-                return Stop("no_way_in", message, "declare a FloatingIP with this port")
+                return DropReason("no_way_in", message, "declare a FloatingIP with this port")
         case _:
             leg = None
     if leg is None:
         hint = f"see `ovenbird describe {target.kind.lower()}/{target.name}`"
-        return Stop("no_way_in", f"nothing outside leads to {target.key}", hint)
+        return DropReason("no_way_in", f"nothing outside leads to {target.key}", hint)
     return leg.network, leg.mac
 
 
-def _leg_to(network: str, ports: Iterable[str], view: InventoryView, *, of_port: bool = False) -> Leg | None:
+def _gateway_port_for(
+    network: str, ports: Iterable[str], view: InventoryView, *, of_port: bool = False
+) -> GatewayPort | None:
     """Return the leg that answers for what leads to ports; each port's own one where a router has several."""
     for port in ports:
         name = router_between(network, port, view)
         if name and (router := view.get(Key("Router", name))):
-            own = inward_leg(router, port) if of_port else None
-            return own if own and own.pinned else next(leg for leg in legs_of(router) if leg.network == network)
+            own = floating_ip_gateway_port(router, port) if of_port else None
+            return (
+                own if own and own.pinned else next(leg for leg in gateway_ports_of(router) if leg.network == network)
+            )
     return None
 
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 _PIPELINE = re.compile(r'\s*(ingress|egress)\(dp="([^"]*)", inport="([^"]*)"(?:, outport="([^"]*)")?\)')
 _STEP = re.compile(r"\s*\d+\. (\w+)(?: \([^)]*\))?: (.*?)(?:, priority \d+, uuid [0-9a-f]+)?$")
 _RULER = re.compile(r"\s*-{3,}$")
-_QUESTIONS = ("arp", "nd_ns")
+_NEIGHBOR_REQUESTS = ("arp", "nd_ns")
 """Headings of what a router asks everybody instead of sending the packet on: that is no way of the packet."""
 _ACTION = re.compile(r"\s{4,}\S")
 
@@ -28,17 +28,17 @@ class Step:
     actions: tuple[str, ...]
 
     @property
-    def is_routers(self) -> bool:
+    def is_router_table(self) -> bool:
         """Whether it is a router's table."""
         return self.table.startswith("lr_")
 
     @property
-    def done(self) -> str:
+    def action_text(self) -> str:
         """All actions in one line."""
         return " ".join(self.actions)
 
 
-def steps_of(text: str) -> list[Step]:
+def parse_trace(text: str) -> list[Step]:
     """Return the tables that a packet passed."""
     found: list[Step] = []
     datapath = inport = outport = ""
@@ -50,7 +50,7 @@ def steps_of(text: str) -> list[Step]:
             found.append(Step(datapath, inport, outport, *head, tuple(actions)))
 
     for line in _without_rulers(text.splitlines()):
-        if line.strip() in _QUESTIONS:
+        if line.strip() in _NEIGHBOR_REQUESTS:
             break
         if entered := _PIPELINE.match(line):
             finish()

@@ -10,11 +10,11 @@ from ovenbird.plan.declared import names
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.reach import groups_of
 from ovenbird.plan.northbound.security_group import matches
-from ovenbird.plan.packet.flow import Flow, Stop
+from ovenbird.plan.packet.flow import DropReason, Flow
 from ovenbird.plan.packet.output import Step
 
 
-def stopped_by_rules(step: Step, earlier: Sequence[Step], flow: Flow, view: InventoryView) -> Stop:
+def acl_drop_reason(step: Step, earlier: Sequence[Step], flow: Flow, view: InventoryView) -> DropReason:
     """Return why a table of ACLs dropped a packet; newer OVN drops one table after the rule that says so."""
     if step.table.endswith("_action"):
         step = next(
@@ -23,7 +23,9 @@ def stopped_by_rules(step: Step, earlier: Sequence[Step], flow: Flow, view: Inve
     is_inward = step.table.startswith("ls_out")
     port = step.outport if is_inward else step.inport
     if "@sg_" not in step.match or (groups := _groups(port, view)) is None:
-        return Stop("foreign_acl", f"an ACL drops it that others made in NB: {step.match}", "`ovn-nbctl acl-list`")
+        return DropReason(
+            "foreign_acl", f"an ACL drops it that others made in NB: {step.match}", "`ovn-nbctl acl-list`"
+        )
     direction, verb = ("in", "receive") if is_inward else ("out", "send")
     allowed = [rule_text(each) for group in groups for each in _rules(group, view, is_inward=is_inward)]
     named = ", ".join(f"SecurityGroup/{group}" for group in groups)
@@ -31,7 +33,7 @@ def stopped_by_rules(step: Step, earlier: Sequence[Step], flow: Flow, view: Inve
     let = f"it may {verb} {'; '.join(allowed) or 'nothing'}"
     ports = f", ports: [{flow.protocol.port}]" if flow.protocol.port else ""
     wanted = f"{{protocol: {flow.protocol.name}{ports}}}"
-    return Stop(
+    return DropReason(
         "security_group",
         f"no rule of {named} lets Port/{port} {verb} {flow.protocol} {peer}: {let}",
         f"a rule {wanted} in `{direction}` of the group would",
@@ -62,7 +64,7 @@ def _rules(group: str, view: InventoryView, *, is_inward: bool) -> Sequence[Rule
     return spec.inward if is_inward else spec.outward
 
 
-def rules_in_words(spec: SecurityGroup) -> Iterator[tuple[str, str]]:
+def describe_rules(spec: SecurityGroup) -> Iterator[tuple[str, str]]:
     """Yield each rule of a group, by the name that logs and counters call it, and what no rule lets pass."""
     for way, rules in (("in", spec.inward), ("out", spec.outward)):
         yield from ((f"{way} {number}", rule_text(rule)) for number, rule in enumerate(rules, 1))

@@ -7,7 +7,7 @@ from itertools import pairwise
 
 from ovenbird.plan.health.rules.tunnels import tunnel_down, tunnel_too_small
 from ovenbird.plan.health.verdict import Reason
-from ovenbird.plan.packet.flow import Stop
+from ovenbird.plan.packet.flow import DropReason
 
 Crossing = tuple[str, str]
 """From host, to host."""
@@ -22,7 +22,9 @@ def crossings(hops: Iterable[tuple[str, str]]) -> list[Crossing]:
     ]
 
 
-def blame(crossed: Iterable[Crossing], path_mtus: Mapping[Crossing, int], mtu: int, *, is_small: bool) -> Stop | None:
+def find_failing_tunnel(
+    crossed: Iterable[Crossing], path_mtus: Mapping[Crossing, int], mtu: int, *, is_small: bool
+) -> DropReason | None:
     """Return the first failing tunnel that explains a ping; `path_mtus` has 0 for those that pass nothing.
 
     A small MTU explains only a ping whose small packets were answered.
@@ -36,5 +38,5 @@ def blame(crossed: Iterable[Crossing], path_mtus: Mapping[Crossing, int], mtu: i
     return None
 
 
-def _stop(rule: str, reason: Reason) -> Stop:
-    return Stop(rule, reason.message, reason.hint)
+def _stop(rule: str, reason: Reason) -> DropReason:
+    return DropReason(rule, reason.message, reason.hint)

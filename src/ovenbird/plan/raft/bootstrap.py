@@ -16,7 +16,7 @@ CONFIRMATIONS = 2
 """Times in a row that the same must be seen before a database is created, or a file put aside."""
 
 
-class PeerAnswer(Enum):
+class PeerResponse(Enum):
     """What asking another central host for its member of the database brought."""
 
     CLUSTER = "cluster"
@@ -34,7 +34,7 @@ class Peer:
     name: str
     raft_remote: str
     """Where its member listens for members, e.g. `tcp:10.0.0.2:6643`."""
-    answer: PeerAnswer
+    answer: PeerResponse
     cid: str = ""
     """Cluster id, with `PeerAnswer.CLUSTER`."""
     detail: str = ""
@@ -64,7 +64,7 @@ class Observation:
     """Whether this host may create the databases."""
     peers: tuple[Peer, ...]
     """Empty when there is a file: nobody needs to be asked."""
-    seen_alike: int = 1
+    confirmations: int = 1
     """How many times in a row the peers gave these answers."""
     former_is_listed: bool = False
     """Whether the cluster still counts this host's former member, whose file is lost."""
@@ -127,9 +127,9 @@ def decide(seen: Observation) -> Decision:
     """Return what to do next for one database of one central host."""
     if seen.file is not None:
         return _with_file(seen, seen.file)
-    cids = sorted({peer.cid for peer in seen.peers if peer.answer is PeerAnswer.CLUSTER})
+    cids = sorted({peer.cid for peer in seen.peers if peer.answer is PeerResponse.CLUSTER})
     if len(cids) > 1:
-        told = ", ".join(f"{peer.name}: {peer.cid}" for peer in seen.peers if peer.answer is PeerAnswer.CLUSTER)
+        told = ", ".join(f"{peer.name}: {peer.cid}" for peer in seen.peers if peer.answer is PeerResponse.CLUSTER)
         return Refuse(
             "two_clusters",
             f"{seen.database.value}: the other central hosts belong to different clusters ({told})",
@@ -139,7 +139,7 @@ def decide(seen: Observation) -> Decision:
         # It goes first: beside it, one more loss would cost the quorum.
         return Wait("the cluster still counts this host's former member; its leader's host removes that first")
     if cids:
-        return Join(cids[0], _best_first(seen.peers))
+        return Join(cids[0], _join_remotes(seen.peers))
     return _without_cluster(seen)
 
 
@@ -168,24 +168,26 @@ def _with_other_address(seen: Observation, file: DatabaseFile) -> Decision:
     if seen.may_move:
         return Move()
     if seen.is_removed:
-        return Archive() if seen.seen_alike >= CONFIRMATIONS else Wait("its old member was removed; asking once more")
+        return (
+            Archive() if seen.confirmations >= CONFIRMATIONS else Wait("its old member was removed; asking once more")
+        )
     hint = "correct cluster.yaml; if the new address is right, this host joins anew once most others run with it, too"
     return Refuse("address_changed", reason, hint)
 
 
 def _without_cluster(seen: Observation) -> Decision:
-    unknown = [f"{peer.name} ({peer.detail})" for peer in seen.peers if peer.answer is PeerAnswer.UNKNOWN]
+    unknown = [f"{peer.name} ({peer.detail})" for peer in seen.peers if peer.answer is PeerResponse.UNKNOWN]
     if not seen.permitted:
         asked = f"; could not ask {', '.join(unknown)}" if unknown else ""
         return Wait(f"no central host has a cluster yet, and this host may not create one{asked}")
     if unknown:
         return Wait(f"may create the cluster, but cannot rule out that one exists: could not ask {', '.join(unknown)}")
-    if seen.peers and seen.seen_alike < CONFIRMATIONS:
+    if seen.peers and seen.confirmations < CONFIRMATIONS:
         return Wait("may create the cluster; asking the other central hosts once more")
     return Create()
 
 
-def _best_first(peers: tuple[Peer, ...]) -> tuple[str, ...]:
+def _join_remotes(peers: tuple[Peer, ...]) -> tuple[str, ...]:
     """Members that told the cluster id first; the rest may become members meanwhile."""
-    ordered = sorted(peers, key=lambda peer: peer.answer is not PeerAnswer.CLUSTER)
+    ordered = sorted(peers, key=lambda peer: peer.answer is not PeerResponse.CLUSTER)
     return tuple(peer.raft_remote for peer in ordered)

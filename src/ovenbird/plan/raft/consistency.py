@@ -15,7 +15,7 @@ INCONSISTENT = "inconsistent data"
 """The server's words, in its storage status and in the error of a write."""
 
 
-def may_join_anew(host: str, own: RaftStatus, said: Reports) -> bool:
+def may_rejoin(host: str, own: RaftStatus, said: Reports) -> bool:
     """Whether a host may give its inconsistent member up: the consistent ones are a majority, and one of them leads.
 
     Of several hosts the first by name goes first, and none while another one joins.
@@ -24,4 +24,4 @@ def may_join_anew(host: str, own: RaftStatus, said: Reports) -> bool:
     if any(one.status != MEMBER or (one.is_consistent is False and name < host) for name, one in others.items()):
         return False
     consistent = [one for one in others.values() if one.is_consistent and one.cid == own.cid]
-    return len(consistent) >= majority(len(own.members)) and any(one.leads for one in consistent)
+    return len(consistent) >= majority(len(own.members)) and any(one.is_leader for one in consistent)

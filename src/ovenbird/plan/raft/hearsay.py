@@ -24,7 +24,7 @@ Reports = Mapping[str, MemberReport]
 """What hosts tell of their members, by host."""
 
 
-def report(status: RaftStatus, hosts: Mapping[str, str], replaced: Collection[str] = ()) -> MemberReport:
+def member_report(status: RaftStatus, hosts: Mapping[str, str], replaced: Collection[str] = ()) -> MemberReport:
     """Return what a host tells of its member.
 
     `hosts`: RAFT address -> central host. `replaced`: ids of clusters in whose place the host has made another one.
@@ -44,7 +44,7 @@ def report(status: RaftStatus, hosts: Mapping[str, str], replaced: Collection[st
     )
 
 
-def heard(rows: Iterable[tuple[str, int, str]], database: Database, now_s: float) -> Reports:
+def fresh_reports(rows: Iterable[tuple[str, int, str]], database: Database, now_s: float) -> Reports:
     """Return what hosts tell, by their rows (name, heartbeat, facts), but for those that have fallen silent."""
     return {
         name: read_facts(facts).databases.get(database.short, MemberReport())
@@ -53,13 +53,13 @@ def heard(rows: Iterable[tuple[str, int, str]], database: Database, now_s: float
     }
 
 
-def replaced_by(texts: Iterable[str], database: Database) -> frozenset[str]:
+def replaced_cluster_ids(texts: Iterable[str], database: Database) -> frozenset[str]:
     """Return the ids of the clusters of a database that were given up, by hosts' facts, however old."""
     told = (read_facts(text).databases.get(database.short, MemberReport()) for text in texts)
     return frozenset(cid for one in told for cid in one.replaced or ())
 
 
-def gone(status: RaftStatus, hosts: Mapping[str, str], said: Reports) -> dict[str, str]:
+def lost_members(status: RaftStatus, hosts: Mapping[str, str], said: Reports) -> dict[str, str]:
     """Return the members that never come back by what hosts tell: first digits of the server id -> why."""
     without_file = {host for host, one in said.items() if one.status == NO_FILE}
     found: dict[str, str] = {}
@@ -73,7 +73,7 @@ def gone(status: RaftStatus, hosts: Mapping[str, str], said: Reports) -> dict[st
     return found
 
 
-def unwanted(status: RaftStatus, hosts: Mapping[str, str], said: Reports) -> dict[str, str]:
+def retired_members(status: RaftStatus, hosts: Mapping[str, str], said: Reports) -> dict[str, str]:
     """Return the members whose hosts are central no more by what all central hosts tell: first digits -> why.
 
     One that has not heard of a change yet, or a new host of which the leader has not, keeps them.
@@ -88,7 +88,7 @@ def unwanted(status: RaftStatus, hosts: Mapping[str, str], said: Reports) -> dic
 
 def is_listed(said: Reports, cid: str, *, address: str = "", sid: str = "") -> bool | None:
     """Return whether a member is on the list of its cluster's leader; None when no leader tells."""
-    leader = next((one for one in said.values() if one.leads and one.cid == cid and one.members), None)
+    leader = next((one for one in said.values() if one.is_leader and one.cid == cid and one.members), None)
     if leader is None or leader.members is None:
         return None
     return address in leader.members.values() or (bool(sid) and sid[:4] in leader.members)
@@ -101,7 +101,7 @@ def may_be_listed(
 
     While its leader does not tell, that is not known; but a cluster of which no host has ever told is new.
     """
-    listed = is_listed(heard(rows, database, now_s), cid, address=address)
+    listed = is_listed(fresh_reports(rows, database, now_s), cid, address=address)
     if listed is not None:
         return listed
     return any(read_facts(facts).databases.get(database.short, MemberReport()).cid == cid for _, _, facts in rows)

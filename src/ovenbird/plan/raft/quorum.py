@@ -14,11 +14,11 @@ from enum import Enum
 from ovenbird.model.raft_status import Member, RaftStatus
 
 
-class Life(Enum):
+class Liveness(Enum):
     """Whether a member takes part."""
 
-    LIVES = "lives"
-    AWAY = "away"
+    UP = "lives"
+    DOWN = "away"
     """It does not take part; its host may bring it back, file and all."""
     UNKNOWN = "unknown"
     GONE = "gone for good"
@@ -28,7 +28,7 @@ class Life(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seat:
+class Voter:
     """One member on a database's list."""
 
     sid: str
@@ -37,7 +37,7 @@ class Seat:
     """Where it listens for members."""
     host: str = ""
     """Central host with that address by the cluster's description; "" when there is none."""
-    life: Life = Life.UNKNOWN
+    life: Liveness = Liveness.UNKNOWN
     why: str = ""
     """Why it is gone for good, or away."""
 
@@ -52,39 +52,42 @@ def majority(count: int) -> int:
     return count // 2 + 1
 
 
-def living(seats: Iterable[Seat]) -> int:
+def count_up(seats: Iterable[Voter]) -> int:
     """Return how many members are known to live."""
-    return sum(seat.life in (Life.LIVES, Life.LEAVING) for seat in seats)
+    return sum(seat.life in (Liveness.UP, Liveness.LEAVING) for seat in seats)
 
 
-def has_quorum(seats: tuple[Seat, ...]) -> bool:
+def has_quorum(seats: tuple[Voter, ...]) -> bool:
     """Whether so many members are known to live that the database takes writes."""
-    return living(seats) >= majority(len(seats))
+    return count_up(seats) >= majority(len(seats))
 
 
-def unanswered(seats: Iterable[Seat]) -> list[str]:
+def unresponsive_members(seats: Iterable[Voter]) -> list[str]:
     """Return the hosts of members that gave no answer, which does not mean that they are down."""
-    return [seat.name for seat in seats if seat.life is Life.UNKNOWN]
+    return [seat.name for seat in seats if seat.life is Liveness.UNKNOWN]
 
 
-def remedy(seats: Iterable[Seat]) -> str:
+def remedy(seats: Iterable[Voter]) -> str:
     """Return what to do about the members that are not known to be up; "" if there are none."""
     seats = tuple(seats)
-    away, silent = ", ".join(seat.name for seat in seats if seat.life is Life.AWAY), ", ".join(unanswered(seats))
+    away, silent = (
+        ", ".join(seat.name for seat in seats if seat.life is Liveness.DOWN),
+        ", ".join(unresponsive_members(seats)),
+    )
     hints = [f"bring back first: {away}"] if away else []
     hints += [f"check whether {silent} is down, unreachable or overloaded, then try again"] if silent else []
     return "; ".join(hints)
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
+class MemberRemoval:
     """The removal of one member, and what it does to the quorum."""
 
-    seats: tuple[Seat, ...]
-    leaving: Seat
+    seats: tuple[Voter, ...]
+    leaving: Voter
 
     @property
-    def rest(self) -> tuple[Seat, ...]:
+    def rest(self) -> tuple[Voter, ...]:
         """Members that are left afterwards."""
         return tuple(seat for seat in self.seats if seat is not self.leaving)
 
@@ -94,73 +97,73 @@ class Step:
         return bool(self.rest) and has_quorum(self.seats) and has_quorum(self.rest)
 
     @property
-    def arithmetic(self) -> str:
+    def quorum_check(self) -> str:
         """The figures, as people are shown them."""
         before, after = self.seats, self.rest
         return (
-            f"{living(before)} of {len(before)} members live, a majority is {majority(len(before))}; "
-            f"after this step {living(after)} of {len(after)}, a majority is {majority(len(after))}"
+            f"{count_up(before)} of {len(before)} members live, a majority is {majority(len(before))}; "
+            f"after this step {count_up(after)} of {len(after)}, a majority is {majority(len(after))}"
         )
 
     @property
-    def bring_back(self) -> tuple[str, ...]:
+    def hosts_to_restore(self) -> tuple[str, ...]:
         """Hosts whose return would make room for this step."""
-        return tuple(seat.name for seat in self.rest if seat.life in (Life.AWAY, Life.UNKNOWN))
+        return tuple(seat.name for seat in self.rest if seat.life in (Liveness.DOWN, Liveness.UNKNOWN))
 
 
 @dataclass(frozen=True, slots=True)
-class Pause:
+class MemberRestart:
     """The restart of one member: it stays on the list, and does not take part meanwhile."""
 
-    seats: tuple[Seat, ...]
-    pausing: Seat
+    seats: tuple[Voter, ...]
+    restarting: Voter
 
     @property
-    def rest(self) -> tuple[Seat, ...]:
+    def rest(self) -> tuple[Voter, ...]:
         """Members that go on."""
-        return tuple(seat for seat in self.seats if seat is not self.pausing)
+        return tuple(seat for seat in self.seats if seat is not self.restarting)
 
     @property
     def is_safe(self) -> bool:
         """Whether the others are a majority by themselves."""
-        return living(self.rest) >= majority(len(self.seats))
+        return count_up(self.rest) >= majority(len(self.seats))
 
     @property
-    def arithmetic(self) -> str:
+    def quorum_check(self) -> str:
         """The figures, as people are shown them."""
         count = len(self.seats)
         return (
-            f"{living(self.seats)} of {count} members live, a majority is {majority(count)}; "
-            f"without {self.pausing.name} {living(self.rest)} of {count}"
+            f"{count_up(self.seats)} of {count} members live, a majority is {majority(count)}; "
+            f"without {self.restarting.name} {count_up(self.rest)} of {count}"
         )
 
 
-def next_removal(seats: tuple[Seat, ...]) -> Step | None:
+def next_removal(seats: tuple[Voter, ...]) -> MemberRemoval | None:
     """Return the removal of the first member that is gone for good, if the living agree to it by majority.
 
     A living one leaves only when no other is missing: OVS 3.1.0 may never elect a leader again else.
     """
-    wanted = (Life.GONE, Life.LEAVING) if living(seats) == len(seats) else (Life.GONE,)
-    steps = (Step(seats, seat) for seat in seats if seat.life in wanted)
+    wanted = (Liveness.GONE, Liveness.LEAVING) if count_up(seats) == len(seats) else (Liveness.GONE,)
+    steps = (MemberRemoval(seats, seat) for seat in seats if seat.life in wanted)
     return next((step for step in steps if step.is_safe), None)
 
 
-def seats_seen_by_leader(
+def voters_seen_by_leader(
     status: RaftStatus,
     hosts: Mapping[str, str],
     lost: Mapping[str, str] | None = None,
     unwanted: Mapping[str, str] | None = None,
-) -> tuple[Seat, ...]:
+) -> tuple[Voter, ...]:
     """Return the members as their leader sees them.
 
     `hosts`: RAFT address -> central host. By what hosts tell, sid -> why: `lost` members are gone for good if they are
     silent, `unwanted` ones are to leave though they live.
     """
-    heard = _heard_last(status)
-    return tuple(_seat(member, hosts, heard, lost or {}, unwanted or {}) for member in status.members)
+    heard = _serving_members(status)
+    return tuple(_voter(member, hosts, heard, lost or {}, unwanted or {}) for member in status.members)
 
 
-def is_heard(status: RaftStatus, member: Member) -> bool:
+def is_in_contact(status: RaftStatus, member: Member) -> bool:
     """Whether the leader heard a member lately: within an election timer, or it would not go on leading by it.
 
     A great database's timer is a minute; that a member's server has ended shows at once, by its connections.
@@ -171,7 +174,7 @@ def is_heard(status: RaftStatus, member: Member) -> bool:
     return member.is_connected and last_ms is not None and last_ms <= max(status.election_timer_ms, 1000)
 
 
-def _heard_last(status: RaftStatus) -> dict[str, Member]:
+def _serving_members(status: RaftStatus) -> dict[str, Member]:
     """Return by address the member that serves there: of several, the one that was heard last.
 
     A great database's election timer is a minute: for so long its former member could pass for alive.
@@ -179,28 +182,28 @@ def _heard_last(status: RaftStatus) -> dict[str, Member]:
     found: dict[str, Member] = {}
     for member in status.members:
         there = found.get(member.address)
-        if is_heard(status, member) and (there is None or _silent_ms(member) < _silent_ms(there)):
+        if is_in_contact(status, member) and (there is None or _last_message_ms(member) < _last_message_ms(there)):
             found[member.address] = member
     return found
 
 
-def _silent_ms(member: Member) -> int:
+def _last_message_ms(member: Member) -> int:
     return 0 if member.is_self else member.last_message_ms or 0
 
 
-def _seat(
+def _voter(
     member: Member,
     hosts: Mapping[str, str],
     heard: Mapping[str, Member],
     lost: Mapping[str, str],
     unwanted: Mapping[str, str],
-) -> Seat:
-    seat = Seat(sid=member.sid, address=member.address, host=hosts.get(member.address, ""), life=Life.LIVES)
+) -> Voter:
+    seat = Voter(sid=member.sid, address=member.address, host=hosts.get(member.address, ""), life=Liveness.UP)
     if heard.get(member.address) is member:
-        return replace(seat, life=Life.LEAVING, why=unwanted[member.sid]) if member.sid in unwanted else seat
-    life, why = Life.AWAY, "the leader does not hear it"
+        return replace(seat, life=Liveness.LEAVING, why=unwanted[member.sid]) if member.sid in unwanted else seat
+    life, why = Liveness.DOWN, "the leader does not hear it"
     if member.address in heard:
-        life, why = Life.GONE, "another member serves at its address: its host lost its file and joined anew"
+        life, why = Liveness.GONE, "another member serves at its address: its host lost its file and joined anew"
     elif member.sid in lost:
-        life, why = Life.GONE, lost[member.sid]
+        life, why = Liveness.GONE, lost[member.sid]
     return replace(seat, life=life, why=why)

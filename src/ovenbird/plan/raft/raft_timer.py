@@ -17,19 +17,19 @@ from ovenbird.model.cluster import Database
 
 UPSTREAM = {Database.OVENBIRD: (), Database.NB: (Database.OVENBIRD,), Database.SB: (Database.OVENBIRD, Database.NB)}
 """Databases from whose content another one's follows."""
-TIMES_BUSY = 3
+BUSY_FACTOR = 3
 """Followers hear of a leader three times in a timer, and on a busy machine they are late themselves."""
 CELLS_PER_MS = 250
 """Values that a server holds, for each millisecond of the timer."""
-COMING_BYTES_PER_MS = 100
+UPSTREAM_BYTES_PER_MS = 100
 """Bytes by which a log upstream has grown at once, for each millisecond. 10,000 ports are 1.5 MB in the Ovenbird
 database and 3.6 MB in NB. They cost SB's leader up to 11 s of a processor before its followers hear of it again, which
 was 33 s where it had a third of one."""
-LEAST_COMING_BYTES = 100_000
+MIN_UPSTREAM_BYTES = 100_000
 """Agents' reports and single changes are less."""
-LONGEST_MS = 64_000
+MAX_TIMER_MS = 64_000
 """So long a lost leader may be missed: traffic goes on without it, changes do not."""
-LEAST_SILENCE_MS = 10_000
+MIN_INACTIVITY_MS = 10_000
 """A client that hangs keeps its locks for so long, by ovsdb-server's own rule."""
 MEMORY_S = 300.0
 """For so long a server that was busy is expected to be so again."""
@@ -42,7 +42,7 @@ class Sample:
     at_s: float
     busy_ms: int = 0
     """For how long the server had no time for anything else, at most, since the look before."""
-    coming_bytes: int = 0
+    upstream_bytes: int = 0
     """By how much a log upstream has grown since the look before."""
 
 
@@ -50,9 +50,9 @@ def needed_ms(cells: int, samples: Iterable[Sample]) -> float:
     """Return the election timer that a server needs which holds so many values and was seen like this of late."""
     busy_ms = coming_bytes = 0
     for sample in samples:
-        busy_ms, coming_bytes = max(busy_ms, sample.busy_ms), max(coming_bytes, sample.coming_bytes)
-    coming_ms = coming_bytes / COMING_BYTES_PER_MS if coming_bytes >= LEAST_COMING_BYTES else 0.0
-    return max(TIMES_BUSY * busy_ms, cells / CELLS_PER_MS, coming_ms)
+        busy_ms, coming_bytes = max(busy_ms, sample.busy_ms), max(coming_bytes, sample.upstream_bytes)
+    coming_ms = coming_bytes / UPSTREAM_BYTES_PER_MS if coming_bytes >= MIN_UPSTREAM_BYTES else 0.0
+    return max(BUSY_FACTOR * busy_ms, cells / CELLS_PER_MS, coming_ms)
 
 
 def wanted_timer_ms(needed: float, now_ms: int, least_ms: int) -> int:
@@ -66,14 +66,14 @@ def wanted_timer_ms(needed: float, now_ms: int, least_ms: int) -> int:
 
 def _doubled(needed: float, least_ms: int) -> int:
     timer_ms = least_ms
-    while timer_ms < needed and 2 * timer_ms <= LONGEST_MS:
+    while timer_ms < needed and 2 * timer_ms <= MAX_TIMER_MS:
         timer_ms *= 2
     return timer_ms
 
 
-def client_silence_ms(timers_ms: Iterable[int]) -> int:
+def client_inactivity_ms(timers_ms: Iterable[int]) -> int:
     """Return for how long a client of these databases may be silent: as long as their leaders, with as much to do."""
-    return max((LEAST_SILENCE_MS, *timers_ms))
+    return max((MIN_INACTIVITY_MS, *timers_ms))
 
 
 def next_election_timer_ms(now_ms: int, wanted_ms: int) -> int | None:

@@ -15,7 +15,7 @@ from ovenbird.plan.raft.quorum import majority
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Copy:
+class MemberCopy:
     """One central host's member of a database, as it answers."""
 
     host: str
@@ -30,11 +30,11 @@ class Copy:
 
 
 @dataclass(frozen=True, slots=True)
-class Copies:
+class DatabaseCopies:
     """One database."""
 
     database: Database
-    members: tuple[Copy, ...]
+    members: tuple[MemberCopy, ...]
 
     @property
     def is_lost(self) -> bool:
@@ -47,9 +47,9 @@ class Copies:
         others = sum(member.answers and not member.is_inconsistent for member in self.members)
         return any(member.is_inconsistent for member in self.members) and others < majority(len(self.members))
 
-    def of(self, host: str) -> Copy:
+    def member_on(self, host: str) -> MemberCopy:
         """Return a host's member."""
-        return next((member for member in self.members if member.host == host), Copy(host=host))
+        return next((member for member in self.members if member.host == host), MemberCopy(host=host))
 
     @property
     def is_settled(self) -> bool:
@@ -57,8 +57,8 @@ class Copies:
         return self.is_lost or 2 * sum(member.answers for member in self.members) > len(self.members)
 
 
-def to_recover(
-    own: str, gone: Collection[str], seen: Sequence[Copies], *, inconsistent: bool = False
+def databases_to_recover(
+    own: str, gone: Collection[str], seen: Sequence[DatabaseCopies], *, inconsistent: bool = False
 ) -> tuple[Database, ...]:
     """Return the databases to make anew from this host's copies. Raises `Refused` or `UserError` with the reason.
 
@@ -102,8 +102,8 @@ def to_recover(
     return tuple(each.database for each in lost)
 
 
-def _check_copy(own: str, each: Copies) -> None:
-    mine = each.of(own)
+def _check_copy(own: str, each: DatabaseCopies) -> None:
+    mine = each.member_on(own)
     if mine.has_majority:  # all get the same changes, and indexes differ by when they were asked
         better = [member.host for member in each.members if member.has_majority and not member.is_inconsistent]
         if mine.is_inconsistent and better:

@@ -23,7 +23,7 @@ from ovenbird.plan.transfer.foreign_names import Claim, claims
 Row = Mapping[str, Any]
 """Column -> value in wire form; columns that have their default are not there."""
 
-OF_THE_SERVER = frozenset({"NB_Global", "Connection", "SSL"})
+SERVER_TABLES = frozenset({"NB_Global", "Connection", "SSL"})
 """Tables about a database's server and its northd, not about networks: each cluster keeps its own."""
 
 
@@ -54,7 +54,7 @@ class Content:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Takeover:
+class ImportPlan:
     """What a transaction would do."""
 
     operations: tuple[Mapping[str, Any], ...]
@@ -69,12 +69,12 @@ class Takeover:
     """Names of the switches and routers that come."""
 
 
-def take_over(theirs: Content, ours: Content) -> Takeover:
+def plan_import(theirs: Content, ours: Content) -> ImportPlan:
     """Return what to do. Raises `Refused` with everything that is in the way."""
     coming: dict[str, dict[str, Row]] = {}
     here = left_out = 0
     for table, uuid, row in theirs.each():
-        if table in OF_THE_SERVER or uuid == CONTROL_UUID:
+        if table in SERVER_TABLES or uuid == CONTROL_UUID:
             continue
         if owner(table, uuid, row) is not None:
             left_out += 1
@@ -83,8 +83,8 @@ def take_over(theirs: Content, ours: Content) -> Takeover:
         else:
             coming.setdefault(table, {})[uuid] = _port(row, ours) if table == "Logical_Switch_Port" else row
     wanted = Content(ours.schema, coming)
-    hung = tuple(_hang(theirs, ours, wanted))
-    problems = [*_lost(wanted), *_taken(wanted, ours), *_loose(theirs, ours, wanted)]
+    hung = tuple(_link_operations(theirs, ours, wanted))
+    problems = [*_unsupported(wanted), *_name_conflicts(wanted, ours), *_missing_objects(theirs, ours, wanted)]
     if problems:
         raise Refused(
             f"{len(problems)} {'thing is' if len(problems) == 1 else 'things are'} in the way; nothing was changed",
@@ -92,7 +92,7 @@ def take_over(theirs: Content, ours: Content) -> Takeover:
             problems=problems,
         )
     inserts = ({"op": "insert", "table": table, "uuid": uuid, "row": row} for table, uuid, row in wanted.each())
-    return Takeover(
+    return ImportPlan(
         operations=(*inserts, *hung),
         coming={table: len(rows) for table, rows in sorted(coming.items())},
         here=here,
@@ -161,11 +161,11 @@ def _uuids(value: Any) -> Iterator[str]:
                 yield from _uuids(member)
 
 
-def _hang(theirs: Content, ours: Content, wanted: Content) -> Iterator[dict[str, Any]]:
+def _link_operations(theirs: Content, ours: Content, wanted: Content) -> Iterator[dict[str, Any]]:
     """Yield what puts rows that come into the sets of rows that are here, where they were in the same ones there."""
     for table, uuid, row in theirs.each():
         present = ours.rows.get(table, {}).get(uuid)
-        if present is None or table in OF_THE_SERVER:
+        if present is None or table in SERVER_TABLES:
             continue
         missing: dict[str, list[str]] = {}
         for column, target in links(row):
@@ -182,7 +182,7 @@ def _holds_many(content: Content, table: str, column: str) -> bool:
     return isinstance(kind, dict) and kind.get("max", 1) != 1
 
 
-def _lost(wanted: Content) -> Iterator[Problem]:
+def _unsupported(wanted: Content) -> Iterator[Problem]:
     """Yield what this cluster's NB has no place for: a newer or older OVN made it."""
     places = Counter(place for table, _, row in wanted.each() for place in _unknown(wanted.schema, table, row))
     for place, rows in sorted(places.items()):
@@ -214,7 +214,7 @@ def _atoms(value: Any) -> list[Any]:
     return value[1] if isinstance(value, list) and value[0] == "set" else [value]
 
 
-def _taken(wanted: Content, ours: Content) -> Iterator[Problem]:
+def _name_conflicts(wanted: Content, ours: Content) -> Iterator[Problem]:
     """Yield every name that somebody here has already."""
     have = {claim: (table, uuid, row) for table, uuid, row in ours.each() for claim in _claims(ours, table, row)}
     seen: set[Claim] = set()
@@ -232,7 +232,7 @@ def _claims(content: Content, table: str, row: Row) -> Iterable[Claim]:
     return claims(table, row, indexes)
 
 
-def _loose(theirs: Content, ours: Content, wanted: Content) -> Iterator[Problem]:
+def _missing_objects(theirs: Content, ours: Content, wanted: Content) -> Iterator[Problem]:
     """Yield objects of the other Ovenbird whose rows are tied to rows that come, and are not here."""
     absent: set[str] = set()
     for _, uuid, row in theirs.each():

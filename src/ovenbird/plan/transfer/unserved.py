@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from ovenbird.model.cluster import Cluster
-from ovenbird.plan.transfer.takeover import Takeover, pairs
+from ovenbird.plan.transfer.takeover import ImportPlan, pairs
 
 
-def unserved(takeover: Takeover, cluster: Cluster) -> tuple[str, ...]:
+def missing_host_warnings(takeover: ImportPlan, cluster: Cluster) -> tuple[str, ...]:
     """Return a sentence for each kind of thing that is missing."""
     rows = [(one["table"], one["row"]) for one in takeover.operations if one["op"] == "insert"]
     hosts = {name for table, row in rows for name in _hosts(table, row)} - {host.name for host in cluster.hosts}

@@ -13,13 +13,13 @@ from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.objects import Key
 from ovenbird.model.problems import first_few
-from ovenbird.plan.workloads.running import Fault, Kind, Running, State, Workload
+from ovenbird.plan.workloads.running import Fault, Kind, State, Workload, WorkloadInventory
 
 OVERRIDE = '--force ("force": true in the API)'
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PortThreat:
+class PortDisruption:
     """A change after which the workload of a port has no network."""
 
     by: Key
@@ -29,7 +29,7 @@ class PortThreat:
     spared: frozenset[Kind] = frozenset()
     is_deletion: bool = False
 
-    def hits(self, workload: Workload) -> bool:
+    def affects(self, workload: Workload) -> bool:
         """Whether it concerns a workload of the port. A change may well be the cure for one that has no network."""
         if workload.kind in self.spared or (self.hosts is not None and workload.host not in self.hosts):
             return False
@@ -37,7 +37,7 @@ class PortThreat:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HostThreat:
+class HostDisruption:
     """What a host loses."""
 
     why: str
@@ -47,18 +47,18 @@ class HostThreat:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Threats:
+class Disruptions:
     """All that one command threatens."""
 
-    ports: Mapping[str, Sequence[PortThreat]] = field(default_factory=dict)
-    hosts: Mapping[str, HostThreat] = field(default_factory=dict)
+    ports: Mapping[str, Sequence[PortDisruption]] = field(default_factory=dict)
+    hosts: Mapping[str, HostDisruption] = field(default_factory=dict)
 
 
-def change_refusal(threats: Threats, running: Running, cluster: Cluster) -> Refused | None:
+def change_refusal(threats: Disruptions, running: WorkloadInventory, cluster: Cluster) -> Refused | None:
     """Return why declarations must not change so; None if they may."""
     problems = list(_port_problems(threats.ports, running))
     for host, threat in sorted(threats.hosts.items()):
-        if there := _at_stake(running, host, threat):
+        if there := _describe_affected(running, host, threat):
             problems.append(Problem(message=f"{threat.why}, and has {there}", kind="Host", name=host))
     if problems:
         return Refused(
@@ -69,12 +69,14 @@ def change_refusal(threats: Threats, running: Running, cluster: Cluster) -> Refu
         )
     chassis = [host.name for host in cluster.hosts if host.is_chassis]
     hosts = [name for name in chassis if threats.ports or name in threats.hosts]
-    return _unknown(running, hosts, has_gateways=any(each.gateway or each.uplinks for each in threats.hosts.values()))
+    return _refusal_if_unknown(
+        running, hosts, has_gateways=any(each.gateway or each.uplinks for each in threats.hosts.values())
+    )
 
 
-def removal_refusal(name: str, running: Running, cluster: Cluster) -> Refused | None:
+def removal_refusal(name: str, running: WorkloadInventory, cluster: Cluster) -> Refused | None:
     """Return why a host must not leave the cluster; None if it may."""
-    if there := _at_stake(running, name, HostThreat(why="", workloads=True, gateway=True)):
+    if there := _describe_affected(running, name, HostDisruption(why="", workloads=True, gateway=True)):
         attached = [each.port for each in running.on(name) if each.kind is Kind.ATTACHMENT]
         first = f"`ovenbird port detach {' '.join(attached)}`, and " if attached else ""
         return Refused(
@@ -85,16 +87,18 @@ def removal_refusal(name: str, running: Running, cluster: Cluster) -> Refused | 
             hint=f"{first}move them to other hosts; {OVERRIDE} removes the host anyway",
         )
     host = cluster.host(name)
-    return _unknown(running, [name], has_gateways=bool(host.physnets)) if host and host.is_chassis else None
+    return _refusal_if_unknown(running, [name], has_gateways=bool(host.physnets)) if host and host.is_chassis else None
 
 
-def attach_refusal(port: str, node: str, running: Running, cluster: Cluster, *, is_migration: bool) -> Refused | None:
+def attach_refusal(
+    port: str, node: str, running: WorkloadInventory, cluster: Cluster, *, is_migration: bool
+) -> Refused | None:
     """Return why a port must not be attached: that would take it from a guest. A host that is down has lost it."""
     found = (running.find(host, port) for host in running.by_host if host == node or not is_migration)
     hosts = [each.host for each in found if each and each.kind is not Kind.ATTACHMENT and each.host not in running.down]
     if not hosts:
         up = [host.name for host in cluster.hosts if host.is_chassis and host.name not in running.down]
-        return _unknown(running, up, has_gateways=False)
+        return _refusal_if_unknown(running, up, has_gateways=False)
     return Refused(
         f"a guest on {first_few(hosts)} is running on Port/{port}, and would lose it",
         code="cuts_off_workloads",
@@ -103,15 +107,15 @@ def attach_refusal(port: str, node: str, running: Running, cluster: Cluster, *, 
     )
 
 
-def _port_problems(threats: Mapping[str, Sequence[PortThreat]], running: Running) -> Iterator[Problem]:
+def _port_problems(threats: Mapping[str, Sequence[PortDisruption]], running: WorkloadInventory) -> Iterator[Problem]:
     for each in running.workloads() if threats else ():
-        threat = next((one for one in threats.get(each.port, ()) if one.hits(each)), None)
+        threat = next((one for one in threats.get(each.port, ()) if one.affects(each)), None)
         if threat is not None:
             message = f"the workload of Port/{each.port} is running on {each.host}: {threat.why}"
             yield Problem(message=message, kind=threat.by.kind, name=threat.by.name)
 
 
-def _at_stake(running: Running, host: str, threat: HostThreat) -> str:
+def _describe_affected(running: WorkloadInventory, host: str, threat: HostDisruption) -> str:
     """Return, in words, what on a host depends on what it loses; "" for nothing."""
     workloads = [
         each.port
@@ -126,9 +130,9 @@ def _at_stake(running: Running, host: str, threat: HostThreat) -> str:
     return "; and ".join(found)
 
 
-def _unknown(running: Running, hosts: Sequence[str], *, has_gateways: bool) -> Refused | None:
+def _refusal_if_unknown(running: WorkloadInventory, hosts: Sequence[str], *, has_gateways: bool) -> Refused | None:
     """Return a refusal if the inventory may lack guests of these hosts, or gateway ports."""
-    unlisted = [host for host in hosts if (has_gateways and running.unreadable) or _may_have_more(running, host)]
+    unlisted = [host for host in hosts if (has_gateways and running.unreadable) or _may_be_incomplete(running, host)]
     if not unlisted:
         return None
     return Refused(
@@ -141,7 +145,7 @@ def _unknown(running: Running, hosts: Sequence[str], *, has_gateways: bool) -> R
     )
 
 
-def _may_have_more(running: Running, host: str) -> bool:
+def _may_be_incomplete(running: WorkloadInventory, host: str) -> bool:
     if not running.unreadable and host not in running.unregistered:
         return False
     if host not in running.plugged:

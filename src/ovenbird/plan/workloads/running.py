@@ -45,7 +45,7 @@ class Fault(Enum):
     WRONG_MAC = "wrong_mac"
 
     @property
-    def is_guests_own(self) -> bool:
+    def is_guest_error(self) -> bool:
         """Whether the cause is in the guest's own configuration: a warning, not a reason against the cluster."""
         return self in (Fault.NO_PORT, Fault.WRONG_MAC)
 
@@ -84,7 +84,7 @@ class GatewayPort:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Running:
+class WorkloadInventory:
     """What runs where."""
 
     by_host: Mapping[str, tuple[Workload, ...]] = field(default_factory=dict)

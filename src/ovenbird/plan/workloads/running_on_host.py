@@ -68,11 +68,11 @@ def workloads_on(seen: Evidence, inventory: InventoryView, needs: Mapping[str, f
             physnets = (binding.physnets & seen.mapped) or binding.physnets
         state = State.ATTACHED if binding and binding.is_up else State.PENDING
         each = Workload(port=port, host=seen.host.name, kind=kind, state=state, physnets=physnets)
-        found.append(_judged(each, binding, seen, inventory))
+        found.append(_evaluate(each, binding, seen, inventory))
     return tuple(found)
 
 
-def _judged(each: Workload, binding: Binding | None, seen: Evidence, inventory: InventoryView) -> Workload:
+def _evaluate(each: Workload, binding: Binding | None, seen: Evidence, inventory: InventoryView) -> Workload:
     port = each.port
     if seen.is_down:
         return replace(each, state=State.UNKNOWN, detail=f"{each.host} is dead or cut off")

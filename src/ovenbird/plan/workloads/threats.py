@@ -12,20 +12,22 @@ from ovenbird.model.cluster import Cluster, Role
 from ovenbird.model.objects import ExternalNetwork, FloatingIP, Host, Key, Network, Port, Router
 from ovenbird.plan.declared.change import Admission, Change
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import leg_networks
+from ovenbird.plan.declared.legs import gateway_port_networks
 from ovenbird.plan.declared.port_settings import declared_settings
 from ovenbird.plan.declared.reach import uplinks_needed
-from ovenbird.plan.workloads.cutting_off import HostThreat, PortThreat, Threats
+from ovenbird.plan.workloads.cutting_off import Disruptions, HostDisruption, PortDisruption
 from ovenbird.plan.workloads.running import Kind
 
-Found = Iterator[tuple[str, PortThreat]]
+PortDisruptions = Iterator[tuple[str, PortDisruption]]
 ATTACHMENTS = frozenset({Kind.ATTACHMENT})
 COMPUTE, GATEWAY = Role.COMPUTE.value, Role.GATEWAY.value
 
 
-def threats_of(admission: Admission, old: InventoryView, cluster: Cluster, namespaces: Collection[str]) -> Threats:
+def disruptions_of(
+    admission: Admission, old: InventoryView, cluster: Cluster, namespaces: Collection[str]
+) -> Disruptions:
     """Return what a change threatens; `namespaces`: ports whose interfaces an agent reconfigures."""
-    ports, changes, new = defaultdict[str, list[PortThreat]](list), admission.effective, admission.view
+    ports, changes, new = defaultdict[str, list[PortDisruption]](list), admission.effective, admission.view
     found = [each for change in changes for each in _deleted(change)]
     hosts = {change.key.name: loss for change in changes if (loss := _host(change))}
     if new is not None:
@@ -39,17 +41,17 @@ def threats_of(admission: Admission, old: InventoryView, cluster: Cluster, names
             found += _without_gateways(Key("Host", min(hosts)), old, new)
     for port, threat in found:
         ports[port].append(threat)
-    return Threats(ports=ports, hosts=hosts)
+    return Disruptions(ports=ports, hosts=hosts)
 
 
-def _deleted(change: Change) -> Found:
+def _deleted(change: Change) -> PortDisruptions:
     if change.action == "delete" and change.key.kind == "Port":
         # Attached ports have a refusal of their own, which nothing overrides.
-        threat = PortThreat(by=change.key, why="its port would be deleted", spared=ATTACHMENTS, is_deletion=True)
+        threat = PortDisruption(by=change.key, why="its port would be deleted", spared=ATTACHMENTS, is_deletion=True)
         yield change.key.name, threat
 
 
-def _host(change: Change) -> HostThreat | None:
+def _host(change: Change) -> HostDisruption | None:
     before, after = change.old and change.old.spec, change.new and change.new.spec
     if not isinstance(before, Host) or not isinstance(after, Host):
         return None
@@ -59,7 +61,7 @@ def _host(change: Change) -> HostThreat | None:
         return None
     lost = [*(f"the role {role}" for role in roles), *(f"its uplink to {physnet}" for physnet in sorted(uplinks))]
     is_chassis = COMPUTE in after.roles or GATEWAY in after.roles
-    return HostThreat(
+    return HostDisruption(
         why=f"would lose {' and '.join(lost)}",
         workloads=COMPUTE in roles or not is_chassis,
         gateway=GATEWAY in roles or not is_chassis,
@@ -71,7 +73,7 @@ def _physnets(host: Host) -> frozenset[str]:
     return frozenset((*host.uplinks, *(host.bgp.physnets if host.bgp else ())))
 
 
-def _readdressed(change: Change, old: InventoryView, new: InventoryView, cluster: Cluster) -> Found:
+def _readdressed(change: Change, old: InventoryView, new: InventoryView, cluster: Cluster) -> PortDisruptions:
     """Yield the ports whose machines would keep settings that no longer work."""
     if change.key.kind not in ("Port", "Network"):
         return
@@ -87,22 +89,22 @@ def _readdressed(change: Change, old: InventoryView, new: InventoryView, cluster
         }
         differs = [f"its {what} would change from {a} to {b}" for what, (a, b) in pairs.items() if a and b and a != b]
         if differs:
-            yield port, PortThreat(by=change.key, why=", ".join(differs))
+            yield port, PortDisruption(by=change.key, why=", ".join(differs))
         elif change.key.kind == "Network":
             return  # what a network gives is the same for all its ports
 
 
-def _misplaced(change: Change, cluster: Cluster) -> Found:
+def _misplaced(change: Change, cluster: Cluster) -> PortDisruptions:
     before, after = change.old and change.old.spec, change.new and change.new.spec
     if not isinstance(before, Port) or not isinstance(after, Port):
         return
     if after.holders and not before.holders:
-        yield change.key.name, PortThreat(by=change.key, why="a port with 'holders' has no workload of its own")
+        yield change.key.name, PortDisruption(by=change.key, why="a port with 'holders' has no workload of its own")
     if after.hosts and after.hosts != before.hosts:
         # OVN blocks the port on its second host until a migration ends there.
         others = frozenset(host.name for host in cluster.hosts) - {after.hosts[0]}
         why = f"the first of its 'hosts' would be {after.hosts[0]}"
-        yield change.key.name, PortThreat(by=change.key, why=why, hosts=others)
+        yield change.key.name, PortDisruption(by=change.key, why=why, hosts=others)
 
 
 def _may_need_uplinks(change: Change) -> bool:
@@ -114,27 +116,27 @@ def _may_need_uplinks(change: Change) -> bool:
     return before is not None and isinstance(after, Network | Router | ExternalNetwork)
 
 
-def _without_uplinks(cause: Key, old: InventoryView, new: InventoryView, cluster: Cluster) -> Found:
+def _without_uplinks(cause: Key, old: InventoryView, new: InventoryView, cluster: Cluster) -> PortDisruptions:
     """Yield the ports that come to need an uplink, with the hosts that lack it."""
-    before, threats = uplinks_needed(old), dict[str, PortThreat]()
+    before, threats = uplinks_needed(old), dict[str, PortDisruption]()
     uplinks = {host.name: (new.spec(Host, host.name) or host).uplinks for host in cluster.hosts if host.is_chassis}
     for port, physnets in uplinks_needed(new).items():
         for physnet in physnets.difference(before.get(port, ())) if old.spec(Port, port) else ():
             if physnet not in threats:
                 lacking = frozenset(host for host, has in uplinks.items() if physnet not in has)
-                threats[physnet] = PortThreat(by=cause, why=f"it would need an uplink to {physnet}", hosts=lacking)
+                threats[physnet] = PortDisruption(by=cause, why=f"it would need an uplink to {physnet}", hosts=lacking)
             if threats[physnet].hosts:
                 yield port, threats[physnet]
 
 
-def _without_gateways(cause: Key, old: InventoryView, new: InventoryView) -> Found:
+def _without_gateways(cause: Key, old: InventoryView, new: InventoryView) -> PortDisruptions:
     """Yield the ports behind routers whose physical network loses its last gateway."""
     lost = _served(old) - _served(new)
     for name, router in new.of_kind("Router").items() if lost else ():
-        legs = leg_networks(router.spec) if isinstance(router.spec, Router) else ()
+        legs = gateway_port_networks(router.spec) if isinstance(router.spec, Router) else ()
         externals = (new.spec(ExternalNetwork, network) for network in legs)
         if physnet := next((each.physnet for each in externals if each and each.physnet in lost), None):
-            threat = PortThreat(by=cause, why=f"Router/{name} would have no gateway to {physnet}")
+            threat = PortDisruption(by=cause, why=f"Router/{name} would have no gateway to {physnet}")
             yield from ((port, threat) for network in new.networks_of(name) for port in _ports_in(network.key, new))
 
 

@@ -38,7 +38,7 @@ DRILLS: tuple[Drill, ...] = (
 BY_NAME: dict[str, Drill] = {drill.name: drill for drill in DRILLS}
 
 
-def chosen(names: Sequence[str]) -> tuple[Drill, ...]:
+def select_drills(names: Sequence[str]) -> tuple[Drill, ...]:
     """Return the drills of these names, in the order given; "all" is every one that a lab of the usual size carries.
 
     Raises `UserError` for a wrong name.
@@ -46,7 +46,9 @@ def chosen(names: Sequence[str]) -> tuple[Drill, ...]:
     found: list[Drill] = []
     for name in names:
         if name == "all":
-            found += [drill for drill in DRILLS if drill.needs.gateways <= HA.gateways and not drill.needs.has_backups]
+            found += [
+                drill for drill in DRILLS if drill.needs.gateways <= HA.gateways and not drill.needs.active_backup
+            ]
         elif name in BY_NAME:
             found.append(BY_NAME[name])
         else:

@@ -12,7 +12,7 @@ from ovenbird_lab.drill.judge.invariants import ALWAYS
 
 ELECTION_MS = 6000.0
 """Longest time without an acknowledged write over one election of each database, one after the other."""
-HALF_CUT_MS = 8000.0
+ONE_WAY_PARTITION_MS = 8000.0
 """Until all have left a leader that speaks but hears nothing: what it still had to say may take 2 s to arrive; then 1 s
 without a word, 1 s for a sign of life and a second until another says that it leads; and the controller that gets the
 lock then may find out only now that its own connection to NB leads there, too."""
@@ -20,7 +20,7 @@ RESTART_MS = 5000.0
 """What a workload may wait while the switch of its own host starts again, with TCP's doubled time-outs."""
 CONTROL_PLANE = (*ALWAYS, "east-west-lossless")
 """What must hold when only the control plane is hurt."""
-SILENT_MS = 7000.0
+UNRESPONSIVE_CONTROLLER_MS = 7000.0
 """A controller that falls silent is robbed 3 s after its last heartbeat; twice that, and a second to take over."""
 DISK_FULL = (
     r"No space left on device",
@@ -30,7 +30,7 @@ DISK_FULL = (
 )
 """What a database server and the agent beside it say while nothing can be written."""
 _CONTROL = Expect(write_outage_ms=ELECTION_MS, streams={"nb": ELECTION_MS}, invariants=CONTROL_PLANE)
-_NB, _SB, _CONTROLLER = (replace(_CONTROL, succeeded=(name,)) for name in ("nb", "sb", "controller"))
+_NB, _SB, _CONTROLLER = (replace(_CONTROL, failovers=(name,)) for name in ("nb", "sb", "controller"))
 _database = partial(
     Drill,
     expect=_CONTROL,
@@ -68,7 +68,7 @@ CONTROL: tuple[Drill, ...] = (
     ),
     _database(
         name="nb-leader-send-only-partition",
-        expect=replace(_NB, streams={"nb": HALF_CUT_MS}),
+        expect=replace(_NB, streams={"nb": ONE_WAY_PARTITION_MS}),
         what="the NB leader's host can send but hears nothing for 10 s",
         steps=once("partition", "nb-leader", hold_s=10, direction="in"),
     ),
@@ -118,13 +118,13 @@ CONTROL: tuple[Drill, ...] = (
         what="the acting controller hangs for 15 s and then goes on",
         steps=once("stop", "controller-leader", hold_s=15, daemon="agent"),
         detector=Detector.NONE,
-        expect=replace(_CONTROLLER, streams={"nb": SILENT_MS}),
+        expect=replace(_CONTROLLER, streams={"nb": UNRESPONSIVE_CONTROLLER_MS}),
     ),
     _database(
         name="controller-partition",
         what="the acting controller's host is cut off for 15 s",
         steps=once("partition", "controller-leader", hold_s=15),
-        expect=replace(_CONTROLLER, streams={"nb": SILENT_MS}),
+        expect=replace(_CONTROLLER, streams={"nb": UNRESPONSIVE_CONTROLLER_MS}),
     ),
     Drill(
         name="ovn-controller-kill",

@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import partial
 
 from ovenbird_lab.drill.catalogue.script import Detector, Drill, Heal, Hold, Inject, Needs, Return, once
-from ovenbird_lab.drill.catalogue.terms import CONTROLLER, FEW_PER_S, PEER_LOST, VSWITCHD
+from ovenbird_lab.drill.catalogue.terms import CONTROLLER, LOW_WRITE_RATE, PEER_LOST, VSWITCHD
 from ovenbird_lab.drill.judge.expect import Effect, Expect
-from ovenbird_lab.drill.load.sessions import BREAKING, UNFELT
+from ovenbird_lab.drill.load.sessions import BREAKING, UNAFFECTED
 
 PAIR = Needs(centrals=1, gateways=2, computes=2)
 FAILOVER_MS = 1500.0
@@ -20,9 +20,9 @@ NORTH_SOUTH = {
     "floating-ip*": FAILOVER_MS,
     "from-outside*": FAILOVER_MS,
 }
-UNFIT_MS = 3000.0
+UNHEALTHY_MS = 3000.0
 """Until a gateway that BFD finds well has been found unfit, and its routers have moved."""
-UNFIT = {**NORTH_SOUTH, "snat*": UNFIT_MS, "floating-ip*": UNFIT_MS, "from-outside*": UNFIT_MS}
+UNHEALTHY = {**NORTH_SOUTH, "snat*": UNHEALTHY_MS, "floating-ip*": UNHEALTHY_MS, "from-outside*": UNHEALTHY_MS}
 FLAPPING = {
     "snat-tcp": 6000.0,
     "from-outside-tcp": 6000.0,
@@ -34,20 +34,20 @@ FLAPPING = {
 the link is down, until somebody else answers, and again when it is up."""
 PLANNED_MS = 250.0
 """What a planned move may cost: two gateways' flows change one after the other, on a machine that is busy."""
-REHOMED_MS = 3000.0
+RESCHEDULED_MS = 3000.0
 """Until a majority has seen a gateway dead, and the controller has moved the gateway routers that were there."""
-SPARED_MS = 250.0
+UNAFFECTED_MS = 250.0
 """What a flow through another gateway may wait, on a machine that is busy with the fault."""
-PARTED_MS = 1500.0
+PARTITIONED_MS = 1500.0
 """Until one of two gateways that don't see each other has been silenced."""
-SILENCED_MS = 4000.0
+SELF_FENCED_MS = 4000.0
 """Until a gateway that nothing reaches any more has silenced itself: SB must have been silent for 2 s, and 1 s more."""
 IDLE_MS = 12_000.0
 """Until a dead gateway is replaced that only the controller can replace: its agent must have missed a sign."""
 ISOLATED_MS = 3000.0
 """A gateway whose underlay is down, with its uplink up, hears neither BFD nor SB: it answers on until the link is back,
 a second later, and it has been told."""
-REHOMED = {**NORTH_SOUTH, "spread-*": REHOMED_MS, "mode-*": REHOMED_MS}
+RESCHEDULED = {**NORTH_SOUTH, "spread-*": RESCHEDULED_MS, "mode-*": RESCHEDULED_MS}
 _gateway = partial(
     Drill,
     expect=Expect(streams=NORTH_SOUTH, effect=Effect.STREAMS, moves=True, return_outage_ms=2500.0),
@@ -56,11 +56,11 @@ _gateway = partial(
     returns=Return.GATEWAY,
     has_baseline=True,
     announced=PEER_LOST,
-    writes_per_s=FEW_PER_S,
+    writes_per_s=LOW_WRITE_RATE,
 )
-_unfit = partial(
+_unhealthy = partial(
     _gateway,
-    expect=Expect(streams=UNFIT, effect=Effect.STREAMS, moves=True, return_outage_ms=2500.0),
+    expect=Expect(streams=UNHEALTHY, effect=Effect.STREAMS, moves=True, return_outage_ms=2500.0),
     returns=Return.HEALTHY,
     return_timeout_s=90.0,
     detector=Detector.NONE,
@@ -94,7 +94,7 @@ GATEWAYS: tuple[Drill, ...] = (
         name="gateway-isolated",
         what="the active gateway's underlay is cut for 15 s, central tier included; its uplink stays",
         steps=once("partition", "gateway-active", hold_s=15),
-        overlap_ms=SILENCED_MS,
+        overlap_ms=SELF_FENCED_MS,
     ),
     _gateway(
         name="gateway-partition",
@@ -103,7 +103,7 @@ GATEWAYS: tuple[Drill, ...] = (
         expect=Expect(others_ms=PLANNED_MS, return_outage_ms=PLANNED_MS),
         returns=Return.HEALTHY,
         return_timeout_s=90.0,
-        overlap_ms=PARTED_MS,
+        overlap_ms=PARTITIONED_MS,
     ),
     _gateway(
         name="central-off-gateway-crash",
@@ -130,12 +130,12 @@ GATEWAYS: tuple[Drill, ...] = (
         needs=Needs(centrals=1, gateways=2),
         return_timeout_s=90.0,
     ),
-    _unfit(
+    _unhealthy(
         name="gateway-uplink-cut",
         what="the active gateway's uplink is down for 10 s",
         steps=once("link-down", "gateway-active", hold_s=10, interface="eth1"),
     ),
-    _unfit(
+    _unhealthy(
         name="gateway-nexthop-cut",
         what="the active gateway does not reach the upstream router for 10 s, with every link up",
         steps=once("next-hop-cut", "gateway-active", hold_s=10),
@@ -191,14 +191,14 @@ GATEWAYS: tuple[Drill, ...] = (
         what=f"kill -9 of {VSWITCHD} on the gateway of a gateway router, which only the controller can move",
         steps=once("kill", "carrier-of:drill-mode", daemon=VSWITCHD),
         mode="gateway-router",
-        expect=Expect(streams=REHOMED, effect=Effect.STREAMS, return_outage_ms=2500.0),
+        expect=Expect(streams=RESCHEDULED, effect=Effect.STREAMS, return_outage_ms=2500.0),
     ),
     _gateway_router(
         name="gateway-active-active",
         what=f"kill -9 of {VSWITCHD} on one of two gateways that carry one router's flows at the same time",
         steps=once("kill", "carrier-of:drill-mode_2", daemon=VSWITCHD),
         mode="active-active",
-        expect=Expect(streams=REHOMED, effect=Effect.STREAMS, spared_ms=SPARED_MS, return_outage_ms=2500.0),
+        expect=Expect(streams=RESCHEDULED, effect=Effect.STREAMS, unaffected_ms=UNAFFECTED_MS, return_outage_ms=2500.0),
     ),
     _gateway(
         name="gateway-session",
@@ -212,7 +212,7 @@ GATEWAYS: tuple[Drill, ...] = (
             moves=True,
             sessions_survive=True,
             breaking=BREAKING,
-            unfelt=UNFELT,
+            unaffected=UNAFFECTED,
         ),
         has_sessions=True,
     ),

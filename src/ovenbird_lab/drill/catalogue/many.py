@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from ovenbird_lab.drill.catalogue.script import Count, Detector, Drill, Heal, Hold, Inject, Needs, Return, once
-from ovenbird_lab.drill.catalogue.terms import FEW_PER_S, PEER_LOST
+from ovenbird_lab.drill.catalogue.terms import LOW_WRITE_RATE, PEER_LOST
 from ovenbird_lab.drill.judge.expect import Effect, Expect
 from ovenbird_lab.drill.judge.invariants import ALWAYS
 
@@ -21,13 +21,13 @@ TCP_MS = 4000.0
 """A TCP connection goes on with its next retransmission, whose time-out doubles while nothing comes back."""
 PLANNED_MS = 250.0
 """What a planned move may cost on a machine that is busy."""
-LEVEL = (*ALWAYS, "gateways-level")
+BALANCED = (*ALWAYS, "gateways-level")
 _gateways = partial(
-    Drill, needs=Needs(centrals=3, gateways=2, computes=2), returns=Return.HEALTHY, writes_per_s=FEW_PER_S
+    Drill, needs=Needs(centrals=3, gateways=2, computes=2), returns=Return.HEALTHY, writes_per_s=LOW_WRITE_RATE
 )
 
 
-def _moved(limit_ms: float) -> dict[str, float]:
+def _stream_limits(limit_ms: float) -> dict[str, float]:
     """Return what may be lost of the streams that a failover of many routers moves."""
     tcp = dict.fromkeys(("snat-tcp", "from-outside-tcp"), TCP_MS)
     return tcp | dict.fromkeys(("snat*", "floating-ip*", "from-outside*", "router-*"), limit_ms)
@@ -35,7 +35,11 @@ def _moved(limit_ms: float) -> dict[str, float]:
 
 def _expect(moved_ms: float) -> Expect:
     return Expect(
-        streams=_moved(moved_ms), return_outage_ms=RETURN_MS, effect=Effect.STREAMS, moves=True, invariants=LEVEL
+        streams=_stream_limits(moved_ms),
+        return_outage_ms=RETURN_MS,
+        effect=Effect.STREAMS,
+        moves=True,
+        invariants=BALANCED,
     )
 
 
@@ -61,7 +65,7 @@ MANY: tuple[Drill, ...] = (
             Hold(3.0),
             Count(),
         ),
-        expect=Expect(others_ms=PLANNED_MS, return_outage_ms=PLANNED_MS, invariants=LEVEL),
+        expect=Expect(others_ms=PLANNED_MS, return_outage_ms=PLANNED_MS, invariants=BALANCED),
         more_routers=50,
     ),
     _failover(
@@ -81,7 +85,9 @@ MANY: tuple[Drill, ...] = (
         what="the tunnels of one of four gateways that carry 36 routers are cut for 10 s; when they are back, one by "
         "one, it must take nothing from the living",
         steps=once("partition", "gateway-active", hold_s=10, plane="data"),
-        expect=Expect(streams=_moved(FAILOVER_MS), return_outage_ms=PLANNED_MS, effect=Effect.STREAMS, moves=True),
+        expect=Expect(
+            streams=_stream_limits(FAILOVER_MS), return_outage_ms=PLANNED_MS, effect=Effect.STREAMS, moves=True
+        ),
         more_routers=36,
         spacing_ms=20.0,
         needs=Needs(centrals=1, gateways=4, computes=2),

@@ -16,9 +16,9 @@ LOST_MS = 9000.0
 """Corosync's token of 1.5 s, 1.8 s until the others agree, and then as for a move."""
 _MAY_LOSE = tuple(name for name in CONTROL_PLANE if name != "no-lost-write")
 """What reached no other host is lost with the active one."""
-_MOVED = Expect(write_outage_ms=MOVED_MS, streams={"nb": MOVED_MS}, succeeded=("nb",), invariants=CONTROL_PLANE)
+_MOVED = Expect(write_outage_ms=MOVED_MS, streams={"nb": MOVED_MS}, failovers=("nb",), invariants=CONTROL_PLANE)
 _LOST = replace(_MOVED, write_outage_ms=LOST_MS, streams={"nb": LOST_MS}, invariants=_MAY_LOSE)
-_pacemaker = partial(Drill, needs=Needs(centrals=2, computes=2, has_backups=True), announced=PEER_LOST)
+_pacemaker = partial(Drill, needs=Needs(centrals=2, computes=2, active_backup=True), announced=PEER_LOST)
 
 PACEMAKER: tuple[Drill, ...] = (
     _pacemaker(
@@ -43,12 +43,12 @@ PACEMAKER: tuple[Drill, ...] = (
         name="pacemaker-server-kill",
         what="kill -9 of the active NB's server, which goes on where it was",
         steps=once("kill", "nb-leader", daemon="nb"),
-        expect=replace(_MOVED, succeeded=()),
+        expect=replace(_MOVED, failovers=()),
     ),
     _pacemaker(
         name="pacemaker-corosync-kill",
         what="kill -9 of Corosync, and with it of Pacemaker, on the host with the active databases",
         steps=once("kill", "nb-leader", daemon="corosync", hold_s=LOST_MS / 1000),
-        expect=replace(_LOST, succeeded=()),
+        expect=replace(_LOST, failovers=()),
     ),
 )

@@ -8,14 +8,14 @@ from enum import Enum
 from typing import Any
 
 from ovenbird_lab.drill.judge.expect import Expect
-from ovenbird_lab.drill.judge.invariants import HONEST_STATUS, RULES
+from ovenbird_lab.drill.judge.invariants import HEALTHY_MEANS_TRAFFIC, RULES
 from ovenbird_lab.drill.load.load import SPACING_MS
 from ovenbird_lab.drill.record.record import RunRecord
 
-LIVE_INVARIANTS = (HONEST_STATUS, "realised", "no-unannounced-error")
-OVERHEAD_S, HOME_S, RESTART_S = 11.0, 14.0, 6.0
+LIVE_INVARIANTS = (HEALTHY_MEANS_TRAFFIC, "realised", "no-unannounced-error")
+OVERHEAD_S, FAILBACK_S, RESTART_S = 11.0, 14.0, 6.0
 """About what a run takes besides its holds; a gateway's way home; a host's restart."""
-CALM_S = 30.0
+SETTLE_S = 30.0
 """About how long hosts take to calm down after many routers have come, where that counts."""
 
 
@@ -93,7 +93,7 @@ class Needs:
     centrals: int = 1
     gateways: int = 1
     computes: int = 1
-    has_backups: bool = False
+    active_backup: bool = False
     """Whether the databases must be active-backup ones."""
 
 
@@ -134,7 +134,7 @@ class Drill:
     expected_failure: str = ""
     """Why it fails today; a run that fails then counts as expected, one that passes as a surprise."""
 
-    def on(self, record: RunRecord) -> Drill:
+    def for_record(self, record: RunRecord) -> Drill:
         """Return the drill as it is held against a run: on a live cluster only what could be seen from one host.
 
         Security groups count where something was tried that they forbid.
@@ -150,11 +150,13 @@ class Drill:
     @property
     def expected_s(self) -> float:
         """Roughly how long a run takes, for guessing how long many of them will."""
-        more_s = (HOME_S if self.returns is Return.GATEWAY else 0.0) + (CALM_S if self.waits_for_calm else 0.0)
-        return OVERHEAD_S + _held_s(self.steps) + more_s
+        more_s = (FAILBACK_S if self.returns is Return.GATEWAY else 0.0) + (
+            SETTLE_S if self.waits_for_normal_bfd else 0.0
+        )
+        return OVERHEAD_S + _total_hold_s(self.steps) + more_s
 
     @property
-    def waits_for_calm(self) -> bool:
+    def waits_for_normal_bfd(self) -> bool:
         """Whether BFD, which is slower on busy hosts, must be as fast as the policy says before the fault."""
         return self.more_routers > 0 and self.detector is Detector.BFD
 
@@ -168,12 +170,12 @@ class Drill:
         return tuple(found)
 
 
-def _held_s(steps: Sequence[Step]) -> float:
+def _total_hold_s(steps: Sequence[Step]) -> float:
     """Return how long a script holds; restarts of each of several nodes count for three."""
     return sum(
         step.seconds
         if isinstance(step, Hold)
-        else 3 * (_held_s(step.steps) + RESTART_S)
+        else 3 * (_total_hold_s(step.steps) + RESTART_S)
         if isinstance(step, Each)
         else 0.0
         for step in steps

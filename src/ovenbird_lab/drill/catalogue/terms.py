@@ -9,7 +9,7 @@ from ovenbird_lab.drill.catalogue.script import Needs
 
 VSWITCHD, CONTROLLER = "ovs-vswitchd", "ovn-controller"
 HA = Needs(centrals=3, gateways=2, computes=2)
-FEW_PER_S = 2.0
+LOW_WRITE_RATE = 2.0
 """Writes, and reads, of drills that measure gateways: enough to show that none is lost. Each takes some
 25 ms of a lab's processors, on all its hosts together, from those that answer a lost gateway."""
 PEER_LOST = ("no response to inactivity probe",)

@@ -31,19 +31,19 @@ class Expect:
     write_outage_ms: float | None = None
     """Longest time without an acknowledged write; None: not limited."""
     return_outage_ms: float | None = None
-    spared_ms: float | None = None
+    unaffected_ms: float | None = None
     """Limit of the flows that are spread over gateways and were not on the one that was hit; some must have been there,
     and some not. None: no such flows."""
     effect: Effect = Effect.NOWHERE
     sessions_survive: bool = False
     """Whether every TCP connection must live through the run, but those that are in `breaking`."""
-    unfelt: frozenset[str] | None = None
+    unaffected: frozenset[str] | None = None
     """Streams that need not feel the fault, while every other must for the run to prove anything; None: any may."""
     breaking: frozenset[str] = frozenset()
     """TCP connections that are stated not to survive: no limit holds for them, and no figure of the run is theirs."""
     moves: bool = False
     """Whether the fault must hit the gateway that carries the router, and the router leave it."""
-    succeeded: tuple[str, ...] = ()
+    failovers: tuple[str, ...] = ()
     """Who must be seen to be succeeded: "controller", or the leader of a database ("nb", "sb", "ovenbird")."""
     must_return: bool = True
     invariants: tuple[str, ...] = ALWAYS

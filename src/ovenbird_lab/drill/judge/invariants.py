@@ -14,7 +14,7 @@ from itertools import pairwise
 from typing import Any
 
 from ovenbird_lab.drill.judge import verdicts, writes
-from ovenbird_lab.drill.judge.writes import Found
+from ovenbird_lab.drill.judge.writes import Violations
 from ovenbird_lab.drill.record.arp import overlaps
 from ovenbird_lab.drill.record.east_west import between_workloads, lost_packets
 from ovenbird_lab.drill.record.outage import NS_PER_MS
@@ -28,19 +28,19 @@ from ovenbird_lab.drill.record.record import (
     Event,
     RunRecord,
 )
-from ovenbird_lab.drill.record.unseen import saw
+from ovenbird_lab.drill.record.unseen import evidence_check
 
 ARP_OVERLAP_MS = 3500.0
 """Two gateways may answer for one address this long. In a planned move the old one does until the new one has taken
 over and hosts that send have turned: half a second usually, never longer than agents wait on a machine that is busy
 (`ovenbird.host.gateway.move_pause`). More means two gateways that both believe to be active."""
-LONE_LOSS_SHARE = 0.001
+ISOLATED_LOSS_RATIO = 0.001
 """Single packets, with their neighbours delivered, may be lost this often: the drill that breaks nothing shows as many
 on a busy machine (a socket's queue overflows while its process waits for a processor). Two in a row are an outage."""
 EAST_WEST = "east-west-lossless"
 BACKED_UP = "no-lost-backup"
 RULES = "rules-in-force"
-HONEST_STATUS = "healthy-means-traffic"
+HEALTHY_MEANS_TRAFFIC = "healthy-means-traffic"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,7 +60,7 @@ class Invariant:
 
     name: str
     what: str
-    check: Callable[[RunRecord], Found]
+    check: Callable[[RunRecord], Violations]
     has_evidence: Callable[[RunRecord], bool]
     """Whether the record can show a violation at all."""
     always: bool = True
@@ -90,7 +90,7 @@ def _events(record: RunRecord, kind: str) -> list[Event]:
 # RAFT.
 
 
-def _one_leader_per_term(record: RunRecord) -> Found:
+def _one_leader_per_term(record: RunRecord) -> Violations:
     # A recovery makes a new cluster, whose terms begin anew.
     leaders: dict[tuple[str, str, int], tuple[str, str]] = {}
     for event in _events(record, ROLE_CHANGED):
@@ -107,16 +107,16 @@ def _one_leader_per_term(record: RunRecord) -> Found:
             )
 
 
-def _members_equal(record: RunRecord) -> Found:
+def _members_equal(record: RunRecord) -> Violations:
     for database, members in record.final.members.items():
         for node, member in members.items():
             if member.get("error"):
                 yield record.meta.ended_ns, f"{database}@{node} could not be asked after the heal", str(member["error"])
         told = {node: member for node, member in members.items() if not member.get("error")}
         for key, noun in (("digest", "content"), ("servers", "membership"), ("cid", "cluster id")):
-            values = {node: _plain(member.get(key)) for node, member in told.items()}
+            values = {node: _normalize(member.get(key)) for node, member in told.items()}
             if len(set(values.values())) > 1:
-                yield record.meta.ended_ns, f"{database}: the members differ in {noun}", _shown(values)
+                yield record.meta.ended_ns, f"{database}: the members differ in {noun}", _format_groups(values)
         for node, member in told.items():
             count = len(member.get("servers", ()))
             if member.get("cid") and count != len(members):  # others than RAFT's have no list
@@ -130,7 +130,7 @@ def _members_equal(record: RunRecord) -> Found:
 # Controller.
 
 
-def _one_controller(record: RunRecord) -> Found:
+def _one_controller(record: RunRecord) -> Violations:
     holders: dict[int, str] = {}
     newest = 0
     for event in _events(record, EPOCH_CHANGED):
@@ -147,7 +147,7 @@ def _one_controller(record: RunRecord) -> Found:
 # Gateways.
 
 
-def _one_gateway_answers(record: RunRecord) -> Found:
+def _one_gateway_answers(record: RunRecord) -> Violations:
     most_ms = ARP_OVERLAP_MS if record.meta.overlap_ms is None else record.meta.overlap_ms
     for overlap in overlaps(record.timeline):
         if overlap.ms > most_ms:
@@ -158,25 +158,25 @@ def _one_gateway_answers(record: RunRecord) -> Found:
             )
 
 
-def _active_gateway_answers(record: RunRecord) -> Found:
+def _active_gateway_answers(record: RunRecord) -> Violations:
     active = set(record.final.active.values())
     for address, node in record.final.answers.items():
         if node not in active:
             yield (
                 record.meta.ended_ns,
                 f"{node} answers for {address}, which is active on {', '.join(sorted(active)) or 'none'}",
-                _shown(record.final.active),
+                _format_groups(record.final.active),
             )
 
 
 # Traffic.
 
 
-def _east_west(record: RunRecord) -> Found:
+def _east_west(record: RunRecord) -> Violations:
     for stream in between_workloads(record):
         lost, window = lost_packets(stream, record)
         in_a_row = any(not one and not other for (_, one), (_, other) in pairwise(window))
-        if in_a_row or len(lost) > LONE_LOSS_SHARE * len(window):
+        if in_a_row or len(lost) > ISOLATED_LOSS_RATIO * len(window):
             after_ms = (lost[0] - record.fault_ns) / NS_PER_MS
             yield lost[0], f"{stream.name} lost {len(lost)} packets", f"the first {after_ms:.0f} ms after the fault"
         for at_ns, why in stream.breaks:
@@ -184,7 +184,7 @@ def _east_west(record: RunRecord) -> Found:
                 yield at_ns, f"{stream.name}: the connection ended", why
 
 
-def _rules(record: RunRecord) -> Found:
+def _rules(record: RunRecord) -> Violations:
     for event in _events(record, FORBIDDEN_TRIED):
         if event.data["passed"]:
             yield (
@@ -201,23 +201,23 @@ def lost_in_queues(record: RunRecord) -> str:
     broken = any(at_ns < record.meta.ended_ns for stream in streams for at_ns, _why in stream.breaks)
     if broken or lost > sum(record.meta.queue_drops.values()) or not any(_east_west(record)):
         return ""
-    return f"switches of the lab dropped packets before they saw them ({_shown(record.meta.queue_drops)})"
+    return f"switches of the lab dropped packets before they saw them ({_format_groups(record.meta.queue_drops)})"
 
 
 # After the heal.
 
 
-def _realised(record: RunRecord) -> Found:
+def _realised(record: RunRecord) -> Violations:
     if record.final.realised not in ("done", "unknown"):
         yield record.meta.ended_ns, f"the declared state is {record.final.realised}, not realised on every chassis", ""
 
 
-def _plan_empty(record: RunRecord) -> Found:
+def _plan_empty(record: RunRecord) -> Violations:
     if record.final.plan_changes:
         yield record.meta.ended_ns, f"a full audit still wants {record.final.plan_changes} changes in NB", ""
 
 
-def _unannounced(record: RunRecord) -> Found:
+def _unexpected_errors(record: RunRecord) -> Violations:
     announced = [re.compile(pattern) for pattern in record.meta.announced]
     first: dict[tuple[str, str], Event] = {}
     counts: Counter[tuple[str, str]] = Counter()
@@ -233,16 +233,16 @@ def _unannounced(record: RunRecord) -> Found:
         yield event.at_ns, f"{event.subject} logged at level {event.data['level']}{times}", str(event.data["text"])
 
 
-def _nothing_left(record: RunRecord) -> Found:
+def _nothing_left(record: RunRecord) -> Violations:
     for thing in record.final.residue:
         yield record.meta.ended_ns, f"left behind: {thing}", ""
 
 
-def _plain(value: Any) -> str:
+def _normalize(value: Any) -> str:
     return ", ".join(sorted(map(str, value))) if isinstance(value, list | tuple) else str(value)
 
 
-def _shown(values: Mapping[str, Any]) -> str:
+def _format_groups(values: Mapping[str, Any]) -> str:
     alike: dict[str, list[str]] = defaultdict(list)
     for name, value in values.items():
         alike[str(value)].append(name)
@@ -257,11 +257,15 @@ def _has_objects(record: RunRecord) -> bool:
     return record.final.objects is not None and record.final.nb_objects is not None
 
 
-def _level(record: RunRecord) -> Found:
+def _gateways_balanced(record: RunRecord) -> Violations:
     for event in _events(record, ROUTERS_COUNTED):
         counts = sorted(event.data["carries"].values())
         if not counts or counts[-1] - counts[0] > 1:
-            yield event.at_ns, "the gateways that live do not carry as many routers each", _shown(event.data["carries"])
+            yield (
+                event.at_ns,
+                "the gateways that live do not carry as many routers each",
+                _format_groups(event.data["carries"]),
+            )
 
 
 _ALL = (
@@ -269,7 +273,7 @@ _ALL = (
         name="one-leader-per-term",
         what="at most one RAFT leader per term of each database",
         check=_one_leader_per_term,
-        has_evidence=saw(ROLE_CHANGED, "nb", "sb", "ovenbird"),
+        has_evidence=evidence_check(ROLE_CHANGED, "nb", "sb", "ovenbird"),
     ),
     Invariant(
         name="members-equal",
@@ -286,28 +290,30 @@ _ALL = (
     Invariant(
         name=BACKED_UP,
         what="no write is lost that was acknowledged before the first step, a backup",
-        check=writes.lost_before,
+        check=writes.lost_from_backup,
         has_evidence=_has_written,
         always=False,
     ),
-    Invariant(name="no-doubled-write", what="no write is there twice", check=writes.doubled, has_evidence=_has_objects),
+    Invariant(
+        name="no-doubled-write", what="no write is there twice", check=writes.duplicated, has_evidence=_has_objects
+    ),
     Invariant(
         name="no-invented-write",
         what="nothing is there that was not sent, or was refused",
-        check=writes.invented,
+        check=writes.phantom,
         has_evidence=_has_objects,
     ),
     Invariant(
         name="one-controller",
         what="at most one controller writes to NB: its epoch never goes back, and has one holder",
         check=_one_controller,
-        has_evidence=saw(EPOCH_CHANGED, "nb"),
+        has_evidence=evidence_check(EPOCH_CHANGED, "nb"),
     ),
     Invariant(
         name="one-gateway-answers",
         what="at most one gateway answers ARP for an address",
         check=_one_gateway_answers,
-        has_evidence=saw("arp.answered"),
+        has_evidence=evidence_check("arp.answered"),
     ),
     Invariant(
         name="active-gateway-answers",
@@ -330,7 +336,7 @@ _ALL = (
         always=False,
     ),
     Invariant(
-        name=HONEST_STATUS,
+        name=HEALTHY_MEANS_TRAFFIC,
         what=f"no stream is dead for over {verdicts.DEAD_S} s while status is HEALTHY",
         check=verdicts.healthy_while_dead,
         has_evidence=verdicts.was_sampled,
@@ -350,7 +356,7 @@ _ALL = (
     Invariant(
         name="no-unannounced-error",
         what="no daemon logs an error that the drill did not announce",
-        check=_unannounced,
+        check=_unexpected_errors,
         has_evidence=lambda record: (
             not any(event.kind == OBSERVER_FAILED and event.subject == "hosts" for event in record.timeline)
         ),
@@ -358,7 +364,7 @@ _ALL = (
     Invariant(
         name="gateways-level",
         what="gateways that live carry as many routers each, give or take one",
-        check=_level,
+        check=_gateways_balanced,
         has_evidence=lambda record: bool(_events(record, ROUTERS_COUNTED)),
         always=False,
     ),

@@ -13,13 +13,13 @@ from typing import Any
 
 from ovenbird_lab.drill.judge.expect import Expect, stream_limit_ms
 from ovenbird_lab.drill.judge.invariants import Violation, check
-from ovenbird_lab.drill.judge.validity import PACKETS, invalid, noise_ms, packets, unseen
-from ovenbird_lab.drill.record.flow_spread import spreading
-from ovenbird_lab.drill.record.largest_gaps import known_ns, outage_gap, return_gap, write_gap
+from ovenbird_lab.drill.judge.validity import PACKETS, invalid_reasons, noise_ms, packet_streams, unobserved_nb_outage
+from ovenbird_lab.drill.record.flow_spread import flow_impact
+from ovenbird_lab.drill.record.largest_gaps import fault_over_ns, outage_gap, return_gap, write_gap
 from ovenbird_lab.drill.record.outage import NS_PER_MS, SESSIONS, Record, largest, loss
 from ovenbird_lab.drill.record.record import RunRecord
 
-FIGURES = (
+MEASUREMENTS = (
     "outage_ms",
     "path_outage_ms",
     "tcp_outage_ms",
@@ -44,7 +44,7 @@ class Outcome(Enum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Figures:
+class Measurements:
     """The figures of one run; None: not measured, or worth nothing because the run is invalid."""
 
     outage_ms: float | None
@@ -81,12 +81,12 @@ class Verdict:
 
     outcome: Outcome
     reasons: tuple[str, ...]
-    figures: Figures
+    measurements: Measurements
     violations: tuple[Violation, ...] = ()
 
     def to_json(self) -> dict[str, Any]:
         """Return the verdict as `verdict.json` holds it; milliseconds have one decimal."""
-        figures = self.figures
+        figures = self.measurements
         return {
             "outcome": self.outcome.value,
             "reasons": list(self.reasons),
@@ -122,42 +122,44 @@ def rounded(value: float | None) -> float | None:
 
 def judge(record: RunRecord, expect: Expect) -> Verdict:
     """Return the verdict and the figures of one run."""
-    counted = [stream for stream in packets(record) if stream.name not in expect.breaking]
+    counted = [stream for stream in packet_streams(record) if stream.name not in expect.breaking]
     outages = {stream.name: outage_gap(stream, record) for stream in counted}
-    if reasons := invalid(record, expect, outages):
-        return Verdict(outcome=Outcome.INVALID, reasons=tuple(reasons), figures=_alone_figures(record))
-    met = spreading({name: gap.ms for name, gap in outages.items()}, record.meta.detect_limit_ms)
-    figures = replace(_whole_figures(record, counted), spreading=met.to_json() if met is not None else None)
+    if reasons := invalid_reasons(record, expect, outages):
+        return Verdict(outcome=Outcome.INVALID, reasons=tuple(reasons), measurements=_per_stream_measurements(record))
+    met = flow_impact({name: gap.ms for name, gap in outages.items()}, record.meta.detect_limit_ms)
+    figures = replace(_all_measurements(record, counted), spreading=met.to_json() if met is not None else None)
     violations = () if record.meta.baseline else check(record, expect.invariants)
     over: tuple[str, ...] = ()
     if not record.meta.baseline:  # stock OVN is measured, not judged
-        unspared = met.wrong(expect.spared_ms) if met is not None and expect.spared_ms is not None else ()
-        over = (*unspared, *_over_limits(record, expect, figures), *_broken(record, expect))
+        unspared = met.failures(expect.unaffected_ms) if met is not None and expect.unaffected_ms is not None else ()
+        over = (*unspared, *_over_limits(record, expect, figures), *_broken_sessions(record, expect))
     failed = [*over, *(f"{one.invariant}: {one.what}" for one in violations)]
     outcome = Outcome.FAIL if failed else Outcome.PASS
-    return Verdict(outcome=outcome, reasons=(*failed, *unseen(record)), figures=figures, violations=violations)
+    return Verdict(
+        outcome=outcome, reasons=(*failed, *unobserved_nb_outage(record)), measurements=figures, violations=violations
+    )
 
 
-def _alone_figures(record: RunRecord) -> Figures:
+def _per_stream_measurements(record: RunRecord) -> Measurements:
     """Return each stream's own figures, and what is known of a run that proves nothing."""
-    return Figures(
+    return Measurements(
         outage_ms=None,
         write_outage_ms=None,
         return_outage_ms=None,
         back_in_service_ms=_since_fault_ms(record, record.meta.back_ns),
         noise_ms=noise_ms(record),
-        streams={stream.name: _alone(stream, record) for stream in packets(record)},
-        calls={stream.name: _alone(stream, record) for stream in record.streams if stream.kind not in PACKETS},
+        streams={stream.name: _measure_stream(stream, record) for stream in packet_streams(record)},
+        calls={stream.name: _measure_stream(stream, record) for stream in record.streams if stream.kind not in PACKETS},
     )
 
 
-def _whole_figures(record: RunRecord, counted: Sequence[Record]) -> Figures:
+def _all_measurements(record: RunRecord, counted: Sequence[Record]) -> Measurements:
     """Return the figures of a valid run; those of all streams together are of the `counted` ones."""
-    figures = _alone_figures(record)
+    figures = _per_stream_measurements(record)
     sessions = {stream.name for stream in counted if stream.kind in SESSIONS}
     datagrams = {stream.name for stream in counted} - sessions
     came_back = record.meta.back_ns is not None
-    nb = next((stream for stream in record.streams if stream.kind == "nb" and not unseen(record)), None)
+    nb = next((stream for stream in record.streams if stream.kind == "nb" and not unobserved_nb_outage(record)), None)
 
     def worst(names: Set[str], figure: str = "outage_ms") -> float | None:
         return max((figures.streams[name][figure] for name in names), default=None)
@@ -177,7 +179,7 @@ def _whole_figures(record: RunRecord, counted: Sequence[Record]) -> Figures:
     )
 
 
-def _broken(record: RunRecord, expect: Expect) -> list[str]:
+def _broken_sessions(record: RunRecord, expect: Expect) -> list[str]:
     """Return the sessions that ended although they were stated to survive."""
     if not expect.sessions_survive:
         return []
@@ -185,10 +187,10 @@ def _broken(record: RunRecord, expect: Expect) -> list[str]:
     return [f"{one.name}: the connection broke: {one.breaks[0][1]}" for one in sessions if not one.survived]
 
 
-def _alone(stream: Record, record: RunRecord) -> dict[str, float]:
+def _measure_stream(stream: Record, record: RunRecord) -> dict[str, float]:
     alone = {"breaks": len(stream.breaks)} if stream.kind in SESSIONS else {}
     outage = outage_gap(stream, record)
-    over_ns = min(max(outage.end_ns, known_ns(record)), record.meta.ended_ns)
+    over_ns = min(max(outage.end_ns, fault_over_ns(record)), record.meta.ended_ns)
     return alone | {
         "outage_ms": outage.ms,
         "lost_ms": loss(stream, record.fault_ns, over_ns).ms,
@@ -208,7 +210,7 @@ def _write_outage_ms(record: RunRecord) -> float | None:
     return None if gap is None else gap.ms
 
 
-def _over_limits(record: RunRecord, expect: Expect, figures: Figures) -> list[str]:
+def _over_limits(record: RunRecord, expect: Expect, figures: Measurements) -> list[str]:
     reasons = []
     limits_ms = {name: stream_limit_ms(expect, name) for name in figures.streams}
     limits_ms |= {name: expect.streams.get(name) for name in figures.calls}

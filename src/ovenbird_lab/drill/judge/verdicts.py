@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ovenbird_lab.drill.judge.writes import Found
+from ovenbird_lab.drill.judge.writes import Violations
 from ovenbird_lab.drill.record.outage import DATAGRAMS, SESSIONS, Gap, Record, gaps
 from ovenbird_lab.drill.record.record import STATUS_SAMPLED, Event, RunRecord
 
@@ -15,7 +15,7 @@ RECOVERY_S = 5
 """How long traffic may follow behind a return to HEALTHY. TCP has `DEAD_S`: it waits for its next retransmission."""
 
 
-def healthy_while_dead(record: RunRecord) -> Found:
+def healthy_while_dead(record: RunRecord) -> Violations:
     """Yield each outage during which status was HEALTHY for too long; a brief, unrelated DEGRADED excuses little."""
     for stream, gap, samples in _long_outages(record):
         due_ns = gap.start_ns + DEAD_S * NS_PER_S

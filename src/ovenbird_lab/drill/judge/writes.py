@@ -8,11 +8,11 @@ from dataclasses import replace
 
 from ovenbird_lab.drill.record.record import RunRecord
 
-Found = Iterable[tuple[int, str, str]]
+Violations = Iterable[tuple[int, str, str]]
 """(at_ns, what, evidence) of each violation."""
 
 
-def lost(record: RunRecord) -> Found:
+def lost(record: RunRecord) -> Violations:
     """Yield every acknowledged write that is not in the declared state, or not in NB."""
     declared, nb = record.final.objects, record.final.nb_objects
     for write in record.writes:
@@ -32,13 +32,13 @@ def lost(record: RunRecord) -> Found:
             )
 
 
-def lost_before(record: RunRecord) -> Found:
+def lost_from_backup(record: RunRecord) -> Violations:
     """Yield what a backup, which was made first of all, should have brought back."""
     writes = [write for write in record.writes if write.answered_ns and write.answered_ns < record.fault_ns]
     yield from lost(replace(record, writes=writes))
 
 
-def doubled(record: RunRecord) -> Found:
+def duplicated(record: RunRecord) -> Violations:
     """Yield every write that is there more than once."""
     sent = {write.number: write.sent_ns for write in record.writes}
     for number, count in Counter((record.final.objects or {}).values()).items():
@@ -55,7 +55,7 @@ def doubled(record: RunRecord) -> Found:
             yield sent.get(number, record.meta.ended_ns), f"write {number} is in NB {count} times", ""
 
 
-def invented(record: RunRecord) -> Found:
+def phantom(record: RunRecord) -> Violations:
     """Yield what is there and was never sent, or was refused."""
     possible = {(write.object, write.number) for write in record.writes if write.outcome != "refused"}
     refused = {(write.object, write.number) for write in record.writes} - possible

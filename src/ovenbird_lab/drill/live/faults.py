@@ -19,7 +19,7 @@ from ovenbird_lab.lab.process import Process
 
 OVN_CONTROLLER = "ovn-controller"
 COMMAND_TIMEOUT_S = 10.0
-BACK_S = 30.0
+RESTART_TIMEOUT_S = 30.0
 MARGIN_S = 60.0
 """Besides the hold-down, a router may take this long to come home."""
 LIMIT_S = 120.0
@@ -60,7 +60,7 @@ class LiveFault(Protocol):
 
 
 @dataclass
-class Nothing:
+class Noop:
     """`noop`."""
 
     target: str
@@ -120,7 +120,7 @@ class ControllerRestart:
     def inject(self) -> None:
         """End it as a package upgrade does; `--restart` keeps its chassis and its flows."""
         assert self.victim is not None
-        self._ask("exit", "--restart")
+        self._appctl("exit", "--restart")
 
     def took_effect(self) -> bool:
         """Whether the process has gone."""
@@ -136,15 +136,15 @@ class ControllerRestart:
             return False
         self.victim, before = found, self.victim
         try:
-            return self._ask("connection-status").strip() == "connected"
+            return self._appctl("connection-status").strip() == "connected"
         finally:
             self.victim = before
 
     def return_timeout_s(self) -> float:
         """Return far more than the second or two that a restart takes."""
-        return BACK_S
+        return RESTART_TIMEOUT_S
 
-    def _ask(self, *command: str) -> str:
+    def _appctl(self, *command: str) -> str:
         assert self.victim is not None
         control = self.host.layout.ovn_run / f"{OVN_CONTROLLER}.{self.victim.inner_pid}.ctl"
         words = ["ovs-appctl", "-T", "5", "-t", str(control), *command]
@@ -161,16 +161,16 @@ class GatewayDrain:
     target: str = ""
     """The gateway; "": the only one that carries routers."""
     hold_s: float = 5.0
-    carried: list[str] = field(default_factory=list)
+    active_routers: list[str] = field(default_factory=list)
     _guard: subprocess.Popen[bytes] | None = None
 
     def describe(self) -> str:
         """Return one line for people."""
-        return f"drain of gateway {self.target}, which carries {', '.join(self.carried) or 'nothing'}"
+        return f"drain of gateway {self.target}, which carries {', '.join(self.active_routers) or 'nothing'}"
 
     def refusal(self) -> str:
         """Say no when a router would not come home by itself, or Ovenbird would not drain the gateway."""
-        told = self._told()
+        told = self._get_gateways()
         if not self.target:
             busy = [one["name"] for one in told["gateways"] if one["carries"]]
             if len(busy) != 1:
@@ -179,22 +179,22 @@ class GatewayDrain:
         gateway = next((one for one in told["gateways"] if one["name"] == self.target), None)
         if gateway is None:
             return f"there is no gateway {self.target}"
-        self.carried = list(gateway["carries"])
-        return self._reason(gateway, [one for one in told["routers"] if one["name"] in self.carried])
+        self.active_routers = list(gateway["carries"])
+        return self._blocker(gateway, [one for one in told["routers"] if one["name"] in self.active_routers])
 
     def inject(self) -> None:
         """Drain it, with a guard that gives it back whatever becomes of us."""
         self._guard = guard.start(self.host.sockets, LIMIT_S)
-        guard.remember(self.target)
+        guard.record_drain(self.target)
         self.api.post("/v1/gateways/drain", {"node": self.target})
 
     def took_effect(self) -> bool:
         """Whether it carries nothing."""
-        return not any(one["carries"] for one in self._told()["gateways"] if one["name"] == self.target)
+        return not any(one["carries"] for one in self._get_gateways()["gateways"] if one["name"] == self.target)
 
     def heal(self) -> None:
         """Give it back, and let the guard go."""
-        guard.give_back(self.host.sockets)
+        guard.undrain_recorded(self.host.sockets)
         if self._guard is not None and self._guard.stdin is not None:
             self._guard.stdin.close()
             self._guard.wait(COMMAND_TIMEOUT_S)
@@ -202,14 +202,16 @@ class GatewayDrain:
 
     def is_back(self) -> bool:
         """Whether it carries again what it carried."""
-        carries = {name for one in self._told()["gateways"] if one["name"] == self.target for name in one["carries"]}
-        return set(self.carried) <= carries
+        carries = {
+            name for one in self._get_gateways()["gateways"] if one["name"] == self.target for name in one["carries"]
+        }
+        return set(self.active_routers) <= carries
 
     def return_timeout_s(self) -> float:
         """Return the longest hold-down of its routers, and a margin."""
-        return MARGIN_S + max((self._delay_s(name) for name in self.carried), default=0.0)
+        return MARGIN_S + max((self._delay_s(name) for name in self.active_routers), default=0.0)
 
-    def _reason(self, gateway: dict[str, Any], routers: list[dict[str, Any]]) -> str:
+    def _blocker(self, gateway: dict[str, Any], routers: list[dict[str, Any]]) -> str:
         if gateway["drained"]:
             return f"{self.target} is drained already, and not by this drill"
         if not routers:
@@ -224,7 +226,7 @@ class GatewayDrain:
             return error.message
         return ""
 
-    def _told(self) -> dict[str, Any]:
+    def _get_gateways(self) -> dict[str, Any]:
         return self.api.get("/v1/gateways", timeout_s=5.0)
 
     def _delay_s(self, router: str) -> float:

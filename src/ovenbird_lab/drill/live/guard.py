@@ -23,15 +23,15 @@ from ovenbird_lab.drill.record.files import write
 RECORD = Path("/var/lib/ovenbird/drill.json")
 """Gateways that a drill has drained: {"drained": [name, ...]}."""
 TRIES = 20
-AGAIN_S = 3.0
+RETRY_S = 3.0
 
 
-def remember(gateway: str, record: Path = RECORD) -> None:
+def record_drain(gateway: str, record: Path = RECORD) -> None:
     """Note that a gateway is about to be drained; called before it is."""
-    write(record, json.dumps({"drained": sorted({*remembered(record), gateway})}) + "\n")
+    write(record, json.dumps({"drained": sorted({*recorded_drains(record), gateway})}) + "\n")
 
 
-def remembered(record: Path = RECORD) -> list[str]:
+def recorded_drains(record: Path = RECORD) -> list[str]:
     """Return the gateways that drills drained and did not give back."""
     try:
         return [str(name) for name in json.loads(record.read_text(encoding="utf-8"))["drained"]]
@@ -39,9 +39,9 @@ def remembered(record: Path = RECORD) -> list[str]:
         return []
 
 
-def give_back(sockets: Sequence[Path], record: Path = RECORD) -> list[str]:
+def undrain_recorded(sockets: Sequence[Path], record: Path = RECORD) -> list[str]:
     """Undrain what is on record, and forget it; return what was. Raises what the API raises: it stays on record."""
-    names = remembered(record)
+    names = recorded_drains(record)
     for name in names:
         Client(sockets).post("/v1/gateways/undrain", {"node": name})
     record.unlink(missing_ok=True)
@@ -69,9 +69,9 @@ def main(limit_s: float, sockets: Sequence[Path]) -> None:
     select.select([sys.stdin], [], [], limit_s)
     for _ in range(TRIES):
         with contextlib.suppress(OvenbirdError):
-            give_back(sockets)
+            undrain_recorded(sockets)
             return
-        time.sleep(AGAIN_S)
+        time.sleep(RETRY_S)
 
 
 if __name__ == "__main__":

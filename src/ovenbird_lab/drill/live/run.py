@@ -16,7 +16,7 @@ from typing import Any
 
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird_lab.drill.catalogue.script import Drill
-from ovenbird_lab.drill.live.faults import ControllerRestart, GatewayDrain, LiveFault, Nothing, wait_for
+from ovenbird_lab.drill.live.faults import ControllerRestart, GatewayDrain, LiveFault, Noop, wait_for
 from ovenbird_lab.drill.live.host import LiveHost
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.testbed import Api
@@ -50,7 +50,7 @@ def make_fault(drill: Drill, host: LiveHost, api: Api, gateway: str) -> LiveFaul
     """Return the fault of a drill on a live cluster; raises `Refused` for a drill that is not safe there."""
     if drill.is_safe_live:
         if drill.name == "noop":
-            return Nothing(host.name)
+            return Noop(host.name)
         if drill.name == "ovn-controller-restart":
             return ControllerRestart(host)
         if drill.name == "gateway-drain":
@@ -77,13 +77,13 @@ class _Watch:
         tails = LogTails(self.host)
         try:
             while True:
-                await asyncio.to_thread(self._look)
+                await asyncio.to_thread(self._poll)
                 self.events += tails.poll()
                 await asyncio.sleep(WATCH_S)
         finally:
             self.events += tails.poll()
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         with contextlib.suppress(OvenbirdError):
             for router in self.api.get("/v1/gateways", timeout_s=2.0)["routers"]:
                 name, active = str(router["name"]), str(router["active"] or "")
@@ -105,24 +105,24 @@ async def run(
 ) -> RunRecord:
     """Run a drill once. Raises `Refused` with the reason when it must not be run now."""
     fault = make_fault(drill, host, api, gateway)
-    await asyncio.to_thread(_check, api, fault)
+    await asyncio.to_thread(_preflight, api, fault)
     progress(f"this will be done: {fault.describe()}")
     chance, started_ns = random.Random(seed), time.time_ns()
     watch = _Watch(host, api)
     watching = asyncio.create_task(watch.run())
     try:
         with Load(host, streams, responds=False, is_first=False) as load:
-            await asyncio.to_thread(_await_answers, load, drill)
+            await asyncio.to_thread(_await_replies, load, drill)
             load_started_ns = time.time_ns()
-            _tell(watch, progress, LOAD_STARTED, "load", "all streams flow")
+            _record_event(watch, progress, LOAD_STARTED, "load", "all streams flow")
             await asyncio.sleep(WARM_UP_S + chance.uniform(0, 1))
             async with status_sampled(load, api, watch.events):
-                window, back_ns = await _strike(fault, watch, progress)
+                window, back_ns = await _run_fault(fault, watch, progress)
                 await asyncio.sleep(drill.settle_s)
             ended_ns = time.time_ns()
             records, _writes = await asyncio.to_thread(load.stop)
-            _tell(watch, progress, LOAD_STOPPED, "load", "load stopped")
-        final = await asyncio.to_thread(_final, api)
+            _record_event(watch, progress, LOAD_STOPPED, "load", "load stopped")
+        final = await asyncio.to_thread(_final_state, api)
     finally:
         watching.cancel()
         await asyncio.gather(watching, return_exceptions=True)
@@ -143,7 +143,7 @@ async def run(
     return RunRecord(meta=meta, timeline=timeline, streams=records, final=final)
 
 
-def _await_answers(load: Load, drill: Drill) -> None:
+def _await_replies(load: Load, drill: Drill) -> None:
     """Raise `Refused` for streams that nobody answers."""
     if silent := load.wait_flowing(timeout_s=FLOW_TIMEOUT_S):
         raise Refused(
@@ -154,7 +154,7 @@ def _await_answers(load: Load, drill: Drill) -> None:
         )
 
 
-def _check(api: Api, fault: LiveFault) -> None:
+def _preflight(api: Api, fault: LiveFault) -> None:
     """Raise `Refused` unless nothing speaks against the fault and all is well."""
     if reason := fault.refusal():
         raise Refused(f"this drill must not be run now: {reason}", code="unsafe_now", subject=fault.target)
@@ -168,27 +168,27 @@ def _check(api: Api, fault: LiveFault) -> None:
         )
 
 
-async def _strike(fault: LiveFault, watch: _Watch, progress: Progress) -> tuple[Window, int | None]:
+async def _run_fault(fault: LiveFault, watch: _Watch, progress: Progress) -> tuple[Window, int | None]:
     """Inject, verify, hold, heal, and wait until all is as before; whatever happens, it is healed."""
     what, at_ns = fault.describe(), time.time_ns()
     try:
         await asyncio.to_thread(fault.inject)
-        _tell(watch, progress, FAULT_INJECTED, fault.target, what)
+        _record_event(watch, progress, FAULT_INJECTED, fault.target, what)
         verified = await asyncio.to_thread(wait_for, fault.took_effect, VERIFY_S, 0.02)
         if verified:
-            _tell(watch, progress, FAULT_VERIFIED, fault.target, f"verified: {what}")
+            _record_event(watch, progress, FAULT_VERIFIED, fault.target, f"verified: {what}")
         await asyncio.sleep(fault.hold_s)
     finally:
         await asyncio.to_thread(fault.heal)
     window = Window(fault=what, targets=[fault.target], injected_ns=at_ns, healed_ns=time.time_ns(), verified=verified)
-    _tell(watch, progress, FAULT_HEALED, fault.target, f"healed: {what}")
+    _record_event(watch, progress, FAULT_HEALED, fault.target, f"healed: {what}")
     timeout_s = await asyncio.to_thread(fault.return_timeout_s)
     progress(f"waiting until all is as before, at most {timeout_s:.0f} s")
     back = await asyncio.to_thread(wait_for, fault.is_back, timeout_s)
     return window, time.time_ns() if back else None
 
 
-def _tell(watch: _Watch, progress: Progress, kind: str, subject: str, what: str) -> None:
+def _record_event(watch: _Watch, progress: Progress, kind: str, subject: str, what: str) -> None:
     watch.events.append(_event(kind, subject, what))
     progress(what)
 
@@ -197,7 +197,7 @@ def _event(kind: str, subject: str, what: str, **data: Any) -> Event:
     return Event(at_ns=time.time_ns(), kind=kind, subject=subject, what=what, data=data)
 
 
-def _final(api: Api) -> Final:
+def _final_state(api: Api) -> Final:
     """Ask what can be asked of a whole cluster through the API alone."""
     final = Final()
     with contextlib.suppress(OvenbirdError):

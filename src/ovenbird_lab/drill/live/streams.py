@@ -16,7 +16,7 @@ from ovenbird_lab.drill.load.testbed import Api
 
 HOST = "host"
 """Instead of a workload's name: the host itself."""
-MOST_WORKLOADS = 4
+MAX_WORKLOADS = 4
 
 
 def parse(text: str, node: str) -> Stream:
@@ -31,7 +31,7 @@ def parse(text: str, node: str) -> Stream:
     return _stream(f"{workload}-{address}", node, workload, address)
 
 
-def found(api: Api, node: str) -> list[Stream]:
+def discover(api: Api, node: str) -> list[Stream]:
     """Return pings among workloads, and to the next hop of their external network. Raises `Refused` without any."""
     attached = [one for one in api.get("/v1/attachments")["attachments"] if _is_attached(one)]
     ports = {one["name"]: one for one in _objects(api, "Port")}
@@ -46,8 +46,10 @@ def found(api: Api, node: str) -> list[Stream]:
     next_hops = _next_hops(api, ports)
     streams = [
         stream
-        for workload in here[:MOST_WORKLOADS]
-        for stream in _of(workload, node, next_hops.get(workload), _peer(workload, attached, ports), addresses)
+        for workload in here[:MAX_WORKLOADS]
+        for stream in _workload_streams(
+            workload, node, next_hops.get(workload), _peer(workload, attached, ports), addresses
+        )
     ]
     if not streams:
         raise Refused(
@@ -59,7 +61,7 @@ def found(api: Api, node: str) -> list[Stream]:
     return streams
 
 
-def _of(
+def _workload_streams(
     workload: str, node: str, next_hop: str | None, peer: str | None, addresses: Mapping[str, str]
 ) -> Iterator[Stream]:
     if next_hop:

@@ -16,13 +16,13 @@ from ovenbird_lab.drill.load.load import Load
 
 SLOWEST_MS = 40.0
 """Between two packets of a stream: with fewer a gap says too little."""
-LEAST_IDLE = 0.3
+MIN_IDLE = 0.3
 """What the fault sets off needs time, too, and a virtual machine that takes all it may is stopped by its host."""
-LOOK_S = 1.0
+SAMPLE_S = 1.0
 FLOW_TIMEOUT_S = 30.0
 
 
-def begin(
+def start_load(
     stack: contextlib.ExitStack, make: Callable[[float], Load], spacing_ms: float, progress: Callable[[str], None]
 ) -> tuple[Load, tuple[str, ...]]:
     """Return the load, which flows by now and ends with `stack`, and its streams that had no answer in time.
@@ -33,7 +33,7 @@ def begin(
         with contextlib.ExitStack() as own:
             load = own.enter_context(make(spacing_ms))
             silent = load.wait_flowing(timeout_s=FLOW_TIMEOUT_S)
-            if spacing_ms >= SLOWEST_MS or idle_share(LOOK_S) >= LEAST_IDLE:
+            if spacing_ms >= SLOWEST_MS or idle_share(SAMPLE_S) >= MIN_IDLE:
                 stack.push(own.pop_all())
                 return load, silent
         spacing_ms *= 2

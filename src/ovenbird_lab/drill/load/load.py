@@ -30,10 +30,10 @@ from ovenbird_lab.drill.record.outage import SESSIONS, Record
 from ovenbird_lab.drill.record.record import Write
 
 STOP_TIMEOUT_S = 10.0
-LONGEST_S = 600.0
+MAX_DURATION_S = 600.0
 SPACING_MS = 5.0
 """Between two packets of a stream."""
-LOOK_S = 0.25
+POLL_S = 0.25
 """How often probes are looked after."""
 GENERATION = 10_000_000
 """A probe that was started again counts its packets from the next multiple of this."""
@@ -85,14 +85,14 @@ class _Probe:
     """Bytes of its output that `longest_silence_s` has read."""
 
 
-class Starts(Protocol):
+class Launcher(Protocol):
     """Where a probe is started."""
 
     def popen(self, argv: Sequence[str], **options: Any) -> subprocess.Popen[Any]:
         """Start a command; options as `subprocess.Popen`."""
 
 
-class Ground(Protocol):
+class ProbeHosts(Protocol):
     """Where streams begin and end: a lab, or the host that a live drill runs on."""
 
     @property
@@ -111,7 +111,7 @@ class Load:
 
     def __init__(
         self,
-        lab: Ground,
+        lab: ProbeHosts,
         streams: Sequence[Stream],
         writes_per_s: float = 0.0,
         *,
@@ -138,13 +138,13 @@ class Load:
         self._ended_ns = 0
         self._answered_ns = {stream.name: time.time_ns() for stream in streams if not stream.is_forbidden}
         self._stopping = threading.Event()
-        self._keeper = threading.Thread(target=self._keep, name="drill load", daemon=True)
+        self._supervisor = threading.Thread(target=self._supervise, name="drill load", daemon=True)
 
     def __enter__(self) -> Load:
         """Start everything."""
         for one in self._probes:
             self._start(one)
-        self._keeper.start()
+        self._supervisor.start()
         for background in (self.writer, self.reader):
             if background:
                 background.start()
@@ -177,7 +177,7 @@ class Load:
             silent = tuple(name for name in wanted if name not in flowing)
             if not silent or time.monotonic() > deadline_s:
                 return silent
-            time.sleep(LOOK_S)
+            time.sleep(POLL_S)
 
     def received(self, name: str) -> list[tuple[int, int]]:
         """Return what a stream has received so far: number and time of each packet; a second late at most."""
@@ -191,7 +191,7 @@ class Load:
                 output.seek(one.scanned)
                 whole, newline, _unfinished = output.read().rpartition(b"\n")
             one.scanned += len(whole + newline)
-            for line in _parsed(whole.decode()):
+            for line in _parse_lines(whole.decode()):
                 if line.get("received") and line["name"] in self._answered_ns:
                     self._answered_ns[line["name"]] = line["received"][-1][1]
         now_ns = time.time_ns()
@@ -222,8 +222,8 @@ class Load:
         for background in (self.writer, self.reader):
             if background:
                 background.stop()
-        if self._keeper.is_alive():
-            self._keeper.join(timeout=STOP_TIMEOUT_S)
+        if self._supervisor.is_alive():
+            self._supervisor.join(timeout=STOP_TIMEOUT_S)
 
     def _probe(self, number: int, place: Place) -> _Probe:
         streams = tuple(stream for stream in self.streams if stream.place == place)
@@ -233,7 +233,7 @@ class Load:
         one.generation += 1
         given = {
             "interval_ms": self.interval_ms,
-            "duration_s": LONGEST_S,
+            "duration_s": MAX_DURATION_S,
             "responds": self.responds,
             "is_first": self.is_first,
             "first_sequence": one.generation * GENERATION,
@@ -241,13 +241,13 @@ class Load:
         }
         argv = [sys.executable, "-I", "-c", Path(probe.__file__).read_text(encoding="utf-8"), json.dumps(given)]
         node = self.lab.node(one.place.node)
-        start: Starts = node.workload(one.place.workload) if one.place.workload else node
+        start: Launcher = node.workload(one.place.workload) if one.place.workload else node
         with one.output.open("ab") as output, one.output.with_suffix(".err").open("wb") as errors:
             one.process = start.popen(argv, stdin=subprocess.PIPE, stdout=output, stderr=errors, start_new_session=True)
 
-    def _keep(self) -> None:
+    def _supervise(self) -> None:
         """Start again what has died with its node or workload."""
-        while not self._stopping.wait(LOOK_S):
+        while not self._stopping.wait(POLL_S):
             for one in self._probes:
                 if one.process is not None and one.process.poll() is None:
                     continue
@@ -259,7 +259,7 @@ class Load:
                     self._start(one)
 
     def _lines(self, one: _Probe) -> list[dict[str, Any]]:
-        return list(_parsed(one.output.read_text(encoding="utf-8"))) if one.output.exists() else []
+        return list(_parse_lines(one.output.read_text(encoding="utf-8"))) if one.output.exists() else []
 
     def _records(self, one: _Probe) -> list[Record]:
         parts = [line for line in self._lines(one) if "name" in line]
@@ -283,7 +283,7 @@ class Load:
         return Record.from_json(stream.name, {**data, "sent": sent, "received": received, "breaks": sorted(breaks)})
 
 
-def _parsed(output: str) -> Iterator[dict[str, Any]]:
+def _parse_lines(output: str) -> Iterator[dict[str, Any]]:
     for text in output.splitlines():
         with contextlib.suppress(ValueError):  # the last line of a process that was killed
             yield json.loads(text)

@@ -21,7 +21,7 @@ NAME = f"{PREFIX}many-"
 SAMPLED = 8
 """Routers with a stream of packets: more would make the machine the thing that is measured."""
 GATEWAYS = {"failback": "manual"}
-AT_ONCE = 20
+BATCH_SIZE = 20
 """Routers declared at once: all hosts of a lab compute their flows on the same processors, and one that is busy for
 too long loses its BFD sessions, which makes BFD slower for ten minutes."""
 WAIT_S = 60.0
@@ -34,7 +34,7 @@ def more_routers(api: Api, testbed: Testbed, count: int) -> Iterator[tuple[Strea
         yield ()
         return
     try:
-        yield _declared(api, testbed, count)
+        yield _declare_routers(api, testbed, count)
     finally:
         names = [str(one["name"]) for one in api.get("/v1/objects", query={"kind": "Router"})["objects"]]
         ours = [{"kind": "Router", "name": name} for name in names if name.startswith(NAME)]
@@ -42,14 +42,14 @@ def more_routers(api: Api, testbed: Testbed, count: int) -> Iterator[tuple[Strea
             api.post("/v1/delete", {"objects": ours, "dry_run": False})
 
 
-def carried(api: Api) -> Counter[str]:
+def active_router_counts(api: Api) -> Counter[str]:
     """Return how many routers each good gateway carries."""
     told = api.get("/v1/gateways")["gateways"]
     return Counter({str(one["name"]): len(one["carries"]) for one in told if one["good"] and not one["drained"]})
 
 
-def _declared(api: Api, testbed: Testbed, count: int) -> tuple[Stream, ...]:
-    addresses = _free(api, testbed, count)
+def _declare_routers(api: Api, testbed: Testbed, count: int) -> tuple[Stream, ...]:
+    addresses = _free_addresses(api, testbed, count)
     routers: list[dict[str, Any]] = [
         {
             "kind": "Router",
@@ -58,8 +58,8 @@ def _declared(api: Api, testbed: Testbed, count: int) -> tuple[Stream, ...]:
         }
         for number, address in enumerate(addresses)
     ]
-    for start in range(0, count, AT_ONCE):
-        text = "---\n".join(json.dumps(router) + "\n" for router in routers[start : start + AT_ONCE])
+    for start in range(0, count, BATCH_SIZE):
+        text = "---\n".join(json.dumps(router) + "\n" for router in routers[start : start + BATCH_SIZE])
         answer = api.post("/v1/apply", {"documents": [{"file": "drill", "text": text}], "dry_run": False})
         api.post("/v1/wait", {"revision": answer.get("revision"), "timeout_s": WAIT_S}, timeout_s=WAIT_S + 5)
     return tuple(
@@ -77,7 +77,7 @@ def sampled(count: int) -> tuple[int, ...]:
     return tuple(range(0, step * most, step))
 
 
-def _free(api: Api, testbed: Testbed, count: int) -> list[str]:
+def _free_addresses(api: Api, testbed: Testbed, count: int) -> list[str]:
     """Return addresses of the external network that nobody has."""
     spec = api.get(f"/v1/objects/ExternalNetwork/{testbed.external}")["spec"]
     taken = {str((one.get("assigned") or {}).get("address")) for one in api.get("/v1/objects")["objects"]}

@@ -31,7 +31,7 @@ PORT, SERVED_PORT = "drill-mode", "drill-mode-fip"
 KEYS = (("FloatingIP", SERVED_PORT), ("Port", PORT), ("Port", SERVED_PORT), ("Network", NETWORK), ("Router", ROUTER))
 GATEWAYS = {"failback": "delayed", "failback_delay_s": 5}
 POLL_S = 0.2
-FAR = tuple(f"203.0.113.{number}" for number in range(1, 17))
+REMOTE_ADDRESSES = tuple(f"203.0.113.{number}" for number in range(1, 17))
 """Addresses behind the outside host, one for each flow (RFC 5737, for documentation: nobody else's)."""
 
 
@@ -45,20 +45,22 @@ def prepare(lab: Lab, api: Api, testbed: Testbed, mode: str, *, timeout_s: float
     wait_attached(api, list(homes), timeout_s)
     api.post("/v1/wait", {"revision": answer.get("revision"), "timeout_s": timeout_s}, timeout_s=timeout_s + 5)
     if mode == "active-active":
-        _carry_apart(api, timeout_s)
-    for address in FAR:
+        _wait_for_distinct_gateways(api, timeout_s)
+    for address in REMOTE_ADDRESSES:
         lab.outside.run(["ip", "address", "replace", f"{address}/32", "dev", "lo"]).checked(subject=OUTSIDE_NODE)
     outside, source = Place(OUTSIDE_NODE), Place(homes[PORT], PORT)
-    flows = [stream(f"{SPREAD}{number:02}", source, outside, address) for number, address in enumerate(FAR, 1)]
+    flows = [
+        stream(f"{SPREAD}{number:02}", source, outside, address) for number, address in enumerate(REMOTE_ADDRESSES, 1)
+    ]
     served = stream(
         "mode-from-outside", outside, Place(homes[SERVED_PORT], SERVED_PORT), assigned(api, "FloatingIP", SERVED_PORT)
     )
     return (*flows, served)
 
 
-def strike(lab: Lab, api: Api) -> None:
+def tear_down(lab: Lab, api: Api) -> None:
     """Take away what `prepare` declared, attached and configured; safe to repeat."""
-    for address in FAR:
+    for address in REMOTE_ADDRESSES:
         lab.outside.run(["ip", "address", "delete", f"{address}/32", "dev", "lo"])
     there = {(str(one["kind"]), str(one["name"])) for one in api.get("/v1/objects")["objects"]}
     attached = {str(one["port"]) for one in api.get("/v1/attachments")["attachments"]}
@@ -69,7 +71,7 @@ def strike(lab: Lab, api: Api) -> None:
         api.post("/v1/delete", {"objects": ours, "dry_run": False})
 
 
-def _carry_apart(api: Api, timeout_s: float) -> None:
+def _wait_for_distinct_gateways(api: Api, timeout_s: float) -> None:
     """Wait until every leg is carried, each by another gateway: after an earlier drill one may still be held down."""
     deadline_s = time.monotonic() + timeout_s
     while True:

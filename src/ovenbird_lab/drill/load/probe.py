@@ -40,9 +40,9 @@ CONNECT_S, RETRY_S = 1.0, 0.2
 STALL_S = 30.0
 """A connection that has been silent for this long is given up. TCP itself would go on for a quarter of an hour."""
 FLUSH_S, IDLE_S = 1.0, 0.2
-URGENCY = -10
+NICENESS = -10
 """nice(2) value: a machine that is busy with the fault should not look like an outage."""
-FIRST = 2
+REALTIME_PRIORITY = 2
 """Priority among real-time processes (sched(7)): before hosts' switches. A lab's hosts share processors, and a probe
 that waits for one would be measured instead of the network; it sleeps most of the time."""
 BUFFER_BYTES = 1 << 20
@@ -114,12 +114,12 @@ class Stream(ABC):
         self.received.append((sequence, at_ns))
         if not self.flows:
             self.flows = True
-            say({"flowing": self.name})
+            emit({"flowing": self.name})
 
     def flush(self) -> None:
         """Write out what is new."""
         if self.sent or self.received or self.breaks:
-            say({"name": self.name, "sent": self.sent, "received": self.received, "breaks": self.breaks})
+            emit({"name": self.name, "sent": self.sent, "received": self.received, "breaks": self.breaks})
             self.sent, self.received, self.breaks = [], [], []
 
 
@@ -216,10 +216,10 @@ class TcpStream(Stream):
         """Send one segment, or see to the connection."""
         if self._was_open:
             self.sent.append((sequence, time.time_ns()))
-        if self._see_to(time.monotonic()):
+        if self._maintain_connection(time.monotonic()):
             self._send(b"" if self._unsent else FRAME.pack(sequence, MAGIC))
 
-    def _see_to(self, now_s: float) -> bool:
+    def _maintain_connection(self, now_s: float) -> bool:
         """Open the connection again, or give it up, when it is time; return whether it is open."""
         if self._socket is None and now_s >= self._retry_s:
             self._connect(now_s)
@@ -302,7 +302,7 @@ class PullStream(TcpStream):
     def tick(self, sequence: int) -> None:
         """See to the connection."""
         self._next = self._next or sequence
-        self._see_to(time.monotonic())
+        self._maintain_connection(time.monotonic())
 
     def _took(self, sent_ns: int, at_ns: int) -> None:
         self.sent.append((self._next, sent_ns))
@@ -350,11 +350,11 @@ class Responder:
                 continue
 
     def _accept(self, _events: int) -> None:
-        if connection := accepted(self._tcp):
+        if connection := accept_connection(self._tcp):
             self._selector.register(connection, selectors.EVENT_READ, lambda _events: self._echo(connection))
 
     def _accept_pull(self, _events: int) -> None:
-        if connection := accepted(self._pulled):
+        if connection := accept_connection(self._pulled):
             self.feeds[connection] = b""
 
     def _echo(self, connection: socket.socket) -> None:
@@ -367,7 +367,7 @@ class Responder:
         connection.close()
 
 
-def accepted(listener: socket.socket) -> socket.socket | None:
+def accept_connection(listener: socket.socket) -> socket.socket | None:
     """Return a new connection, if there is one."""
     try:
         connection, _address = listener.accept()
@@ -378,13 +378,13 @@ def accepted(listener: socket.socket) -> socket.socket | None:
     return connection
 
 
-def say(line: dict[str, Any]) -> None:
+def emit(line: dict[str, Any]) -> None:
     """Write one line of the record."""
     sys.stdout.write(json.dumps(line, separators=(",", ":")) + "\n")
     sys.stdout.flush()
 
 
-def make(streams: list[dict[str, str]], selector: selectors.BaseSelector) -> list[Stream]:
+def make_streams(streams: list[dict[str, str]], selector: selectors.BaseSelector) -> list[Stream]:
     """Return the streams that the argument describes."""
     made: list[Stream] = []
     # Not the pid: hosts of a lab count pids of their own, alike. Two senders behind one SNAT address with the same
@@ -400,19 +400,19 @@ def make(streams: list[dict[str, str]], selector: selectors.BaseSelector) -> lis
     return made
 
 
-def hurry(*, is_first: bool) -> None:
+def raise_priority(*, is_first: bool) -> None:
     """Come before other processes, as far as this one may."""
     if is_first:
         with contextlib.suppress(OSError):
-            os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(FIRST))
+            os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(REALTIME_PRIORITY))
             return
     with contextlib.suppress(OSError):
-        os.nice(URGENCY)
+        os.nice(NICENESS)
 
 
 def run(given: dict[str, Any]) -> None:
     """Send, receive and answer until the time is over or stdin closes."""
-    hurry(is_first=bool(given.get("is_first")))
+    raise_priority(is_first=bool(given.get("is_first")))
     selector = selectors.DefaultSelector()
     ended = False
 
@@ -422,7 +422,7 @@ def run(given: dict[str, Any]) -> None:
 
     selector.register(sys.stdin, selectors.EVENT_READ, end)
     responder = Responder(selector) if given.get("responds", True) else None
-    streams = make(given["streams"], selector)
+    streams = make_streams(given["streams"], selector)
     start_s = due_s = flush_s = time.monotonic()
     sequence = int(given["first_sequence"])
     while not ended and due_s - start_s < float(given["duration_s"]):

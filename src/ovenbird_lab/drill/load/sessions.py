@@ -34,19 +34,19 @@ from ovenbird_lab.lab.lab import Lab
 
 ROUTER, PLAIN_NETWORK, PLAIN_CIDR = "drill-plain-r", "drill-plain-net", "10.213.2.0/24"
 STATELESS_PORT, BALANCED_PORT, PLAIN_PORT = "drill-stateless", "drill-balanced", "drill-plain"
-HOMES = frozenset({STATELESS_PORT, BALANCED_PORT, PLAIN_PORT})
+PORTS = frozenset({STATELESS_PORT, BALANCED_PORT, PLAIN_PORT})
 OBJECTS = frozenset(
     {
         ("Router", ROUTER),
         ("Network", PLAIN_NETWORK),
-        *(("Port", port) for port in HOMES),
+        *(("Port", port) for port in PORTS),
         ("FloatingIP", STATELESS_PORT),
         ("LoadBalancer", BALANCED_PORT),
     }
 )
 BREAKING = frozenset({"snat-download", "load-balancer-tcp", "load-balancer-download"})
 """Connections that a new gateway does not know, and cannot learn from what it sees (docs/gateways.md)."""
-UNFELT = frozenset({"distributed-tcp", "distributed-download"})
+UNAFFECTED = frozenset({"distributed-tcp", "distributed-download"})
 """Connections that pass no gateway."""
 STEADY_S = 3.0
 """Both routers must have been on one gateway for this long: gateways of a new router may claim it in turn."""
@@ -68,18 +68,18 @@ def prepare(lab: Lab, api: Api, testbed: Testbed, *, timeout_s: float = 60.0) ->
         attach(api, port, node)
     wait_attached(api, list(homes), timeout_s)
     api.post("/v1/wait", {"revision": answer.get("revision"), "timeout_s": timeout_s}, timeout_s=timeout_s + 5)
-    _carry_together(api, testbed.router, timeout_s)
+    _colocate_routers(api, testbed.router, timeout_s)
     lab.outside.run(["ip", "route", "replace", PLAIN_CIDR, "via", assigned(api, "Router", ROUTER)]).checked(
         subject=OUTSIDE_NODE
     )
     return _streams(api, testbed, {port: Place(node, port) for port, node in {**testbed.workloads, **homes}.items()})
 
 
-def strike(lab: Lab, api: Api) -> None:
+def tear_down(lab: Lab, api: Api) -> None:
     """Take all of it away again; safe to repeat."""
     lab.outside.run(["ip", "route", "flush", "exact", PLAIN_CIDR])
     attached = {str(one["port"]) for one in api.get("/v1/attachments")["attachments"]}
-    for port in HOMES & attached:
+    for port in PORTS & attached:
         api.delete(f"/v1/attachments/{port}")
     there = {(str(one["kind"]), str(one["name"])) for one in api.get("/v1/objects")["objects"]}
     ours = [{"kind": kind, "name": name} for kind, name in sorted(OBJECTS & there)]
@@ -123,7 +123,7 @@ def _documents(external: str) -> list[dict[str, object]]:
     ]
 
 
-def _carry_together(api: Api, testbed_router: str, timeout_s: float) -> None:
+def _colocate_routers(api: Api, testbed_router: str, timeout_s: float) -> None:
     """Move the router that does not translate to the gateway of the other one, so that one fault hits both."""
     deadline_s = time.monotonic() + timeout_s
     since_s, asked = time.monotonic(), ""

@@ -36,9 +36,9 @@ FLOATING_NUMBER = 0xD1
 OUTSIDE_NODE = "outside"
 GATEWAYS = {"failback": "delayed", "failback_delay_s": 2}
 """The default way home, but sooner: a run waits for it."""
-ANYBODY = [{"protocol": "icmp"}, {"protocol": "tcp"}]
+ALLOW_ANY = [{"protocol": "icmp"}, {"protocol": "tcp"}]
 POLL_S = 0.1
-DELETE_AT_ONCE = 500
+DELETE_BATCH_SIZE = 500
 
 
 class Api(Protocol):
@@ -109,7 +109,7 @@ def prepare(
         raise Refused("a drill needs a compute host for its workloads", code="no_compute")
     external, extra, prefix6 = _external_network(api, outside, physnet, outside6)
     floating6 = str(IPv6Network(prefix6)[FLOATING_NUMBER]) if prefix6 and not idle else ""
-    forget_writes(api)
+    delete_written_ports(api)
     documents = [*extra, *_documents(external, floating6, idle=idle, has_groups=has_groups)]
     text = "---\n".join(json.dumps(document) + "\n" for document in documents)
     answer = api.post("/v1/apply", {"documents": [{"file": "drill", "text": text}], "dry_run": False})
@@ -177,21 +177,21 @@ def forbidden(testbed: Testbed) -> tuple[Stream, ...]:
     return tuple(replace(one, is_forbidden=True) for one in found)
 
 
-def forget_writes(api: Api) -> None:
+def delete_written_ports(api: Api) -> None:
     """Take away the ports that a writer declared, in parts that a small cluster can swallow."""
     there = api.get("/v1/objects", query={"kind": "Port"})["objects"]
     names = sorted(str(item["name"]) for item in there if str(item["name"]).startswith(writer.PREFIX))
-    for start in range(0, len(names), DELETE_AT_ONCE):
-        part = [{"kind": "Port", "name": name} for name in names[start : start + DELETE_AT_ONCE]]
+    for start in range(0, len(names), DELETE_BATCH_SIZE):
+        part = [{"kind": "Port", "name": name} for name in names[start : start + DELETE_BATCH_SIZE]]
         api.post("/v1/delete", {"objects": part, "dry_run": False})
 
 
-def strike(api: Api) -> None:
+def tear_down(api: Api) -> None:
     """Take the testbed away; safe to repeat, also after a run that was killed."""
     for attachment in api.get("/v1/attachments")["attachments"]:
         if str(attachment["port"]).startswith(PREFIX):
             api.delete(f"/v1/attachments/{attachment['port']}")
-    forget_writes(api)
+    delete_written_ports(api)
     ours = [
         {"kind": item["kind"], "name": item["name"]}
         for item in api.get("/v1/objects")["objects"]
@@ -231,7 +231,7 @@ def _documents(external: str, floating6: str, *, idle: bool, has_groups: bool) -
     if idle:
         return alone
     floating = {"address6": floating6} if floating6 else {}
-    served = {"in": [*ANYBODY, {"protocol": "udp", "from": [CIDR]}], "out": ANYBODY}
+    served = {"in": [*ALLOW_ANY, {"protocol": "udp", "from": [CIDR]}], "out": ALLOW_ANY}
     groups = [document("SecurityGroup", CLOSED, {}), document("SecurityGroup", SERVED, served)]
     closes, serves = ({"security_groups": [name] if has_groups else []} for name in (CLOSED, SERVED))
     return [

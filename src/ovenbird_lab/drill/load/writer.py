@@ -27,11 +27,11 @@ CIDR = "10.214.0.0/16"
 PREFIX = "drill-w-"
 _MAC = "0a:64:77"
 """First half of the MACs of written ports; the other half is the number."""
-LARGEST = 60_000
+MAX_WRITES = 60_000
 TIMEOUT_S = 2.0
 STOP_TIMEOUT_S = 10.0
 READ_PATH = f"/v1/objects/Network/{NETWORK}"
-NOT_DONE = frozenset({"busy", "conflict"})
+NOT_APPLIED_CODES = frozenset({"busy", "conflict"})
 """Codes of a `Timeout` that says that nothing was changed."""
 
 
@@ -62,7 +62,7 @@ def outcome_of(error: OvenbirdError) -> str:
     """Return "refused" if the API vouches that nothing was written, else "unknown"."""
     if isinstance(error, UserError | Refused | Unavailable):
         return "refused"
-    return "refused" if isinstance(error, Timeout) and error.code in NOT_DONE else "unknown"
+    return "refused" if isinstance(error, Timeout) and error.code in NOT_APPLIED_CODES else "unknown"
 
 
 class Centrals(Protocol):
@@ -85,21 +85,21 @@ class Servers:
         self._lab = lab
         self._prefer = prefer
         self._sockets: Sequence[Path] = []
-        self._looked_s = -self.REFRESH_S
+        self._refreshed_s = -self.REFRESH_S
 
     def client(self) -> Client:
         """Return a client of the servers that are on now."""
-        if time.monotonic() - self._looked_s >= self.REFRESH_S:
+        if time.monotonic() - self._refreshed_s >= self.REFRESH_S:
             with contextlib.suppress(OvenbirdError, OSError):  # a node went off while we looked
                 self._sockets = self._lab.central_sockets()
-                self._looked_s = time.monotonic()
+                self._refreshed_s = time.monotonic()
         first = self._prefer % max(1, len(self._sockets))
         return Client([*self._sockets[first:], *self._sockets[:first]])
 
-    def turn(self) -> None:
+    def rotate(self) -> None:
         """Prefer the next server, after this one failed."""
         self._prefer += 1
-        self._looked_s = -self.REFRESH_S
+        self._refreshed_s = -self.REFRESH_S
 
 
 class _Paced:
@@ -156,7 +156,7 @@ class Writer:
 
     def _write(self, worker: int) -> None:
         number = next(self._numbers)
-        if number > LARGEST:
+        if number > MAX_WRITES:
             return
         next(self._sent)
         servers = self._servers[worker]
@@ -168,7 +168,7 @@ class Writer:
             next(self._acked)
         except OvenbirdError as error:
             outcome, detail = outcome_of(error), f"{error.code}: {error.message}"
-            servers.turn()
+            servers.rotate()
         self._writes.append(
             Write(
                 number=number,
@@ -214,7 +214,7 @@ class Reader:
             if time.monotonic() - began_s < self._timeout_s:
                 return
         # No answer, or one from another server after the preferred one had been waited for.
-        servers.turn()
+        servers.rotate()
 
 
 def _centrals(lab: Centrals) -> int:

@@ -60,7 +60,7 @@ def presences(timeline: Iterable[Event]) -> list[Presence]:
             start_ns=event.at_ns,
             end_ns=event.at_ns,
         )
-    return _joined([*runs, *open_runs.values()])
+    return _merge_presences([*runs, *open_runs.values()])
 
 
 def overlaps(timeline: Iterable[Event]) -> list[Overlap]:
@@ -78,7 +78,7 @@ def overlaps(timeline: Iterable[Event]) -> list[Overlap]:
     return sorted(found, key=lambda overlap: overlap.start_ns)
 
 
-def _joined(runs: Iterable[Presence]) -> list[Presence]:
+def _merge_presences(runs: Iterable[Presence]) -> list[Presence]:
     by_sender: dict[tuple[str, str, str], list[Presence]] = defaultdict(list)
     for run in sorted(runs, key=lambda run: run.start_ns):
         there = by_sender[run.address, run.node, run.mac]

@@ -14,34 +14,34 @@ SPREAD = "spread-"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Spreading:
+class FlowImpact:
     """How a fault met the flows."""
 
     flows: int
-    felt: int
+    affected: int
     """Flows that waited for the detector."""
     spared_outage_ms: float
     """Largest gap of the others."""
 
     @property
-    def felt_share(self) -> float:
+    def affected_share(self) -> float:
         """Share of the flows that felt it."""
-        return self.felt / self.flows
+        return self.affected / self.flows
 
     def to_json(self) -> dict[str, float]:
         """Return it as `verdict.json` holds it."""
         return {
             "flows": self.flows,
-            "felt": self.felt,
-            "felt_share": round(self.felt_share, 2),
+            "felt": self.affected,
+            "felt_share": round(self.affected_share, 2),
             "spared_outage_ms": round(self.spared_outage_ms, 1),
         }
 
-    def wrong(self, limit_ms: float) -> list[str]:
+    def failures(self, limit_ms: float) -> list[str]:
         """Return what contradicts that one of several gateways was hit and the others were not."""
-        if self.felt == 0:
+        if self.affected == 0:
             return ["no flow was on the gateway that was hit"]
-        if self.felt == self.flows:
+        if self.affected == self.flows:
             return [f"all {self.flows} flows felt it: they were not spread"]
         if self.spared_outage_ms > limit_ms:
             waited = f"flows through other gateways waited up to {self.spared_outage_ms:.0f} ms"
@@ -49,10 +49,12 @@ class Spreading:
         return []
 
 
-def spreading(outages_ms: Mapping[str, float], detect_limit_ms: float) -> Spreading | None:
+def flow_impact(outages_ms: Mapping[str, float], detect_limit_ms: float) -> FlowImpact | None:
     """Return how the flows among the streams met the fault, by each stream's largest gap; None without such flows."""
     gaps_ms = [gap_ms for name, gap_ms in outages_ms.items() if name.startswith(SPREAD)]
     spared = [gap_ms for gap_ms in gaps_ms if gap_ms < detect_limit_ms / 2]
     if not gaps_ms:
         return None
-    return Spreading(flows=len(gaps_ms), felt=len(gaps_ms) - len(spared), spared_outage_ms=max(spared, default=0.0))
+    return FlowImpact(
+        flows=len(gaps_ms), affected=len(gaps_ms) - len(spared), spared_outage_ms=max(spared, default=0.0)
+    )

@@ -11,18 +11,20 @@ from ovenbird_lab.drill.record.outage import Record
 from ovenbird_lab.drill.record.record import FORBIDDEN_TRIED, Event
 
 
-def tried(records: Iterable[Record], forbidden: Collection[str], ended_ns: int) -> tuple[list[Record], list[Event]]:
+def split_forbidden(
+    records: Iterable[Record], forbidden: Collection[str], ended_ns: int
+) -> tuple[list[Record], list[Event]]:
     """Return the records of all other streams, and what came of the forbidden ones."""
     others, events = [], []
     for record in records:
         if record.name in forbidden:
-            events.append(_came_of(record, ended_ns))
+            events.append(_summary_event(record, ended_ns))
         else:
             others.append(record)
     return others, events
 
 
-def _came_of(record: Record, ended_ns: int) -> Event:
+def _summary_event(record: Record, ended_ns: int) -> Event:
     sent, passed = len(record.sent), len(record.received)
     return Event(
         at_ns=record.received[0][1] if passed else ended_ns,

@@ -49,22 +49,22 @@ def differences(kept: Mapping[str, Any], found: Mapping[str, Any]) -> list[str]:
             wrong.append(f"{before.get(key)} {noun} were recorded, the folder holds {now[key]}")
     if not wrong and before.get("digest") != now["digest"]:
         wrong.append("the writes differ from what was recorded")
-    wrong += _part("events", kept.get("events", {}), found["events"], "count")
+    wrong += _part_differences("events", kept.get("events", {}), found["events"], "count")
     there, recorded = found["streams"], kept.get("streams", {})
     wrong += [f"the stream {name} is missing" for name in recorded if name not in there]
     wrong += [f"the stream {name} was not recorded" for name in there if name not in recorded]
     for name in recorded:
         if name in there:
-            wrong += _part(f"packets of {name}", recorded[name], there[name], "received")
+            wrong += _part_differences(f"packets of {name}", recorded[name], there[name], "received")
     if kept.get("final") != found["final"]:
         wrong.append("final.json differs from what was recorded")
     return wrong
 
 
-def flaws(record: RunRecord) -> list[str]:
+def inconsistencies(record: RunRecord) -> list[str]:
     """Return why a record cannot be whole by itself: the writer's own count is another, or numbers are missing."""
     numbers = sorted(write.number for write in record.writes)
-    found = _counted(record)
+    found = _count_mismatches(record)
     if numbers == list(range(1, len(numbers) + 1)):
         return found
     missing = sorted(set(range(1, max(numbers) + 1)) - set(numbers))
@@ -74,7 +74,7 @@ def flaws(record: RunRecord) -> list[str]:
     return [*found, "the record has two writes of one number: it cannot show a doubled write"]
 
 
-def _counted(record: RunRecord) -> list[str]:
+def _count_mismatches(record: RunRecord) -> list[str]:
     """Compare the record with what the writer counted by itself: also the last write must not be dropped."""
     acked = sum(write.outcome == "acked" for write in record.writes)
     pairs = (
@@ -97,7 +97,7 @@ def digest(items: Iterable[Any]) -> str:
     return summed.hexdigest()[:DIGEST_LENGTH]
 
 
-def _part(noun: str, before: Mapping[str, Any], now: Mapping[str, Any], count: str) -> list[str]:
+def _part_differences(noun: str, before: Mapping[str, Any], now: Mapping[str, Any], count: str) -> list[str]:
     if before.get(count) != now[count]:
         return [f"{before.get(count)} {noun} were recorded, the folder holds {now[count]}"]
     return [] if before.get("digest") == now["digest"] else [f"the {noun} differ from what was recorded"]

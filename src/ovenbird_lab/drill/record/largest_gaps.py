@@ -18,10 +18,10 @@ def before_fault(stream: Record, record: RunRecord) -> list[Gap]:
 
 def outage_gap(stream: Record, record: RunRecord) -> Gap:
     """Return the largest gap while the fault was in force, or before its loss could be known everywhere."""
-    return largest(stream, record.fault_ns, known_ns(record))
+    return largest(stream, record.fault_ns, fault_over_ns(record))
 
 
-def known_ns(record: RunRecord) -> int:
+def fault_over_ns(record: RunRecord) -> int:
     """Return when the fault was over, and its loss known everywhere."""
     return max(record.fault_ns + int(record.meta.detect_limit_ms * NS_PER_MS), record.healed_ns)
 
@@ -41,7 +41,7 @@ def write_gap(record: RunRecord) -> Gap | None:
     return largest(times, record.fault_ns, record.meta.ended_ns)
 
 
-def decisive(record: RunRecord, streams: Sequence[Record]) -> list[Gap]:
+def decisive_gaps(record: RunRecord, streams: Sequence[Record]) -> list[Gap]:
     """Return the largest gaps of packets until the return and from then on; those of TCP connections by themselves."""
     sessions = [stream for stream in streams if stream.kind in SESSIONS]
     datagrams = [stream for stream in streams if stream.kind not in SESSIONS]

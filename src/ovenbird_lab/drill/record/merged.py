@@ -22,26 +22,26 @@ class MergedHistory(Generic[T]):
         self._seen: dict[str, int] = {}
         """Connected member -> how many of the states it has shown."""
 
-    def heard(self, member: str, state: T, *, first: bool = False) -> bool:
+    def observe(self, member: str, state: T, *, first: bool = False) -> bool:
         """Take in what a member shows; return whether it is news. `first`: right after it was (re)connected to."""
         seen = self._seen.get(member, 0)
         if not first and seen and self.states[seen - 1] == state:
             return False
-        known = self._late(state) if first else self._ahead(state, seen)
+        known = self._find_after_connect(state) if first else self._find_next(state, seen)
         if known is None:
             self.states.append(state)
         self._seen[member] = len(self.states) if known is None else known + 1
         return known is None
 
-    def lost(self, member: str) -> None:
+    def disconnected(self, member: str) -> None:
         """Forget where a member is: it cannot be heard any more."""
         self._seen.pop(member, None)
 
-    def _ahead(self, state: T, seen: int) -> int | None:
+    def _find_next(self, state: T, seen: int) -> int | None:
         """Return where a member finds its next state among those that others have shown already."""
         return next((at for at in range(seen, len(self.states)) if self.states[at] == state), None)
 
-    def _late(self, state: T) -> int | None:
+    def _find_after_connect(self, state: T) -> int | None:
         """Return which known state a member that was just connected to is in.
 
         Nobody who was there all along vouches for the last one: then a state that may recur has perhaps done so.

@@ -11,11 +11,11 @@ from collections.abc import Callable, Iterable
 from ovenbird_lab.drill.record.outage import NS_PER_MS, Gap
 from ovenbird_lab.drill.record.record import MEMBER_WATCHED, RunRecord
 
-MOST_HIDDEN = 0.5
+MAX_UNOBSERVED_SHARE = 0.5
 """Of what was hidden for a greater part than this, nothing is said."""
 
 
-def hidden(record: RunRecord, database: str) -> list[Gap]:
+def unobserved_gaps(record: RunRecord, database: str) -> list[Gap]:
     """Return the times of a run in which nobody saw what a database held; none in records of earlier versions."""
     events = [each for each in record.timeline if each.kind == MEMBER_WATCHED and each.data["database"] == database]
     sights = {str(event.data["node"]): "unknown" for event in events}
@@ -23,7 +23,7 @@ def hidden(record: RunRecord, database: str) -> list[Gap]:
     since_ns: int | None = None
     for event in sorted(events, key=lambda event: event.at_ns):
         sights[str(event.data["node"])] = str(event.data["sight"])
-        if not _is_hidden(sights.values()):
+        if not _is_unobserved(sights.values()):
             if since_ns is not None:
                 found.append(Gap(start_ns=since_ns, end_ns=event.at_ns))
             since_ns = None
@@ -32,29 +32,31 @@ def hidden(record: RunRecord, database: str) -> list[Gap]:
     return found if since_ns is None else [*found, Gap(start_ns=since_ns, end_ns=record.meta.ended_ns)]
 
 
-def hidden_ms(record: RunRecord, database: str, gap: Gap) -> float:
+def unobserved_ms(record: RunRecord, database: str, gap: Gap) -> float:
     """Return for how long of a gap nobody saw the database."""
-    overlaps = (min(each.end_ns, gap.end_ns) - max(each.start_ns, gap.start_ns) for each in hidden(record, database))
+    overlaps = (
+        min(each.end_ns, gap.end_ns) - max(each.start_ns, gap.start_ns) for each in unobserved_gaps(record, database)
+    )
     return sum(max(0, each_ns) for each_ns in overlaps) / NS_PER_MS
 
 
-def is_hidden(record: RunRecord, database: str, gap: Gap) -> bool:
+def is_unobserved(record: RunRecord, database: str, gap: Gap) -> bool:
     """Whether so little was seen of the database in that time that nothing can be said of it."""
-    return hidden_ms(record, database, gap) > MOST_HIDDEN * gap.ms
+    return unobserved_ms(record, database, gap) > MAX_UNOBSERVED_SHARE * gap.ms
 
 
-def saw(kind: str, *databases: str) -> Callable[[RunRecord], bool]:
+def evidence_check(kind: str, *databases: str) -> Callable[[RunRecord], bool]:
     """Return whether a record has such events, and the databases that they come from were seen from the fault on."""
 
     def has_seen(record: RunRecord) -> bool:
         since = Gap(start_ns=record.fault_ns, end_ns=record.meta.ended_ns)
         return any(event.kind == kind for event in record.timeline) and not any(
-            is_hidden(record, database, since) for database in databases
+            is_unobserved(record, database, since) for database in databases
         )
 
     return has_seen
 
 
-def _is_hidden(sights: Iterable[str]) -> bool:
+def _is_unobserved(sights: Iterable[str]) -> bool:
     known = list(sights)
     return "seen" not in known and 2 * (len(known) - known.count("off")) > len(known)

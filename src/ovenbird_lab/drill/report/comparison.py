@@ -48,7 +48,7 @@ def measured(runs: Sequence[tuple[Meta, Judged]]) -> dict[str, Any]:
 
 
 def _column(group: Sequence[tuple[Meta, Judged]]) -> dict[str, Any]:
-    outages = [(meta, run.verdict.figures.path_outage_ms) for meta, run in group]
+    outages = [(meta, run.verdict.measurements.path_outage_ms) for meta, run in group]
     lasted = [_lasted_until_healed(meta, outage_ms) for meta, outage_ms in outages if outage_ms is not None]
     return {**summary(group), "fails_over": not (lasted and all(lasted))}
 

@@ -18,7 +18,7 @@ RETURNS = {
 }
 
 
-def described(drill: Drill) -> dict[str, Any]:
+def drill_to_json(drill: Drill) -> dict[str, Any]:
     """Return a drill as `drill list -o json` has it; `_ms` and `_s` are units, null means that nothing is demanded."""
     return {
         "name": drill.name,
@@ -27,7 +27,7 @@ def described(drill: Drill) -> dict[str, Any]:
             "centrals": drill.needs.centrals,
             "gateways": drill.needs.gateways,
             "computes": drill.needs.computes,
-            **({"databases": "active-backup"} if drill.needs.has_backups else {}),
+            **({"databases": "active-backup"} if drill.needs.active_backup else {}),
         },
         "load": {
             "packets_every_ms": drill.spacing_ms,
@@ -49,9 +49,9 @@ def described(drill: Drill) -> dict[str, Any]:
     }
 
 
-def in_words(drill: Drill) -> str:
+def drill_to_text(drill: Drill) -> str:
     """Return the same as lines for people."""
-    told = described(drill)
+    told = drill_to_json(drill)
     load, expect = told["load"], told["expect"]
     needs = ", ".join(f"{count} {role}" for role, count in told["needs"].items())
     writes = f"{load['writes_per_s']:g} writes and {load['reads_per_s']:g} reads per second"
@@ -115,7 +115,7 @@ def _expected(expect: Expect, overlap_ms: float | None) -> dict[str, Any]:
         "two_gateways_answer_ms": overlap_ms,
         "felt_by": expect.effect.value,
         "router_leaves": expect.moves,
-        "succeeded": list(expect.succeeded),
+        "succeeded": list(expect.failovers),
         "sessions_survive": expect.sessions_survive,
         "invariants": list(expect.invariants),
     }

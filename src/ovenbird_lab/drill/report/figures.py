@@ -112,7 +112,7 @@ def _side_of(meta: Meta) -> str:
 def summary(group: Sequence[tuple[Meta, Judged]]) -> dict[str, Any]:
     """Return the figures of the runs of one drill and side."""
     latest = max((meta for meta, _run in group), key=lambda meta: meta.started_ns)
-    run = max((each for _meta, each in group), key=lambda each: each.verdict.figures.outage_ms or 0.0)
+    run = max((each for _meta, each in group), key=lambda each: each.verdict.measurements.outage_ms or 0.0)
     return {
         **repeats([each.verdict for _meta, each in group]).to_json(),
         "limit_ms": run.packet_limit_ms,

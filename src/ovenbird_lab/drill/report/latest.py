@@ -10,7 +10,7 @@ from typing import Any
 from ovenbird.model.errors import UserError
 from ovenbird_lab.drill.report.runs import PAGE, VERDICT, open_meta, open_verdict
 
-MOST = 20
+MAX_RUNS = 20
 
 
 class LatestRuns:
@@ -22,17 +22,18 @@ class LatestRuns:
     def listed(self) -> list[dict[str, Any]]:
         """Return them, newest first; one that cannot be read is told as such."""
         return [
-            self._told(name, at_s) for name, at_s in sorted(self._found().items(), key=lambda each: -each[1])[:MOST]
+            self._summarize(name, at_s)
+            for name, at_s in sorted(self._scan().items(), key=lambda each: -each[1])[:MAX_RUNS]
         ]
 
     def page(self, name: str) -> bytes | None:
         """Return the page of a run; None for any other name, which never becomes a path."""
-        if name in self._found():
+        if name in self._scan():
             with suppress(OSError):
                 return (self._folder / name / PAGE).read_bytes()
         return None
 
-    def _found(self) -> dict[str, float]:
+    def _scan(self) -> dict[str, float]:
         """Return when each run was judged, by its folder."""
         found = {}
         for path in (*self._folder.glob(f"*/{VERDICT}"), *self._folder.glob(f"*/*/{VERDICT}")):
@@ -40,7 +41,7 @@ class LatestRuns:
                 found[str(path.parent.relative_to(self._folder))] = path.stat().st_mtime
         return found
 
-    def _told(self, name: str, at_s: float) -> dict[str, Any]:
+    def _summarize(self, name: str, at_s: float) -> dict[str, Any]:
         folder = self._folder / name
         told = {"name": name, "command": shlex.join(("ovenbird", "drill", "report", str(folder)))}
         try:

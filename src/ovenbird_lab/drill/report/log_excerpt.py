@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime
 from pathlib import Path
 
-MOST_BYTES = 2_000_000
+MAX_BYTES = 2_000_000
 """Of one log in a run's folder; of a longer one the first and the last half of this are kept."""
 MARGIN_NS = 1_000_000_000
 _TIME = re.compile(r'(?:^|"at": ")(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[+-]\d\d:\d\d))')
@@ -40,7 +40,7 @@ def during(lines: Iterable[str], start_ns: int, end_ns: int) -> Iterator[str]:
             yield line
 
 
-def capped(text: str, most: int = MOST_BYTES) -> str:
+def capped(text: str, most: int = MAX_BYTES) -> str:
     """Return a text, or its first and last part with a note between them."""
     if len(text) <= most:
         return text

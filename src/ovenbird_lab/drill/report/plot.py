@@ -20,16 +20,16 @@ from ovenbird_lab.drill.report.plot_traffic import (
     WRITES_H,
     draw_stream,
     draw_writes,
-    felt_outage,
-    felt_return,
-    felt_write_gap,
+    significant_outage,
+    significant_return_gap,
+    significant_write_gap,
 )
-from ovenbird_lab.drill.report.plot_view import COLOURS, NS_PER_S, TOP, WIDTH, View
+from ovenbird_lab.drill.report.plot_view import COLORS, NS_PER_S, TOP, WIDTH, View
 from ovenbird_lab.drill.report.timeline import lanes, marks
 
 SPACE, LANE_SPACE, FOOT_H = 14.0, 4.0, 26.0
 WHOLE = "run"
-FELT_WITHIN_S = 3
+IMPACT_WINDOW_S = 3
 """A gap that begins later than this after the last heal is not shown in the close-up of the outage."""
 
 
@@ -37,12 +37,16 @@ def views(record: RunRecord) -> list[View]:
     """Return the whole run, and close-ups of the outage and of the return if they are too short to be seen in it."""
     start_ns, end_ns, fault_ns = record.meta.load_started_ns, record.meta.ended_ns, record.fault_ns
     result = [View(name=WHOLE, title="The whole run", start_ns=start_ns, end_ns=end_ns, zero_ns=fault_ns)]
-    felt = [gap for gap in (*(felt_outage(each, record) for each in record.streams), felt_write_gap(record)) if gap]
-    felt = [gap for gap in felt if gap.start_ns <= max(record.healed_ns, fault_ns + FELT_WITHIN_S * NS_PER_S)]
+    felt = [
+        gap
+        for gap in (*(significant_outage(each, record) for each in record.streams), significant_write_gap(record))
+        if gap
+    ]
+    felt = [gap for gap in felt if gap.start_ns <= max(record.healed_ns, fault_ns + IMPACT_WINDOW_S * NS_PER_S)]
     if felt and record.meta.windows:
         last_ns = max(gap.end_ns for gap in felt)
         result.append(_close_up(record, "outage", "Close-up: the outage", fault_ns, last_ns))
-    late = [gap for gap in (felt_return(each, record) for each in record.streams) if gap]
+    late = [gap for gap in (significant_return_gap(each, record) for each in record.streams) if gap]
     if late:
         worst = max(late, key=lambda gap: gap.ms)
         result.append(_close_up(record, "return", "Close-up: the return", worst.start_ns, worst.end_ns))
@@ -52,12 +56,12 @@ def views(record: RunRecord) -> list[View]:
 def view_streams(record: RunRecord, view: View) -> list[Record]:
     """Return the streams of a plot, the worst first; a close-up leaves out those that felt nothing in its time."""
     worst = {stream.name: outage_gap(stream, record).ms for stream in record.streams}
-    felt = [stream for stream in record.streams if view.name == WHOLE or _felt_in(stream, record, view)]
+    felt = [stream for stream in record.streams if view.name == WHOLE or _is_affected_in(stream, record, view)]
     return sorted(felt, key=lambda stream: (-round(worst[stream.name] / EFFECT_MS), stream.name))
 
 
-def _felt_in(stream: Record, record: RunRecord, view: View) -> bool:
-    gaps = (felt_outage(stream, record), felt_return(stream, record))
+def _is_affected_in(stream: Record, record: RunRecord, view: View) -> bool:
+    gaps = (significant_outage(stream, record), significant_return_gap(stream, record))
     return any(gap is not None and view.shows(gap.start_ns, gap.end_ns) for gap in gaps)
 
 
@@ -65,7 +69,7 @@ def plot(record: RunRecord, view: View) -> Markup:
     """Return one plot; `view.name` makes its ids unique on the page."""
     y = TOP + 6
     parts: list[Markup] = []
-    colours = {node: f"n{at % COLOURS}" for at, node in enumerate(_nodes(record))}
+    colours = {node: f"n{at % COLORS}" for at, node in enumerate(_nodes(record))}
     for stream in view_streams(record, view):
         parts.append(draw_stream(record, stream, view, y))
         y += STREAM_H + SPACE

@@ -11,7 +11,7 @@ from ovenbird_lab.drill.report.plot_view import CHARACTER, LEFT, RIGHT, WIDTH, V
 from ovenbird_lab.drill.report.timeline import Lane, Mark, Segment
 
 LANE_H = 19.0
-MOST_MARKS = 400
+MAX_MARKS = 400
 
 
 def draw_lane(lane: Lane, view: View, top: float, colours: Mapping[str, str]) -> Markup:
@@ -41,7 +41,7 @@ def draw_marks(found: Sequence[Mark], view: View, top: float) -> Markup:
     """Return the row of error lines and of daemons that ended or started, a shape for each kind."""
     parts = [tag("text", "daemons, errors", x=8.0, y=top + 13.5, class_="name")]
     middle = top + LANE_H / 2
-    for mark in [each for each in found if view.shows(each.at_ns, each.at_ns)][:MOST_MARKS]:
+    for mark in [each for each in found if view.shows(each.at_ns, each.at_ns)][:MAX_MARKS]:
         x = view.x(mark.at_ns)
         title = tag("title", f"{view.seconds(mark.at_ns)}: {mark.what[:300]}")
         if mark.kind == "error":

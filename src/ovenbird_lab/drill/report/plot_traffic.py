@@ -15,40 +15,40 @@ from ovenbird_lab.drill.record.outage import NS_PER_MS, Gap, Record
 from ovenbird_lab.drill.record.record import RunRecord
 from ovenbird_lab.drill.report.downsample import Column, columns, counts
 from ovenbird_lab.drill.report.markup import number, tag
-from ovenbird_lab.drill.report.plot_timeline import MOST_MARKS, cross
+from ovenbird_lab.drill.report.plot_timeline import MAX_MARKS, cross
 from ovenbird_lab.drill.report.plot_view import COLUMNS, LEFT, RIGHT, WIDTH, View
 
 STREAM_H, WRITES_H = 52.0, 38.0
-TOLD_WIDTH = 110.0
+GAP_LABEL_WIDTH = 110.0
 """Of the words beside a gap, at least."""
 FLOOR_MS = 0.1
 """Lower end of the latency scale, which is logarithmic; its upper end fits the largest latency seen."""
 
 
-def felt_outage(stream: Record, record: RunRecord) -> Gap | None:
+def significant_outage(stream: Record, record: RunRecord) -> Gap | None:
     """Return the outage of a stream if it is longer than its normal spacing explains."""
-    return _felt(outage_gap(stream, record), stream.interval_ms)
+    return _if_significant(outage_gap(stream, record), stream.interval_ms)
 
 
-def felt_return(stream: Record, record: RunRecord) -> Gap | None:
+def significant_return_gap(stream: Record, record: RunRecord) -> Gap | None:
     """Return the largest gap after the outage if it is longer than the normal spacing explains."""
-    return _felt(return_gap(stream, record), stream.interval_ms)
+    return _if_significant(return_gap(stream, record), stream.interval_ms)
 
 
-def felt_write_gap(record: RunRecord) -> Gap | None:
+def significant_write_gap(record: RunRecord) -> Gap | None:
     """Return the longest time without an acknowledged write if it is longer than the writes' spacing explains."""
     sent = sorted(write.sent_ns for write in record.writes)
     spacing = [(b - a) / NS_PER_MS for a, b in itertools.pairwise(sent)]
-    return _felt(write_gap(record), median(spacing) if spacing else 0.0)
+    return _if_significant(write_gap(record), median(spacing) if spacing else 0.0)
 
 
-def _felt(gap: Gap | None, spacing_ms: float) -> Gap | None:
+def _if_significant(gap: Gap | None, spacing_ms: float) -> Gap | None:
     return gap if gap is not None and gap.ms >= max(EFFECT_MS, 3 * spacing_ms) else None
 
 
 def draw_stream(record: RunRecord, stream: Record, view: View, top: float) -> Markup:
     """Return one stream: its latency from least to most in each column, its losses, its largest gaps."""
-    count = _count(stream, view)
+    count = _column_count(stream, view)
     shown = columns(stream, view.start_ns, view.end_ns, count)
     most_ms = max((each.max_ms for each in shown if each.max_ms is not None), default=1.0)
     decades = max(2, math.ceil(math.log10(max(most_ms, 1e-9) / FLOOR_MS) - 1e-9))
@@ -75,13 +75,13 @@ def draw_stream(record: RunRecord, stream: Record, view: View, top: float) -> Ma
         for each in shown
         if each.min_ms is not None and each.max_ms is not None
     ]
-    losses = [_loss(run, width, top, bottom) for run in _alike(shown)]
+    losses = [_loss(run, width, top, bottom) for run in _loss_runs(shown)]
     parts.append(tag("path", d="".join(bars) or "M0 0", class_="latency"))
     parts.append(tag("path", d="".join(losses) or "M0 0", class_="loss"))
-    outage, late = felt_outage(stream, record), felt_return(stream, record)
-    parts.append(_told(outage, view, top, "outage"))
-    crowded = outage is not None and late is not None and view.x(late.end_ns) - view.x(outage.end_ns) < TOLD_WIDTH
-    parts.append(_told(late, view, top, "on return", line=1 if crowded else 0))
+    outage, late = significant_outage(stream, record), significant_return_gap(stream, record)
+    parts.append(_draw_gap(outage, view, top, "outage"))
+    crowded = outage is not None and late is not None and view.x(late.end_ns) - view.x(outage.end_ns) < GAP_LABEL_WIDTH
+    parts.append(_draw_gap(late, view, top, "on return", line=1 if crowded else 0))
     parts += [
         tag("text", "✕", tag("title", f"connection ended: {why}"), x=view.x(at), y=top + 12, class_="told")
         for at, why in stream.breaks
@@ -90,13 +90,13 @@ def draw_stream(record: RunRecord, stream: Record, view: View, top: float) -> Ma
     return tag("g", parts)
 
 
-def _count(stream: Record, view: View) -> int:
+def _column_count(stream: Record, view: View) -> int:
     """Return so many columns that none is empty for want of packets: in a close-up, packets are sparse."""
     spacing_ns = max(1.0, stream.interval_ms * NS_PER_MS)
     return max(1, min(COLUMNS, int((view.end_ns - view.start_ns) / spacing_ns / 2)))
 
 
-def _alike(shown: Sequence[Column]) -> list[tuple[int, int, float]]:
+def _loss_runs(shown: Sequence[Column]) -> list[tuple[int, int, float]]:
     """Return runs of neighbouring columns with the same share of loss: (first, behind the last, share)."""
     runs: list[tuple[int, int, float]] = []
     for each in shown:
@@ -116,7 +116,7 @@ def _loss(run: tuple[int, int, float], width: float, top: float, bottom: float) 
     return f"M{number(LEFT + first * width)} {number(bottom)}v-{height}h{wide}v{height}z"
 
 
-def _told(gap: Gap | None, view: View, top: float, noun: str, line: int = 0) -> Markup:
+def _draw_gap(gap: Gap | None, view: View, top: float, noun: str, line: int = 0) -> Markup:
     """Return a bracket over a gap, with its length in words on the first line or the one below."""
     if gap is None or not view.shows(gap.start_ns, gap.end_ns):
         return Markup("")
@@ -155,7 +155,7 @@ def draw_writes(record: RunRecord, view: View, top: float) -> Markup:
                 d=cross(view.x(each.sent_ns), bottom - 6),
                 class_="mark",
             )
-            for each in others[:MOST_MARKS]
+            for each in others[:MAX_MARKS]
         ),
     ]
-    return tag("g", parts, _told(felt_write_gap(record), view, top, "no acknowledgement for"))
+    return tag("g", parts, _draw_gap(significant_write_gap(record), view, top, "no acknowledgement for"))

@@ -11,7 +11,7 @@ COLUMNS = 660
 """Columns of a stream's plot: two per three pixels of a 1280-pixel page."""
 TOP = 40.0
 """Above it are the fault's bars."""
-COLOURS = 8
+COLORS = 8
 """Nodes have a colour each; with more nodes than that, colours repeat, names do not."""
 CHARACTER = 6.4
 """Width of a letter in a lane, at most, in units of the plot."""

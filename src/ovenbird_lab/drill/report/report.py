@@ -49,7 +49,7 @@ def write_report(
     `logs` is "NODE/DAEMON" -> log file (see `lab_logs`). Versions and machine are filled in if the record lacks them.
     Raises `Bug` when what was written is not what was recorded.
     """
-    meta, drill = run.meta, drill.on(run)
+    meta, drill = run.meta, drill.for_record(run)
     meta = replace(
         meta,
         versions=dict(meta.versions or environment.versions()),
@@ -65,7 +65,7 @@ def write_report(
     for name, log in sorted((logs or {}).items()):
         write(folder / "logs" / f"{name}.log", excerpt(log, meta.started_ns, meta.ended_ns))
     result = judged(run, drill, verdict, checker=__version__)
-    _conclude(folder, run, result)
+    _write_verdict_and_page(folder, run, result)
     return result
 
 
@@ -82,16 +82,16 @@ def rejudge(folder: Path, drill: Drill) -> tuple[Judged | None, Judged]:
     The one before is None if it could not be read. Raises as `runs.open_record`.
     """
     run = runs.open_record(folder)
-    drill = drill.on(run)
+    drill = drill.for_record(run)
     try:
         before = runs.open_verdict(folder)
     except UserError:
         before = None
     after = judged(run, drill, judge(run, drill.expect), checker=__version__)
-    _conclude(folder, run, after)
+    _write_verdict_and_page(folder, run, after)
     return before, after
 
 
-def _conclude(folder: Path, run: RunRecord, result: Judged) -> None:
+def _write_verdict_and_page(folder: Path, run: RunRecord, result: Judged) -> None:
     write(folder / runs.VERDICT, json.dumps(result.to_json(), indent=1) + "\n")
     write(folder / runs.PAGE, report_html.page(run, result))

@@ -18,14 +18,14 @@ from ovenbird_lab.drill.record.outage import NS_PER_MS, SESSIONS
 from ovenbird_lab.drill.record.record import RunRecord
 from ovenbird_lab.drill.report.markup import cleaned
 from ovenbird_lab.drill.report.plot import patterns, plot, view_streams, views
-from ovenbird_lab.drill.report.timeline import telling
+from ovenbird_lab.drill.report.timeline import notable_events
 from ovenbird_lab.drill.results.judged import HELD, VIOLATED, Judged
-from ovenbird_lab.drill.watch.computing import told
+from ovenbird_lab.drill.watch.computing import describe_bursts
 
-MOST_EVENTS = 400
-MOST_VIOLATIONS = 50
+MAX_EVENTS = 400
+MAX_VIOLATIONS = 50
 """Per page; the rest is in the folder's files, and the page says so."""
-MOST_CHARACTERS = 600
+MAX_CHARACTERS = 600
 """Of one text of the record."""
 NS_PER_S = 1_000 * NS_PER_MS
 _FOLDER = files("ovenbird_lab.drill.report")
@@ -33,7 +33,7 @@ _FOLDER = files("ovenbird_lab.drill.report")
 
 def page(record: RunRecord, judged: Judged) -> str:
     """Return the whole page."""
-    meta, figures = record.meta, judged.verdict.figures
+    meta, figures = record.meta, judged.verdict.measurements
     over = [
         name
         for name, one in sorted(figures.streams.items())
@@ -60,12 +60,12 @@ def page(record: RunRecord, judged: Judged) -> str:
         outcomes=[write.outcome for write in record.writes],
         held=HELD,
         violated=VIOLATED,
-        most_violations=MOST_VIOLATIONS,
-        events=telling(record.timeline),
-        most_events=MOST_EVENTS,
+        most_violations=MAX_VIOLATIONS,
+        events=notable_events(record.timeline),
+        most_events=MAX_EVENTS,
         fault_ns=record.fault_ns,
         command=command(record),
-        notes=(*meta.notes, *told(meta.computing)),
+        notes=(*meta.notes, *describe_bursts(meta.computing)),
     )
 
 
@@ -78,7 +78,7 @@ def command(record: RunRecord) -> str:
 
 
 def _headline(judged: Judged) -> str:
-    figures = judged.verdict.figures
+    figures = judged.verdict.measurements
     if judged.outcome is Outcome.INVALID:
         return "This run proves nothing, and no figure of it counts."
     parts = []
@@ -97,4 +97,4 @@ def _ms(value: float | None) -> str:
 
 def _short(text: str) -> str:
     """Return a text of the record, cut if it is very long."""
-    return text if len(text) <= MOST_CHARACTERS else f"{text[:MOST_CHARACTERS]}… ({len(text)} characters)"
+    return text if len(text) <= MAX_CHARACTERS else f"{text[:MAX_CHARACTERS]}… ({len(text)} characters)"

@@ -31,7 +31,7 @@ def find(folder: Path) -> list[Path]:
     """Return the runs of a folder, by name: itself, or those right below it. Raises `UserError` if there is none."""
     if (folder / RUN).is_file():
         return [folder]
-    found = _below(folder)
+    found = _run_folders(folder)
     if not found:
         raise UserError(
             f"{folder} holds no run of a drill",
@@ -70,12 +70,12 @@ def open_all(folder: Path) -> Sequence[Run]:
     return [Run(folder=path, meta=open_record(path).meta, judged=open_verdict(path)) for path in find(folder)]
 
 
-def glance(folder: Path) -> Sequence[Run]:
+def open_summaries(folder: Path) -> Sequence[Run]:
     """Read what the runs of a folder, if any, were found to be, without their records: enough to count them."""
-    return [Run(folder=path, meta=open_meta(path), judged=open_verdict(path)) for path in _below(folder)]
+    return [Run(folder=path, meta=open_meta(path), judged=open_verdict(path)) for path in _run_folders(folder)]
 
 
-def _below(folder: Path) -> list[Path]:
+def _run_folders(folder: Path) -> list[Path]:
     return sorted(path.parent for path in folder.glob(f"*/{RUN}"))
 
 

@@ -67,13 +67,13 @@ def lanes(record: RunRecord) -> list[Lane]:
 def marks(record: RunRecord) -> list[Mark]:
     """Return error log lines and daemons that ended or started, in order."""
     found = []
-    for event in _of(record.timeline, LOG_LINE, DAEMON_CHANGED):
+    for event in _events_of_kind(record.timeline, LOG_LINE, DAEMON_CHANGED):
         kind = "error" if event.kind == LOG_LINE else ("started" if event.data.get("pid") else "gone")
         found.append(Mark(event.at_ns, kind, f"{event.subject}: {event.what}"))
     return found
 
 
-def telling(timeline: Iterable[Event]) -> list[Event]:
+def notable_events(timeline: Iterable[Event]) -> list[Event]:
     """Return the events that a person wants to see: a new revision under the same epoch is not one of them."""
     shown, held = [], None
     for event in sorted(timeline, key=lambda event: event.at_ns):
@@ -86,22 +86,22 @@ def telling(timeline: Iterable[Event]) -> list[Event]:
     return shown
 
 
-def _of(timeline: Iterable[Event], *kinds: str) -> list[Event]:
+def _events_of_kind(timeline: Iterable[Event], *kinds: str) -> list[Event]:
     return sorted((event for event in timeline if event.kind in kinds), key=lambda event: event.at_ns)
 
 
 def _leaders(timeline: Iterable[Event], end_ns: int) -> list[Lane]:
     events: dict[str, list[Event]] = defaultdict(list)
-    for event in _of(timeline, ROLE_CHANGED):
+    for event in _events_of_kind(timeline, ROLE_CHANGED):
         events[str(event.data["database"])].append(event)
     names = [*(name for name in DATABASES if name in events), *sorted(set(events) - set(DATABASES))]
     return [
-        Lane(title=f"{name} leader", segments=_held(_leading(events[name]), end_ns), empty="no leader seen")
+        Lane(title=f"{name} leader", segments=_segments(_leader_changes(events[name]), end_ns), empty="no leader seen")
         for name in names
     ]
 
 
-def _leading(events: Sequence[Event]) -> list[tuple[int, tuple[str, ...], str]]:
+def _leader_changes(events: Sequence[Event]) -> list[tuple[int, tuple[str, ...], str]]:
     """Return (at_ns, leading nodes, label) after each change of a role."""
     leading: dict[str, int | None] = {}
     steps = []
@@ -112,34 +112,38 @@ def _leading(events: Sequence[Event]) -> list[tuple[int, tuple[str, ...], str]]:
         else:
             leading.pop(node, None)
         nodes = tuple(sorted(leading))
-        steps.append((event.at_ns, nodes, " + ".join(f"{node} (term {_known(leading[node])})" for node in nodes)))
+        steps.append((event.at_ns, nodes, " + ".join(f"{node} (term {_or_unknown(leading[node])})" for node in nodes)))
     return steps
 
 
 def _epochs(timeline: Iterable[Event], end_ns: int) -> list[Lane]:
-    events = _of(timeline, EPOCH_CHANGED)
+    events = _events_of_kind(timeline, EPOCH_CHANGED)
     steps = [
-        (event.at_ns, (str(event.data["holder"]),), f"{event.data['holder']} (epoch {_known(event.data.get('epoch'))})")
+        (
+            event.at_ns,
+            (str(event.data["holder"]),),
+            f"{event.data['holder']} (epoch {_or_unknown(event.data.get('epoch'))})",
+        )
         for event in events
     ]
-    return [Lane(title="controller", segments=_held(steps, end_ns), empty="no claim seen")] if steps else []
+    return [Lane(title="controller", segments=_segments(steps, end_ns), empty="no claim seen")] if steps else []
 
 
 def _gateways(record: RunRecord, end_ns: int) -> list[Lane]:
     claims: dict[str, list[tuple[int, tuple[str, ...], str]]] = defaultdict(list)
-    for event in _of(record.timeline, GATEWAY_CLAIMED):
+    for event in _events_of_kind(record.timeline, GATEWAY_CLAIMED):
         chassis = str(event.data.get("chassis") or "")
         claims[event.subject].append((event.at_ns, (chassis,) if chassis else (), chassis))
     claimed = [
-        Lane(title=f"claims {port}", segments=_held(claims[port], end_ns), empty="on no chassis")
+        Lane(title=f"claims {port}", segments=_segments(claims[port], end_ns), empty="on no chassis")
         for port in sorted(claims)
     ]
-    return [*claimed, *_answers(record.timeline, end_ns)]
+    return [*claimed, *_arp_lanes(record.timeline, end_ns)]
 
 
-def _answers(timeline: Iterable[Event], end_ns: int) -> list[Lane]:
+def _arp_lanes(timeline: Iterable[Event], end_ns: int) -> list[Lane]:
     """Return one lane per address and node: two that answer at once are then seen beside each other."""
-    last = {event.subject: str(event.data["node"]) for event in _of(timeline, ARP_ANSWERED)}
+    last = {event.subject: str(event.data["node"]) for event in _events_of_kind(timeline, ARP_ANSWERED)}
     found: dict[tuple[str, str], list[Segment]] = defaultdict(list)
     for one in presences(timeline):
         found[one.address, one.node].append(
@@ -154,7 +158,7 @@ def _answers(timeline: Iterable[Event], end_ns: int) -> list[Lane]:
     return result
 
 
-def _held(steps: Sequence[tuple[int, tuple[str, ...], str]], end_ns: int) -> list[Segment]:
+def _segments(steps: Sequence[tuple[int, tuple[str, ...], str]], end_ns: int) -> list[Segment]:
     """Return the segments between changes; steps that change nothing are joined."""
     segments: list[Segment] = []
     for at, (start_ns, nodes, label) in enumerate(steps):
@@ -169,5 +173,5 @@ def _held(steps: Sequence[tuple[int, tuple[str, ...], str]], end_ns: int) -> lis
     return segments
 
 
-def _known(value: object) -> str:
+def _or_unknown(value: object) -> str:
     return "?" if value is None else str(value)

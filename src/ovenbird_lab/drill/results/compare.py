@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ovenbird_lab.drill.judge.judge import FIGURES
+from ovenbird_lab.drill.judge.judge import MEASUREMENTS
 from ovenbird_lab.drill.results.judged import Judged
 from ovenbird_lab.drill.results.repeats import Repeats, Spread, repeats
 
@@ -69,7 +69,7 @@ class Comparison:
 def compare(before: Sequence[Judged], after: Sequence[Judged]) -> Comparison:
     """Return the comparison of two sets of runs, none of them empty."""
     first, second = (repeats([run.verdict for run in side]) for side in (before, after))
-    old, new = _why(before), _why(after)
+    old, new = _failure_reasons(before), _failure_reasons(after)
     return Comparison(
         drills=(_names(before), _names(after)),
         runs=(len(before), len(after)),
@@ -83,7 +83,7 @@ def compare(before: Sequence[Judged], after: Sequence[Judged]) -> Comparison:
 def _pairs(first: Repeats, second: Repeats, *, alone: bool) -> list[Pair]:
     noise_ms = max((side.noise_ms.worst for side in (first, second) if side.noise_ms), default=0.0)
     found = []
-    for figure in FIGURES:
+    for figure in MEASUREMENTS:
         a: Spread | None = getattr(first, figure)
         b: Spread | None = getattr(second, figure)
         for part in ("worst",) if alone else ("p50", "p95", "worst"):
@@ -96,12 +96,12 @@ def _pairs(first: Repeats, second: Repeats, *, alone: bool) -> list[Pair]:
     return found
 
 
-def _why(side: Sequence[Judged]) -> set[str]:
+def _failure_reasons(side: Sequence[Judged]) -> set[str]:
     """Return why runs were not a pass, without the figures in it: these are in the table."""
     counted: Counter[str] = Counter()
     for run in side:
         counted.update({f"{one.invariant}: violated" for one in run.verdict.violations})
-        counted.update({_limit(reason) for reason in run.verdict.reasons if not _is_violation(reason, run)})
+        counted.update({_without_numbers(reason) for reason in run.verdict.reasons if not _is_violation(reason, run)})
     return set(counted)
 
 
@@ -109,7 +109,7 @@ def _is_violation(reason: str, run: Judged) -> bool:
     return any(reason == f"{one.invariant}: {one.what}" for one in run.verdict.violations)
 
 
-def _limit(reason: str) -> str:
+def _without_numbers(reason: str) -> str:
     """Return a reason without its figures: a stream over its limit is the same reason whatever its outage was."""
     subject, colon, rest = reason.partition(": an outage of ")
     return f"{subject}: over its limit" if colon and rest else reason

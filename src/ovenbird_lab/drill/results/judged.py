@@ -12,12 +12,12 @@ from typing import Any
 from ovenbird_lab.drill.catalogue.script import Drill
 from ovenbird_lab.drill.judge.expect import stream_limit_ms
 from ovenbird_lab.drill.judge.invariants import INVARIANTS, Violation, unproven
-from ovenbird_lab.drill.judge.judge import FIGURES, Figures, Outcome, Verdict
+from ovenbird_lab.drill.judge.judge import MEASUREMENTS, Measurements, Outcome, Verdict
 from ovenbird_lab.drill.record.commits import NAME as NB
-from ovenbird_lab.drill.record.integrity import flaws
+from ovenbird_lab.drill.record.integrity import inconsistencies
 from ovenbird_lab.drill.record.record import RunRecord
 
-HELD, VIOLATED, UNPROVEN, UNASKED = "held", "violated", "no evidence", "not checked"
+HELD, VIOLATED, UNPROVEN, UNCHECKED = "held", "violated", "no evidence", "not checked"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,7 +56,7 @@ class Judged:
     @property
     def worst_stream(self) -> str:
         """Name of the stream with the largest outage; "" without streams."""
-        streams = self.verdict.figures.streams
+        streams = self.verdict.measurements.streams
         return max(sorted(streams), key=lambda name: streams[name]["outage_ms"], default="")
 
     @property
@@ -87,12 +87,12 @@ class Judged:
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> Judged:
         """Return what `to_json` was called on; raises KeyError and the like for other data."""
-        keys = (*FIGURES, "streams", "calls")
-        data = {**dict.fromkeys(FIGURES), **data}  # verdicts of earlier versions tell less
+        keys = (*MEASUREMENTS, "streams", "calls")
+        data = {**dict.fromkeys(MEASUREMENTS), **data}  # verdicts of earlier versions tell less
         verdict = Verdict(
             outcome=Outcome(data["outcome"]),
             reasons=tuple(data["reasons"]),
-            figures=Figures(**{key: data[key] for key in keys}, spreading=data.get("spreading")),
+            measurements=Measurements(**{key: data[key] for key in keys}, spreading=data.get("spreading")),
             violations=tuple(Violation(**one) for one in data["violations"]),
         )
         return cls(
@@ -115,7 +115,7 @@ def judged(record: RunRecord, drill: Drill, verdict: Verdict, *, checker: str = 
         drill=drill.name,
         what=drill.what,
         verdict=verdict,
-        stream_limits_ms={name: stream_limit_ms(drill.expect, name) for name in sorted(verdict.figures.streams)},
+        stream_limits_ms={name: stream_limit_ms(drill.expect, name) for name in sorted(verdict.measurements.streams)},
         write_limit_ms=drill.expect.write_outage_ms,
         nb_limit_ms=drill.expect.streams.get(NB),
         return_limit_ms=drill.expect.return_outage_ms,
@@ -134,8 +134,12 @@ def _checked(record: RunRecord, drill: Drill, verdict: Verdict) -> tuple[Checked
         if name in violated:
             return VIOLATED
         if verdict.outcome is Outcome.INVALID:
-            return UNASKED
+            return UNCHECKED
         return UNPROVEN if name in silent else HELD
 
-    whole = () if not flaws(record) else (Checked(name="record-whole", what=flaws(record)[0], state=VIOLATED),)
+    whole = (
+        ()
+        if not inconsistencies(record)
+        else (Checked(name="record-whole", what=inconsistencies(record)[0], state=VIOLATED),)
+    )
     return (*whole, *(Checked(name=name, what=INVARIANTS[name].what, state=state(name)) for name in names))

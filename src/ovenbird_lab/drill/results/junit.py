@@ -10,7 +10,7 @@ import re
 from collections.abc import Sequence
 from xml.etree import ElementTree
 
-from ovenbird_lab.drill.judge.judge import FIGURES, Outcome
+from ovenbird_lab.drill.judge.judge import MEASUREMENTS, Outcome
 from ovenbird_lab.drill.record.outage import NS_PER_MS
 from ovenbird_lab.drill.record.record import Meta
 from ovenbird_lab.drill.results.judged import Judged
@@ -40,7 +40,7 @@ def junit(runs: Sequence[tuple[Meta, Judged, bool]]) -> str:
             detail = ElementTree.SubElement(case, verdict[1], message=_clean(message))
             detail.text = _clean("\n".join(reasons))
         output = ElementTree.SubElement(case, "system-out")
-        output.text = _clean(_figures(run))
+        output.text = _clean(_measurements(run))
     for key, value in counts.items():
         suite.set(key, str(value))
     suite.set("time", f"{total_s:.3f}")
@@ -56,9 +56,9 @@ def _verdict(run: Judged, superseded: bool) -> tuple[str, str] | None:
     ]
 
 
-def _figures(run: Judged) -> str:
+def _measurements(run: Judged) -> str:
     shown = run.verdict.to_json()
-    return " ".join(f"{key}={shown[key]}" for key in FIGURES if shown[key] is not None)
+    return " ".join(f"{key}={shown[key]}" for key in MEASUREMENTS if shown[key] is not None)
 
 
 def _clean(text: str) -> str:

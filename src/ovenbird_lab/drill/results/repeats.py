@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from ovenbird_lab.drill.judge.judge import FIGURES, Outcome, Verdict
+from ovenbird_lab.drill.judge.judge import MEASUREMENTS, Outcome, Verdict
 
 P95_RUNS = 20
 """Fewest runs with which a p95 differs from the worst."""
@@ -66,7 +66,7 @@ class Repeats:
 
     def to_json(self) -> dict[str, Any]:
         """Return the figures as JSON."""
-        spreads = {name: getattr(self, name) for name in FIGURES}
+        spreads = {name: getattr(self, name) for name in MEASUREMENTS}
         return {
             "outcomes": self.outcomes,
             **{name: spread.to_json() if spread else None for name, spread in spreads.items()},
@@ -99,7 +99,7 @@ def repeats(verdicts: Sequence[Verdict]) -> Repeats:
     counted = Counter(verdict.outcome for verdict in verdicts)
     valid = [verdict for verdict in verdicts if verdict.outcome is not Outcome.INVALID]
     violated = {violation.invariant for verdict in valid for violation in verdict.violations}
-    spreads = {name: spread(getattr(verdict.figures, name) for verdict in valid) for name in FIGURES}
+    spreads = {name: spread(getattr(verdict.measurements, name) for verdict in valid) for name in MEASUREMENTS}
     return Repeats(
         outcomes={outcome.value: counted[outcome] for outcome in Outcome},
         violated=tuple(sorted(violated)),

@@ -19,7 +19,7 @@ from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 
 BFD_KEYS = ("bfd-min-rx", "bfd-min-tx", "bfd-mult")
-TIMERS_S, AGAIN_S = 40.0, 0.3
+TIMERS_S, RETRY_S = 40.0, 0.3
 STEADY_S = 4.0
 """Sessions must have been up with their new timers for this long: two gateways whose session fails claim in turn."""
 STOCK_DETECT_MS = 3000.0
@@ -70,7 +70,7 @@ class Baseline:
                 since_s = time.monotonic()
             if time.monotonic() > deadline_s:
                 raise Timeout(f"BFD does not stay up with its new timers for {STEADY_S:g} s", subject=self.lab.name)
-            time.sleep(AGAIN_S)
+            time.sleep(RETRY_S)
 
     def end(self) -> None:
         """Start the agents again; they start what has died, and the controller sets its timers."""

@@ -22,8 +22,8 @@ from ovenbird.ovsdb.connection import Connection
 from ovenbird_lab.drill.watch.backup_member import member_status
 from ovenbird_lab.lab.node import Node
 
-ASK_S = 10.0
-AGAIN_S = 0.2
+QUERY_TIMEOUT_S = 10.0
+RETRY_S = 0.2
 
 Tables = Mapping[str, Mapping[str, Mapping[str, Any]]]
 """table -> row UUID -> columns in wire form."""
@@ -41,12 +41,12 @@ class MemberContent:
     cid: str = ""
     tables: Tables = field(default_factory=dict)
 
-    def told(self) -> dict[str, Any]:
+    def to_json(self) -> dict[str, Any]:
         """Return it as a run's record keeps it."""
         return {"digest": self.digest, "servers": list(self.servers), "cid": self.cid, "error": self.error}
 
 
-async def settled(database: Database, nodes: Sequence[Node], *, timeout_s: float) -> list[MemberContent]:
+async def wait_until_equal(database: Database, nodes: Sequence[Node], *, timeout_s: float) -> list[MemberContent]:
     """Return every member's content, as soon as all are equal or when the time is up.
 
     Somebody always writes a little (heartbeats), and followers are a moment behind: equal once is equal.
@@ -57,7 +57,7 @@ async def settled(database: Database, nodes: Sequence[Node], *, timeout_s: float
         alike = len({member.digest for member in members}) == 1 and not any(member.error for member in members)
         if alike or time.monotonic() > deadline_s:
             return members
-        await asyncio.sleep(AGAIN_S)
+        await asyncio.sleep(RETRY_S)
 
 
 async def content(database: Database, node: Node) -> MemberContent:
@@ -65,7 +65,7 @@ async def content(database: Database, node: Node) -> MemberContent:
     try:
         run = Layout().database_run(database)
         tables = await _dump(database, str(node.path(f"{run}.sock")))
-        status = await member_status(str(node.path(f"{run}.ctl")), database, timeout_s=ASK_S)
+        status = await member_status(str(node.path(f"{run}.ctl")), database, timeout_s=QUERY_TIMEOUT_S)
     except (OvsdbError, OvenbirdError, OSError) as error:
         return MemberContent(node=node.name, error=str(error) or type(error).__name__)
     return MemberContent(
@@ -78,15 +78,17 @@ async def content(database: Database, node: Node) -> MemberContent:
 
 
 async def _dump(database: Database, socket: str) -> dict[str, dict[str, dict[str, Any]]]:
-    connection = await Connection.open(parse_remote(f"unix:{socket}"), None, probe_interval_ms=0, timeout_s=ASK_S)
+    connection = await Connection.open(
+        parse_remote(f"unix:{socket}"), None, probe_interval_ms=0, timeout_s=QUERY_TIMEOUT_S
+    )
     try:
-        schema = await connection.call("get_schema", [database.value], timeout_s=ASK_S)
+        schema = await connection.call("get_schema", [database.value], timeout_s=QUERY_TIMEOUT_S)
         names = sorted(schema["tables"])
         selects = [
             {"op": "select", "table": name, "where": [], "columns": ["_uuid", *_columns(schema["tables"][name])]}
             for name in names
         ]
-        answers = await connection.call("transact", [database.value, *selects], timeout_s=ASK_S)
+        answers = await connection.call("transact", [database.value, *selects], timeout_s=QUERY_TIMEOUT_S)
     finally:
         await connection.close()
     return {

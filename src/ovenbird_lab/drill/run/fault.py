@@ -33,7 +33,7 @@ UNAVAILABLE: Mapping[str, str] = {
 }
 """Faults that no drill can inject, and why. What one lab cannot take, its fault's `available` says."""
 
-_OF_A_GROUP = ("partition", "loss", "rate", "central-role")
+_GROUP_KINDS = ("partition", "loss", "rate", "central-role")
 """Kinds that take all their targets together."""
 
 
@@ -213,7 +213,7 @@ def make_fault(lab: Lab, kind: str, targets: Sequence[str], *, limit_s: float | 
     values = {key: tuple(value) if isinstance(value, list) else value for key, value in params.items()}
     _check(kind, values)
     try:
-        if kind in _OF_A_GROUP:
+        if kind in _GROUP_KINDS:
             return factory(lab=lab, limit_s=limit_s, nodes=tuple(targets), **values)
         faults = [factory(lab=lab, limit_s=limit_s, node=target, **values) for target in targets]
     except TypeError as error:

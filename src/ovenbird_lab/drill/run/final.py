@@ -20,7 +20,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.drill.load import writer
 from ovenbird_lab.drill.load.testbed import PREFIX, Api
 from ovenbird_lab.drill.record.record import Final
-from ovenbird_lab.drill.run.contents import MemberContent, Tables, settled
+from ovenbird_lab.drill.run.contents import MemberContent, Tables, wait_until_equal
 from ovenbird_lab.drill.run.phases import Phases
 from ovenbird_lab.drill.watch.observers import HasTestbed, arp_arguments, arp_command, node_of
 from ovenbird_lab.lab.lab import Lab
@@ -32,11 +32,11 @@ EQUAL_S = 10.0
 AUDIT_S = 10.0
 """How long the controller may still be at work after the heal."""
 ARP_S = 0.5
-CARRIER_S = 5.0
+ACTIVE_GATEWAY_S = 5.0
 """How long a gateway's address may be answered by another than SB says: a planned move may be under way."""
-AGAIN_S = 0.3
+RETRY_S = 0.3
 COMMAND_S = 10.0
-GONE_S = 15.0
+CLEANUP_S = 15.0
 """How long agents and the controller may take to undo what the drill no longer wants."""
 NAMESPACE, PORT_OF = WORKLOAD_THINGS = ("namespace", "port of")
 """What there is of an attached workload on its host, as `residue` calls it."""
@@ -55,39 +55,40 @@ def collect_final(
 ) -> Final:
     """Look at everything, before the testbed is removed. Takes seconds; call it in a thread."""
     phases = phases or Phases()
-    with phases.of("wait until realised"):
+    with phases.measure("wait until realised"):
         realised = _realised(api, realise_s)
-    with phases.of("audit"):
+    with phases.measure("audit"):
         plan_changes = _plan_changes(api)
-    with phases.of("compare members"), ThreadPoolExecutor(1) as pool:
-        asked = pool.submit(_answers, lab, testbed)
+    with phases.measure("compare members"), ThreadPoolExecutor(1) as pool:
+        asked = pool.submit(_arp_responders, lab, testbed)
         contents = asyncio.run(_contents(lab))
         answers = asked.result()
-    nb = _told(contents[Database.NB])
-    with phases.of("who answers"):
-        active, answers = _carriers(lab, testbed, _told(contents[Database.SB]), answers)
+    nb = _first_tables(contents[Database.NB])
+    with phases.measure("who answers"):
+        active, answers = _active_gateways(lab, testbed, _first_tables(contents[Database.SB]), answers)
     return Final(
         members={
-            database.short: {member.node: member.told() for member in members} for database, members in contents.items()
+            database.short: {member.node: member.to_json() for member in members}
+            for database, members in contents.items()
         },
-        objects=_asked(lambda: _declared(api)),
+        objects=_try_request(lambda: _declared(api)),
         nb_objects=None if nb is None else nb_writes(nb),
         realised=realised,
         plan_changes=plan_changes,
-        arp=_neighbours(lab, testbed),
+        arp=_neighbors(lab, testbed),
         answers=answers,
         active=active,
     )
 
 
-def residue(lab: Lab, api: Api, *, timeout_s: float = GONE_S, kept: Collection[str] = ()) -> list[str]:
+def residue(lab: Lab, api: Api, *, timeout_s: float = CLEANUP_S, kept: Collection[str] = ()) -> list[str]:
     """Return what is left of the drill besides `kept` (an earlier answer); waits a while for those who undo it."""
     deadline_s = time.monotonic() + timeout_s
     while True:
-        left = [thing for thing in _left(lab, api) if thing not in kept]
+        left = [thing for thing in _leftovers(lab, api) if thing not in kept]
         if not left or time.monotonic() > deadline_s:
             return left
-        time.sleep(AGAIN_S)
+        time.sleep(RETRY_S)
 
 
 def nb_writes(tables: Tables) -> dict[str, list[int]]:
@@ -102,7 +103,9 @@ def nb_writes(tables: Tables) -> dict[str, list[int]]:
 
 
 async def _contents(lab: Lab) -> dict[Database, list[MemberContent]]:
-    found = await asyncio.gather(*(settled(database, _centrals(lab), timeout_s=EQUAL_S) for database in Database))
+    found = await asyncio.gather(
+        *(wait_until_equal(database, _centrals(lab), timeout_s=EQUAL_S) for database in Database)
+    )
     return dict(zip(Database, found, strict=True))
 
 
@@ -110,13 +113,13 @@ def _centrals(lab: Lab) -> list[Node]:
     return [node for node in lab.nodes.values() if node.spec and Role.CENTRAL in node.spec.roles]
 
 
-def _told(members: Sequence[MemberContent]) -> Tables | None:
+def _first_tables(members: Sequence[MemberContent]) -> Tables | None:
     return next((member.tables for member in members if not member.error), None)
 
 
 def _realised(api: Api, timeout_s: float) -> str:
     body = {"revision": None, "timeout_s": timeout_s}
-    answer = _asked(lambda: api.post("/v1/wait", body, timeout_s=timeout_s + 10))
+    answer = _try_request(lambda: api.post("/v1/wait", body, timeout_s=timeout_s + 10))
     return "unknown" if answer is None else str(answer["state"])
 
 
@@ -124,10 +127,10 @@ def _plan_changes(api: Api) -> int | None:
     """Return the steps that a full audit would make; asks again while there are some, or no controller acts."""
     deadline_s = time.monotonic() + AUDIT_S
     while True:
-        answer = _asked(lambda: api.get("/v1/audit", timeout_s=COMMAND_S))
+        answer = _try_request(lambda: api.get("/v1/audit", timeout_s=COMMAND_S))
         if (answer is not None and not answer["steps"]) or time.monotonic() > deadline_s:
             return None if answer is None else int(answer["steps"])
-        time.sleep(AGAIN_S)
+        time.sleep(RETRY_S)
 
 
 def _declared(api: Api) -> dict[str, int]:
@@ -136,17 +139,17 @@ def _declared(api: Api) -> dict[str, int]:
     return {name: number for name, number in numbers.items() if number is not None}
 
 
-def _carriers(
+def _active_gateways(
     lab: Lab, testbed: FinalTestbed, sb: Tables | None, answers: dict[str, str]
 ) -> tuple[dict[str, str], dict[str, str]]:
     """Return who is active by SB and who answers by ARP; asks again for a while when they differ: it may be moving."""
-    deadline_s = time.monotonic() + CARRIER_S
+    deadline_s = time.monotonic() + ACTIVE_GATEWAY_S
     while True:
         active = {} if sb is None else _active(sb, testbed.gateway_port)
         if (answers and set(answers.values()) <= set(active.values())) or time.monotonic() > deadline_s:
             return active, answers
-        answers = _answers(lab, testbed)
-        sb = _told(asyncio.run(settled(Database.SB, _centrals(lab), timeout_s=0)))
+        answers = _arp_responders(lab, testbed)
+        sb = _first_tables(asyncio.run(wait_until_equal(Database.SB, _centrals(lab), timeout_s=0)))
 
 
 def _active(sb: Tables, gateway_port: str) -> dict[str, str]:
@@ -158,8 +161,8 @@ def _active(sb: Tables, gateway_port: str) -> dict[str, str]:
     return found
 
 
-def _neighbours(lab: Lab, testbed: FinalTestbed) -> dict[str, str]:
-    done = _asked(lambda: lab.outside.run(["ip", "-j", "neigh", "show"], timeout_s=COMMAND_S).checked())
+def _neighbors(lab: Lab, testbed: FinalTestbed) -> dict[str, str]:
+    done = _try_request(lambda: lab.outside.run(["ip", "-j", "neigh", "show"], timeout_s=COMMAND_S).checked())
     entries: list[Mapping[str, Any]] = [] if done is None else json.loads(done.stdout or "[]")
     return {
         str(entry["dst"]): str(entry["lladdr"])
@@ -168,7 +171,7 @@ def _neighbours(lab: Lab, testbed: FinalTestbed) -> dict[str, str]:
     }
 
 
-def _answers(lab: Lab, testbed: FinalTestbed) -> dict[str, str]:
+def _arp_responders(lab: Lab, testbed: FinalTestbed) -> dict[str, str]:
     try:
         command = arp_command(arp_arguments(lab, testbed, duration_s=ARP_S))
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
@@ -186,7 +189,7 @@ def _answers(lab: Lab, testbed: FinalTestbed) -> dict[str, str]:
     return {address: node_of(answer["port"]) for address, answer in last.items()}
 
 
-def _left(lab: Lab, api: Api) -> list[str]:
+def _leftovers(lab: Lab, api: Api) -> list[str]:
     left = []
     try:
         attachments = api.get("/v1/attachments")["attachments"]
@@ -196,14 +199,14 @@ def _left(lab: Lab, api: Api) -> list[str]:
         left.append(f"unknown: {error.message}")
     for node in lab.nodes.values():
         if node.spec and Role.COMPUTE in node.spec.roles and node.is_up:
-            left += _left_on(node)
+            left += _leftovers_on(node)
     tables = asyncio.run(_nb_tables(lab))
     for table in ("Logical_Switch", "Logical_Router", "Logical_Switch_Port", "Logical_Router_Port"):
         left += [f"NB {table} {row['name']}" for row in tables.get(table, {}).values() if _is_ours(row["name"])]
     return sorted(left)
 
 
-def _left_on(node: Node) -> list[str]:
+def _leftovers_on(node: Node) -> list[str]:
     namespaces = _lines(node, ["ip", "netns", "list"])
     ports = _lines(node, ["ovs-vsctl", "--timeout=5", "--bare", "--columns=external_ids", "list", "Port"])
     left = [f"{NAMESPACE} {line.split()[0]} on {node.name}" for line in namespaces if _is_ours(line)]
@@ -212,12 +215,12 @@ def _left_on(node: Node) -> list[str]:
 
 
 def _lines(node: Node, command: Sequence[str]) -> list[str]:
-    done = _asked(lambda: node.run(command, timeout_s=COMMAND_S))
+    done = _try_request(lambda: node.run(command, timeout_s=COMMAND_S))
     return [] if done is None else done.stdout.splitlines()
 
 
 async def _nb_tables(lab: Lab) -> Tables:
-    return _told(await settled(Database.NB, _centrals(lab), timeout_s=0)) or {}
+    return _first_tables(await wait_until_equal(Database.NB, _centrals(lab), timeout_s=0)) or {}
 
 
 def _is_ours(name: object) -> bool:
@@ -228,7 +231,7 @@ def _members(wire: Any) -> list[Any]:
     return list(wire[1]) if isinstance(wire, list) and wire[0] == "set" else [wire]
 
 
-def _asked(question: Callable[[], T]) -> T | None:
+def _try_request(question: Callable[[], T]) -> T | None:
     try:
         return question()
     except OvenbirdError:

@@ -18,7 +18,7 @@ class Phases:
         """Name -> seconds, in the order in which the parts began."""
 
     @contextlib.contextmanager
-    def of(self, name: str) -> Iterator[None]:
+    def measure(self, name: str) -> Iterator[None]:
         """Measure one part, also one that fails."""
         began_s = time.monotonic()
         self.seconds.setdefault(name, 0.0)

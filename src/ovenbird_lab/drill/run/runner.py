@@ -22,19 +22,19 @@ from ovenbird.process import precedence
 from ovenbird_lab.drill.catalogue.script import Detector, Drill
 from ovenbird_lab.drill.load import modes, sessions
 from ovenbird_lab.drill.load import testbed as testbeds
-from ovenbird_lab.drill.load.bearable import begin
+from ovenbird_lab.drill.load.bearable import start_load
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.many_routers import more_routers
 from ovenbird_lab.drill.load.testbed import Api
 from ovenbird_lab.drill.record.commits import commits
-from ovenbird_lab.drill.record.forbidden import tried
+from ovenbird_lab.drill.record.forbidden import split_forbidden
 from ovenbird_lab.drill.record.record import LOAD_STARTED, LOAD_STOPPED, Final, Meta, RunRecord
 from ovenbird_lab.drill.run.baseline import Baseline
 from ovenbird_lab.drill.run.final import collect_final
 from ovenbird_lab.drill.run.phases import Phases
 from ovenbird_lab.drill.run.script_run import Progress, ScriptRun
 from ovenbird_lab.drill.run.setup import Setup
-from ovenbird_lab.drill.run.switch_queues import kept_deep
+from ovenbird_lab.drill.run.switch_queues import enlarged_queues
 from ovenbird_lab.drill.watch.observers import Observers
 from ovenbird_lab.drill.watch.queue_drops import queue_drops, since
 from ovenbird_lab.drill.watch.status_watch import status_sampled
@@ -43,7 +43,7 @@ from ovenbird_lab.lab.lab import Lab
 
 WARM_UP_S = 1.5
 """Load before the fault: what the noise and the floor are taken from. A random phase of up to a second comes on top."""
-LONGEST_CALM_S, CALM_EVERY_S = 65.0, 1.0
+BFD_WAIT_S, BFD_POLL_S = 65.0, 1.0
 """How long hosts may take to calm down: an agent remembers for a minute how busy its host was."""
 ELECTION_JITTER_MS = 1000
 """ovsdb-server waits up to this much longer than its election timer before it stands (ovsdb-server(1))."""
@@ -70,8 +70,8 @@ async def run(
     stock = Baseline(lab, same_timers=same_timers) if baseline else None
     own = setup or Setup(lab, progress)
     try:
-        with precedence.behind_all():
-            record = await _on(own, drill, chosen, stock, progress)
+        with precedence.low_priority():
+            record = await _run_on_testbed(own, drill, chosen, stock, progress)
         if setup is None:
             record = replace(record, final=replace(record.final, residue=await own.close()))
         return record
@@ -82,14 +82,16 @@ async def run(
                 await own.close()
 
 
-async def _on(setup: Setup, drill: Drill, seed: int, stock: Baseline | None, progress: Progress) -> RunRecord:
+async def _run_on_testbed(
+    setup: Setup, drill: Drill, seed: int, stock: Baseline | None, progress: Progress
+) -> RunRecord:
     """Run a drill on a lab that is set up, and leave that as it was."""
     phases = Phases()
     await setup.begin(phases, forgetful=drill.expect.moves, idle=drill.is_idle)
     async with _streams(setup, drill, phases, stock is not None) as streams:
         if stock:
-            return await _stock(setup, drill, seed, stock, streams, phases, progress)
-        record = await _measured(setup, drill, seed, phases, None, streams, progress)
+            return await _run_baseline(setup, drill, seed, stock, streams, phases, progress)
+        record = await _measure(setup, drill, seed, phases, None, streams, progress)
     left = await setup.end(phases)
     meta = replace(record.meta, phases_s=phases.rounded())
     return replace(record, meta=meta, final=replace(record.final, residue=left))
@@ -98,9 +100,9 @@ async def _on(setup: Setup, drill: Drill, seed: int, stock: Baseline | None, pro
 @contextlib.asynccontextmanager
 async def _streams(setup: Setup, drill: Drill, phases: Phases, baseline: bool) -> AsyncIterator[tuple[Stream, ...]]:
     """Provide the drill's streams, and what they need beside the testbed for as long."""
-    api, testbed = setup.api, setup.standing
+    api, testbed = setup.api, setup.current_testbed
     try:
-        with phases.of("set the stage"):
+        with phases.measure("set the stage"):
             if drill.has_sessions:
                 streams = await asyncio.to_thread(sessions.prepare, setup.lab, api, testbed)
             else:
@@ -110,13 +112,13 @@ async def _streams(setup: Setup, drill: Drill, phases: Phases, baseline: bool) -
         yield (*streams, *testbeds.forbidden(testbed))
     finally:
         if drill.mode and not baseline:
-            await asyncio.to_thread(modes.strike, setup.lab, api)
+            await asyncio.to_thread(modes.tear_down, setup.lab, api)
         if drill.has_sessions:
             with contextlib.suppress(OvenbirdError):
-                await asyncio.to_thread(sessions.strike, setup.lab, api)
+                await asyncio.to_thread(sessions.tear_down, setup.lab, api)
 
 
-async def _stock(
+async def _run_baseline(
     setup: Setup,
     drill: Drill,
     seed: int,
@@ -127,14 +129,14 @@ async def _stock(
 ) -> RunRecord:
     """Run a drill on stock OVN: our agents are away meanwhile, whatever happens."""
     try:
-        with phases.of("end our agents"):
+        with phases.measure("end our agents"):
             await asyncio.to_thread(stock.begin)
-        record = await _measured(setup, drill, seed, phases, stock, streams, progress)
+        record = await _measure(setup, drill, seed, phases, stock, streams, progress)
     finally:
-        with phases.of("start our agents"):
+        with phases.measure("start our agents"):
             await asyncio.to_thread(lab_faults.heal, setup.lab)
             await asyncio.to_thread(stock.end)
-            await setup.healthy()
+            await setup.wait_healthy()
     return replace(record, meta=replace(record.meta, phases_s=phases.rounded()))
 
 
@@ -154,7 +156,7 @@ def require(lab: Lab, drill: Drill, baseline: bool = False) -> None:
                 code="lab_too_small",
                 subject=lab.name,
             )
-    if drill.needs.has_backups and not lab.spec.has_backups:
+    if drill.needs.active_backup and not lab.spec.is_active_backup:
         raise Refused(
             f"{drill.name} needs active-backup databases, the lab has a RAFT cluster",
             code="other_databases",
@@ -168,7 +170,7 @@ def require(lab: Lab, drill: Drill, baseline: bool = False) -> None:
         )
 
 
-class _Beside(contextlib.ExitStack):
+class _RunResources(contextlib.ExitStack):
     """What is declared for one run only."""
 
     async def __aenter__(self) -> contextlib.ExitStack:
@@ -178,7 +180,7 @@ class _Beside(contextlib.ExitStack):
         await asyncio.to_thread(self.close)
 
 
-async def _measured(
+async def _measure(
     setup: Setup,
     drill: Drill,
     seed: int,
@@ -188,14 +190,14 @@ async def _measured(
     progress: Progress,
 ) -> RunRecord:
     """Load the testbed, run the drill's script, and collect everything while the testbed still stands."""
-    lab, api, testbed = setup.lab, setup.api, setup.standing
+    lab, api, testbed = setup.lab, setup.api, setup.current_testbed
     started_ns = time.time_ns()
-    async with _Beside() as stack, Observers(lab, testbed) as observers:
+    async with _RunResources() as stack, Observers(lab, testbed) as observers:
         play = ScriptRun(lab, api, drill, random.Random(seed), progress, testbed, observers, is_stock=stock is not None)
         more = await asyncio.to_thread(stack.enter_context, more_routers(api, testbed, drill.more_routers))
-        if drill.waits_for_calm and stock is None:
-            with phases.of("calm down"):
-                await calm(api, lab.spec.cluster().bfd.detect_ms)
+        if drill.waits_for_normal_bfd and stock is None:
+            with phases.measure("calm down"):
+                await wait_for_normal_bfd(api, lab.spec.cluster().bfd.detect_ms)
         limit_ms = stock.detect_limit_ms if stock else detect_limit_ms(lab, drill, await _status(api))
         writes_per_s = 0.0 if stock else drill.writes_per_s
 
@@ -203,16 +205,19 @@ async def _measured(
             return Load(lab, (*streams, *more), writes_per_s, interval_ms=spacing_ms)
 
         with contextlib.ExitStack() as loads:
-            with phases.of("warm up"):
-                load, silent = await asyncio.to_thread(begin, loads, load_of, drill.spacing_ms, progress)
-            async with kept_deep(lab), contextlib.nullcontext() if stock else status_sampled(load, api, play.events):
+            with phases.measure("warm up"):
+                load, silent = await asyncio.to_thread(start_load, loads, load_of, drill.spacing_ms, progress)
+            async with (
+                enlarged_queues(lab),
+                contextlib.nullcontext() if stock else status_sampled(load, api, play.events),
+            ):
                 meta = await _script_run(play, silent, phases)
-            with phases.of("stop the load"):
+            with phases.measure("stop the load"):
                 records, writes = await asyncio.to_thread(load.stop)
             sent, acked = load.writer.counted() if load.writer else (None, None)
             play.note(LOAD_STOPPED, "load", "load stopped", meta.ended_ns)
         final = Final() if stock else await asyncio.to_thread(collect_final, lab, api, testbed, phases=phases)
-    records, attempts = tried(records, {one.name for one in streams if one.is_forbidden}, meta.ended_ns)
+    records, attempts = split_forbidden(records, {one.name for one in streams if one.is_forbidden}, meta.ended_ns)
     timeline = sorted([*play.events, *observers.events, *attempts], key=lambda event: event.at_ns)
     if writes:
         records = [*records, commits(writes, timeline)]
@@ -238,17 +243,17 @@ async def _script_run(play: ScriptRun, silent: Collection[str], phases: Phases) 
     `silent`: the streams that had no answer yet.
     """
     lab, drill = play.lab, play.drill
-    with phases.of("warm up"):
+    with phases.measure("warm up"):
         dropped = await asyncio.to_thread(queue_drops, lab)
         load_started_ns = time.time_ns()
         play.note(LOAD_STARTED, "load", "all streams flow" if not silent else f"silent: {', '.join(silent)}")
         # The phase: a fault must not always meet the same moment of a timer.
-        await asyncio.gather(play.steady(), asyncio.sleep(WARM_UP_S + play.random.uniform(0, 1)))
-    with phases.of("fault"):
+        await asyncio.gather(play.wait_steady(), asyncio.sleep(WARM_UP_S + play.random.uniform(0, 1)))
+    with phases.measure("fault"):
         await play.run_script(drill.steps)
-    with phases.of("return"):
-        back_ns = await play.returned()
-    with phases.of("settle"):
+    with phases.measure("return"):
+        back_ns = await play.wait_recovered()
+    with phases.measure("settle"):
         await asyncio.sleep(drill.settle_s)
     ended_ns = time.time_ns()
     return Meta(
@@ -275,15 +280,15 @@ def detect_limit_ms(lab: Lab, drill: Drill, status: Mapping[str, Any]) -> float:
     return float(cluster.election_timer_ms + ELECTION_JITTER_MS) if drill.detector is Detector.ELECTION else 0.0
 
 
-async def calm(api: Api, detect_ms: float) -> None:
+async def wait_for_normal_bfd(api: Api, detect_ms: float) -> None:
     """Wait until BFD notices a loss within that time: many new routers make hosts busy, which slows it down.
 
     A lab that stays too busy is measured as it is: the record says how fast BFD was.
     """
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(LONGEST_CALM_S):
+        async with asyncio.timeout(BFD_WAIT_S):
             while float((await _status(api)).get("bfd_detect_ms") or math.inf) > detect_ms:
-                await asyncio.sleep(CALM_EVERY_S)
+                await asyncio.sleep(BFD_POLL_S)
 
 
 async def _status(api: Api) -> Mapping[str, Any]:

@@ -16,7 +16,7 @@ from typing import Any
 
 from ovenbird.model.errors import OvenbirdError, Timeout
 from ovenbird_lab.drill.catalogue.script import Count, Drill, Each, Heal, Hold, Inject, Ready, Return, Step
-from ovenbird_lab.drill.load.many_routers import carried
+from ovenbird_lab.drill.load.many_routers import active_router_counts
 from ovenbird_lab.drill.load.testbed import Api, Testbed
 from ovenbird_lab.drill.record.record import (
     FAULT_HEALED,
@@ -28,15 +28,15 @@ from ovenbird_lab.drill.record.record import (
     Window,
 )
 from ovenbird_lab.drill.run.fault import Fault, make_fault
-from ovenbird_lab.drill.run.setup import ready
-from ovenbird_lab.drill.run.targets import IT, OF_TARGET, resolve
+from ovenbird_lab.drill.run.setup import wait_until_healthy
+from ovenbird_lab.drill.run.targets import IT, TARGET_SUFFIX, resolve
 from ovenbird_lab.drill.watch.observers import Observers
 from ovenbird_lab.lab.lab import Lab
 
 STEADY_TIMEOUT_S = 30.0
 STEADY_S = 1.5
 """The gateway that should be active must have been so for this long before it is broken."""
-HOME_STEADY_S = 1.0
+FAILBACK_STEADY_S = 1.0
 STOCK_RETURN_S = 5.0
 """Without our agents, nobody starts again what was killed: how long its return is watched for all the same."""
 POLL_S = 0.1
@@ -77,7 +77,7 @@ class ScriptRun:
         claims = self._claims()
         return str(claims[-1].data.get("chassis", "")) if claims else ""
 
-    async def steady(self) -> None:
+    async def wait_steady(self) -> None:
         """Wait until the router has been for a while where it should be: on the first of its gateways.
 
         Raises `Timeout` when it is not, or when nobody says where it should be.
@@ -86,7 +86,7 @@ class ScriptRun:
         since_s, last = time.monotonic(), ""
         while not last or time.monotonic() - since_s < STEADY_S:
             active = self.active_gateway
-            first, home = (active, active) if self.is_stock else await self._wanted()
+            first, home = (active, active) if self.is_stock else await self._expected_gateways()
             now = active if active == first == home else ""
             if now != last:
                 since_s, last = time.monotonic(), now
@@ -111,17 +111,17 @@ class ScriptRun:
                 case Heal(kind=kind, target=target):
                     await self._heal(kind, await self._targets(target, it) if target else ())
                 case Ready(timeout_s=timeout_s):
-                    await ready(self.lab, self.api, timeout_s)
+                    await wait_until_healthy(self.lab, self.api, timeout_s)
                 case Count():
                     # One that lost power a moment ago may still be called good.
-                    counted = await asyncio.to_thread(carried, self.api)
+                    counted = await asyncio.to_thread(active_router_counts, self.api)
                     found = {name: count for name, count in counted.items() if name not in self._broken}
                     self.note(ROUTERS_COUNTED, "routers", f"routers are carried by {found}", carries=found)
                 case Each(target=target, steps=inner):
                     for node in await self._targets(target, ""):
                         await self.run_script(inner, node)
 
-    async def returned(self) -> int | None:
+    async def wait_recovered(self) -> int | None:
         """Wait until what was broken is back in service; return when, or None if it is not in time."""
         stayed = bool(self.active)
         await self._heal()
@@ -131,17 +131,17 @@ class ScriptRun:
         try:
             async with asyncio.timeout(self.drill.return_timeout_s):
                 if self.drill.returns is Return.GATEWAY:
-                    return await self._home()
+                    return await self._wait_failback()
                 elif self.drill.returns is Return.HEALTHY:
                     # A status is a second old: what was killed must be seen to run again first.
                     while not await asyncio.to_thread(lambda: all(fault.is_back() for fault in self.injected)):
                         await asyncio.sleep(POLL_S)
-                    await ready(self.lab, self.api, self.drill.return_timeout_s)
+                    await wait_until_healthy(self.lab, self.api, self.drill.return_timeout_s)
         except (TimeoutError, Timeout):
             return None
         return time.time_ns()
 
-    async def _home(self) -> int:
+    async def _wait_failback(self) -> int:
         """Wait until the router is home to stay; return when it came.
 
         It must have been elsewhere. A gateway that starts again may claim it for a moment, before its BFD sessions are
@@ -151,11 +151,11 @@ class ScriptRun:
             claims = self._claims()
             if self._moved() and claims[-1].data.get("chassis") == self.gateway_before:
                 came_ns = claims[-1].at_ns
-                if time.time_ns() - came_ns >= HOME_STEADY_S * 1e9:
+                if time.time_ns() - came_ns >= FAILBACK_STEADY_S * 1e9:
                     return came_ns
             await asyncio.sleep(POLL_S)
 
-    async def _wanted(self) -> tuple[str, str]:
+    async def _expected_gateways(self) -> tuple[str, str]:
         """Return the gateway that is first for the router and its home, both "" when that cannot be asked."""
         with contextlib.suppress(OvenbirdError):
             told = await asyncio.to_thread(self.api.get, "/v1/gateways", timeout_s=5.0)
@@ -188,8 +188,8 @@ class ScriptRun:
     async def _inject(self, step: Inject, it: str) -> None:
         nodes = await self._targets(step.target, it)
         params = dict(step.params)
-        for key in [key for key in params if key.endswith(OF_TARGET)]:
-            params[key.removesuffix(OF_TARGET)] = await self._targets(str(params.pop(key)), it)
+        for key in [key for key in params if key.endswith(TARGET_SUFFIX)]:
+            params[key.removesuffix(TARGET_SUFFIX)] = await self._targets(str(params.pop(key)), it)
         fault = make_fault(self.lab, step.kind, nodes, **params)
         what = fault.describe()
         await asyncio.to_thread(fault.inject)

@@ -39,7 +39,7 @@ class Setup:
         self._has_groups = has_groups
         self.api: Api = LabApi(lab)
         self.testbed: Testbed | None = None
-        self._set: set[str] = set()
+        self._testbed_resources: set[str] = set()
         """What there is of the drill's while the testbed stands."""
         self._progress = progress
 
@@ -52,44 +52,47 @@ class Setup:
         every relapse of a gateway against it for a quarter of an hour, and lets it wait twice as long each time.
         Raises `Timeout` with what is not healthy or not realised.
         """
-        with phases.of("heal leftovers"):
+        with phases.measure("heal leftovers"):
             await asyncio.to_thread(heal_leftovers, self.lab, self.api, self._progress, strike=self.testbed is None)
         if forgetful:
-            with phases.of("change the controller"):
+            with phases.measure("change the controller"):
                 await asyncio.to_thread(change_controller, self.lab, self.api)
-        with phases.of("wait until healthy"):
-            await self.healthy()
-        with phases.of("set the stage"):
+        with phases.measure("wait until healthy"):
+            await self.wait_healthy()
+        with phases.measure("set the stage"):
             if self.testbed is not None and idle == bool(self.testbed.workloads):
-                await asyncio.to_thread(testbeds.strike, self.api)
+                await asyncio.to_thread(testbeds.tear_down, self.api)
             self.testbed = await asyncio.to_thread(self._prepare, idle)
             there = await asyncio.to_thread(residue, self.lab, self.api, timeout_s=0)
             # A workload is attached a moment before its port is to be seen everywhere.
             workloads = self.testbed.workloads.items()
-            self._set = {*there, *(f"{what} {port} on {node}" for port, node in workloads for what in WORKLOAD_THINGS)}
+            self._testbed_resources = {
+                *there,
+                *(f"{what} {port} on {node}" for port, node in workloads for what in WORKLOAD_THINGS),
+            }
         return self.testbed
 
     @property
-    def standing(self) -> Testbed:
+    def current_testbed(self) -> Testbed:
         """The testbed; only after `begin`."""
         assert self.testbed is not None
         return self.testbed
 
-    async def healthy(self) -> None:
+    async def wait_healthy(self) -> None:
         """Wait until the cluster calls itself healthy; raises `Timeout` with what is not."""
-        await ready(self.lab, self.api, READY_S)
+        await wait_until_healthy(self.lab, self.api, READY_S)
 
     async def end(self, phases: Phases) -> list[str]:
         """Take away what the drill wrote; return what else is left besides the testbed."""
-        with phases.of("clean up"):
-            await asyncio.to_thread(testbeds.forget_writes, self.api)
-            return await asyncio.to_thread(residue, self.lab, self.api, kept=self._set)
+        with phases.measure("clean up"):
+            await asyncio.to_thread(testbeds.delete_written_ports, self.api)
+            return await asyncio.to_thread(residue, self.lab, self.api, kept=self._testbed_resources)
 
     async def close(self) -> list[str]:
         """Heal every fault and remove the testbed; return what is left of it all the same."""
         await asyncio.to_thread(lab_faults.heal, self.lab)
         self.testbed = None
-        await asyncio.to_thread(testbeds.strike, self.api)
+        await asyncio.to_thread(testbeds.tear_down, self.api)
         return await asyncio.to_thread(residue, self.lab, self.api)
 
     def _prepare(self, idle: bool) -> Testbed:
@@ -124,10 +127,10 @@ def heal_leftovers(lab: Lab, api: Api, progress: Progress, *, strike: bool = Tru
     lab.up()
     if strike:
         with contextlib.suppress(OvenbirdError):
-            testbeds.strike(api)
+            testbeds.tear_down(api)
 
 
-async def ready(lab: Lab, api: Api, timeout_s: float) -> None:
+async def wait_until_healthy(lab: Lab, api: Api, timeout_s: float) -> None:
     """Wait until the cluster calls itself healthy; raises `Timeout` with what is not."""
     deadline_s = time.monotonic() + timeout_s
     while True:

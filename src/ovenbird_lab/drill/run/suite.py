@@ -48,7 +48,7 @@ class Finished:
         return self.record.meta
 
 
-class Audience(Protocol):
+class ProgressListener(Protocol):
     """Who is told what goes on."""
 
     def begins(self, drill: Drill, *, number: int, of: int) -> None:
@@ -76,7 +76,7 @@ class Suite:
 
     lab: Lab
     reports: Path
-    audience: Audience
+    audience: ProgressListener
     repeat: int = 1
     retries: int = 2
     """How often each drill may be run again because a run was invalid or could not be made."""
@@ -100,7 +100,7 @@ class Suite:
         """Run every drill as often as asked; afterwards, also after Ctrl-C, nothing is broken or left."""
         setup = Setup(self.lab, self.audience.tell, has_groups=self.has_groups)
         # A process of its own: a page takes a second of computing, which must not fall into the next run's watching.
-        writer = ProcessPoolExecutor(1, multiprocessing.get_context("forkserver"), initializer=_deaf)
+        writer = ProcessPoolExecutor(1, multiprocessing.get_context("forkserver"), initializer=_init_report_worker)
         began_s, number, total = time.monotonic(), 0, len(drills) * self.repeat
         try:
             for drill in drills:
@@ -111,7 +111,7 @@ class Suite:
                         break
                     number += 1
                     self.audience.begins(drill, number=number, of=total)
-                    if await self._once(drill, setup, writer) or not again:
+                    if await self._run_once(drill, setup, writer) or not again:
                         wanted -= 1
                     else:
                         again -= 1
@@ -137,7 +137,7 @@ class Suite:
         ]
         return runs
 
-    async def _once(self, drill: Drill, setup: Setup, writer: ProcessPoolExecutor) -> bool:
+    async def _run_once(self, drill: Drill, setup: Setup, writer: ProcessPoolExecutor) -> bool:
         """Run a drill once; return whether it proved anything."""
         began_s = time.monotonic()
         try:
@@ -154,7 +154,7 @@ class Suite:
             self.broken.append((drill, error))
             self.audience.ended(drill, "not run", [str(error), error.evidence])
             return False
-        verdict = judge(record, drill.on(record).expect)
+        verdict = judge(record, drill.for_record(record).expect)
         folder = self.reports / folder_name(record.meta)
         written = writer.submit(write_report, folder, record, drill, verdict, logs=lab_logs(self.lab))
         self._pending.append(_Pending(drill, record, verdict, folder, written))
@@ -169,7 +169,7 @@ class Suite:
         return sum(outcome is not Outcome.INVALID for outcome in alike) >= self.repeat
 
 
-def _deaf() -> None:
+def _init_report_worker() -> None:
     """Leave Ctrl-C to the runner, so that a report that was begun is finished; but do not outlive a killed runner."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=_end_with_parent, daemon=True).start()

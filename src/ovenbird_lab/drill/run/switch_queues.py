@@ -23,7 +23,7 @@ from ovenbird_lab.lab.process import Process
 QUEUE_BYTES = 512 << 10
 """As the kernel counts (twice what setsockopt is given): some 220 full packets, two and a half times the default. Far
 deeper ones are worse than losses: what a busy switch has not yet read is late, BFD included (4.6 s with 8 MiB)."""
-AGAIN_S = 1.0
+REPEAT_S = 1.0
 _SO_RCVBUFFORCE = 33
 """socket(7): beyond net.core.rmem_max, for root."""
 _PIDFD_GETFD = 438
@@ -31,10 +31,10 @@ _PIDFD_GETFD = 438
 
 
 @contextlib.asynccontextmanager
-async def kept_deep(lab: Lab) -> AsyncIterator[None]:
+async def enlarged_queues(lab: Lab) -> AsyncIterator[None]:
     """Keep the queues deep: at once, and within a second or so those of a switch that starts anew."""
-    await asyncio.to_thread(deepen, lab)
-    keeping = asyncio.create_task(_keep(lab), name="drill switch queues")
+    await asyncio.to_thread(enlarge_queues, lab)
+    keeping = asyncio.create_task(_enlarge_periodically(lab), name="drill switch queues")
     try:
         yield
     finally:
@@ -42,13 +42,13 @@ async def kept_deep(lab: Lab) -> AsyncIterator[None]:
         await asyncio.gather(keeping, return_exceptions=True)
 
 
-async def _keep(lab: Lab) -> None:
+async def _enlarge_periodically(lab: Lab) -> None:
     while True:
-        await asyncio.sleep(AGAIN_S)
-        await asyncio.to_thread(deepen, lab)
+        await asyncio.sleep(REPEAT_S)
+        await asyncio.to_thread(enlarge_queues, lab)
 
 
-def deepen(lab: Lab) -> dict[str, int]:
+def enlarge_queues(lab: Lab) -> dict[str, int]:
     """Give every socket that a switch reads packets from a queue of `QUEUE_BYTES`; return how many, by node.
 
     What this kernel does not allow stays as it is.
@@ -58,11 +58,11 @@ def deepen(lab: Lab) -> dict[str, int]:
         with contextlib.suppress(OSError, OvenbirdError):  # it may just lose its power
             switch = node.pids().get("ovs-vswitchd")
             if switch is not None:
-                found[name] = _deepened(switch)
+                found[name] = _enlarge_switch_queues(switch)
     return found
 
 
-def _deepened(switch: Process) -> int:
+def _enlarge_switch_queues(switch: Process) -> int:
     """Deepen the queues of one switch; return how many. Raises `OSError` where that is not allowed, or it is gone."""
     pidfd = os.pidfd_open(switch.pid)
     try:

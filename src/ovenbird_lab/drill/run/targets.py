@@ -18,9 +18,9 @@ from ovenbird.model.cluster import Host, Role
 from ovenbird.model.errors import Refused
 
 IT = "it"
-CARRIER_OF = "carrier-of:"
+ACTIVE_GATEWAY_OF = "carrier-of:"
 CENTRAL_LEFT = "central-left"
-OF_TARGET = "_target"
+TARGET_SUFFIX = "_target"
 """A parameter whose name ends so is a target, too: `peers_target="gateway-standby"` gives `peers` its nodes."""
 SINGLE = (
     "nb-leader",
@@ -52,7 +52,7 @@ def resolve(
     `broken`: nodes on which faults are in force.
     """
     if target == CENTRAL_LEFT:
-        names = tuple(name for name in _of(hosts, Role.CENTRAL) if name not in broken)[:1]
+        names = tuple(name for name in _hosts_with_role(hosts, Role.CENTRAL) if name not in broken)[:1]
     elif target in SEVERAL:
         names = _several(target, hosts, status)
     else:
@@ -71,16 +71,18 @@ def _single(target: str, hosts: Sequence[Host], status: Mapping[str, Any], activ
         return it
     if target == "gateway-active":
         return active_gateway
-    if target.startswith(CARRIER_OF):
+    if target.startswith(ACTIVE_GATEWAY_OF):
         routers = status.get("routers") or ()
-        return next((str(one["active"] or "") for one in routers if one["name"] == target.removeprefix(CARRIER_OF)), "")
+        return next(
+            (str(one["active"] or "") for one in routers if one["name"] == target.removeprefix(ACTIVE_GATEWAY_OF)), ""
+        )
     if target == "gateway-standby":
-        return next((name for name in _of(hosts, Role.GATEWAY) if name != active_gateway), "")
+        return next((name for name in _hosts_with_role(hosts, Role.GATEWAY) if name != active_gateway), "")
     if target == "one-central":
-        centrals = _of(hosts, Role.CENTRAL)
+        centrals = _hosts_with_role(hosts, Role.CENTRAL)
         return next((name for name in centrals if name not in leaders.values()), centrals[-1] if centrals else "")
     if target == "one-compute":
-        return next(reversed(_of(hosts, Role.COMPUTE)), "")
+        return next(reversed(_hosts_with_role(hosts, Role.COMPUTE)), "")
     return leaders.get(target, "")
 
 
@@ -88,19 +90,21 @@ def _several(target: str, hosts: Sequence[Host], status: Mapping[str, Any]) -> t
     if target == "everything":
         return tuple(host.name for host in hosts)
     if target == "minority-centrals":
-        centrals = _of(hosts, Role.CENTRAL)
+        centrals = _hosts_with_role(hosts, Role.CENTRAL)
         leader = _leaders(status).get("nb-leader", "")
         # The leader among them: the minority whose loss costs most.
         ordered = sorted(centrals, key=lambda name: name != leader)
         return tuple(ordered[: (len(centrals) - 1) // 2])
     if target == "majority-centrals":
         # Who is left must have every acknowledged change, and that is sure only of the leader.
-        centrals = _of(hosts, Role.CENTRAL)
+        centrals = _hosts_with_role(hosts, Role.CENTRAL)
         left = _leaders(status).get("ovenbird-leader", "")
         return tuple(name for name in centrals if name != left)[: len(centrals) // 2 + 1] if left else ()
     if target == "two-others":
         return tuple(host.name for host in hosts if Role.CENTRAL not in host.roles)[-2:]
-    return _of(hosts, {"centrals": Role.CENTRAL, "gateways": Role.GATEWAY, "computes": Role.COMPUTE}[target])
+    return _hosts_with_role(
+        hosts, {"centrals": Role.CENTRAL, "gateways": Role.GATEWAY, "computes": Role.COMPUTE}[target]
+    )
 
 
 def _leaders(status: Mapping[str, Any]) -> dict[str, str]:
@@ -111,5 +115,5 @@ def _leaders(status: Mapping[str, Any]) -> dict[str, str]:
     return {key: str(value) for key, value in found.items() if value}
 
 
-def _of(hosts: Sequence[Host], role: Role) -> tuple[str, ...]:
+def _hosts_with_role(hosts: Sequence[Host], role: Role) -> tuple[str, ...]:
     return tuple(host.name for host in hosts if role in host.roles)

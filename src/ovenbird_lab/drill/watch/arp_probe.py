@@ -28,13 +28,13 @@ CLONE_NEWNET = 0x40000000
 ETH_P_ALL, ETH_P_ARP = 0x0003, 0x0806
 SO_ATTACH_FILTER, SO_TIMESTAMPNS, SOL_PACKET, PACKET_IGNORE_OUTGOING = 26, 35, 263, 23
 ARP = struct.Struct("!HHBBH6s4s6s4s")
-REQUEST, ANSWER = 1, 2
+REQUEST, REPLY = 1, 2
 HEADER_BYTES = 14
 FILTER = (
     (0x28, 0, 0, 12),  # load the EtherType
     (0x15, 0, 3, ETH_P_ARP),
     (0x28, 0, 0, 20),  # load ARP's operation
-    (0x15, 0, 1, ANSWER),
+    (0x15, 0, 1, REPLY),
     (0x06, 0, 0, 0xFFFF),  # take it
     (0x06, 0, 0, 0),  # drop it
 )
@@ -82,29 +82,29 @@ def request(mac: bytes, sender: str, wanted: str) -> bytes:
     return head + body
 
 
-class Answers:
+class Replies:
     """Who answers for which address."""
 
     def __init__(self, addresses: list[str]) -> None:
         self.last: dict[str, dict[str, Any]] = {}
         self._addresses = frozenset(addresses)
 
-    def heard(self, packet: bytes, port: str, at_ns: int) -> None:
+    def observe(self, packet: bytes, port: str, at_ns: int) -> None:
         """Take in one answer; tell if it came from another than the last one."""
         kind, body = packet[HEADER_BYTES - 2 : HEADER_BYTES], packet[HEADER_BYTES : HEADER_BYTES + ARP.size]
         if kind != struct.pack("!H", ETH_P_ARP) or len(body) < ARP.size:
             return  # came in before the filter was in place
         fields = ARP.unpack(body)
         address, mac = socket.inet_ntoa(fields[6]), fields[5].hex(":")
-        if fields[4] != ANSWER or address not in self._addresses:
+        if fields[4] != REPLY or address not in self._addresses:
             return
         previous = self.last.get(address)
         self.last[address] = {"mac": mac, "port": port, "last_ns": at_ns}
         if previous is None or (previous["mac"], previous["port"]) != (mac, port):
-            say({"at": at_ns, "address": address, "mac": mac, "port": port, "previous": previous})
+            emit({"at": at_ns, "address": address, "mac": mac, "port": port, "previous": previous})
 
 
-def say(line: dict[str, Any]) -> None:
+def emit(line: dict[str, Any]) -> None:
     """Write one line of the record."""
     sys.stdout.write(json.dumps(line, separators=(",", ":")) + "\n")
     sys.stdout.flush()
@@ -123,7 +123,7 @@ def run(given: dict[str, Any]) -> None:
     """Ask and listen until the time is over or stdin closes."""
     sender, mac = sender_in(given["outside"], given["interface"])
     listener = listener_in(given["fabric"])
-    answers = Answers(given["addresses"])
+    answers = Replies(given["addresses"])
     selector = selectors.DefaultSelector()
     selector.register(sys.stdin, selectors.EVENT_READ)
     selector.register(listener, selectors.EVENT_READ)
@@ -142,8 +142,8 @@ def run(given: dict[str, Any]) -> None:
             else:
                 with contextlib.suppress(OSError):
                     packet, ancillary, _flags, origin = listener.recvmsg(2048, 64)
-                    answers.heard(packet, str(origin[0]), kernel_time_ns(ancillary))
-    say({"last": answers.last})
+                    answers.observe(packet, str(origin[0]), kernel_time_ns(ancillary))
+    emit({"last": answers.last})
 
 
 if __name__ == "__main__":

@@ -20,16 +20,16 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.lab import Lab
 
 DAEMON = "ovn-controller"
-LOOK_S = 0.05
-AMONG_S = 5.0
+SAMPLE_S = 0.05
+MAX_DELAY_S = 5.0
 """A burst that begins later has nothing to do with the fault."""
 BUSY = 0.5
 """Share of the time between two looks that it computed or waited, if it was busy."""
-WORTH_TELLING_MS = 20.0
+MIN_REPORTED_MS = 20.0
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class Sample:
     """What the kernel had counted of a thread at one moment, in nanoseconds."""
 
     at_ns: int
@@ -38,7 +38,7 @@ class Look:
     waited_ns: int
 
 
-def burst(looks: Sequence[Look], fault_ns: int) -> dict[str, float]:
+def burst(looks: Sequence[Sample], fault_ns: int) -> dict[str, float]:
     """Return the longest time without a pause after a fault: {"computed_ms", "waited_ms"}; {} for none worth telling.
 
     Both together are what it took on this machine, and the first alone what it would take on a processor of its own.
@@ -51,16 +51,16 @@ def burst(looks: Sequence[Look], fault_ns: int) -> dict[str, float]:
         if not is_busy or before.at_ns < fault_ns:
             found = (0, 0)
             continue
-        if found == (0, 0) and before.at_ns > fault_ns + AMONG_S * 1e9:
+        if found == (0, 0) and before.at_ns > fault_ns + MAX_DELAY_S * 1e9:
             break
         found = (found[0] + computed, found[1] + waited)
         longest = max(longest, found, key=sum)
-    if longest[0] < WORTH_TELLING_MS * 1e6:
+    if longest[0] < MIN_REPORTED_MS * 1e6:
         return {}
     return {"computed_ms": round(longest[0] / 1e6, 1), "waited_ms": round(longest[1] / 1e6, 1)}
 
 
-def told(computing: Mapping[str, Mapping[str, float]]) -> list[str]:
+def describe_bursts(computing: Mapping[str, Mapping[str, float]]) -> list[str]:
     """Return sentences on the bursts of a run's hosts, for people; none if there were none."""
     if not computing:
         return []
@@ -74,16 +74,16 @@ def told(computing: Mapping[str, Mapping[str, float]]) -> list[str]:
     ]
 
 
-class Computing:
+class RecomputeWatch:
     """Looks at the ovn-controllers of a lab; one that starts anew while it is watched is watched no more."""
 
     def __init__(self, lab: Lab) -> None:
         self._lab = lab
-        self._looks: dict[str, list[Look]] = {}
+        self._samples: dict[str, list[Sample]] = {}
 
     def bursts(self, fault_ns: int) -> dict[str, Mapping[str, float]]:
         """Return `burst` of each node that had one."""
-        found = {name: burst(looks, fault_ns) for name, looks in sorted(self._looks.items())}
+        found = {name: burst(looks, fault_ns) for name, looks in sorted(self._samples.items())}
         return {name: one for name, one in found.items() if one}
 
     async def watch(self) -> None:
@@ -96,8 +96,8 @@ class Computing:
                 except (OSError, ValueError):  # it has ended
                     del files[name]
                 else:
-                    self._looks.setdefault(name, []).append(Look(time.time_ns(), int(computed), int(waited)))
-            await asyncio.sleep(LOOK_S)
+                    self._samples.setdefault(name, []).append(Sample(time.time_ns(), int(computed), int(waited)))
+            await asyncio.sleep(SAMPLE_S)
         await asyncio.Event().wait()
 
     def _files(self) -> dict[str, Path]:

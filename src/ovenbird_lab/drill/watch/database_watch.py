@@ -15,7 +15,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.plan.election.election import CONTROL_NAME, EPOCH, HOLDER, REVISION
 from ovenbird_lab.drill.record.merged import MergedHistory
 from ovenbird_lab.drill.record.record import EPOCH_CHANGED, GATEWAY_CLAIMED, MEMBER_WATCHED, ROLE_CHANGED, Event
-from ovenbird_lab.drill.watch.member_watch import MemberPlace, MemberWatch
+from ovenbird_lab.drill.watch.member_watch import MemberEndpoint, MemberWatch
 from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node
 
@@ -29,7 +29,7 @@ TABLES: dict[Database, dict[str, tuple[str, ...]]] = {
 class DatabaseWatch:
     """All members of all databases. `watches` are what to run; `tell` is called with each event."""
 
-    def __init__(self, places: Sequence[MemberPlace], tell: Callable[[Event], None]) -> None:
+    def __init__(self, places: Sequence[MemberEndpoint], tell: Callable[[Event], None]) -> None:
         self._report = tell
         # Epochs and revisions only grow: a state seen before is an old one, told late.
         self._epochs: MergedHistory[tuple[int, str, int]] = MergedHistory(recurs=False)
@@ -39,9 +39,9 @@ class DatabaseWatch:
             MemberWatch(
                 place,
                 tables=TABLES[place.database],
-                on_standing=self._standing_changed,
+                on_standing=self._role_changed,
                 on_lost=self._lost,
-                on_sight=self._sight_changed,
+                on_sight=self._visibility_changed,
                 on_rows=on_rows.get(place.database, lambda _member, _first: None),
             )
             for place in places
@@ -52,21 +52,21 @@ class DatabaseWatch:
         """By name, what must be run for as long as one watches."""
         return {member.place.name: member.run for member in self._members}
 
-    def _tell(self, kind: str, subject: str, what: str, data: dict[str, Any]) -> None:
+    def _emit(self, kind: str, subject: str, what: str, data: dict[str, Any]) -> None:
         self._report(Event(at_ns=time.time_ns(), kind=kind, subject=subject, what=what, data=data))
 
     def _lost(self, member: MemberWatch) -> None:
-        self._epochs.lost(member.place.name)
+        self._epochs.disconnected(member.place.name)
         for history in self._claims.values():
-            history.lost(member.place.name)
+            history.disconnected(member.place.name)
 
-    def _sight_changed(self, member: MemberWatch) -> None:
+    def _visibility_changed(self, member: MemberWatch) -> None:
         place = member.place
-        data = {"database": place.database.short, "node": place.node, "sight": member.sight}
-        self._tell(MEMBER_WATCHED, place.name, f"observers' sight of {place.name}: {member.sight}", data)
+        data = {"database": place.database.short, "node": place.node, "sight": member.visibility}
+        self._emit(MEMBER_WATCHED, place.name, f"observers' sight of {place.name}: {member.visibility}", data)
 
-    def _standing_changed(self, member: MemberWatch) -> None:
-        standing, place = member.standing, member.place
+    def _role_changed(self, member: MemberWatch) -> None:
+        standing, place = member.member_role, member.place
         data = {
             "database": place.database.short,
             "node": place.node,
@@ -76,7 +76,7 @@ class DatabaseWatch:
             "cid": standing.cid,
         }
         term = f" in term {standing.term}" if standing.term else ""
-        self._tell(ROLE_CHANGED, member.place.name, f"{member.place.name} is {standing.role}{term}", data)
+        self._emit(ROLE_CHANGED, member.place.name, f"{member.place.name} is {standing.role}{term}", data)
 
     def _nb_changed(self, member: MemberWatch, first: bool) -> None:
         for row in member.rows.get("Address_Set", {}).values():
@@ -84,10 +84,10 @@ class DatabaseWatch:
                 continue
             ids = dict(row["external_ids"][1])
             state = (_number(ids.get(EPOCH)), str(ids.get(HOLDER, "")), _number(ids.get(REVISION)))
-            if self._epochs.heard(member.place.name, state, first=first):
+            if self._epochs.observe(member.place.name, state, first=first):
                 data = {"epoch": state[0], "holder": state[1], "revision": state[2], "member": member.place.name}
                 what = f"{state[1]} has written revision {state[2]} to NB in epoch {state[0]}"
-                self._tell(EPOCH_CHANGED, CONTROL_NAME, what, data)
+                self._emit(EPOCH_CHANGED, CONTROL_NAME, what, data)
 
     def _sb_changed(self, member: MemberWatch, first: bool) -> None:
         names = {uuid: str(row["name"]) for uuid, row in member.rows.get("Chassis", {}).items()}
@@ -96,20 +96,20 @@ class DatabaseWatch:
                 continue
             port, chassis = str(row["logical_port"]), names.get(_reference(row["chassis"]), "")
             history = self._claims.setdefault(port, MergedHistory(recurs=True))
-            if history.heard(member.place.name, chassis, first=first):
+            if history.observe(member.place.name, chassis, first=first):
                 what = f"{chassis} has claimed {port}" if chassis else f"{port} is on no chassis"
-                self._tell(GATEWAY_CLAIMED, port, what, {"chassis": chassis})
+                self._emit(GATEWAY_CLAIMED, port, what, {"chassis": chassis})
 
 
-def lab_members(lab: Lab) -> list[MemberPlace]:
+def lab_members(lab: Lab) -> list[MemberEndpoint]:
     """Return every member of a lab's databases, reached through its host's own sockets."""
     centrals = [node for node in lab.nodes.values() if node.spec and Role.CENTRAL in node.spec.roles]
     return [_place(database, node) for database in Database for node in centrals]
 
 
-def _place(database: Database, node: Node) -> MemberPlace:
+def _place(database: Database, node: Node) -> MemberEndpoint:
     stem = Layout().database_run(database)
-    return MemberPlace(
+    return MemberEndpoint(
         database=database,
         node=node.name,
         remote=lambda: f"unix:{node.path(f'{stem}.sock')}",

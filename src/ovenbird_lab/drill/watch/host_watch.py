@@ -22,7 +22,7 @@ from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import DAEMON_DIRECTORIES
 from ovenbird_lab.lab.node import Node as LabNode
 
-LARGEST_READ = 4 << 20
+MAX_READ_BYTES = 4 << 20
 """Bytes read of one log at a time: a daemon that floods its log must not stop the watch."""
 CLOCK_NS = 60_000_000_000
 """A line's own time is believed if it is no farther than this from ours: a drill may move a daemon's clock."""
@@ -31,7 +31,7 @@ _OUR_LEVELS = {"error": "ERR", "critical": "EMER"}
 
 
 @dataclass(frozen=True, slots=True)
-class BadLine:
+class ErrorLine:
     """A line of level ERR or EMER."""
 
     at_ns: int | None
@@ -40,18 +40,18 @@ class BadLine:
     text: str
 
 
-def bad_line(line: str) -> BadLine | None:
+def parse_error_line(line: str) -> ErrorLine | None:
     """Return what a log line says if it is bad: of OVS's daemons (ovs-vswitchd(8), vlog), or of ours (JSON)."""
     if match := _OVS_LINE.match(line):
-        return BadLine(_unix_ns(match[1]), match[3], f"{match[2]}: {match[4]}")
+        return ErrorLine(_unix_ns(match[1]), match[3], f"{match[2]}: {match[4]}")
     if not line.startswith("{"):
-        return BadLine(None, "ERR", line) if line.startswith("Traceback ") else None
+        return ErrorLine(None, "ERR", line) if line.startswith("Traceback ") else None
     try:
         data = json.loads(line)
     except ValueError:
         return None
     level = _OUR_LEVELS.get(str(data.get("level")))
-    return None if level is None else BadLine(_unix_ns(str(data.get("at"))), level, str(data.get("event")))
+    return None if level is None else ErrorLine(_unix_ns(str(data.get("at"))), level, str(data.get("event")))
 
 
 def _unix_ns(text: str) -> int | None:
@@ -107,14 +107,14 @@ class LogTails:
                 return
             with path.open("rb") as file:
                 file.seek(start)
-                data = file.read(LARGEST_READ)
+                data = file.read(MAX_READ_BYTES)
         except OSError:
             return
         whole = data[: data.rfind(b"\n") + 1]
         self._read[path] = start + len(whole)
         now_ns = time.time_ns()
         for line in whole.decode("utf-8", "replace").splitlines():
-            found = bad_line(line)
+            found = parse_error_line(line)
             if found is not None:
                 at_ns = found.at_ns if found.at_ns and abs(found.at_ns - now_ns) < CLOCK_NS else now_ns
                 what = f"{subject}: {found.level} {found.text}"

@@ -18,8 +18,8 @@ from ovenbird.ovsdb import CallError, ConnectionLost, OvsdbError, parse_remote
 from ovenbird.ovsdb.connection import Connection
 from ovenbird_lab.drill.watch.backup_member import member_status
 
-ASK_S = 1.0
-PATIENCE_S = 5.0
+QUERY_TIMEOUT_S = 1.0
+CONNECTION_TIMEOUT_S = 5.0
 """A member that is only busy, as all are when a lab has few processors, is not given up sooner: nobody would see it."""
 POLL_S = 1.0
 RETRY_S = 0.3
@@ -34,7 +34,7 @@ Rows = dict[str, dict[str, dict[str, Any]]]
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class MemberRole:
     """What a member is."""
 
     role: str
@@ -46,7 +46,7 @@ class Standing:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemberPlace:
+class MemberEndpoint:
     """A member and how it is reached; both calls may raise `OvenbirdError` while its host is off."""
 
     database: Database
@@ -67,7 +67,7 @@ class MemberWatch:
 
     def __init__(
         self,
-        place: MemberPlace,
+        place: MemberEndpoint,
         *,
         tables: dict[str, tuple[str, ...]],
         on_standing: Callable[[MemberWatch], None],
@@ -77,47 +77,47 @@ class MemberWatch:
     ) -> None:
         """`on_rows(self, first)` is called after each change of `rows`; `first`: after a (re)connect."""
         self.place = place
-        self.standing = Standing(UNKNOWN)
-        self.sight = UNKNOWN
+        self.member_role = MemberRole(UNKNOWN)
+        self.visibility = UNKNOWN
         self.rows: Rows = {}
         self._tables = tables
         self._on_standing = on_standing
         self._on_rows = on_rows
         self._on_lost = on_lost
         self._on_sight = on_sight
-        self._ask = asyncio.Event()
+        self._refresh = asyncio.Event()
 
     async def run(self) -> None:
         """Watch for ever."""
-        asker = asyncio.create_task(self._ask_standing())
+        asker = asyncio.create_task(self._poll_role())
         try:
             while True:
                 try:
                     await self._follow()
                 except (ConnectionRefusedError, FileNotFoundError, OvenbirdError):
-                    self._see(OFF)
+                    self._set_visibility(OFF)
                 except (OvsdbError, OSError):
-                    self._see(UNKNOWN)
-                self._ask.set()
+                    self._set_visibility(UNKNOWN)
+                self._refresh.set()
                 await asyncio.sleep(RETRY_S)
         finally:
             asker.cancel()
             await asyncio.gather(asker, return_exceptions=True)
 
-    def _see(self, sight: str) -> None:
-        if sight != self.sight:
-            self.sight = sight
+    def _set_visibility(self, sight: str) -> None:
+        if sight != self.visibility:
+            self.visibility = sight
             self._on_sight(self)
 
     async def _follow(self) -> None:
         remote = parse_remote(self.place.remote())
-        connection = await Connection.open(remote, None, probe_interval_ms=PROBE_MS, timeout_s=PATIENCE_S)
+        connection = await Connection.open(remote, None, probe_interval_ms=PROBE_MS, timeout_s=CONNECTION_TIMEOUT_S)
         try:
             await self._monitor(connection, "_Server", {"Database": SERVER_COLUMNS}, self._server_changed)
             if self._tables:
                 self.rows = {}
                 await self._monitor(connection, self.place.database.value, self._tables, self._data_changed)
-            self._see(SEEN)
+            self._set_visibility(SEEN)
             raise ConnectionLost(await connection.closed)
         finally:
             self._on_lost(self)
@@ -139,12 +139,14 @@ class MemberWatch:
         connection.subscribe(database, on_update)
         wanted = {table: {"columns": list(columns)} for table, columns in tables.items()}
         try:
-            await connection.call("monitor", [database, database, wanted], timeout_s=PATIENCE_S, on_reply=on_reply)
+            await connection.call(
+                "monitor", [database, database, wanted], timeout_s=CONNECTION_TIMEOUT_S, on_reply=on_reply
+            )
         except CallError as error:  # a member that is still joining does not serve its database yet
             raise ConnectionLost(str(error)) from error
 
     def _server_changed(self, _update: dict[str, Any], _first: bool) -> None:
-        self._ask.set()
+        self._refresh.set()
 
     def _data_changed(self, update: dict[str, Any], first: bool) -> None:
         for table, rows in update.items():
@@ -156,22 +158,22 @@ class MemberWatch:
                     there.pop(uuid, None)
         self._on_rows(self, first)
 
-    async def _ask_standing(self) -> None:
+    async def _poll_role(self) -> None:
         while True:
-            standing = await self._asked()
-            if standing != self.standing:
-                self.standing = standing
+            standing = await self._query_role()
+            if standing != self.member_role:
+                self.member_role = standing
                 self._on_standing(self)
             try:
                 async with asyncio.timeout(POLL_S):
-                    await self._ask.wait()
+                    await self._refresh.wait()
             except TimeoutError:
                 continue
-            self._ask.clear()
+            self._refresh.clear()
 
-    async def _asked(self) -> Standing:
+    async def _query_role(self) -> MemberRole:
         try:
-            status = await member_status(self.place.control(), self.place.database, timeout_s=ASK_S)
+            status = await member_status(self.place.control(), self.place.database, timeout_s=QUERY_TIMEOUT_S)
         except (OvsdbError, OvenbirdError, OSError):
-            return Standing(UNKNOWN)
-        return Standing(status.role or UNKNOWN, status.term, status.sid, status.cid)
+            return MemberRole(UNKNOWN)
+        return MemberRole(status.role or UNKNOWN, status.term, status.sid, status.cid)

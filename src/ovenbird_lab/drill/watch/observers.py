@@ -21,13 +21,13 @@ from typing import Any, Protocol
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird_lab.drill.record.record import ARP_ANSWERED, OBSERVER_FAILED, Event
 from ovenbird_lab.drill.watch import arp_probe, processors
-from ovenbird_lab.drill.watch.computing import Computing
+from ovenbird_lab.drill.watch.computing import RecomputeWatch
 from ovenbird_lab.drill.watch.database_watch import DatabaseWatch, lab_members
 from ovenbird_lab.drill.watch.host_watch import DaemonPids, LogTails
 from ovenbird_lab.lab.lab import Lab
 
 ARP_INTERVAL_MS = 100.0
-LONGEST_S = 900.0
+MAX_DURATION_S = 900.0
 HOSTS_EVERY_S = 0.5
 RESTART_S = 1.0
 STOP_TIMEOUT_S = 10.0
@@ -51,7 +51,7 @@ class Observers:
     def __init__(self, lab: Lab, testbed: HasTestbed) -> None:
         self.lab = lab
         self.testbed = testbed
-        self.computing = Computing(lab)
+        self.computing = RecomputeWatch(lab)
         self._events: list[Event] = []
         self._loop: asyncio.AbstractEventLoop | None = None
         self._end: asyncio.Event | None = None
@@ -109,11 +109,11 @@ class Observers:
             except Exception as error:  # the supervisor: one observer must not take the others along
                 why = f"{error.message}: {error.evidence}" if isinstance(error, OvenbirdError) else repr(error)
                 if why != told:
-                    self._tell(OBSERVER_FAILED, name, f"observer {name}: {why}", {"error": why})
+                    self._emit(OBSERVER_FAILED, name, f"observer {name}: {why}", {"error": why})
                 told = why
             await asyncio.sleep(RESTART_S)
 
-    def _tell(self, kind: str, subject: str, what: str, data: dict[str, Any], at_ns: int | None = None) -> None:
+    def _emit(self, kind: str, subject: str, what: str, data: dict[str, Any], at_ns: int | None = None) -> None:
         self._events.append(Event(at_ns=at_ns or time.time_ns(), kind=kind, subject=subject, what=what, data=data))
 
     # Hosts and switch.
@@ -124,7 +124,7 @@ class Observers:
             await asyncio.sleep(HOSTS_EVERY_S)
 
     async def _watch_arp(self) -> None:
-        given = arp_arguments(self.lab, self.testbed, duration_s=LONGEST_S)
+        given = arp_arguments(self.lab, self.testbed, duration_s=MAX_DURATION_S)
         pipe = subprocess.PIPE
         process = subprocess.Popen(arp_command(given), stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True)
         assert process.stdin is not None
@@ -154,7 +154,7 @@ class Observers:
             previous = {**previous, "node": node_of(previous["port"])}
         node, address = node_of(line["port"]), str(line["address"])
         data = {"mac": line["mac"], "port": line["port"], "node": node, "previous": previous}
-        self._tell(ARP_ANSWERED, address, f"{node} answers for {address}", data, at_ns=int(line["at"]))
+        self._emit(ARP_ANSWERED, address, f"{node} answers for {address}", data, at_ns=int(line["at"]))
 
 
 def arp_arguments(lab: Lab, testbed: HasTestbed, *, duration_s: float) -> dict[str, Any]:

@@ -9,16 +9,16 @@ import asyncio
 import time
 from collections.abc import Callable, Mapping
 
-from ovenbird.process.stolen import stolen_ms, taken_ms
+from ovenbird.process.stolen import steal_delta_ms, stolen_ms
 from ovenbird_lab.drill.record.outage import NS_PER_MS
 from ovenbird_lab.drill.record.record import PROCESSOR_STOLEN, Event
 
-LOOK_S = 0.05
-LEAST_MS = 20.0
+SAMPLE_S = 0.05
+MIN_REPORTED_MS = 20.0
 """Not told below this: the number moves in steps of 10 ms."""
 
 
-def thefts(taken: Mapping[str, float], before_ns: int, at_ns: int) -> list[Event]:
+def steal_events(taken: Mapping[str, float], before_ns: int, at_ns: int) -> list[Event]:
     """Return those that are worth telling of what was taken between two looks (milliseconds, by processor)."""
     return [
         Event(
@@ -29,7 +29,7 @@ def thefts(taken: Mapping[str, float], before_ns: int, at_ns: int) -> list[Event
             data={"ms": ms, "between_ms": round((at_ns - before_ns) / NS_PER_MS, 1)},
         )
         for name, ms in taken.items()
-        if ms >= LEAST_MS
+        if ms >= MIN_REPORTED_MS
     ]
 
 
@@ -37,8 +37,8 @@ async def watch(tell: Callable[[Event], None]) -> None:
     """Look until cancelled."""
     before, before_ns = stolen_ms(), time.time_ns()
     while True:
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(SAMPLE_S)
         now, now_ns = stolen_ms(), time.time_ns()
-        for event in thefts(taken_ms(before, now), before_ns, now_ns):
+        for event in steal_events(steal_delta_ms(before, now), before_ns, now_ns):
             tell(event)
         before, before_ns = now, now_ns

@@ -16,7 +16,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab.lab import Lab
 
 COMMAND = ("ss", "--packet", "--memory", "--numeric", "--no-header")
-ASK_S = 5.0
+COMMAND_TIMEOUT_S = 5.0
 _DROPPED = re.compile(r"skmem:\([^)]*,d(\d+)\)")
 
 
@@ -26,7 +26,7 @@ def queue_drops(lab: Lab) -> dict[str, int]:
     for name, node in lab.nodes.items():
         if node.spec is not None and node.spec.has_uplink:
             with contextlib.suppress(OvenbirdError):
-                done = node.run(COMMAND, timeout_s=ASK_S)
+                done = node.run(COMMAND, timeout_s=COMMAND_TIMEOUT_S)
                 found[name] = sum(map(int, _DROPPED.findall(done.stdout)))
     return found
 

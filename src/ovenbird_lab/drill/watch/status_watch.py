@@ -15,9 +15,9 @@ from ovenbird_lab.drill.load.load import Load
 from ovenbird_lab.drill.load.testbed import Api
 from ovenbird_lab.drill.record.record import STATUS_SAMPLED, Event
 
-SILENT_S = 15.0
+DEAD_S = 15.0
 """Sampling starts when a stream has been dead for this long."""
-EVERY_S, ANSWER_S = 1.0, 5.0
+EVERY_S, REQUEST_TIMEOUT_S = 1.0, 5.0
 
 
 @contextlib.asynccontextmanager
@@ -35,15 +35,15 @@ async def status_sampled(load: Load, api: Api, events: list[Event]) -> AsyncIter
 async def _watch(load: Load, api: Api, events: list[Event]) -> None:
     while True:
         silent_s = await asyncio.to_thread(load.longest_silence_s)
-        if silent_s >= SILENT_S:
+        if silent_s >= DEAD_S:
             events.append(await asyncio.to_thread(_sample, api))
-        await asyncio.sleep(max(EVERY_S, SILENT_S - silent_s))
+        await asyncio.sleep(max(EVERY_S, DEAD_S - silent_s))
 
 
 def _sample(api: Api) -> Event:
     at_ns = time.time_ns()
     try:
-        status = api.get("/v1/status", timeout_s=ANSWER_S)
+        status = api.get("/v1/status", timeout_s=REQUEST_TIMEOUT_S)
     except OvenbirdError as error:
         verdict, what = "", f"no status: {error.message}"
     else:

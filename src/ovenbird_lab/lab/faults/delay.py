@@ -16,7 +16,7 @@ from ovenbird_lab.lab import relay, wiring
 from ovenbird_lab.lab.faults.fault import Fault
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.shape import UNDERLAY_INTERFACE
-from ovenbird_lab.lab.wiring import Cable
+from ovenbird_lab.lab.wiring import VethPair
 
 _RETRY_S = 0.2
 _PING_TIMEOUT_S = 5
@@ -71,11 +71,11 @@ class Delay(Fault):
         """Put the node's port back into the switch."""
         fabric = self.lab.fabric.init
         if fabric is not None:
-            wiring.let_go(fabric, self._cable)
+            wiring.restore_port(fabric, self._cable)
 
     @property
-    def _cable(self) -> Cable:
-        cables = self.lab.cables(self.lab.node(self.node))
+    def _cable(self) -> VethPair:
+        cables = self.lab.veth_pairs(self.lab.node(self.node))
         return next(cable for cable in cables if cable.interface == UNDERLAY_INTERFACE)
 
     def _relay(self, over: threading.Event) -> None:
@@ -83,8 +83,8 @@ class Delay(Fault):
             if not self.is_active:
                 return
             fabric = self.lab.fabric.require_init()
-            inner, outer = wiring.hold_up(fabric, self._cable)
-        with relay.frames_of(fabric, inner) as one, relay.frames_of(fabric, outer) as other:
+            inner, outer = wiring.divert_port(fabric, self._cable)
+        with relay.packet_socket(fabric, inner) as one, relay.packet_socket(fabric, outer) as other:
             relay.relay(one, other, over, delay_s=self.delay_ms / 1000, jitter_s=self.jitter_ms / 1000)
 
 

@@ -63,7 +63,7 @@ class RaftFailpoint(Fault):
 
     def act(self) -> None:
         """Engage the failpoint; the server says whether it knows it."""
-        self._engaged = "engaged" in self._tell(self.scenario)
+        self._engaged = "engaged" in self._set_failpoint(self.scenario)
 
     def took_effect(self) -> bool:
         """Whether the server has engaged the failpoint, and, where it shows at once, its peers see the effect.
@@ -72,20 +72,20 @@ class RaftFailpoint(Fault):
         """
         if self.scenario != "stop-raft-rpc":
             return self._engaged
-        return self._engaged and self._unheard()
+        return self._engaged and self._is_unreachable_from_leader()
 
     def undo(self) -> None:
         """Dismiss it in that very process, if it still lives; one that has crashed is its monitor's to start again."""
         if self.process is not None and Process(*self.process).is_alive and self.lab.node(self.node).is_up:
-            self._tell("clear")
+            self._set_failpoint("clear")
 
-    def _tell(self, word: str) -> str:
+    def _set_failpoint(self, word: str) -> str:
         assert self.process is not None
         path = control_socket(self.daemon, Process(*self.process))
         command = ["ovs-appctl", "-T", str(_TIMEOUT_S), "-t", path, "cluster/failure-test", word]
         return self.lab.node(self.node).run(command, timeout_s=2 * _TIMEOUT_S).checked(subject=self.node).stdout
 
-    def _unheard(self) -> bool:
+    def _is_unreachable_from_leader(self) -> bool:
         """Whether some peer leads and has not heard of this member for longer than an election takes."""
         mine = raft_status(self.lab.node(self.node), self.daemon)
         if mine is None:

@@ -14,7 +14,7 @@ from ovenbird_lab.lab.faults.fault import Fault
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.partition import Cut
 from ovenbird_lab.lab.probe import socket_of
-from ovenbird_lab.lab.wiring import OUTSIDE_SWITCH, Cable
+from ovenbird_lab.lab.wiring import OUTSIDE_SWITCH, VethPair
 
 _EXPERIMENTAL = 0x88B5
 """EtherType for local experiments (IEEE 802)."""
@@ -61,11 +61,11 @@ class NextHopCut(Fault):
             left = [item for item in self.lab.file.require().faults if item["id"] != self.number]
             partition.apply(fabric, left)
 
-    def _cable(self, node: Node) -> Cable | None:
-        return next((cable for cable in self.lab.cables(node) if cable.switch == OUTSIDE_SWITCH), None)
+    def _cable(self, node: Node) -> VethPair | None:
+        return next((cable for cable in self.lab.veth_pairs(node) if cable.switch == OUTSIDE_SWITCH), None)
 
 
-def _broadcast(node: Node, cable: Cable) -> None:
+def _broadcast(node: Node, cable: VethPair) -> None:
     """Send a frame that nobody has a use for to everybody on the outside switch."""
     source = bytes.fromhex(cable.mac.replace(":", ""))
     with socket_of(node.require_init(), socket.SOCK_RAW, 0, family=socket.AF_PACKET) as endpoint:

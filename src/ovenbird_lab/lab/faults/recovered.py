@@ -37,11 +37,11 @@ class Recover(Act):
     def available(self) -> str | None:
         """Say no when no central node is off."""
         self.lab.node(self.node).require_init()
-        return None if self._gone else "every central node is on"
+        return None if self._offline_centrals else "every central node is on"
 
     def act(self) -> None:
         """Type the command, and again while the members do not know yet that they are alone."""
-        without = [word for name in self._gone for word in ("--without", name)]
+        without = [word for name in self._offline_centrals for word in ("--without", name)]
         command = ["ovenbird", "recover", *without, "-o", "json"]
         deadline_s = time.monotonic() + SETTLED_S
         while True:
@@ -60,6 +60,6 @@ class Recover(Act):
         return set(self._recovered) == {database.short for database in Database}
 
     @property
-    def _gone(self) -> list[str]:
+    def _offline_centrals(self) -> list[str]:
         nodes = self.lab.nodes.values()
         return [node.name for node in nodes if node.spec and Role.CENTRAL in node.spec.roles and not node.is_up]

@@ -75,10 +75,10 @@ class Restore(Backup):
     def act(self) -> None:
         """Permit the node to create databases, and type the command until these take it."""
         node = self.lab.node(self.node)
-        node.path(str(Layout().permission)).touch()
+        node.path(str(Layout().bootstrap_flag)).touch()
         shutil.copyfile(self.copy, node.path(_INSIDE))
         deadline_s = time.monotonic() + BEGIN_S
-        while not self._is_written_to():
+        while not self._api_is_ready():
             if time.monotonic() > deadline_s:
                 raise OvenbirdError(f"{self.node} has no new databases after {BEGIN_S:g} s", subject=self.node)
             time.sleep(AGAIN_S)
@@ -89,7 +89,7 @@ class Restore(Backup):
         """Whether the command succeeded."""
         return self._restored
 
-    def _is_written_to(self) -> bool:
+    def _api_is_ready(self) -> bool:
         try:
             Client(self.lab.central_sockets()).get("/v1/objects")
         except OvenbirdError:

@@ -59,7 +59,7 @@ class LinkDown(Fault):
     @property
     def port(self) -> str:
         """The switch's port."""
-        cables = self.lab.cables(self.lab.node(self.node))
+        cables = self.lab.veth_pairs(self.lab.node(self.node))
         found = next((cable.port for cable in cables if cable.interface == self.interface), None)
         if found is None:
             have = ", ".join(cable.interface for cable in cables)

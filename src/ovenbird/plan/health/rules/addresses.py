@@ -65,7 +65,7 @@ def _unchecked(host: str, report: Report) -> Iterator[Reason]:
     findings = report.facts.fitness.by_physnet()
     for physnet, unchecked in sorted(report.facts.addresses.unchecked.items()) if report.facts.addresses else ():
         is_explained = any(each.state is State.BAD for each in findings.get(physnet, {}).values())
-        if not is_explained and report.lasted_s(unchecked.since_s) > UNKNOWN_GRACE_S:
+        if not is_explained and report.elapsed_s(unchecked.since_s) > UNKNOWN_GRACE_S:
             message = f"{host} does not check for address conflicts on physical network {physnet}: {unchecked.why}"
             yield unknown("address.unchecked", host, message, f"see the agent's log on {host}")
 

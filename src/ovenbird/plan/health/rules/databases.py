@@ -9,22 +9,22 @@ from collections.abc import Iterable, Iterator
 
 from ovenbird.model.cluster import Database
 from ovenbird.plan.health.observation import DatabaseView, Member, MemberState, Snapshot
-from ovenbird.plan.health.rules.copies import copy_rules
+from ovenbird.plan.health.rules.copies import replica_rules
 from ovenbird.plan.health.verdict import Reason, because, degraded, down, unknown
 from ovenbird.plan.raft.quorum import majority
 
-RUNS = (MemberState.LEADER, MemberState.FOLLOWER, MemberState.DISCONNECTED)
+RUNNING_STATES = (MemberState.LEADER, MemberState.FOLLOWER, MemberState.DISCONNECTED)
 
 
 def database_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Judge each database, and the disks under them."""
     for database in snapshot.databases:
-        if database.has_backups:
-            yield from copy_rules(database, snapshot.observer)
+        if database.is_active_backup:
+            yield from replica_rules(database, snapshot.observer)
             continue
         yield from _quorum(database, snapshot.observer)
         yield from _members(database)
-        yield from _list(database)
+        yield from _stale_members(database)
         yield from _consistency(database)
     yield from _two_members(snapshot)
     for disk in snapshot.disks:
@@ -36,7 +36,7 @@ def database_rules(snapshot: Snapshot) -> Iterator[Reason]:
 def _two_members(snapshot: Snapshot) -> Iterator[Reason]:
     """Two Raft members fail twice as often as one, and tolerate no failure either."""
     view = next(iter(snapshot.databases), None)
-    if view is not None and not view.has_backups and len(view.members) == 2:
+    if view is not None and not view.is_active_backup and len(view.members) == 2:
         message = f"the databases have two Raft members ({_hosts(view.members)}): if either fails, quorum is lost"
         hint = "`ovenbird host add NAME` adds a third central host; `ovenbird databases active-backup` works with two"
         yield degraded("database.two_members", "databases", message, hint)
@@ -44,20 +44,20 @@ def _two_members(snapshot: Snapshot) -> Iterator[Reason]:
 
 def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
     name, voters = database.name, database.voters
-    connected = database.having(MemberState.LEADER, MemberState.FOLLOWER)
-    disconnected = database.having(MemberState.DISCONNECTED)
+    connected = database.members_in(MemberState.LEADER, MemberState.FOLLOWER)
+    disconnected = database.members_in(MemberState.DISCONNECTED)
     lost = [one for one in voters if one.state not in (MemberState.LEADER, MemberState.FOLLOWER, MemberState.UNKNOWN)]
     unasked = [one for one in voters if one.state is MemberState.UNKNOWN]
-    leaders = database.having(MemberState.LEADER)
+    leaders = database.members_in(MemberState.LEADER)
     if not connected and len(voters) - len(lost) < database.quorum:
-        yield down("database.no_quorum", name, f"{name} has no quorum: {_states(lost)}", cure(database))
+        yield down("database.no_quorum", name, f"{name} has no quorum: {_states(lost)}", quorum_hint(database))
     elif not connected and disconnected and unasked:
         yield down(
             "database.cut_off",
             name,
             f"{name} has no quorum as seen from {observer}: {_states(disconnected)}; "
             f"{_hosts(unasked)} could not be asked",
-            f"{cure(database)}; if only {observer} is cut off, ask another central host",
+            f"{quorum_hint(database)}; if only {observer} is cut off, ask another central host",
         )
     elif connected and not leaders and not unasked:
         yield degraded("database.no_leader", name, f"{name} has no leader at this moment: an election is under way")
@@ -76,9 +76,9 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
         )
 
 
-def cure(database: DatabaseView) -> str:
+def quorum_hint(database: DatabaseView) -> str:
     """Return what gives a database its quorum back: the hosts that are off, never those that run."""
-    running = [one for one in database.voters if one.state in RUNS]
+    running = [one for one in database.voters if one.state in RUNNING_STATES]
     off = [one for one in database.voters if one.state in (MemberState.ABSENT, MemberState.UNKNOWN)]
     short = database.quorum - len(running)
     needed = f"{database.quorum} of {len(database.voters)} members are needed, {len(running)} run"
@@ -93,21 +93,23 @@ def cure(database: DatabaseView) -> str:
 
 
 def _members(database: DatabaseView) -> Iterator[Reason]:
-    if not database.having(MemberState.LEADER, MemberState.FOLLOWER) and database.having(MemberState.DISCONNECTED):
+    if not database.members_in(MemberState.LEADER, MemberState.FOLLOWER) and database.members_in(
+        MemberState.DISCONNECTED
+    ):
         return  # the whole database has been judged, by the same members
     name = database.name
-    for member in database.having(MemberState.DISCONNECTED, MemberState.ABSENT):
-        yield degraded("database.member_missing", name, f"{name}: {_states([member])}", _way_back(member))
-    for member in database.having(MemberState.UNKNOWN):
+    for member in database.members_in(MemberState.DISCONNECTED, MemberState.ABSENT):
+        yield degraded("database.member_missing", name, f"{name}: {_states([member])}", _member_hint(member))
+    for member in database.members_in(MemberState.UNKNOWN):
         yield unknown(
             "database.member_unknown",
             name,
             f"{name}: {member.host} could not be asked{because(member.why)}",
-            _way_back(member),
+            _member_hint(member),
         )
 
 
-def _way_back(member: Member) -> str:
+def _member_hint(member: Member) -> str:
     """Return what brings a member back. It names no database: the same trouble of all three is one matter."""
     host = member.host
     if member.state is MemberState.ABSENT:
@@ -118,11 +120,11 @@ def _way_back(member: Member) -> str:
     return f"If {host} is on and reached, its server hangs: `systemctl restart 'ovenbird-*_db'` there"
 
 
-def _list(database: DatabaseView) -> Iterator[Reason]:
+def _stale_members(database: DatabaseView) -> Iterator[Reason]:
     """Judge who is on the database's list and should not be."""
     name, size = database.name, len(database.voters)
     counts = f"{name} counts {size} members, so that {majority(size)} must live"
-    for one in database.strangers:
+    for one in database.stale_members:
         if one.state is MemberState.GONE:
             message = f"{counts}: the former member {one.sid} of {one.host} is gone for good"
             # By its id: once it has gone by itself, the host's name would stand for the living member.
@@ -140,7 +142,7 @@ def _consistency(database: DatabaseView) -> Iterator[Reason]:
     name, hosts = database.name, ", ".join(database.inconsistent)
     others = [
         one
-        for one in database.having(MemberState.LEADER, MemberState.FOLLOWER)
+        for one in database.members_in(MemberState.LEADER, MemberState.FOLLOWER)
         if one.host not in database.inconsistent
     ]
     if len(others) >= database.quorum:
@@ -148,7 +150,7 @@ def _consistency(database: DatabaseView) -> Iterator[Reason]:
     else:
         where = others[0].host if others else "a central host"
         hint = f"too few others are there to replace it: `ovenbird recover` on {where}"
-    leads = any(one.host in database.inconsistent for one in database.having(MemberState.LEADER))
+    leads = any(one.host in database.inconsistent for one in database.members_in(MemberState.LEADER))
     message = f"{name} on {hosts} lacks a change that it could not apply, and refuses writes"
     yield (down if leads else degraded)("database.inconsistent", name, message, hint)
 

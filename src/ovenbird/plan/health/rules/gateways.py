@@ -8,22 +8,22 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ovenbird.model.facts import State
-from ovenbird.plan.gateways.partition import Why, read
+from ovenbird.plan.gateways.partition import PairFault, parse_partitions
 from ovenbird.plan.health.observation import Report, Snapshot
 from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S
 
-Found = tuple[str, str, str, str]
+GatewayFinding = tuple[str, str, str, str]
 
 
-def gateway_findings(snapshot: Snapshot) -> Iterator[Found]:
+def gateway_findings(snapshot: Snapshot) -> Iterator[GatewayFinding]:
     """Yield what is wrong with gateways."""
-    yield from _fitness(snapshot)
+    yield from _failed_checks(snapshot)
     yield from _autonomy(snapshot)
-    yield from _apart(snapshot)
-    yield from _not_learnt(snapshot)
+    yield from _separated_pairs(snapshot)
+    yield from _unlearned_addresses(snapshot)
 
 
-def unanswered_next_hops(snapshot: Snapshot) -> Iterator[Found]:
+def unanswered_next_hops(snapshot: Snapshot) -> Iterator[GatewayFinding]:
     """Yield the next hops that routers depend on and of which a gateway has had no sign for the grace period."""
     bad = {one.name for one in snapshot.fitness if one.bad}
     for name, report in sorted(snapshot.reports.items()):
@@ -37,12 +37,12 @@ def _unanswered(snapshot: Snapshot, report: Report) -> Iterator[tuple[str, str, 
     """Yield those of one gateway, each with its physical network and the evidence."""
     for physnet, findings in report.facts.fitness.physnets.items():
         for what, found in sorted(findings.items()):
-            is_overdue = found.state is State.UNKNOWN and report.lasted_s(found.since_s) >= UNKNOWN_GRACE_S
+            is_overdue = found.state is State.UNKNOWN and report.elapsed_s(found.since_s) >= UNKNOWN_GRACE_S
             if is_overdue and any(what in router.measured for router in snapshot.routers or ()):
                 yield physnet, what, found.evidence
 
 
-def gateway_is_fit(snapshot: Snapshot, name: str) -> bool | None:
+def is_gateway_healthy(snapshot: Snapshot, name: str) -> bool | None:
     """Return whether a gateway is measured to be healthy; None when evidence is missing."""
     if any(one.name == name for one in snapshot.fitness):
         return False
@@ -52,7 +52,7 @@ def gateway_is_fit(snapshot: Snapshot, name: str) -> bool | None:
     return None if any(_unanswered(snapshot, report)) else True
 
 
-def _fitness(snapshot: Snapshot) -> Iterator[Found]:
+def _failed_checks(snapshot: Snapshot) -> Iterator[GatewayFinding]:
     for gateway in snapshot.fitness:
         place = f"{gateway.name} on physical network {gateway.physnet}"
         hint = "declared routers fail over to a healthier gateway, if there is one" if gateway.unfit else ""
@@ -63,7 +63,7 @@ def _fitness(snapshot: Snapshot) -> Iterator[Found]:
             yield "gateway.held_down", gateway.name, message, "it takes routers again by itself"
 
 
-def _autonomy(snapshot: Snapshot) -> Iterator[Found]:
+def _autonomy(snapshot: Snapshot) -> Iterator[GatewayFinding]:
     for one in snapshot.autonomy:
         if one.works_alone is False:
             message = f"gateway {one.name} could not take over without the central tier: {one.why}"
@@ -73,11 +73,11 @@ def _autonomy(snapshot: Snapshot) -> Iterator[Found]:
             yield "gateway.on_copy", one.name, message, "it fails over, but learns nothing new; see its network"
 
 
-def _apart(snapshot: Snapshot) -> Iterator[Found]:
-    for pair, known in sorted(read(snapshot.apart).items(), key=lambda item: sorted(item[0])):
+def _separated_pairs(snapshot: Snapshot) -> Iterator[GatewayFinding]:
+    for pair, known in sorted(parse_partitions(snapshot.apart).items(), key=lambda item: sorted(item[0])):
         first, second = sorted(pair)
         subject = f"{first}-{second}"
-        if known.why is Why.PARTITION:
+        if known.why is PairFault.PARTITION:
             message = f"gateways {first} and {second} don't see each other: each router keeps one of them"
             hint = "check the network between them; they come together again by themselves"
         else:
@@ -86,8 +86,8 @@ def _apart(snapshot: Snapshot) -> Iterator[Found]:
         yield "gateway.apart", subject, message, hint
 
 
-def _not_learnt(snapshot: Snapshot) -> Iterator[Found]:
-    for one in snapshot.not_learnt:
+def _unlearned_addresses(snapshot: Snapshot) -> Iterator[GatewayFinding]:
+    for one in snapshot.unlearned:
         message = (
             f"the outside has not learnt that gateway {one.gateway} carries {one.address} ({one.mac}): "
             f"{one.next_hop} answers others there, not this address"

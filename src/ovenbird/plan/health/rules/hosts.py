@@ -7,7 +7,7 @@ from itertools import groupby
 
 from ovenbird.model.facts import HostFacts, State
 from ovenbird.model.problems import first_few
-from ovenbird.plan.health.certificates import cure_for_other_ca
+from ovenbird.plan.health.certificates import replace_ca_hint
 from ovenbird.plan.health.observation import Reach, Snapshot
 from ovenbird.plan.health.verdict import Reason, because, degraded, unknown
 from ovenbird.plan.host.evidence import FLOWS, MOVE
@@ -18,7 +18,7 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
     for name, contact in sorted(snapshot.contacts.items()):
         if contact.reach is Reach.REJECTED:
             message = f"{name} is reachable, but its certificate is rejected{because(contact.why)}"
-            yield degraded("host.certificate_rejected", name, message, cure_for_other_ca(name))
+            yield degraded("host.certificate_rejected", name, message, replace_ca_hint(name))
     for name, group in groupby(snapshot.cut_off, key=lambda each: each.host):
         cut_off = list(group)
         names = first_few([f"FloatingIP/{each.floating_ip}" for each in cut_off])

@@ -18,12 +18,12 @@ from enum import Enum
 
 from ovenbird.model.problems import first_few
 from ovenbird.model.targets import Listener, TargetView
-from ovenbird.plan.health.bfd_sessions import unheard
+from ovenbird.plan.health.bfd_sessions import down_by_bfd
 from ovenbird.plan.health.load_balancers import LoadBalancerView
 from ovenbird.plan.health.observation import Snapshot
 from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S, Reason, degraded, unknown
 
-MOST_WARNINGS = 20
+MAX_WARNINGS = 20
 
 
 class TargetState(Enum):
@@ -119,7 +119,7 @@ def _lost_ports(snapshot: Snapshot) -> dict[str, str]:
     """Return the ports that the cluster has failed, each with the cause."""
     running = snapshot.running
     # A silent agent is not a dead host while BFD to that host is up.
-    heard = {one.peer for one in snapshot.bfd if one.up and one.host in snapshot.reports} - unheard(snapshot)
+    heard = {one.peer for one in snapshot.bfd if one.up and one.host in snapshot.reports} - down_by_bfd(snapshot)
     dead = {host: f"{host} is down" for host in running.down if host not in heard}
     found = {port: dead[host] for port, host in running.bound.items() if host in dead}
     for each in running.workloads():
@@ -127,7 +127,7 @@ def _lost_ports(snapshot: Snapshot) -> dict[str, str]:
             continue
         if each.host in dead:
             found[each.port] = dead[each.host]
-        elif each.fault is not None and not each.fault.is_guests_own:
+        elif each.fault is not None and not each.fault.is_guest_error:
             found[each.port] = f"on {each.host}, {each.detail}"
     return found
 
@@ -144,19 +144,21 @@ def load_balancer_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Judge the load balancers."""
     for each in load_balancer_health(snapshot):
         subject, hint = each.subject, f"`ovenbird describe lb {each.view.name}` lists its targets"
-        lost = _named({one: health for one, health in each.targets.items() if health.state is TargetState.LOST})
+        lost = _describe_targets(
+            {one: health for one, health in each.targets.items() if health.state is TargetState.LOST}
+        )
         if dead := each.dead_listeners(by_cluster=True):
             message = f"{subject} has no live target for {first_few([one.socket for one in dead])}: it lost {lost}"
             yield degraded("load_balancer.no_target", subject, message, hint)
         elif lost:
             effect = "" if each.view.is_checked else "; without a health check, connections still go there"
             yield degraded("load_balancer.target_lost", subject, f"{subject} lost {lost}{effect}", hint)
-        if overdue := _named({one: health for one, health in each.targets.items() if health.is_overdue}):
+        if overdue := _describe_targets({one: health for one, health in each.targets.items() if health.is_overdue}):
             message = f"{subject} sends connections to {overdue}"
             yield unknown("load_balancer.unknown", subject, message, f"see ovn-controller.log on that host; {hint}")
 
 
-def _named(targets: Mapping[TargetView, TargetHealth]) -> str:
+def _describe_targets(targets: Mapping[TargetView, TargetHealth]) -> str:
     return first_few(list(dict.fromkeys(f"Port/{one.port} ({health.why})" for one, health in targets.items())))
 
 
@@ -168,12 +170,12 @@ def target_warnings(snapshot: Snapshot) -> list[str]:
         for each in balancers
         if (dead := each.dead_listeners(by_cluster=False))
     ]
-    found += dict.fromkeys(line for each in balancers for line in _left_out(each))
-    more = len(found) - MOST_WARNINGS
-    return found if more <= 1 else [*found[:MOST_WARNINGS], f"and {more} more warnings about load balancers"]
+    found += dict.fromkeys(line for each in balancers for line in _excluded_targets(each))
+    more = len(found) - MAX_WARNINGS
+    return found if more <= 1 else [*found[:MAX_WARNINGS], f"and {more} more warnings about load balancers"]
 
 
-def _left_out(each: LoadBalancerHealth) -> Iterator[str]:
+def _excluded_targets(each: LoadBalancerHealth) -> Iterator[str]:
     for target, health in each.targets.items():
         if health.state not in _DEAD:
             continue

@@ -27,7 +27,7 @@ def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
         hint = "`systemctl status corosync-qnetd` there; `ovenbird host add NAME --witness` puts another in its place"
         yield degraded("pacemaker.no_witness", observer, message, hint)
     serving = (MemberState.LEADER, MemberState.FOLLOWER)
-    running = {one.host for database in snapshot.databases for one in database.having(*serving)}
+    running = {one.host for database in snapshot.databases for one in database.members_in(*serving)}
     for host in sorted(running & set(report.offline)):  # of one that is off, its copies tell
         message = f"{host} has its copies, but its Pacemaker is not heard: it does not take over"
         yield degraded("pacemaker.offline", host, message, f"`systemctl status pacemaker corosync` on {host}")

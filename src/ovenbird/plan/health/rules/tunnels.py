@@ -14,12 +14,12 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from ovenbird.model.tunnel_facts import TunnelsReport
-from ovenbird.plan.health.bfd_sessions import sessions_needed, unheard
+from ovenbird.plan.health.bfd_sessions import down_by_bfd, sessions_needed
 from ovenbird.plan.health.observation import Snapshot
 from ovenbird.plan.health.verdict import Reason, degraded, unknown
 from ovenbird.plan.host.tunnel_probes import FAILED_LOSSES, ROUND_S
 
-MOST_NAMED = 5
+MAX_NAMED = 5
 
 Pair = tuple[str, str]
 """Two hosts, sorted."""
@@ -27,7 +27,7 @@ Pair = tuple[str, str]
 
 def tunnel_rules(snapshot: Snapshot) -> Iterator[Reason]:
     """Judge the tunnels, and leave out what other rules say about a host or a BFD session."""
-    dead = unheard(snapshot)
+    dead = down_by_bfd(snapshot)
     reports = {
         host: report.facts.tunnels
         for host, report in sorted(snapshot.reports.items())
@@ -35,12 +35,12 @@ def tunnel_rules(snapshot: Snapshot) -> Iterator[Reason]:
     }
     mtu = snapshot.underlay_mtu
     narrow = {host: report for host, report in reports.items() if 0 < report.interface_mtu < mtu}
-    yield from (_narrow_interface(host, report, mtu) for host, report in narrow.items())
+    yield from (_interface_mtu_too_small(host, report, mtu) for host, report in narrow.items())
     yield from _unmeasured(snapshot, reports)
     faults = [(host, fault) for host, report in reports.items() for fault in report.faults if fault.peer not in dead]
     # A small probe that comes back proves the peer alive, even if the same fault keeps its reports from arriving.
     path_mtus = {_pair(host, fault.peer): fault.path_mtu for host, fault in faults if fault.path_mtu}
-    answering = _answering(snapshot, reports)
+    answering = _responsive_hosts(snapshot, reports)
     silent = {_pair(host, fault.peer) for host, fault in faults if not fault.path_mtu and fault.peer in answering}
     for host, peers in _by_host(silent - path_mtus.keys() - _bfd_down(snapshot)):
         yield tunnel_down(host, peers)
@@ -69,7 +69,7 @@ def tunnel_too_small(host: str, peers: Sequence[str], path_mtu: int, underlay_mt
     return degraded("tunnel.mtu", _subject(host, peers), message, hint)
 
 
-def _narrow_interface(host: str, report: TunnelsReport, mtu: int) -> Reason:
+def _interface_mtu_too_small(host: str, report: TunnelsReport, mtu: int) -> Reason:
     message = (
         f"the underlay interface {report.interface} of {host} has MTU {report.interface_mtu}, "
         f"below the cluster's underlay_mtu of {mtu}: full-size packets are lost"
@@ -86,7 +86,7 @@ def _unmeasured(snapshot: Snapshot, reports: Mapping[str, TunnelsReport]) -> Ite
             yield unknown("tunnel.unknown", one.name, f"the tunnels of {one.name} are not being probed: {why}", hint)
 
 
-def _answering(snapshot: Snapshot, reports: Mapping[str, TunnelsReport]) -> set[str]:
+def _responsive_hosts(snapshot: Snapshot, reports: Mapping[str, TunnelsReport]) -> set[str]:
     """Return the hosts that should return probes. One that lost power has an older heartbeat than any such fault."""
     return {
         one.name
@@ -122,5 +122,5 @@ def _subject(host: str, peers: Sequence[str]) -> str:
 def _tunnels(host: str, peers: Sequence[str]) -> str:
     if len(peers) == 1:
         return f"the Geneve tunnel between {host} and {peers[0]}"
-    more = f" and {len(peers) - MOST_NAMED} more" if len(peers) > MOST_NAMED else ""
-    return f"the Geneve tunnels of {host} to {', '.join(peers[:MOST_NAMED])}{more}"
+    more = f" and {len(peers) - MAX_NAMED} more" if len(peers) > MAX_NAMED else ""
+    return f"the Geneve tunnels of {host} to {', '.join(peers[:MAX_NAMED])}{more}"

@@ -19,10 +19,10 @@ from collections.abc import Iterator, Sequence
 from ovenbird.model.problems import first_few
 from ovenbird.plan.health.observation import Snapshot
 from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S, Reason, degraded, unknown
-from ovenbird.plan.workloads.running import Fault, GatewayPort, Running, Workload
+from ovenbird.plan.workloads.running import Fault, GatewayPort, Workload, WorkloadInventory
 
-LIST_THEM = "`ovenbird port list` shows the state of each workload"
-MOVE_THEM = "Ovenbird does not move others' routers: repair the gateway, or move them in the system that created them"
+LIST_HINT = "`ovenbird port list` shows the state of each workload"
+MOVE_HINT = "Ovenbird does not move others' routers: repair the gateway, or move them in the system that created them"
 
 
 def workload_rules(snapshot: Snapshot) -> Iterator[Reason]:
@@ -39,7 +39,7 @@ def workload_rules(snapshot: Snapshot) -> Iterator[Reason]:
     yield from _on_bad_gateways(snapshot)
 
 
-def workload_warnings(running: Running) -> Iterator[str]:
+def workload_warnings(running: WorkloadInventory) -> Iterator[str]:
     """Yield the faults that lie in a guest's own configuration."""
     for each in running.workloads():
         if each.fault is Fault.NO_PORT:
@@ -48,7 +48,7 @@ def workload_warnings(running: Running) -> Iterator[str]:
             yield f"the guest of Port/{each.port} on {each.host} {each.detail.removeprefix('the guest ')} ({each.cure})"
 
 
-def _down_hosts(running: Running) -> Iterator[Reason]:
+def _down_hosts(running: WorkloadInventory) -> Iterator[Reason]:
     for host, why in sorted(running.down.items()):
         workloads, routers = [each.port for each in running.on(host)], _routers(running.gateway_ports_on(host))
         there = [f"workloads {first_few(workloads)}"] if workloads else []
@@ -58,20 +58,20 @@ def _down_hosts(running: Running) -> Iterator[Reason]:
             yield degraded("workload.host_down", host, message, f"bring {host} back, or start them on another host")
 
 
-def _faults(running: Running) -> Iterator[Reason]:
+def _faults(running: WorkloadInventory) -> Iterator[Reason]:
     alike = defaultdict[tuple[Fault, str], list[Workload]](list)
     for each in running.workloads():
-        if each.fault is not None and not each.fault.is_guests_own:
+        if each.fault is not None and not each.fault.is_guest_error:
             alike[each.fault, "" if each.fault is Fault.CONTESTED else each.host].append(each)
     yield from _contested(running, alike.pop((Fault.CONTESTED, ""), ()))
     for (fault, host), (first, *others) in alike.items():
         message = f"the workload of port {first.port} on {host} has no network: {first.detail}"
         message += f" (likewise {first_few([each.port for each in others])})" if others else ""
-        hint = first.cure if "`" in first.cure else f"{first.cure}; {LIST_THEM}"
+        hint = first.cure if "`" in first.cure else f"{first.cure}; {LIST_HINT}"
         yield degraded(f"workload.{fault.value}", first.port, message, hint)
 
 
-def _contested(running: Running, contested: Sequence[Workload]) -> Iterator[Reason]:
+def _contested(running: WorkloadInventory, contested: Sequence[Workload]) -> Iterator[Reason]:
     hosts: dict[str, list[str]] = {each.port: [] for each in contested}
     for each in running.workloads() if hosts else ():
         if each.port in hosts:
@@ -79,10 +79,10 @@ def _contested(running: Running, contested: Sequence[Workload]) -> Iterator[Reas
     for port, there in sorted(hosts.items()):
         places = " and ".join(sorted(there) if len(there) > 1 else [*there, "another host"])
         message = f"guests on {places} claim Port/{port}, and take it from each other"
-        yield degraded("workload.contested", port, message, f"stop all but one; {LIST_THEM}")
+        yield degraded("workload.contested", port, message, f"stop all but one; {LIST_HINT}")
 
 
-def _unclaimed(running: Running) -> Iterator[Reason]:
+def _unclaimed(running: WorkloadInventory) -> Iterator[Reason]:
     ports = [each for each in running.gateway_ports if not each.host and each.unclaimed_s > UNKNOWN_GRACE_S]
     if ports:
         message = f"no chassis has claimed the gateway port of others' routers: {_routers(ports)}"
@@ -99,7 +99,7 @@ def _on_bad_gateways(snapshot: Snapshot) -> Iterator[Reason]:
     for (host, physnet), ports in sorted(alike.items()):
         if why := bad.get((host, physnet)) or ("" if ports[0].is_mapped else "it has no uplink there"):
             message = f"others' routers {_routers(ports)} stay on {host}, which cannot reach {physnet}: {why}"
-            yield degraded("foreign_router.bad_gateway", host, message, MOVE_THEM)
+            yield degraded("foreign_router.bad_gateway", host, message, MOVE_HINT)
 
 
 def _routers(ports: Sequence[GatewayPort]) -> str:
