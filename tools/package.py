@@ -21,7 +21,7 @@ import click
 from hatchling.builders.wheel import WheelBuilder
 
 from ovenbird.cli.completion_script import script
-from ovenbird.install.system_part import PACKAGE_HOME, files, is_program
+from ovenbird.install.system_setup import PACKAGE_HOME, files, is_program
 from tools import libraries
 from tools.man_page import man_page
 from tools.version import CHECKOUT, TIME_FORMAT

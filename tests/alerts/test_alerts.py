@@ -26,14 +26,14 @@ from tests.waiting import eventually_sync
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import Unavailable
-from ovenbird.pki.authority import CertificateAuthority, new_key, request
+from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 from ovenbird.process.keys import tls_options
 from ovenbird_lab.lab.faults import KINDS, heal
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.readiness import wait_ready
-from ovenbird_lab.lab.shape import LabSpec
 from ovenbird_lab.lab.spec import sized
+from ovenbird_lab.lab.topology import LabSpec
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 

@@ -10,7 +10,7 @@ import pytest
 
 from ovenbird.cli import contexts
 from ovenbird.cli.contexts import Context, ContextClient
-from ovenbird.client.elsewhere import RemoteServer
+from ovenbird.client.remote import RemoteServer
 from ovenbird.model.errors import UserError
 
 

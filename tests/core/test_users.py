@@ -7,7 +7,7 @@ import pwd
 import socket
 from pathlib import Path
 
-from ovenbird.api.users import User, peer_user
+from ovenbird.api.local_users import User, peer_user
 
 
 def test_who_asks_and_who_has_logged_in(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from ovenbird.agent.alive import run_with_watchdog
+from ovenbird.agent.watchdog import run_with_watchdog
 
 
 async def test_systemd_hears_of_a_loop_that_runs_and_not_of_one_that_stands_still(tmp_path) -> None:

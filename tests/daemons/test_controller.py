@@ -19,7 +19,7 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.objects import Key
 from ovenbird.ovsdb import Transaction
-from ovenbird.plan.election.election import CONTROL_NAME
+from ovenbird.plan.election.controller_election import CONTROL_NAME
 
 pytestmark = pytest.mark.daemons
 

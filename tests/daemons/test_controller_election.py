@@ -20,8 +20,8 @@ from ovenbird.controller.events import LEADERSHIP_LOST, LEADERSHIP_TAKEN, LEADER
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.ovsdb import Client, Replica, Transaction, WaitFailed
-from ovenbird.plan.election.election import CONTROL_UUID, Claim, Control, ResignReason, Timers
-from ovenbird.plan.election.heartbeat import HeartbeatTimers
+from ovenbird.plan.election.controller_election import CONTROL_UUID, Claim, Control, ResignReason, Timers
+from ovenbird.plan.election.controller_heartbeat import HeartbeatTimers
 
 pytestmark = pytest.mark.daemons
 

@@ -19,10 +19,10 @@ pytestmark = pytest.mark.daemons
 FOLLOW = """
 import sys
 from pathlib import Path
-from ovenbird.pki.authority import new_key, request
-from ovenbird.pki.knock import JoinClient
+from ovenbird.pki.ca import new_key, request
+from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.token import Token
-from ovenbird.pki.authority import fingerprint
+from ovenbird.pki.ca import fingerprint
 name, authority = sys.argv[1], Path(sys.argv[2]).read_text()
 door = JoinClient(Token(cluster="site", host=name, doors=("127.8.0.1",), authority=fingerprint(authority), secret=""))
 door.verify_cluster()

@@ -15,7 +15,7 @@ from ovenbird.central.file_watch import Damaged, FileWatch
 from ovenbird.central.member import SCHEMAS
 from ovenbird.model.cluster import Database, Host, Role
 from ovenbird.model.facts import MEMBER, MemberReport
-from ovenbird.plan.raft.hearsay import Reports
+from ovenbird.plan.raft.peer_reports import Reports
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec

@@ -9,7 +9,7 @@ import pytest
 from tests.ovsdb.servers import OvsdbServer
 from tests.waiting import eventually
 
-from ovenbird.install.system_part import LOGROTATE, files
+from ovenbird.install.system_setup import LOGROTATE, files
 from ovenbird.model.cluster import Database
 from ovenbird.model.layout import Layout
 from ovenbird.process.command import run

@@ -15,15 +15,15 @@ from tests.waiting import eventually, eventually_sync
 
 from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.ovsdb import Client, Transaction, unixctl
-from ovenbird.pki.authority import CertificateAuthority, new_key, request
+from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_cas, write_host
 
 pytestmark = pytest.mark.daemons
 JOIN = """
 import sys
 from pathlib import Path
-from ovenbird.install.enter import join_cluster
-from ovenbird.pki.knock import JoinClient
+from ovenbird.install.bootstrap import join_cluster
+from ovenbird.pki.join_client import JoinClient
 from ovenbird.install.this_host import ThisHost
 from ovenbird.pki.token import read_token
 from ovenbird.model.cluster import Role
@@ -69,7 +69,7 @@ def site(tmp_path: Path, size: int) -> Iterator[Site]:
 
 
 def change_address(site: Site, verb: str, address: str) -> None:
-    subprocess.run(site.join_cluster("ip", "address", verb, f"{address}/32", "dev", "lo"), check=True, timeout=5)
+    subprocess.run(site.enter("ip", "address", verb, f"{address}/32", "dev", "lo"), check=True, timeout=5)
 
 
 def switch_off(site: Site, name: str) -> None:
@@ -101,7 +101,7 @@ def on_all(*numbers: int) -> dict[str, list[str]]:
 def northd(site: Site, name: str) -> str:
     """Return the command line of a host's ovn-northd, which names the databases' members."""
     pid = site.pids(name)["run/ovn/ovn-northd.pid"]
-    command = site.join_cluster("cat", f"/proc/{pid}/cmdline")
+    command = site.enter("cat", f"/proc/{pid}/cmdline")
     return subprocess.run(command, capture_output=True, text=True, timeout=5, check=False).stdout
 
 
@@ -213,6 +213,6 @@ def join(site: Site, name: str, number: int, printed: str) -> None:
     program, verb, word, option, roles = printed.split()
     assert (program, verb, option, roles) == ("ovenbird", "join", "--roles", "central")
     root = site.layout(name).root
-    words = site.join_cluster(sys.executable, "-c", JOIN, word, name, address_of(number), str(root))
+    words = site.enter(sys.executable, "-c", JOIN, word, name, address_of(number), str(root))
     subprocess.run(words, check=True, timeout=30)
     site.start(name)

@@ -26,7 +26,7 @@ from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
 from ovenbird.api.events import EventCalls, event_calls
-from ovenbird.controller.declared.journal import Requester, current_requester
+from ovenbird.controller.declared.event_log import Requester, current_requester
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import (
     DATABASE_CONVERTED,

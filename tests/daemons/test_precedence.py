@@ -13,7 +13,7 @@ import pytest
 from ovenbird.host.chassis import daemons
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.switch import Datapath
-from ovenbird.process import precedence
+from ovenbird.process import cpu_priority
 
 NAMED = """
 import os, sys, threading
@@ -52,24 +52,24 @@ def on_one_processor() -> Iterator[None]:
 def test_where_the_kernel_forwards_only_what_sends_bfd_waits_for_nobody():
     wanted = {datapath: daemons.vswitchd(Layout(), datapath).realtime_threads for datapath in Datapath}
     with process("monitor7", "handler3", "revalidator12", "pmd-c01") as (pid, threads):
-        assert precedence.set_realtime(pid, wanted[Datapath.SYSTEM])
+        assert cpu_priority.set_realtime(pid, wanted[Datapath.SYSTEM])
         assert {name for name, tid in threads.items() if os.sched_getscheduler(tid) != os.SCHED_OTHER} == {"monitor7"}
         assert os.sched_getscheduler(threads["monitor7"]) == os.SCHED_RR | os.SCHED_RESET_ON_FORK
         assert os.sched_getscheduler(pid) == os.SCHED_OTHER
     with process("ovs-vswitchd", "monitor7", "handler3") as (pid, threads):
-        assert precedence.set_realtime(pid, wanted[Datapath.NETDEV])
+        assert cpu_priority.set_realtime(pid, wanted[Datapath.NETDEV])
         hastened = {name for name, tid in threads.items() if os.sched_getscheduler(tid) != os.SCHED_OTHER}
         assert hastened == {"ovs-vswitchd", "monitor7"}
 
 
 def test_on_a_host_with_one_processor_everybody_waits(on_one_processor: None):
     with process("monitor7") as (pid, threads):
-        assert not precedence.set_realtime(pid, frozenset({"monitor"}))
+        assert not cpu_priority.set_realtime(pid, frozenset({"monitor"}))
         assert os.sched_getscheduler(threads["monitor7"]) == os.SCHED_OTHER
 
 
 def test_what_an_operator_has_chosen_stays():
     with process("monitor7") as (pid, threads):
         os.sched_setscheduler(threads["monitor7"], os.SCHED_BATCH, os.sched_param(0))
-        assert precedence.set_realtime(pid, frozenset({"monitor"}))
+        assert cpu_priority.set_realtime(pid, frozenset({"monitor"}))
         assert os.sched_getscheduler(threads["monitor7"]) == os.SCHED_BATCH

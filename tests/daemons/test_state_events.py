@@ -8,7 +8,7 @@ from tests.daemons.test_controller_gateways import LEG, chassis, dbs, declare, s
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
-from ovenbird.controller.declared.journal import CHANGE
+from ovenbird.controller.declared.event_log import CHANGE
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.facts import MEMBER
 

@@ -22,7 +22,7 @@ from ovenbird.host.chassis.underlay import find_interface, was_moved
 from ovenbird.install.address_moves import move_problems
 from ovenbird.model.errors import Down
 from ovenbird.model.facts import State
-from ovenbird.process.given_up import all_abandoned_moves
+from ovenbird.process.abandoned_moves import all_abandoned_moves
 from ovenbird.process.links import read_sysctls
 
 pytestmark = pytest.mark.daemons

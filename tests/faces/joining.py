@@ -20,14 +20,14 @@ from tests.waiting import eventually_sync
 
 from ovenbird.api.hosts import limits
 from ovenbird.client.client import Client
-from ovenbird.install.enter import join_cluster
+from ovenbird.install.bootstrap import join_cluster
 from ovenbird.install.this_host import ThisHost
 from ovenbird.model.cluster import JOIN_PORT, KEY_FILES, Cluster, Database, Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.layout import Layout
-from ovenbird.pki.authority import CertificateAuthority
-from ovenbird.pki.knock import JoinClient, request_central
+from ovenbird.pki.ca import CertificateAuthority
+from ovenbird.pki.join_client import JoinClient, request_central
 from ovenbird.pki.renewal import create_first_keys, inspect_certificate
 from ovenbird.pki.token import Token, read_token
 from ovenbird.plan.declared.rows import row_uuid
@@ -122,7 +122,7 @@ def joinable(directory: Path) -> Iterator[Site]:
     """Run the site; refusals are not delayed."""
     cluster, authority = describe(1, name="blue"), CertificateAuthority.new("blue")
     with Central(directory, cluster) as tier, pytest.MonkeyPatch.context() as patch:
-        patch.setattr(limits, "SLOWED_S", 0)
+        patch.setattr(limits, "REFUSAL_DELAY_S", 0)
         keys = tier.layout("c1").keys
         create_first_keys("blue", cluster.hosts[0], keys, authority)
         tier.start_api(cluster=replace(cluster, tls=str(keys), declared=True))

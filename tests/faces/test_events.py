@@ -14,7 +14,7 @@ from tests.faces.command import PROGRAM, ovenbird
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.client.following import follow
+from ovenbird.client.event_stream import follow
 
 NETWORK = "kind: Network\nname: {}\nspec: {{cidr: 192.168.{}.0/24}}\n"
 

@@ -20,15 +20,15 @@ from tests.waiting import eventually_sync
 
 from ovenbird.api import boundary
 from ovenbird.api.hosts import limits
-from ovenbird.api.rates import RateLimiter
+from ovenbird.api.rate_limit import RateLimiter
 from ovenbird.controller.declared import joins
 from ovenbird.model.cluster import JOIN_PORT, Cluster
 from ovenbird.model.layout import Layout
-from ovenbird.pki import authority
-from ovenbird.pki.authority import join_id_of, new_key, request
+from ovenbird.pki import ca
+from ovenbird.pki.ca import join_id_of, new_key, request
+from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.key_files import CA_KEY, write_host, write_public
-from ovenbird.pki.knock import JoinClient
-from ovenbird.pki.login import read_login
+from ovenbird.pki.login_token import read_login
 from ovenbird.pki.renewal import fetch_membership, inspect_certificate, renew, renew_with_token
 from ovenbird.pki.token import Token, hash_secret, new_secret, read_token
 
@@ -148,7 +148,7 @@ def certify_without_join_id(host: NewHost, *, age: timedelta) -> None:
     """Give a host a certificate as an older version issued it."""
     key, signing = new_key(), host.site.authority
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(authority, "BACKDATE", authority.BACKDATE + age)
+        patch.setattr(ca, "BACKDATE", ca.BACKDATE + age)
         certificate = signing.sign(request(key, host.name), host.name, host.address)
     write_host(host.layout.keys, key=key, certificate=certificate, trusted=signing.certificate)
 
@@ -201,7 +201,7 @@ def test_only_a_later_join_supersedes_a_host(site: Site, monkeypatch: pytest.Mon
     host = site.new_host()
     cluster = host.join(site.token(host.name), "compute")
     record_other_join(site, host.name, later_s=-60)  # as in a database from before the host's join
-    monkeypatch.setattr(authority, "BACKDATE", authority.BACKDATE - timedelta(days=1))  # the signer's clock is ahead
+    monkeypatch.setattr(ca, "BACKDATE", ca.BACKDATE - timedelta(days=1))  # the signer's clock is ahead
     assert renewed(host, cluster)
     assert fetch_membership(cluster, host.name, host.layout.keys) == (False, cluster)
     record_other_join(site, host.name, later_s=120)
@@ -271,7 +271,7 @@ def test_requests_are_small_and_names_are_checked_before_logging(
     token = replace(site.token(host.name), secret="wrong\ud800")
     body = join_request(host, token) | witness_request(token)
     monkeypatch.setattr(boundary, "MAX_LARGE_REQUESTS", 0)  # asking for a slot would be answered with 503
-    monkeypatch.setattr(RateLimiter, "has", lambda *_: True)  # every refusal is logged
+    monkeypatch.setattr(RateLimiter, "try_acquire", lambda *_: True)  # every refusal is logged
     for size in (limits.MAX_BODY_BYTES, 2 * boundary.LARGE_BODY_BYTES):
         assert send(site, path, {**body, "padding": "x" * size}) == (400, "bad_request")
     for name in ("x" * 50_000, "h1\nforged line"):

@@ -13,7 +13,7 @@ import pytest
 from tests.faces.joining import joinable
 
 from ovenbird.model.cluster import JOIN_PORT, KEY_FILES
-from ovenbird.pki.authority import CertificateAuthority, new_key, request
+from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 
 

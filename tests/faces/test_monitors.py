@@ -23,7 +23,7 @@ from ovenbird.api.server import load_monitors, serve_tls
 from ovenbird.client.client import Client
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import JOIN_PORT, KEY_FILES, Database
-from ovenbird.pki.authority import CertificateAuthority
+from ovenbird.pki.ca import CertificateAuthority
 
 ROUTER = """\
 kind: ExternalNetwork

@@ -11,8 +11,8 @@ from tests.core.health.test_health import DEAD_G1, healthy, router, told
 from ovenbird.api.render import render_diagnoses, render_status
 from ovenbird.cli.status import as_text
 from ovenbird.model.facts import NO_FACTS, NorthdState
-from ovenbird.plan.election.heartbeat import ControllerHeartbeat, takeover_evidence
-from ovenbird.plan.health.health import evaluate_health
+from ovenbird.plan.election.controller_heartbeat import ControllerHeartbeat, takeover_evidence
+from ovenbird.plan.health.assessment import evaluate_health
 from ovenbird.plan.health.observation import Member, MemberState, Report
 
 REPORTS = {name: Report(facts=NO_FACTS, host_now_s=0.0) for name in ("g1", "g2")}

@@ -103,7 +103,9 @@ class Pair:
         authority = self.call("witness", "return await witness.start_witness()")
         request = self.call("h1", "return await witness.create_request(told['a'], 'pair')", a=authority)
         certificate = self.call("witness", "return await witness.sign('pair', told['r'])", r=request)
-        code = "return (await witness.import_certificate(shared.new_shared(), told['w'], told['a'], told['c'])).to_json()"
+        code = (
+            "return (await witness.import_certificate(shared.new_shared(), told['w'], told['a'], told['c'])).to_json()"
+        )
         return self.call("h1", code, w=self.machines["witness"].address, a=authority, c=certificate)
 
     def bring(self, site: Mapping[str, Any]) -> list[bool]:

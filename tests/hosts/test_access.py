@@ -22,7 +22,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.model.errors import Timeout, Unavailable
-from ovenbird.pki.authority import new_key, request
+from ovenbird.pki.ca import new_key, request
 from ovenbird.pki.key_files import read_ca, write_host
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]

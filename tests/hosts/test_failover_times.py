@@ -10,18 +10,18 @@ from pathlib import Path
 
 import pytest
 from tests.hosts import stock
-from tests.hosts.acting import await_change, monitor_writes
 from tests.hosts.active_backup import ADDRESS, RISK, active_and_standby, create_cluster
-from tests.hosts.card import simulated_bmcs
+from tests.hosts.bmc import simulated_bmcs
 from tests.hosts.debs import Packages
 from tests.hosts.images import CHECKOUT
 from tests.hosts.machine import Machine
 from tests.hosts.stock import Stock
 from tests.hosts.trio import Trio
 from tests.hosts.wires import Wires
+from tests.hosts.write_monitor import await_change, monitor_writes
 from tests.waiting import eventually_sync
 
-from ovenbird.plan.pacemaker.ring import TOKEN_MS
+from ovenbird.plan.pacemaker.corosync import TOKEN_MS
 from ovenbird_lab.drill.report.environment import machine as this_machine
 from ovenbird_lab.drill.report.failover import FILE, MARGIN_S
 

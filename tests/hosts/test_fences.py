@@ -14,14 +14,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from tests.hosts.acting import monitor_writes
 from tests.hosts.active_backup import ADDRESS, RISK, active, active_and_standby, create_cluster
-from tests.hosts.card import Bmc, fencing_command, simulated_bmcs
+from tests.hosts.bmc import Bmc, fencing_command, simulated_bmcs
 from tests.hosts.debs import Packages
 from tests.hosts.images import CHECKOUT
 from tests.hosts.machine import Machine
 from tests.hosts.trio import Trio
 from tests.hosts.wires import UNDERLAY, Wires
+from tests.hosts.write_monitor import monitor_writes
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import Database

@@ -11,15 +11,15 @@ from itertools import cycle, islice
 from pathlib import Path
 
 import pytest
-from tests.hosts.acting import NB_PORT, monitor_writes
 from tests.hosts.active_backup import ADDRESS, active, active_and_standby, change, create_cluster
 from tests.hosts.debs import Packages
 from tests.hosts.machine import Machine, reboot
 from tests.hosts.trio import Trio
 from tests.hosts.wires import OUTSIDE, Wires
+from tests.hosts.write_monitor import NB_PORT, monitor_writes
 from tests.waiting import eventually_sync
 
-from ovenbird.plan.election.election import ResignReason
+from ovenbird.plan.election.controller_election import ResignReason
 
 pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 

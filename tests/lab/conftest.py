@@ -15,8 +15,8 @@ from ovenbird_lab.lab.faults import heal
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.process import Process
-from ovenbird_lab.lab.shape import LabSpec
 from ovenbird_lab.lab.spec import sized
+from ovenbird_lab.lab.topology import LabSpec
 
 _numbers = itertools.count(1)
 

@@ -32,7 +32,7 @@ from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
 from ovenbird.model.cluster import Database
-from ovenbird.pki.authority import CertificateAuthority, new_key, read_certificate, request
+from ovenbird.pki.ca import CertificateAuthority, new_key, read_certificate, request
 from ovenbird.pki.key_files import read_ca, write_host
 from ovenbird.pki.token import read_token
 from ovenbird.plan.health.certificates import DAY_S

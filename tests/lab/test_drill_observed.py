@@ -15,7 +15,7 @@ from tests.lab.conftest import unique_name
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird_lab.drill.catalogue.terms import PEER_LOST
+from ovenbird_lab.drill.catalogue.defaults import PEER_LOST
 from ovenbird_lab.drill.judge.invariants import ALWAYS, check, unproven
 from ovenbird_lab.drill.load import testbed as testbeds
 from ovenbird_lab.drill.load.load import Load

@@ -12,11 +12,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.core.pki.test_own_authority import RSA_KEY, pem, site
+from tests.core.pki.test_external_ca import RSA_KEY, pem, site
 from tests.waiting import eventually_sync
 
 from ovenbird.client.client import Client
-from ovenbird.pki.authority import CertificateAuthority, new_key, request
+from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.lab import Lab, remove

@@ -14,7 +14,7 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from tests.hosts.acting import monitor_writes
+from tests.hosts.write_monitor import monitor_writes
 from tests.lab.conftest import unique_name
 from tests.waiting import eventually_sync
 

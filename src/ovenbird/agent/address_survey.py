@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing
 from itertools import islice
 
 from ovenbird.host.wire.arp_probe import ArpSocket, Target
-from ovenbird.host.workload.obeying import RequestHandler
+from ovenbird.host.workload.request_handler import RequestHandler
 from ovenbird.model.address_facts import (
     MAX_SURVEY_ADDRESSES,
     SURVEY_PASSES,

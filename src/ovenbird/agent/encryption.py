@@ -6,7 +6,7 @@ import asyncio
 import logging
 from collections.abc import Mapping
 
-from ovenbird.install.encrypted import follow, uses_cluster_file
+from ovenbird.install.enable_tls import follow, uses_cluster_file
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import CertificateReport

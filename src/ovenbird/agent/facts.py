@@ -9,16 +9,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ovenbird import __version__
-from ovenbird.central.backup_tier import ActiveBackupTier, Server
+from ovenbird.central.active_backup import ActiveBackupTier, Server
 from ovenbird.central.member import Member
 from ovenbird.central.tier import CentralTier
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.chassis.switch import root_row
-from ovenbird.host.gateway.fitness import GatewayHealthChecks
+from ovenbird.host.gateway.cpu_pressure import CpuPressureMonitor
+from ovenbird.host.gateway.health_checks import GatewayHealthChecks
 from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
-from ovenbird.host.gateway.strain import CpuPressureMonitor
 from ovenbird.model.cluster import Database
+from ovenbird.model.cpu_pressure_facts import CpuPressureReport
 from ovenbird.model.facts import (
     AnnouncementsReport,
     BfdReport,
@@ -31,7 +32,6 @@ from ovenbird.model.facts import (
     parse_northd,
 )
 from ovenbird.model.lenient_json import NOT_KNOWN
-from ovenbird.model.strain_facts import CpuPressureReport
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec, Running

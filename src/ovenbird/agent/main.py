@@ -18,9 +18,9 @@ from enum import Enum
 from typing import TYPE_CHECKING
 
 from ovenbird.agent.identity import check_address, is_local
-from ovenbird.agent.parts import supervise_task
 from ovenbird.agent.shutdown import Shutdown
-from ovenbird.central.backup_tier import ActiveBackupTier
+from ovenbird.agent.task_supervisor import supervise_task
+from ovenbird.central.active_backup import ActiveBackupTier
 from ovenbird.central.backups import Backups
 from ovenbird.central.conversion import convert, needs_conversion
 from ovenbird.central.northd import kill_hung_northd
@@ -34,19 +34,19 @@ from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.model.errors import Refused
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client
-from ovenbird.process import precedence
+from ovenbird.process import cpu_priority
 from ovenbird.process.keys import tls_of
 
 if TYPE_CHECKING:
-    from ovenbird.agent.access import AccessMigration
     from ovenbird.agent.certificate import CertificateRenewer
     from ovenbird.agent.encryption import TlsEnrollment
+    from ovenbird.agent.rbac import AccessMigration
     from ovenbird.agent.sections import Section
     from ovenbird.controller.service import ControllerService
     from ovenbird.host.gateway.bird import Bird
-    from ovenbird.host.gateway.fitness import GatewayHealthChecks
+    from ovenbird.host.gateway.cpu_pressure import CpuPressureMonitor
+    from ovenbird.host.gateway.health_checks import GatewayHealthChecks
     from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
-    from ovenbird.host.gateway.strain import CpuPressureMonitor
     from ovenbird.model.facts import HostFacts
 
 AGENT_STARTED = "agent.started"
@@ -90,7 +90,7 @@ class Agent:
         Raises `Refused` when this host is not what the description says.
         """
         began = time.monotonic()
-        precedence.set_session_niceness(os.getpid(), precedence.AGENT)
+        cpu_priority.set_session_niceness(os.getpid(), cpu_priority.AGENT)
         ended = asyncio.Event()
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -158,7 +158,7 @@ class Agent:
             for each in (told, *changed):
                 each.cancel()
             return ExitReason.REQUESTED if ended.is_set() else ExitReason.CONFIG_CHANGED
-        from ovenbird.agent.description import ConfigWatcher
+        from ovenbird.agent.cluster_config import ConfigWatcher
 
         following = ConfigWatcher(self._cluster, self._host.name, client, self._layout)
         changed = [asyncio.create_task(supervise_task("description", following.run))]
@@ -243,9 +243,9 @@ class Agent:
         return not self._cluster.is_active_backup or self._layout.databases_active.exists()
 
     def _add_reporting(self, client: Client) -> None:
+        from ovenbird.agent.cluster_requests import ClusterRequests
         from ovenbird.agent.facts import gather_facts
-        from ovenbird.agent.health_parts import health_section
-        from ovenbird.agent.orders import ClusterRequests
+        from ovenbird.agent.health_tasks import health_section
         from ovenbird.agent.repairs import repairs
         from ovenbird.agent.reporter import REPORTER, Reporter
 
@@ -263,7 +263,7 @@ class Agent:
         strain = self._add_cpu_pressure()
         certificate = self._add_certificate(client, news)
         if self._cluster.has_host_identities:
-            from ovenbird.agent.access import AccessMigration
+            from ovenbird.agent.rbac import AccessMigration
 
             self.access = AccessMigration(self._cluster, self._host, self._marks, self._layout, news)
 
@@ -292,7 +292,7 @@ class Agent:
         """Answer monitors, where no API does."""
         if self._host.is_central:
             return
-        from ovenbird.agent.monitored import MetricsServer
+        from ovenbird.agent.metrics_server import MetricsServer
 
         monitored = MetricsServer(self._cluster, self._host, self._layout, client, facts)
         self._add("metrics", monitored.run_socket)
@@ -303,8 +303,8 @@ class Agent:
         """Look after this chassis' workloads and tunnels."""
         if self.chassis is None:
             return []
-        from ovenbird.agent.tunnel_parts import tunnel_section
-        from ovenbird.agent.workload_parts import workload_section
+        from ovenbird.agent.tunnel_tasks import tunnel_section
+        from ovenbird.agent.workload_tasks import workload_section
 
         given = (self._cluster, self._host, self._layout, self.chassis, client)
         return [self._add_section(make(*given)) for make in (workload_section, tunnel_section)]
@@ -331,7 +331,7 @@ class Agent:
         """Measure how busy the host is, where BFD depends on it."""
         if self.chassis is None:
             return None
-        from ovenbird.host.gateway.strain import CpuPressureMonitor
+        from ovenbird.host.gateway.cpu_pressure import CpuPressureMonitor
 
         strain = CpuPressureMonitor(self.chassis)
         self._add("strain", strain.run)
@@ -354,7 +354,7 @@ class Agent:
         """Measure what BFD cannot see, on hosts that may carry routers."""
         if self.chassis is None or Role.GATEWAY not in self._host.roles:
             return None
-        from ovenbird.host.gateway.fitness import GatewayHealthChecks
+        from ovenbird.host.gateway.health_checks import GatewayHealthChecks
 
         fitness = GatewayHealthChecks(self._host, self.chassis, client, bird)
         self._add("fitness", fitness.run)
@@ -369,7 +369,7 @@ class Agent:
         sections: list[Section],
     ) -> NextHopConfirmation:
         """Announce what this gateway carries, hand it over without a gap, and let go of what it should not carry."""
-        from ovenbird.agent.gateway_parts import gateway_tasks
+        from ovenbird.agent.gateway_tasks import gateway_tasks
 
         assert self.chassis is not None
         assert self.southbound is not None

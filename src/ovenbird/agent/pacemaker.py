@@ -10,12 +10,12 @@ from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.errors import Refused, Unavailable
 from ovenbird.pacemaker.cib import apply_resources
 from ovenbird.pacemaker.host import CONF, configure_host, is_externally_managed, remove_node
-from ovenbird.pacemaker.look import own_addresses, query_pacemaker
 from ovenbird.pacemaker.shared import SharedSecrets, read_shared
+from ovenbird.pacemaker.status import own_addresses, query_pacemaker
 from ovenbird.pki.renewal import fetch_corosync_secrets
+from ovenbird.plan.pacemaker.external import check_external_pacemaker
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.pacemaker.site import site_on
-from ovenbird.plan.pacemaker.theirs import check_external_pacemaker
 from ovenbird.process.command import run
 
 STARTUP_TIMEOUT_S = 30.0

@@ -17,10 +17,10 @@ from ovenbird.central.consistency import DATABASE_INCONSISTENT
 from ovenbird.central.file_watch import DATABASE_FILE_MISSING
 from ovenbird.central.member import DATABASE_ARCHIVED, DATABASE_ELECTION_FORCED, DATABASE_FAILED, DATABASE_JOIN_RETRIED
 from ovenbird.central.northd import NORTHD_ENDED
-from ovenbird.central.succession import FORMER_KEPT
+from ovenbird.central.promotion import FORMER_KEPT
 from ovenbird.host.chassis.chassis import FILTER_RESTORED, SWITCH_REPAIRED
 from ovenbird.host.chassis.southbound import REBUILT
-from ovenbird.host.gateway.fitness import CONTROLLER_KILLED
+from ovenbird.host.gateway.health_checks import CONTROLLER_KILLED
 from ovenbird.model.facts import RepairReport
 from ovenbird.model.problems import first_few
 from ovenbird.plan.host.repeats import Repeats

@@ -17,7 +17,7 @@ from ovenbird.model.cluster import Host
 from ovenbird.model.facts import NO_FACTS, HostFacts
 from ovenbird.ovsdb import Client, OvsdbError, Transaction, TransactionError
 from ovenbird.plan.declared.rows import row_uuid
-from ovenbird.plan.raft.hearsay import FRESH_S
+from ovenbird.plan.raft.peer_reports import FRESH_S
 from ovenbird.process.task_health import task_health
 
 REPORTER = "reporter"

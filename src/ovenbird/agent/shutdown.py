@@ -11,7 +11,7 @@ import logging
 import time
 from collections.abc import Callable
 
-from ovenbird.central.backup_tier import ActiveBackupTier
+from ovenbird.central.active_backup import ActiveBackupTier
 from ovenbird.central.tier import CentralTier
 from ovenbird.model.layout import Layout
 

@@ -15,7 +15,7 @@ from ovenbird.api import bodies
 from ovenbird.api.boundary import field, json_body
 from ovenbird.api.calls import Call, Permission
 from ovenbird.controller.declared import access
-from ovenbird.controller.declared.journal import current_requester
+from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.declared.records import AccessRecord
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.access import Role
@@ -23,8 +23,8 @@ from ovenbird.model.cluster import KEY_FILES, Cluster
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.explain import did_you_mean, name_hint
 from ovenbird.model.names import NAME_PATTERN
-from ovenbird.pki.authority import fingerprint, pem_blocks
-from ovenbird.pki.login import LoginToken
+from ovenbird.pki.ca import fingerprint, pem_blocks
+from ovenbird.pki.login_token import LoginToken
 from ovenbird.pki.token import hash_secret, new_secret
 
 READ_S = 10.0

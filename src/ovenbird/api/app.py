@@ -29,22 +29,22 @@ from ovenbird.api.hosts.database_model import database_model_calls
 from ovenbird.api.hosts.encryption import encryption_routes
 from ovenbird.api.hosts.hosts import Hosts, host_routes
 from ovenbird.api.hosts.logs import log_calls
-from ovenbird.api.hosts.planned_work import maintenance_routes
+from ovenbird.api.hosts.maintenance import maintenance_routes
 from ovenbird.api.hosts.rotation import certificate_routes
 from ovenbird.api.loss import loss_json
 from ovenbird.api.monitors import Monitors, monitor_routes
 from ovenbird.api.objects import describe_object, keys_of, list_response, of_kind, outcome_json, parse_files
 from ovenbird.api.openapi import openapi_document as described_calls
-from ovenbird.api.page import WebUi, web_ui_calls
 from ovenbird.api.pausing import pause_calls, refuse_paused, refuse_waiting
 from ovenbird.api.ports import attachments_json, guests_json, where_bound
 from ovenbird.api.restoring import check_cluster, restore, state_from_rows
 from ovenbird.api.rule_counts import CALL_S as COUNTS_S
 from ovenbird.api.rule_counts import RuleCounts
-from ovenbird.api.running import guarded, reported_interfaces, require_no_guest
 from ovenbird.api.trace import CALL_S, Tracer
 from ovenbird.api.upgrade import upgrade_calls
-from ovenbird.controller.declared.journal import Requester, current_requester
+from ovenbird.api.web_ui import WebUi, web_ui_calls
+from ovenbird.api.workload_guards import guarded, reported_interfaces, require_no_guest
+from ovenbird.controller.declared.event_log import Requester, current_requester
 from ovenbird.controller.declared.proposals import Guard
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.controller.service import ControllerService
@@ -53,7 +53,7 @@ from ovenbird.model.objects import KINDS, Key
 from ovenbird.model.schema import json_schema
 from ovenbird.plan.admission.hosts import HOST_KINDS, check_remote
 from ovenbird.plan.declared.change import Admission
-from ovenbird.plan.declared.legs import router_of
+from ovenbird.plan.declared.gateway_ports import router_of
 
 READ_S = 10.0
 WRITE_S = 110.0

@@ -16,7 +16,7 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.facts import AccessReport
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Row, Transaction
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S
+from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.health.topology import ChassisView, GatewayPort, SwitchView, Topology, findings
 
 READ_TIMEOUT_S = 3.0

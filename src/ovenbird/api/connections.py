@@ -16,8 +16,8 @@ from starlette.types import Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from ovenbird.api.boundary import drain_body, error_response
-from ovenbird.api.users import peer_user
-from ovenbird.client.following import PATH as STREAM
+from ovenbird.api.local_users import peer_user
+from ovenbird.client.event_stream import PATH as STREAM
 from ovenbird.model.errors import Unavailable
 
 MAX_CONNECTIONS = 250

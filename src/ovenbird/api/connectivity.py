@@ -1,6 +1,6 @@
 """Real pings, connections or datagrams between workloads, and to outside: `ovenbird check connectivity`.
 
-Hosts send them in their workloads' names (`host.workload.echoing`). Which one a rule of a security group keeps back as
+Hosts send them in their workloads' names (`host.workload.echo_sender`). Which one a rule of a security group keeps back as
 declared is found out by OVN's tracer afterwards, and is no failure.
 """
 
@@ -15,18 +15,18 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api.asking import RequestKind, request_from_hosts
 from ovenbird.api.boundary import BAD_REQUEST, field, json_body
+from ovenbird.api.host_requests import RequestKind, request_from_hosts
 from ovenbird.api.ports import attachments_json
 from ovenbird.api.trace import Tracer
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.echoes import CLOSED, MARK, OPEN, Echo, EchoBatchRequest, EchoReport
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.objects import Key
-from ovenbird.plan.declared.packet_sizes import CompileContext
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S
+from ovenbird.plan.declared.mtu import CompileContext
+from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.packet.connectivity import DEFAULT_PING_BYTES, Ping, ping_to, pings_of, sample_ports
-from ovenbird.plan.packet.ends import Endpoint, resolve_target
+from ovenbird.plan.packet.endpoints import Endpoint, resolve_target
 from ovenbird.plan.packet.flow import DropReason, Protocol
 from ovenbird.plan.packet.tunnels import Crossing, crossings, find_failing_tunnel
 

@@ -21,8 +21,8 @@ from starlette.responses import Response, StreamingResponse
 from ovenbird.api.access import check_schema_supported
 from ovenbird.api.boundary import BAD_REQUEST, DRY_RUN, REFUSED, Endpoint
 from ovenbird.api.calls import Call, Permission
-from ovenbird.client.following import MAX_DELAY_MS
-from ovenbird.controller.declared import journal
+from ovenbird.client.event_stream import MAX_DELAY_MS
+from ovenbird.controller.declared import event_log
 from ovenbird.controller.declared.records import EventRecord
 from ovenbird.controller.declared.state import StateChange
 from ovenbird.controller.declared.writer import Proposal
@@ -62,7 +62,7 @@ class EventCalls:
                 else:
                     reader.put_nowait(each)
         self._known |= dict.fromkeys(new)
-        most = 2 * (journal.MAX_CHANGE_EVENTS + journal.MAX_OTHER_EVENTS)
+        most = 2 * (event_log.MAX_CHANGE_EVENTS + event_log.MAX_OTHER_EVENTS)
         if len(self._known) > most:
             self._known = dict.fromkeys(deque(self._known, maxlen=most // 2))
 
@@ -118,7 +118,7 @@ class EventCalls:
 
     def _access_check(self) -> Callable[[], bool]:
         """Return what tells whether the person who asks still has the access of now."""
-        who, access = journal.current_requester.get(), self._store.state.access
+        who, access = event_log.current_requester.get(), self._store.state.access
         if who is None or not who.address:
             return lambda: True
         person = access.get(who.name)
@@ -138,20 +138,20 @@ class EventCalls:
 
         async def answered(request: Request) -> Response:
             answer = await answering(request)
-            error, who = getattr(request.state, REFUSED, None), journal.current_requester.get()
+            error, who = getattr(request.state, REFUSED, None), event_log.current_requester.get()
             if error is not None and who is not None and not getattr(request.state, DRY_RUN, False):
                 self._record_refusal(error, who)
             return answer
 
         return answered
 
-    def _record_refusal(self, error: Refused, who: journal.Requester) -> None:
+    def _record_refusal(self, error: Refused, who: event_log.Requester) -> None:
         text, since_ms = f"refused: {error.message}", int(1000 * time.time()) - REFUSAL_INTERVAL_MS
         if any((each.by, each.text) == (who.name, text) for each in self.since(since_ms)):
             return
 
         async def note() -> None:
-            deed = journal.ChangeSummary(text=text, subject=error.subject, kind=journal.REFUSED)
+            deed = event_log.ChangeSummary(text=text, subject=error.subject, kind=event_log.REFUSED)
             try:
                 await self._store.write(
                     lambda: Proposal(None, Transaction("a refusal"), summary=deed), timeout_s=RECORD_TIMEOUT_S

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from ovenbird.plan.workloads.running import WorkloadInventory
+from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
 
 
 def foreign_routers(running: WorkloadInventory, host: str | None = None) -> dict[str, Any]:

@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from ovenbird.api.asking import RequestKind, request_from_hosts
-from ovenbird.controller.declared.journal import current_requester
+from ovenbird.api.host_requests import RequestKind, request_from_hosts
+from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.declared.proposals import ApplyOutcome
 from ovenbird.controller.declared.store import Store
 from ovenbird.model.address_facts import (
@@ -29,8 +29,8 @@ from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import HostFacts, State
 from ovenbird.plan.admission.probed import Candidates, ProbeRequired, ProbeResults
-from ovenbird.plan.gateways.fitness import BRIDGE, OVS_VSWITCHD, UPLINK
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S
+from ovenbird.plan.gateways.health import BRIDGE, OVS_VSWITCHD, UPLINK
+from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 
 SEARCH_TIMEOUT_S = 10.0
 """No survey begins later than this after an apply's first."""

@@ -17,10 +17,10 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import UserError
 from ovenbird.model.facts import NorthdState
-from ovenbird.plan.declared.legs import router_of
+from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.health.conditions import Conditions
 from ovenbird.plan.health.observation import MemberState
-from ovenbird.plan.health.verdict import because
+from ovenbird.plan.health.reason import because
 
 READ_S = 5.0
 

@@ -7,7 +7,7 @@ from typing import Any
 from ovenbird.api.hosts.unknown import unknown_host
 from ovenbird.api.status import StatusReporter
 from ovenbird.controller.service import ControllerService
-from ovenbird.plan.health.loss import consequences
+from ovenbird.plan.health.failure_impact import consequences
 
 
 async def loss_json(service: ControllerService, reporter: StatusReporter, host: str) -> dict[str, Any]:

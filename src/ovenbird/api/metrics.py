@@ -16,13 +16,13 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from ovenbird import __version__
-from ovenbird.api.own_host import LocalStats
+from ovenbird.api.local_stats import LocalStats
 from ovenbird.model.facts import HostFacts, NorthdState
+from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S, SEVERITY, Health, active_controller
 from ovenbird.plan.health.conditions import Conditions
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S, SEVERITY, Health, active_controller
 from ovenbird.plan.health.observation import DatabaseView, MemberState, Snapshot
 from ovenbird.plan.health.rules.load_balancers import TargetState, load_balancer_health
-from ovenbird.plan.workloads.running import State
+from ovenbird.plan.workloads.workload_inventory import State
 
 Samples = Iterable[tuple[tuple[str, ...], float]]
 """Values of the labels, and the number."""

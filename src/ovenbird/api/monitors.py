@@ -1,6 +1,6 @@
 """What monitors, load balancers and scripts ask of a central host. Reading only; many may ask, and often.
 
-Over the network it is for hosts of the cluster, by their certificates, and for who has a token (`ovenbird.api.gate`): a
+Over the network it is for hosts of the cluster, by their certificates, and for who has a token (`ovenbird.api.auth`): a
 certificate would open the databases, too.
 """
 
@@ -23,7 +23,7 @@ from ovenbird.api.pausing import cluster_pause
 from ovenbird.api.status import StatusReporter
 from ovenbird.controller.declared.records import GatewayChangeRecord
 from ovenbird.controller.service import ControllerService
-from ovenbird.plan.health.unrest import FAILURE_CAUSES
+from ovenbird.plan.health.flapping import FAILURE_CAUSES
 
 READ_S = 9.0
 """Prometheus gives up after 10 s."""
@@ -90,7 +90,7 @@ class Monitors:
 
 def _load() -> tuple[ModuleType, ModuleType]:
     """Load what only monitored hosts need: it takes 0.2 s, and 20 MB."""
-    return importlib.import_module("ovenbird.api.own_host"), importlib.import_module("ovenbird.api.metrics")
+    return importlib.import_module("ovenbird.api.local_stats"), importlib.import_module("ovenbird.api.metrics")
 
 
 def monitor_routes(monitors: Monitors) -> list[Call]:

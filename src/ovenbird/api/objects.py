@@ -13,11 +13,11 @@ from starlette.responses import Response
 from ovenbird.api.boundary import BAD_REQUEST, NOT_FOUND, json_response
 from ovenbird.api.ports import port_json
 from ovenbird.api.targets import targets_json
-from ovenbird.controller.declared.journal import current_requester
+from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.declared.proposals import ApplyOutcome
 from ovenbird.controller.declared.records import GatewayChangeRecord
 from ovenbird.controller.gateways.latest import active_since, latest_changes
-from ovenbird.controller.gateways.placing import placement_in_nb
+from ovenbird.controller.gateways.scheduler import placement_in_nb
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document, bad_input, parse_documents
@@ -27,7 +27,7 @@ from ovenbird.model.objects import KINDS, Declared, Key
 from ovenbird.model.rendering import spec_to_json
 from ovenbird.plan.admission.hosts import HOST_KINDS
 from ovenbird.plan.declared.addressing6 import addresses6_of
-from ovenbird.plan.declared.legs import gateway_ports_of
+from ovenbird.plan.declared.gateway_ports import gateway_ports_of
 
 HIDDEN = "(hidden)"
 

@@ -12,9 +12,9 @@ from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 
 from ovenbird.api.access import context_digest, trust_call
+from ovenbird.api.auth import Authenticator
 from ovenbird.api.boundary import on_http_exception
 from ovenbird.api.calls import Call
-from ovenbird.api.gate import Authenticator
 from ovenbird.controller.service import ControllerService
 
 

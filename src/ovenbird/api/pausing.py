@@ -11,12 +11,12 @@ from starlette.requests import Request
 from ovenbird.api import bodies
 from ovenbird.api.boundary import field, json_body
 from ovenbird.api.calls import Call, Permission
-from ovenbird.controller.declared.journal import current_requester
-from ovenbird.controller.declared.orders import drop_mark, put_mark
+from ovenbird.controller.declared.event_log import current_requester
+from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Degraded, Refused, UserError
 from ovenbird.model.pause import MARK, Pause, current_pause
-from ovenbird.plan.declared.legs import router_of
+from ovenbird.plan.declared.gateway_ports import router_of
 
 READ_S = 10.0
 READY_S = 4.0

@@ -12,8 +12,8 @@ from ovenbird.model.objects import FloatingIP, Key, Network, Port
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.declared.addressing6 import addresses6_of
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.reach import groups_of
-from ovenbird.plan.workloads.running import Fault, Kind, State, Workload, WorkloadInventory
+from ovenbird.plan.declared.reachability import groups_of
+from ovenbird.plan.workloads.workload_inventory import Fault, Kind, State, Workload, WorkloadInventory
 
 READ_S = 2.0
 

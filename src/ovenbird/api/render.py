@@ -11,7 +11,7 @@ from typing import Any
 
 from ovenbird.model.facts import NorthdState
 from ovenbird.plan.health.advice import advise
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S, Health, gateway_liveness, why_unhealthy
+from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S, Health, gateway_liveness, why_unhealthy
 from ovenbird.plan.health.observation import DatabaseView, Member, MemberState, RouterView, Snapshot
 from ovenbird.plan.health.rules.gateways import is_gateway_healthy
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.api.running import guarded
+from ovenbird.api.workload_guards import guarded
 from ovenbird.controller.declared.proposals import ApplyOutcome, check_attachable
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.store import Store

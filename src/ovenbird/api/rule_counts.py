@@ -16,14 +16,14 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api.asking import RequestKind, request_from_hosts
 from ovenbird.api.boundary import NOT_FOUND
+from ovenbird.api.host_requests import RequestKind, request_from_hosts
 from ovenbird.api.objects import similar_name_hint
-from ovenbird.controller.declared.journal import current_requester
+from ovenbird.controller.declared.event_log import current_requester
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Unavailable, UserError
 from ovenbird.model.flow_counts import MARK, FlowCountReport, FlowCountRequest
-from ovenbird.model.host_orders import HostRequest, read_request
+from ovenbird.model.host_requests import HostRequest, read_request
 from ovenbird.model.objects import Key, SecurityGroup
 from ovenbird.ovsdb import OvsdbError, Transaction
 from ovenbird.plan.northbound.security_group import rules_by_acl

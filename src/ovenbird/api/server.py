@@ -80,7 +80,7 @@ async def serve_network(service: ControllerService, host: Host, layout: Layout, 
     outside = await asyncio.to_thread(importlib.import_module, "ovenbird.api.outside")
     app = outside.outside_app(service, calls, layout.monitor_token)
     if cluster.declared:
-        door = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.door")
+        door = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.join_endpoint")
         await door.declare_own(service)
         hosts = (await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.hosts")).Hosts(service, layout)
         app = door.make_door(service, lambda name, force: hosts.remove(name, dry_run=False, force=force), app.routes)

@@ -41,7 +41,7 @@ class Southbound:
     nb_cfg: Mapping[str, int] = field(default_factory=dict)
     """Chassis -> nb_cfg that it has confirmed."""
     bindings: Mapping[str, Binding] = field(default_factory=dict)
-    """By logical port; see `plan.declared.legs.Leg`."""
+    """By logical port; see `plan.declared.gateway_ports.Leg`."""
 
 
 async def read_southbound(client: Client, answering: Sequence[str]) -> Southbound:

@@ -1,4 +1,4 @@
-"""Looks at the cluster from one central host, has `ovenbird.plan.health.health` judge it, and renders the answer.
+"""Looks at the cluster from one central host, has `ovenbird.plan.health.assessment` judge it, and renders the answer.
 
 Everything is asked at the same time, each question with its own deadline; whatever does not answer is unknown, with the
 reason. This module must never judge, and never let one part that cannot be asked spoil the others.
@@ -14,7 +14,6 @@ from typing import Any
 
 from ovenbird.api.hosts.certificates import reported_certificates
 from ovenbird.api.hosts.contact import contact_hosts
-from ovenbird.api.hosts.copies import with_replicas
 from ovenbird.api.hosts.members import (
     CONTROL_TIMEOUT_S,
     local_raft_statuses,
@@ -25,6 +24,7 @@ from ovenbird.api.hosts.members import (
     with_raft_membership,
     with_terms,
 )
+from ovenbird.api.hosts.replicas import with_replicas
 from ovenbird.api.northd_progress import NorthdProgress
 from ovenbird.api.pausing import cluster_pause, pause_json
 from ovenbird.api.render import render_diagnoses, render_status
@@ -34,7 +34,7 @@ from ovenbird.central.backups import Backups
 from ovenbird.controller.declared.nb_watch import NbChange
 from ovenbird.controller.declared.records import NodeRecord as Node
 from ovenbird.controller.events import DRIFT_REPAIRED
-from ovenbird.controller.gateways.fitness import gateway_measurements
+from ovenbird.controller.gateways.health import gateway_measurements
 from ovenbird.controller.gateways.latest import active_since, latest_changes
 from ovenbird.controller.gateways.partition_groups import partitions_in_nb
 from ovenbird.controller.service import ControllerService
@@ -43,15 +43,16 @@ from ovenbird.model.facts import NORTHD, ActiveControllerReport, ClaimState, Nor
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import ExternalNetwork, Router
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, unixctl
-from ovenbird.pacemaker.look import StatusCache
+from ovenbird.pacemaker.status import StatusCache
 from ovenbird.plan.capabilities import feature_support
 from ovenbird.plan.declared.address_owners import address_owners
-from ovenbird.plan.declared.legs import GatewayPort, gateway_ports_of
+from ovenbird.plan.declared.gateway_ports import GatewayPort, gateway_ports_of
 from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
-from ovenbird.plan.gateways.fitness import FRESH_S
+from ovenbird.plan.gateways.health import FRESH_S
+from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S, Health, evaluate_health
 from ovenbird.plan.health.clocks import clock_warnings
-from ovenbird.plan.health.distributed import cut_off_floating_ips
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S, Health, evaluate_health
+from ovenbird.plan.health.distributed_floating_ips import cut_off_floating_ips
+from ovenbird.plan.health.flapping import FAILURE_CAUSES, flapping_warnings
 from ovenbird.plan.health.observation import (
     Autonomy,
     BadDisk,
@@ -73,9 +74,8 @@ from ovenbird.plan.health.observation import (
 from ovenbird.plan.health.rules.load_balancers import target_warnings
 from ovenbird.plan.health.rules.workloads import workload_warnings
 from ovenbird.plan.health.state_changes import LEADER_CHANGED
-from ovenbird.plan.health.unrest import FAILURE_CAUSES, flapping_warnings
-from ovenbird.plan.operations.database_model import conversion_warnings
-from ovenbird.plan.raft.long_logs import log_warnings
+from ovenbird.plan.operations.conversion import conversion_warnings
+from ovenbird.plan.raft.log_size import log_warnings
 
 MAX_DRIFT_SHOWN = 5
 CACHE_S = 1.0

@@ -10,7 +10,7 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.objects import Declared, Key, LoadBalancer
 from ovenbird.model.targets import ServiceMonitor, TargetView
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.health.load_balancers import LoadBalancerView
+from ovenbird.plan.health.load_balancer_view import LoadBalancerView
 from ovenbird.plan.northbound.load_balancer import router_and_listeners
 
 Monitors = Mapping[tuple[str, str, int, str], ServiceMonitor]

@@ -18,11 +18,11 @@ from ovenbird.api.ports import attachment_json
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Timeout, Unavailable, UserError
 from ovenbird.ovsdb import OvsdbError, Transaction
-from ovenbird.plan.declared.legs import gateway_ports_of
-from ovenbird.plan.packet.ends import Endpoint, outside_address, resolve_source, resolve_target
+from ovenbird.plan.declared.gateway_ports import gateway_ports_of
+from ovenbird.plan.packet.endpoints import Endpoint, outside_address, resolve_source, resolve_target
 from ovenbird.plan.packet.flow import DropReason, Flow, Protocol, external_of, flow_of
-from ovenbird.plan.packet.output import parse_trace
-from ovenbird.plan.packet.way import Bindings, Hop, PacketPath, TraceResult, bindings_of, packet_path
+from ovenbird.plan.packet.path import Bindings, Hop, PacketPath, TraceResult, bindings_of, packet_path
+from ovenbird.plan.packet.trace_output import parse_trace
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.keys import tls_options
 

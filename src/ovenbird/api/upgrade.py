@@ -18,10 +18,10 @@ from ovenbird.api import bodies
 from ovenbird.api.boundary import field, json_body
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.hosts.leaving import wait_until_drained
-from ovenbird.api.hosts.planned_work import AGENT_TIMEOUT_S, run_maintenance
+from ovenbird.api.hosts.maintenance import AGENT_TIMEOUT_S, run_maintenance
 from ovenbird.api.hosts.unknown import unknown_host
 from ovenbird.api.pausing import refuse_paused
-from ovenbird.controller.declared.orders import drop_mark, put_mark
+from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
 from ovenbird.controller.declared.records import NodeRecord
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.gateway_operations import GatewayOperations

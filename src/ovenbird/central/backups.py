@@ -25,7 +25,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import NotConnected, OvsdbError, probe_server
-from ovenbird.plan.operations.backups import expired_backups
+from ovenbird.plan.operations.backup_retention import expired_backups
 from ovenbird.process.archive import MIB, BadArchive, Member, members
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.snapshot import write_snapshot

@@ -17,10 +17,10 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.raft.consistency import INCONSISTENT, may_rejoin
-from ovenbird.plan.raft.hearsay import FRESH_S, Reports
+from ovenbird.plan.raft.peer_reports import FRESH_S, Reports
 from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec
-from ovenbird.process.hands_off import repair_pause
+from ovenbird.process.repair_pause import repair_pause
 
 DATABASE_INCONSISTENT = "database.inconsistent"
 CHECK_INTERVAL_S = 2.0

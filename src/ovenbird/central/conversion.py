@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 
-from ovenbird.central.backup_tier import guard_spec
+from ovenbird.central.active_backup import guard_spec
 from ovenbird.central.member import Member
 from ovenbird.central.server import COPY_S, server_spec, standalone_copy
 from ovenbird.model.cluster import Cluster, Database, Host
@@ -24,8 +24,8 @@ from ovenbird.ovsdb import OvsdbError, probe_server
 from ovenbird.pacemaker import host as pacemaker
 from ovenbird.pacemaker.cib import clear
 from ovenbird.pki.key_files import write_public
-from ovenbird.plan.operations.database_model import RAFT, with_model
-from ovenbird.plan.pacemaker.succession import Term
+from ovenbird.plan.operations.conversion import RAFT, with_model
+from ovenbird.plan.pacemaker.promotion import Term
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 from ovenbird.process.keys import tls_of

@@ -13,7 +13,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
-from ovenbird.central.room import free_bytes
+from ovenbird.central.disk_space import free_bytes
 
 CHECK_INTERVAL_S = 20.0
 SLOW_S = 0.5

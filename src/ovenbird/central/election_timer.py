@@ -1,7 +1,7 @@
 """Keeps the election timers of the databases that this host leads as long as their servers need them.
 
 It watches this host's own members: a follower takes in the same as its leader, so whoever leads next knows what is
-needed. What is right is decided in `plan.raft.raft_timer`. It must never ask a server often while nothing happens.
+needed. What is right is decided in `plan.raft.election_timer`. It must never ask a server often while nothing happens.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ovenbird.central.member import Member
 from ovenbird.model.cluster import Database
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError
-from ovenbird.plan.raft.raft_timer import (
+from ovenbird.plan.raft.election_timer import (
     MEMORY_S,
     MIN_UPSTREAM_BYTES,
     UPSTREAM,

@@ -17,7 +17,7 @@ from pathlib import Path
 from ovenbird.model.cluster import Database, Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.raft.hearsay import FRESH_S, Reports
+from ovenbird.plan.raft.peer_reports import FRESH_S, Reports
 from ovenbird.process import daemon
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.supervisor import DaemonSupervisor

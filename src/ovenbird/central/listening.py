@@ -21,8 +21,8 @@ from ovenbird.model.cluster import Access, Cluster, Database, Host, bracketed
 from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.capabilities import listener_dscp
-from ovenbird.plan.declared.host_rights import ROLE
-from ovenbird.plan.raft.raft_timer import MIN_INACTIVITY_MS
+from ovenbird.plan.declared.host_rbac import ROLE
+from ovenbird.plan.raft.election_timer import MIN_INACTIVITY_MS
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 

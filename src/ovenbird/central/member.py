@@ -13,14 +13,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from ovenbird.central.consistency import ConsistencyWatch, Inconsistent, is_inconsistent
+from ovenbird.central.disk_space import is_nearly_full, is_writable
 from ovenbird.central.file_watch import Damaged, FileWatch
-from ovenbird.central.hearsay import may_have_member, read_peer_reports
 from ovenbird.central.inspect import probe_peer, read_file
 from ovenbird.central.listening import Listening, listeners
+from ovenbird.central.peer_reports import may_have_member, read_peer_reports
 from ovenbird.central.recovery import Recovery, RecoveryRequested
 from ovenbird.central.removal import Removal
 from ovenbird.central.reserve import Reserve
-from ovenbird.central.room import is_nearly_full, is_writable
 from ovenbird.central.server import make_file, server_spec, standalone_copy
 from ovenbird.model.cluster import Access, Cluster, Database, Host
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable
@@ -41,10 +41,10 @@ from ovenbird.plan.raft.bootstrap import (
     Wait,
     decide,
 )
-from ovenbird.plan.raft.hearsay import NO_FILE, Reports, is_listed, member_report
+from ovenbird.plan.raft.peer_reports import NO_FILE, Reports, is_listed, member_report
 from ovenbird.process import daemon
 from ovenbird.process.command import CommandFailed, run
-from ovenbird.process.hands_off import repair_pause
+from ovenbird.process.repair_pause import repair_pause
 from ovenbird.process.schemas import SCHEMAS
 from ovenbird.process.supervisor import DaemonSupervisor
 from ovenbird.process.tasks import run_together

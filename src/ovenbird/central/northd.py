@@ -15,9 +15,9 @@ from ovenbird.model.versions import is_older
 from ovenbird.process import allocator
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
+from ovenbird.process.hang_detector import HangDetector
 from ovenbird.process.keys import tls_options
 from ovenbird.process.schemas import packaged_version
-from ovenbird.process.working import HangDetector
 
 NORTHD_ENDED = "northd.hung_ended"
 CHECK_INTERVAL_S = 1.0

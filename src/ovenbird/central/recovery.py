@@ -12,8 +12,8 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ovenbird.central.consistency import is_inconsistent
-from ovenbird.central.hearsay import read_peer_reports, replaced_clusters
 from ovenbird.central.inspect import probe_peer
+from ovenbird.central.peer_reports import read_peer_reports, replaced_clusters
 from ovenbird.model.cluster import Cluster, Database, Host
 from ovenbird.model.facts import MemberReport
 from ovenbird.model.layout import Layout

@@ -15,11 +15,11 @@ from contextlib import suppress
 from ovenbird.model.cluster import Database
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.raft.hearsay import Reports, lost_members, retired_members
+from ovenbird.plan.raft.peer_reports import Reports, lost_members, retired_members
 from ovenbird.plan.raft.quorum import MemberRemoval, is_in_contact, next_removal, voters_seen_by_leader
 from ovenbird.process import daemon
 from ovenbird.process.daemon import DaemonSpec
-from ovenbird.process.hands_off import repair_pause
+from ovenbird.process.repair_pause import repair_pause
 
 MEMBER_REMOVING = "database.member_removing"
 MEMBER_REMOVED = "database.member_removed"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping
 
-from ovenbird.central.backup_tier import guard_spec, standby_spec
+from ovenbird.central.active_backup import guard_spec, standby_spec
 from ovenbird.central.member import Member
 from ovenbird.central.northd import northd_spec
 from ovenbird.model.cluster import Cluster, Database, Host

@@ -16,7 +16,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.ovsdb import OvsdbError
-from ovenbird.plan.raft.raft_timer import client_inactivity_ms
+from ovenbird.plan.raft.election_timer import client_inactivity_ms
 from ovenbird.process import daemon
 from ovenbird.process.supervisor import DaemonSupervisor
 

@@ -28,7 +28,7 @@ from ovenbird.ovsdb import (
     ReferentialIntegrityViolation,
 )
 from ovenbird.ovsdb.transaction import read_answers
-from ovenbird.plan.transfer.takeover import Content, ImportPlan
+from ovenbird.plan.transfer.nb_import import Content, ImportPlan
 from ovenbird.process.archive import is_archive
 from ovenbird.process.command import CommandFailed, run
 from ovenbird.process.keys import tls_of

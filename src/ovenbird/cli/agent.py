@@ -32,14 +32,14 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     import logging
     import os
 
-    from ovenbird.agent.alive import run_with_watchdog
-    from ovenbird.agent.description import leave, read_cluster_config
+    from ovenbird.agent.cluster_config import leave, read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
+    from ovenbird.agent.lock import agent_lock
     from ovenbird.agent.logs import start_logging
     from ovenbird.agent.main import Agent, ExitReason
-    from ovenbird.agent.single import agent_lock
+    from ovenbird.agent.watchdog import run_with_watchdog
     from ovenbird.model.layout import Layout
-    from ovenbird.process.own_secrets import restrict_old_files
+    from ovenbird.process.local_secrets import restrict_old_files
     from ovenbird.process.pidfd import require_pidfd
 
     require_pidfd()

@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from ovenbird.cli.changes import as_lines, summary, warn
-from ovenbird.cli.declarations import FilesCommand, documents, files_option
 from ovenbird.cli.force import apply_force_option
+from ovenbird.cli.manifests import FilesCommand, documents, files_option
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
 

@@ -129,7 +129,7 @@ def _local_backups(root: Path = Path("/"), node: str = "") -> Backups:
 
 def local_central(layout: Layout, node: str = "") -> tuple[Cluster, Host]:
     """Return the cluster and this host. Raises UserError where there are no databases."""
-    from ovenbird.agent.description import read_cluster_config
+    from ovenbird.agent.cluster_config import read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
     from ovenbird.model.errors import UserError
 

@@ -77,7 +77,7 @@ def bundle(file: Path | None, root: Path, output: str) -> None:
 def known_secrets(layout: Layout, parts: Iterable[CollectedPart]) -> Iterator[str]:
     """Yield the secrets that are known on this host, to find them wherever they were written."""
     from ovenbird.model.redaction import secrets_in
-    from ovenbird.process.own_secrets import local_secrets
+    from ovenbird.process.local_secrets import local_secrets
 
     for part in parts:
         if part.name.endswith(".json") and part.text:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ovenbird.agent.description import read_cluster_config
+from ovenbird.agent.cluster_config import read_cluster_config
 from ovenbird.cli import check, status
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.cluster import Database

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.authority import ca_options, read_ca_options
+from ovenbird.cli.ca_options import ca_options, read_ca_options
 from ovenbird.cli.completion import complete_kind
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.servers import Servers

@@ -9,9 +9,9 @@ import click
 
 from ovenbird.cli.completion import complete_hosts
 from ovenbird.cli.connectivity import connectivity
-from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
+from ovenbird.cli.tables import wrapped_table
 from ovenbird.cli.words import WORD
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import Degraded, Unavailable

@@ -8,10 +8,10 @@ from typing import IO, Any
 import click
 
 from ovenbird.cli.completion import complete_attached
-from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.kinds import port_name
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
+from ovenbird.cli.tables import wrapped_table
 from ovenbird.cli.trace import L4_PORT, endpoint_name
 from ovenbird.cli.words import WORD
 from ovenbird.client.client import path_to

@@ -15,10 +15,10 @@ from http.client import HTTPConnection, HTTPException, HTTPResponse
 from pathlib import Path
 from typing import Any
 
-from ovenbird.cli.answers import EscapingClient
+from ovenbird.cli.escaping_client import EscapingClient
 from ovenbird.cli.output import say
 from ovenbird.client.client import Server
-from ovenbird.client.elsewhere import CONTEXT_HEADER, RemoteServer
+from ovenbird.client.remote import CONTEXT_HEADER, RemoteServer
 from ovenbird.model.errors import OvenbirdError, UserError
 
 EXPIRY_WARNING_S = 7 * 24 * 3600
@@ -38,7 +38,7 @@ class Context:
     trusted: str = field(repr=False)
     secret: str = field(repr=False)
     mark: str = ""
-    """Of this state of the cluster; see `client.elsewhere.MARK`."""
+    """Of this state of the cluster; see `client.remote.MARK`."""
 
     def servers(self) -> tuple[RemoteServer, ...]:
         """Return whom to ask."""

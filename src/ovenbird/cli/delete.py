@@ -9,9 +9,9 @@ import click
 
 from ovenbird.cli.apply import APPLY_TIMEOUT_S
 from ovenbird.cli.changes import as_lines, summary
-from ovenbird.cli.declarations import FilesCommand, documents, files_option
 from ovenbird.cli.force import force_option
 from ovenbird.cli.kinds import named, objects_argument
+from ovenbird.cli.manifests import FilesCommand, documents, files_option
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
 from ovenbird.client.client import Client, path_to

@@ -10,9 +10,9 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.output import dumped, emit, output_option, say, visible
 from ovenbird.cli.servers import Servers
+from ovenbird.cli.tables import wrapped_table
 from ovenbird.model.errors import UserError
 
 _SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 24 * 3600}
@@ -65,7 +65,7 @@ def events(servers: Servers, since_s: int | None, last: int, follow: bool, outpu
 
 def _follow_events(servers: Servers, since_ms: int, last: int) -> Iterator[dict[str, Any]]:
     """Yield the latest events, oldest first, and then each that comes."""
-    from ovenbird.client.following import MAX_DELAY_MS, follow
+    from ovenbird.client.event_stream import MAX_DELAY_MS, follow
 
     client = servers.client()
     there = client.get("/v1/events", query={"since_ms": str(since_ms)})["events"]

@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 from ovenbird.cli.completion import complete_examples
-from ovenbird.cli.fitting import wrapped_table
+from ovenbird.cli.tables import wrapped_table
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import UserError
 

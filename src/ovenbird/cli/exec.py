@@ -28,7 +28,7 @@ def exec_(tool: str, arguments: tuple[str, ...], root: Path, node: str) -> None:
     It gets the addresses of all members and this host's keys, and becomes the tool: its output and exit code are the
     tool's own. NB answers central hosts alone.
     """
-    from ovenbird.agent.description import read_cluster_config
+    from ovenbird.agent.cluster_config import read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout

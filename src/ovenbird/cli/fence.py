@@ -54,7 +54,7 @@ def fence(
     The card is asked at once, and nothing changes if it does not answer. Once every central host has a fence, none
     takes over from another one that may still run.
     """
-    from ovenbird.install.enter import known_cluster
+    from ovenbird.install.bootstrap import known_cluster
     from ovenbird.model.layout import Layout
     from ovenbird.pacemaker.fences import configure_fencing as put
     from ovenbird.pacemaker.fences import remove_fencing

@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 import click
 
 from ovenbird.cli.completion import complete_gateways, complete_kind
-from ovenbird.cli.fitting import WIDE, wide_output_option, wrapped_table
 from ovenbird.cli.output import ago, emit, output_option, say, table
 from ovenbird.cli.servers import Servers
+from ovenbird.cli.tables import WIDE, wide_output_option, wrapped_table
 from ovenbird.cli.words import WORD
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Timeout

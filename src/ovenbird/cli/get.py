@@ -9,10 +9,10 @@ from typing import Any
 import click
 
 from ovenbird.cli.completion import complete_kind
-from ovenbird.cli.fitting import WIDE, wide_output_option
 from ovenbird.cli.kinds import ALIASES, named, objects_argument
 from ovenbird.cli.output import emit, say, scalar, table
 from ovenbird.cli.servers import Servers
+from ovenbird.cli.tables import WIDE, wide_output_option
 from ovenbird.cli.words import WORD
 from ovenbird.client.client import Client, path_to
 from ovenbird.model.errors import Unavailable

@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from ovenbird.cli.authority import ca_options, read_ca_options
+from ovenbird.cli.ca_options import ca_options, read_ca_options
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.words import WORD
 from ovenbird.model.errors import Problem, UserError
 
 if TYPE_CHECKING:
     from ovenbird.cli.preflight import Preflight
-    from ovenbird.install.system_part import MissingSetup
+    from ovenbird.install.system_setup import MissingSetup
     from ovenbird.install.this_host import ThisHost
     from ovenbird.model.cluster import Cluster, Role
-    from ovenbird.pki.authority import CertificateAuthority
+    from ovenbird.pki.ca import CertificateAuthority
     from ovenbird.pki.token import Token
 
 UP_S = 90.0
@@ -129,8 +129,8 @@ def init(
     Databases, gateway and workloads may all be on it; `ovenbird host add` invites more hosts. Everything that is in
     the way is told before anything is changed, and the command may be repeated.
     """
-    from ovenbird.install.enter import create_cluster, known_cluster
-    from ovenbird.install.system_part import missing_setup
+    from ovenbird.install.bootstrap import create_cluster, known_cluster
+    from ovenbird.install.system_setup import missing_setup
     from ovenbird.model.cluster import Role
     from ovenbird.model.layout import Layout
     from ovenbird.pacemaker.shared import new_shared, read_shared, write_shared
@@ -197,12 +197,12 @@ def join(
     unless the token or --roles says otherwise. All problems are reported before anything is changed, and the command
     may be repeated. A host of the cluster whose certificate has expired gets a new one, and keeps all that it has.
     """
-    from ovenbird.install.enter import join_cluster, known_cluster
-    from ovenbird.install.system_part import missing_setup
+    from ovenbird.install.bootstrap import join_cluster, known_cluster
+    from ovenbird.install.system_setup import missing_setup
     from ovenbird.model.cluster import Role
     from ovenbird.model.errors import Refused
     from ovenbird.model.layout import Layout
-    from ovenbird.pki.knock import JoinClient
+    from ovenbird.pki.join_client import JoinClient
     from ovenbird.pki.renewal import is_certified, renew_with_token
 
     layout, invited = Layout(), _host_token(token, roles)
@@ -263,7 +263,7 @@ def _preflight(*, ignore_firewall: bool) -> Preflight:
 
 
 def _print_resources(cluster: Cluster) -> None:
-    from ovenbird.pacemaker.look import own_addresses
+    from ovenbird.pacemaker.status import own_addresses
     from ovenbird.plan.pacemaker.commands import crm, pcs
     from ovenbird.plan.pacemaker.site import site_on
 
@@ -280,7 +280,7 @@ def _store_corosync_secrets(told: Mapping[str, str]) -> None:
 
 
 def _external_ca(ca_cert: Path | None, ca_key: Path | None) -> CertificateAuthority | None:
-    from ovenbird.pki.own_authority import external_ca
+    from ovenbird.pki.external_ca import external_ca
 
     given = read_ca_options(ca_cert, ca_key)
     return external_ca(**given) if given else None
@@ -328,7 +328,7 @@ def _valid_cluster_name(cluster_name: str) -> str:
 
 def _prepare_system(lack: MissingSetup, *, yes: bool, dry_run: bool) -> None:
     """Do the system's part where the Debian package has not done it, once somebody agrees."""
-    from ovenbird.install.system_part import apply_setup
+    from ovenbird.install.system_setup import apply_setup
 
     if not lack:
         return

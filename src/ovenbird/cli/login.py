@@ -18,7 +18,7 @@ from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.names import NAME_PATTERN
 
 if TYPE_CHECKING:
-    from ovenbird.pki.login import LoginToken
+    from ovenbird.pki.login_token import LoginToken
 
 STDIN = "-"
 REQUEST_TIMEOUT_S = 10.0
@@ -40,7 +40,7 @@ def login(servers: Servers, token: str, name: str, output: str) -> None:
     From then on all commands ask that cluster, unless --server, --lab or --context say otherwise, or this is a central
     host.
     """
-    from ovenbird.pki.login import read_login
+    from ovenbird.pki.login_token import read_login
 
     if not token and sys.stdin.isatty():
         token = click.prompt("Token", hide_input=True, err=True)
@@ -64,7 +64,7 @@ def _fetch_context(told: LoginToken) -> contexts.Context:
     import ssl
 
     from ovenbird.client.client import Client
-    from ovenbird.client.elsewhere import RemoteServer
+    from ovenbird.client.remote import RemoteServer
 
     def known(trusted: str) -> str:
         """Return those of an authority's certificates that the token names."""

@@ -34,7 +34,7 @@ def page(servers: Servers, port: int | None, reports: Path | None) -> None:
     For the page of a central host without a browser, on your own machine:
     ssh -t -L 8660:127.0.0.1:8660 HOST sudo ovenbird page
     """
-    from ovenbird.client.doorway import UiProxy
+    from ovenbird.client.ui_proxy import UiProxy
     from ovenbird_lab.drill.report.latest import LatestRuns
 
     runs = LatestRuns(reports or Path("reports"))

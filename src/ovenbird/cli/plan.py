@@ -6,8 +6,8 @@ import click
 
 from ovenbird.cli.apply import APPLY_TIMEOUT_S
 from ovenbird.cli.changes import as_diff, effective, summary, warn
-from ovenbird.cli.declarations import FilesCommand, documents, files_option
 from ovenbird.cli.force import apply_force_option
+from ovenbird.cli.manifests import FilesCommand, documents, files_option
 from ovenbird.cli.output import emit, output_option
 from ovenbird.cli.servers import Servers
 

@@ -8,13 +8,13 @@ from typing import Any
 import click
 
 from ovenbird.cli.completion import complete_attached, complete_hosts, complete_kind
-from ovenbird.cli.fitting import WIDE, wide_output_option, wrapped_table
 from ovenbird.cli.force import force_option
-from ovenbird.cli.inside import exec_in_namespace
 from ovenbird.cli.kinds import port_name
+from ovenbird.cli.namespace_exec import exec_in_namespace
 from ovenbird.cli.output import emit, outline, output_option, say
 from ovenbird.cli.port_flows import wait_flows
 from ovenbird.cli.servers import Servers
+from ovenbird.cli.tables import WIDE, wide_output_option, wrapped_table
 from ovenbird.cli.words import WORD
 from ovenbird.cli.workloads import guests, rows_of, workload_of, workloads
 from ovenbird.client.client import Client, path_to

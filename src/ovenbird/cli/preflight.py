@@ -10,16 +10,16 @@ from typing import Any
 from ovenbird.cli.output import say
 from ovenbird.install import programs
 from ovenbird.install.address_moves import move_problems
+from ovenbird.install.bootstrap import check_joinable, first_cluster
 from ovenbird.install.distribution import installs_packages, is_tested, os_release
-from ovenbird.install.enter import check_joinable, first_cluster
 from ovenbird.install.firewall import check_host, check_witness
 from ovenbird.install.this_host import ThisHost
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Problem, Unavailable, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.model.preflight import preflight_error
-from ovenbird.pacemaker.look import own_addresses
-from ovenbird.pki.knock import JoinClient
+from ovenbird.pacemaker.status import own_addresses
+from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.token import Token
 from ovenbird.plan.firewall.findings import Finding, Severity
 from ovenbird.plan.pacemaker.site import site_on

@@ -38,10 +38,10 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
     """
     import asyncio
 
-    from ovenbird.agent.description import read_cluster_config
+    from ovenbird.agent.cluster_config import read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
+    from ovenbird.central.promotion import force_local_promotion
     from ovenbird.central.recovery import request_recovery, survey, with_consistency
-    from ovenbird.central.succession import force_local_promotion
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout
     from ovenbird.plan.raft.recovery import databases_to_recover

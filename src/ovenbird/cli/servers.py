@@ -41,8 +41,8 @@ class Servers:
             from ovenbird.cli.contexts import ContextClient
 
             return ContextClient(context)
-        from ovenbird.cli.answers import EscapingClient
-        from ovenbird.cli.own_api import LocalClient
+        from ovenbird.cli.escaping_client import EscapingClient
+        from ovenbird.cli.local_api import LocalClient
 
         sockets = self.sockets()
         return LocalClient(sockets) if sockets == (LOCAL_SOCKET,) else EscapingClient(sockets)
@@ -94,7 +94,7 @@ class Servers:
 
 def _has_local_api() -> bool:
     """Whether this host is to be asked: also while its agent starts, or a command would go to another cluster."""
-    from ovenbird.cli.own_api import is_expected
+    from ovenbird.cli.local_api import is_expected
 
     return LOCAL_SOCKET.exists() or is_expected()
 
@@ -131,7 +131,7 @@ def _say_once(text: str) -> None:
 
 def only_lab() -> tuple[Path, ...]:
     """Return the sockets of the only lab that is up."""
-    from ovenbird.cli.own_api import is_central_host
+    from ovenbird.cli.local_api import is_central_host
     from ovenbird_lab.lab import labs_up
 
     names = labs_up()
@@ -161,7 +161,7 @@ def only_lab() -> tuple[Path, ...]:
 
 def no_server_hint(root: Path = Path("/")) -> str:
     """Return what to do on a machine that has no API, by whether it is a host of a cluster."""
-    from ovenbird.agent.description import read_cluster_config
+    from ovenbird.agent.cluster_config import read_cluster_config
     from ovenbird.model.layout import Layout
 
     layout, login = Layout(root), "log in to a cluster with `ovenbird login`"

@@ -9,11 +9,11 @@ from typing import Any
 
 import click
 
-from ovenbird.cli.fitting import WIDE, wide_output_option, wrapped_table
 from ovenbird.cli.gateway import since
 from ovenbird.cli.output import ago, emit, say, table
 from ovenbird.cli.pause import as_text as paused
 from ovenbird.cli.servers import Servers
+from ovenbird.cli.tables import WIDE, wide_output_option, wrapped_table
 from ovenbird.model.errors import Degraded, Down, Unavailable
 
 REQUEST_TIMEOUT_S = 6.0

@@ -8,10 +8,10 @@ from typing import Any
 import click
 
 from ovenbird.cli.completion import complete_kind
-from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.kinds import kind_of
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
+from ovenbird.cli.tables import wrapped_table
 from ovenbird.cli.words import WORD
 from ovenbird.client.client import path_to
 from ovenbird.model.errors import Degraded, Down, UserError

@@ -11,7 +11,7 @@ from ovenbird.cli.backup import NODE, ROOT, local_central
 from ovenbird.cli.output import emit, output_option, say
 
 if TYPE_CHECKING:
-    from ovenbird.plan.transfer.takeover import ImportPlan
+    from ovenbird.plan.transfer.nb_import import ImportPlan
 
 
 @click.command("import", epilog="Example: ovenbird import tcp:192.0.2.10:6641 --dry-run")
@@ -31,8 +31,8 @@ def import_(source: str, dry_run: bool, root: Path, node: str, output: str) -> N
 
     from ovenbird.central import transfer
     from ovenbird.model.layout import Layout
-    from ovenbird.plan.transfer.takeover import plan_import
-    from ovenbird.plan.transfer.unserved import missing_host_warnings
+    from ovenbird.plan.transfer.missing_hosts import missing_host_warnings
+    from ovenbird.plan.transfer.nb_import import plan_import
 
     logging.getLogger("ovenbird").addHandler(logging.NullHandler())  # errors say all that the client would log
     layout = Layout(root)

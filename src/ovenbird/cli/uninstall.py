@@ -19,7 +19,7 @@ def uninstall(purge: bool, force: bool) -> None:
     Like `apt remove` of the Debian package: the agent ends, the daemons go on, packets flow, and all data stays. From
     the next boot on, Debian's units run OVN and Open vSwitch on that data.
     """
-    from ovenbird.install.system_part import remove_setup
+    from ovenbird.install.system_setup import remove_setup
 
     remove_setup(purge=purge, force=force)
     say(f"the system has nothing of Ovenbird any more; its programs are in {sys.prefix}")

@@ -12,7 +12,7 @@ from ovenbird.cli.output import emit, output_option
 from ovenbird.cli.words import WORD
 
 if TYPE_CHECKING:
-    from ovenbird.pki.knock import JoinClient
+    from ovenbird.pki.join_client import JoinClient
 
 
 @click.command(epilog="Example: ovenbird witness TOKEN")
@@ -34,7 +34,7 @@ def witness(token: str, address: str, ignore_firewall: bool, output: str) -> Non
     """
     from ovenbird.agent.identity import source_address_to
     from ovenbird.cli.preflight import Preflight
-    from ovenbird.pki.knock import JoinClient
+    from ovenbird.pki.join_client import JoinClient
     from ovenbird.pki.token import Purpose, read_token
 
     door = JoinClient(read_token(token))

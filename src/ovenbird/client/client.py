@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from ovenbird.client.elsewhere import RemoteServer
+from ovenbird.client.remote import RemoteServer
 from ovenbird.model.errors import Bug, OvenbirdError, Timeout, Unavailable, UserError, from_json
 
 CONNECT_TIMEOUT_S = 2.0

@@ -16,7 +16,7 @@ from ovenbird.controller.declared.records import GatewayChangeRecord, gateway_uu
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.gateways.latest import active_since, latest_changes
-from ovenbird.controller.gateways.placing import placement_in_nb
+from ovenbird.controller.gateways.scheduler import placement_in_nb
 from ovenbird.model.errors import Unavailable
 from ovenbird.model.facts import HostFacts
 from ovenbird.ovsdb import Transaction

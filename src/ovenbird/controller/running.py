@@ -21,9 +21,9 @@ from ovenbird.controller.declared.store import Store
 from ovenbird.model.cluster import Cluster, Host
 from ovenbird.model.facts import NO_FACTS, HostFacts
 from ovenbird.ovsdb import Row
-from ovenbird.plan.declared.reach import uplinks_needed
-from ovenbird.plan.workloads.running import GatewayPort, Workload, WorkloadInventory
-from ovenbird.plan.workloads.running_on_host import Binding, Evidence, workloads_on
+from ovenbird.plan.declared.reachability import uplinks_needed
+from ovenbird.plan.workloads.host_workloads import Binding, Evidence, workloads_on
+from ovenbird.plan.workloads.workload_inventory import GatewayPort, Workload, WorkloadInventory
 
 Needs = Mapping[str, frozenset[str]]
 REFRESH_INTERVAL_S = 1.0

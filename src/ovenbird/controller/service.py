@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from types import TracebackType
 from typing import Self
 
-from ovenbird.controller.declared.acting import problems_in, read_active_report, report_of
+from ovenbird.controller.declared.active_report import problems_in, read_active_report, report_of
 from ovenbird.controller.declared.nb_watch import NbWatch
 from ovenbird.controller.declared.problems import ObjectProblem
 from ovenbird.controller.declared.sb_watch import SbWatch
@@ -24,23 +24,23 @@ from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import Events
 from ovenbird.controller.gateway_operations import GatewayOperations
 from ovenbird.controller.gateways.estimates import GatewayEstimates
-from ovenbird.controller.gateways.fitness import GatewayHealth
+from ovenbird.controller.gateways.health import GatewayHealth
 from ovenbird.controller.gateways.history import GatewayHistory
-from ovenbird.controller.gateways.neighbors import MacBindingUpdater
+from ovenbird.controller.gateways.mac_bindings import MacBindingUpdater
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.dead_targets import DeadTargets
-from ovenbird.controller.reconcile.left_hosts import RemovedHostCleanup
 from ovenbird.controller.reconcile.realisation import Realisation
 from ovenbird.controller.reconcile.reconcile import AUDIT_EVERY_S, Reconciler
+from ovenbird.controller.reconcile.removed_hosts import RemovedHostCleanup
 from ovenbird.controller.reconcile.state_events import StateEvents
 from ovenbird.controller.reconcile.upgrade import Upgrade
-from ovenbird.controller.reconcile.used_invitations import delete_used_join_tokens
+from ovenbird.controller.reconcile.used_join_tokens import delete_used_join_tokens
 from ovenbird.controller.running import RunningView
 from ovenbird.controller.supervisor import keep_running
 from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.facts import ActiveControllerReport
 from ovenbird.model.objects import Key
-from ovenbird.plan.election.election import Timers
+from ovenbird.plan.election.controller_election import Timers
 
 
 class ControllerService:

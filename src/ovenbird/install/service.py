@@ -13,7 +13,7 @@ from ovenbird.model.facts import CONNECTED, MEMBER, HostFacts, State, read_facts
 from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 from ovenbird.plan.host.evidence import MOVE
-from ovenbird.process.given_up import all_abandoned_moves
+from ovenbird.process.abandoned_moves import all_abandoned_moves
 from ovenbird.process.keys import tls_of
 
 UNIT = "ovenbird.service"

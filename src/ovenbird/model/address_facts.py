@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from ovenbird.model.host_orders import HostRequest
+from ovenbird.model.host_requests import HostRequest
 
 SURVEY_MARK = ":addresses"
 """No host has such a name: the other marks are by host."""

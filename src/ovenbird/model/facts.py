@@ -14,13 +14,13 @@ from enum import Enum
 
 from ovenbird.model.address_facts import AddressesReport
 from ovenbird.model.cluster import Access, Database
+from ovenbird.model.cpu_pressure_facts import CpuPressureReport
 from ovenbird.model.echoes import EchoReport
 from ovenbird.model.flow_counts import FlowCountReport
-from ovenbird.model.foreign_json import read_object
 from ovenbird.model.lenient_json import NOT_KNOWN, from_json, to_json
 from ovenbird.model.log_requests import LogReport
-from ovenbird.model.strain_facts import CpuPressureReport
 from ovenbird.model.tunnel_facts import TunnelsReport
+from ovenbird.model.untrusted_json import read_object
 from ovenbird.model.workload_facts import WorkloadsReport
 
 NORTHD = "ovn-northd"

@@ -186,7 +186,7 @@ class Layout:
 
     @property
     def term_file(self) -> Path:
-        """Which host had the active databases last, and whose copies were complete (`plan.pacemaker.succession`)."""
+        """Which host had the active databases last, and whose copies were complete (`plan.pacemaker.promotion`)."""
         return self.state_dir / "term"
 
     @property

@@ -14,7 +14,7 @@ from functools import cache
 from types import NoneType, UnionType
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
-from ovenbird.model.foreign_json import as_natural, as_timestamp
+from ovenbird.model.untrusted_json import as_natural, as_timestamp
 
 T = TypeVar("T")
 NOT_KNOWN = "unknown"

@@ -8,7 +8,7 @@ from base64 import b85decode, b85encode
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from ovenbird.model.host_orders import HostRequest
+from ovenbird.model.host_requests import HostRequest
 
 MARK = ":logs"
 """No host has such a name: the other marks are by host."""

@@ -29,13 +29,13 @@ from ovenbird.model.cluster_fields import ClusterSettings, HostSettings
 from ovenbird.model.load_balancer import BalancedPort, LoadBalancer, Target
 from ovenbird.model.names import Domain, Name
 from ovenbird.model.qos import Qos
-from ovenbird.model.router_leg import RouterExternal
+from ovenbird.model.router_external import RouterExternal
 from ovenbird.model.security_group import GroupRules
 from ovenbird.model.spec import Spec
 
 __all__ = [
-    "KINDS",
     "CLUSTER_KINDS",
+    "KINDS",
     "Assigned",
     "BalancedPort",
     "Cluster",

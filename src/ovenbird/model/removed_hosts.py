@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 
-from ovenbird.model.foreign_json import as_timestamp, read_object
+from ovenbird.model.untrusted_json import as_timestamp, read_object
 
 MARK = ":removed"
 """No host has such a name: the other marks are by host."""

@@ -6,8 +6,8 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from ovenbird.model.foreign_json import read_object
 from ovenbird.model.lenient_json import from_json, to_json
+from ovenbird.model.untrusted_json import read_object
 
 MARK = ":upgrade"
 """No host has such a name: the other marks are by host."""

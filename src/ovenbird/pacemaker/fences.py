@@ -9,7 +9,7 @@ import re
 import shutil
 from collections.abc import Iterator
 
-from ovenbird.install.system_part import install
+from ovenbird.install.system_setup import install
 from ovenbird.model.errors import Down, Problem, Refused
 from ovenbird.model.preflight import preflight_error
 from ovenbird.pacemaker.cib import put_fence, remove_fence

@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-from ovenbird.install.system_part import install, missing
+from ovenbird.install.system_setup import install, missing
 from ovenbird.model.errors import Refused
 from ovenbird.pacemaker import witness
 from ovenbird.pacemaker.shared import AUTHORITY, KEY, PROOF, WITNESS, SharedSecrets, write_shared
 from ovenbird.pacemaker.witness import DEVICE
 from ovenbird.pki.key_files import write_public
-from ovenbird.plan.pacemaker.ring import corosync_conf, is_ours, is_unconfigured
+from ovenbird.plan.pacemaker.corosync import corosync_conf, is_ours, is_unconfigured
 from ovenbird.plan.pacemaker.site import Site, check
 from ovenbird.process.command import CommandFailed, run
 

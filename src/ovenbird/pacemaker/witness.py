@@ -17,7 +17,7 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
-from ovenbird.install.system_part import install, missing
+from ovenbird.install.system_setup import install, missing
 from ovenbird.model.errors import Down
 from ovenbird.pacemaker.shared import SharedSecrets
 from ovenbird.pki.key_files import write_public

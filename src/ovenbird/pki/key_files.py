@@ -13,7 +13,7 @@ import shutil
 from pathlib import Path
 
 from ovenbird.model.cluster import KEY_FILES
-from ovenbird.pki.authority import CertificateAuthority, are_pair, pem_blocks
+from ovenbird.pki.ca import CertificateAuthority, are_pair, pem_blocks
 
 CA_KEY = "ca-key.pem"
 """Private key of the authority; only on central hosts."""

@@ -22,7 +22,7 @@ from ovenbird.model.facts import CertificateReport
 from ovenbird.model.layout import Layout
 from ovenbird.model.preflight import preflight_error
 from ovenbird.ovsdb.remotes import load_pair
-from ovenbird.pki.authority import (
+from ovenbird.pki.ca import (
     CertificateAuthority,
     are_pair,
     fingerprint,
@@ -32,6 +32,7 @@ from ovenbird.pki.authority import (
     read_certificate,
     request,
 )
+from ovenbird.pki.join_client import JoinClient, clock_problem, request_central
 from ovenbird.pki.key_files import (
     CA_KEY,
     read_ca,
@@ -39,7 +40,6 @@ from ovenbird.pki.key_files import (
     write_host,
     write_secret,
 )
-from ovenbird.pki.knock import JoinClient, clock_problem, request_central
 from ovenbird.plan.health.certificates import describe_expiry, is_valid_at
 
 REJOIN_HINT = (

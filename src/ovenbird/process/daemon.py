@@ -20,7 +20,7 @@ from signal import SIGKILL, SIGTERM
 
 from ovenbird.model.errors import Timeout
 from ovenbird.ovsdb import OvsdbError, unixctl
-from ovenbird.process import open_files, precedence, unit
+from ovenbird.process import cpu_priority, open_files, unit
 from ovenbird.process.command import run
 
 _MAX_READ_BYTES = 64 * 1024
@@ -41,9 +41,9 @@ class DaemonSpec:
     env: Mapping[str, str] = field(default_factory=dict)
     exit_command: tuple[str, ...] = ("exit",)
     """Control command that ends it without undoing its work."""
-    niceness: int = precedence.NICENESS
+    niceness: int = cpu_priority.NICENESS
     """nice(2), which counts within its session."""
-    session_niceness: int = precedence.DAEMON
+    session_niceness: int = cpu_priority.DAEMON
     """Of its session, which counts among sessions."""
     realtime_threads: frozenset[str] = frozenset()
     """Names, without their number, of threads that wait for no other process (`precedence.hasten`)."""

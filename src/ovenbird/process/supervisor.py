@@ -14,9 +14,9 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from ovenbird.model.errors import OvenbirdError, Timeout
-from ovenbird.process import daemon, open_files, precedence
+from ovenbird.process import cpu_priority, daemon, open_files
 from ovenbird.process.daemon import DaemonSpec, Running
-from ovenbird.process.hands_off import repair_pause
+from ovenbird.process.repair_pause import repair_pause
 
 DAEMON_ADOPTED = "daemon.adopted"
 DAEMON_RENEWED = "daemon.renewed"
@@ -73,7 +73,7 @@ class DaemonSupervisor:
                 continue
             self.running = running
             self._log_restart(running)
-            precedence.set_session_niceness(running.pid, self.spec.session_niceness)
+            cpu_priority.set_session_niceness(running.pid, self.spec.session_niceness)
             hastening = asyncio.create_task(self._keep_threads_realtime(running), name=f"hasten-{self.spec.name}")
             up_since = time.monotonic()
             try:
@@ -106,7 +106,7 @@ class DaemonSupervisor:
 
     async def _keep_threads_realtime(self, running: Running) -> None:
         """Make threads real-time ones, also those that the daemon starts later."""
-        while self.spec.realtime_threads and precedence.set_realtime(running.pid, self.spec.realtime_threads):
+        while self.spec.realtime_threads and cpu_priority.set_realtime(running.pid, self.spec.realtime_threads):
             await asyncio.sleep(THREADS_POLL_S)
 
     async def _adopt_or_start(self) -> Running | None:

@@ -211,7 +211,7 @@ def _flow_spread_lines(data: dict[str, Any]) -> list[str]:
 
 
 def _render_run(data: dict[str, Any]) -> str:
-    from ovenbird_lab.drill.watch.computing import describe_bursts
+    from ovenbird_lab.drill.watch.flow_recompute import describe_bursts
 
     def ms(value: float | None) -> str:
         return "-" if value is None else f"{value:.0f} ms"

@@ -7,8 +7,8 @@ from typing import Any
 import click
 
 from ovenbird.cli.completion import complete_drills
-from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.output import emit, output_option
+from ovenbird.cli.tables import wrapped_table
 from ovenbird.cli.words import WORD
 
 
@@ -17,7 +17,7 @@ from ovenbird.cli.words import WORD
 def list_(output: str) -> None:
     """List the drills, and the faults that this machine cannot inject."""
     from ovenbird_lab.drill.catalogue.all import DRILLS
-    from ovenbird_lab.drill.report.described import drill_to_json
+    from ovenbird_lab.drill.report.drill_description import drill_to_json
     from ovenbird_lab.drill.run.fault import UNAVAILABLE
 
     data = {"drills": [drill_to_json(one) for one in DRILLS], "unavailable_faults": dict(UNAVAILABLE)}
@@ -30,7 +30,7 @@ def list_(output: str) -> None:
 def describe(names: tuple[str, ...], output: str) -> None:
     """Show drills: what each needs, its load with its floor, what it breaks, and what must hold."""
     from ovenbird_lab.drill.catalogue.all import select_drills
-    from ovenbird_lab.drill.report.described import drill_to_json, drill_to_text
+    from ovenbird_lab.drill.report.drill_description import drill_to_json, drill_to_text
 
     drills = select_drills(names)
     data = {"drills": [drill_to_json(one) for one in drills]}

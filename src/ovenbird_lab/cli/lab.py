@@ -14,8 +14,8 @@ import click
 from click.core import ParameterSource
 
 from ovenbird.cli.completion import complete_lab_nodes, complete_labs
-from ovenbird.cli.fitting import wrapped_table
 from ovenbird.cli.output import emit, output_option, say, table
+from ovenbird.cli.tables import wrapped_table
 from ovenbird.cli.words import WORD
 from ovenbird.model.decoding import decoded
 from ovenbird.model.errors import Refused, UserError
@@ -26,7 +26,7 @@ from ovenbird_lab.cli.lab_name import DEFAULT, explicit_lab_name, name_option, o
 if TYPE_CHECKING:
     from ovenbird_lab.lab.lab import Lab
     from ovenbird_lab.lab.node import Node
-    from ovenbird_lab.lab.shape import LabSpec
+    from ovenbird_lab.lab.topology import LabSpec
 
 NEWER = "made by a newer Ovenbird"
 

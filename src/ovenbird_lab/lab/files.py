@@ -10,9 +10,9 @@ from pathlib import Path
 
 from ovenbird.model.cluster import KEY_FILES
 from ovenbird.model.cluster_file import render_cluster
-from ovenbird.pki.authority import CA_LIFETIME, CertificateAuthority, new_key, request
+from ovenbird.pki.ca import CA_LIFETIME, CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
-from ovenbird_lab.lab.shape import OUTSIDE, LabSpec
+from ovenbird_lab.lab.topology import OUTSIDE, LabSpec
 
 
 def write(disk: Path, name: str, spec: LabSpec) -> None:

@@ -20,8 +20,8 @@ from ovenbird_lab.lab import boot, files, outside, pacemaker, partition, upstrea
 from ovenbird_lab.lab import node as nodes
 from ovenbird_lab.lab.node import Node
 from ovenbird_lab.lab.process import Process, boot_id
-from ovenbird_lab.lab.shape import FABRIC, OUTSIDE, ROUTED_INTERFACE, UNDERLAY_INTERFACE, UPLINK_INTERFACE, LabSpec
 from ovenbird_lab.lab.state import ROOT, State, StateFile
+from ovenbird_lab.lab.topology import FABRIC, OUTSIDE, ROUTED_INTERFACE, UNDERLAY_INTERFACE, UPLINK_INTERFACE, LabSpec
 from ovenbird_lab.lab.wiring import OUTSIDE_SWITCH, UNDERLAY_SWITCH, VethPair
 
 Progress = Callable[[str], None]

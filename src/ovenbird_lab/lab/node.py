@@ -19,8 +19,8 @@ from ovenbird.model.errors import Refused, Timeout, UserError
 from ovenbird_lab.lab import command, process
 from ovenbird_lab.lab.command import Completed
 from ovenbird_lab.lab.process import Process
-from ovenbird_lab.lab.shape import NodeSpec
 from ovenbird_lab.lab.state import StateFile
+from ovenbird_lab.lab.topology import NodeSpec
 
 DAEMON_DIRECTORIES = ("ovn", "openvswitch", "ovenbird")
 """Below /run and /var/log."""

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from ovenbird_lab.lab import wiring
 from ovenbird_lab.lab.node import Node
-from ovenbird_lab.lab.shape import OutsideAddress
+from ovenbird_lab.lab.topology import OutsideAddress
 
 INTERFACE = "eth0"
 _BRIDGE = "br-trunk"

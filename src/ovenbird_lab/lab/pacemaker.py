@@ -10,12 +10,12 @@ import shutil
 import sys
 from pathlib import Path
 
-from ovenbird.install.system_part import OCF_AGENT, files
+from ovenbird.install.system_setup import OCF_AGENT, files
 from ovenbird.model.errors import Refused
-from ovenbird.plan.pacemaker.ring import HEADER, corosync_conf
+from ovenbird.plan.pacemaker.corosync import HEADER, corosync_conf
 from ovenbird.plan.pacemaker.site import site_of
 from ovenbird_lab.lab.node import Node
-from ovenbird_lab.lab.shape import LabSpec
+from ovenbird_lab.lab.topology import LabSpec
 
 PACKAGES = "corosync pacemaker pacemaker-cli-utils resource-agents"
 NEEDED = ("corosync", "pacemakerd", "crm_resource", "/usr/lib/ocf/resource.d/heartbeat/IPaddr2")

@@ -22,7 +22,7 @@ from typing import Any
 from ovenbird.model.errors import Refused, UserError
 from ovenbird_lab.lab import spec as specs
 from ovenbird_lab.lab.process import Process, boot_id
-from ovenbird_lab.lab.shape import LabSpec
+from ovenbird_lab.lab.topology import LabSpec
 
 ROOT = Path("/var/lib/ovenbird-lab")
 

@@ -15,7 +15,7 @@ from ovenbird.model.cluster import Bfd
 from ovenbird.model.errors import Unavailable
 from ovenbird_lab.lab import wiring
 from ovenbird_lab.lab.node import Node
-from ovenbird_lab.lab.shape import GATEWAY_ASN, OUTSIDE_ASN, RoutedLink
+from ovenbird_lab.lab.topology import GATEWAY_ASN, OUTSIDE_ASN, RoutedLink
 
 CONFIGURATION = "/run/bird/bird.conf"
 _PID_FILE = "/run/ovenbird/bird.pid"

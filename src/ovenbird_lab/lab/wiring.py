@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from ovenbird.model.errors import OvenbirdError
 from ovenbird_lab.lab import command
 from ovenbird_lab.lab.process import Process
-from ovenbird_lab.lab.shape import OUTSIDE, ROUTED_INTERFACE, RoutedLink
+from ovenbird_lab.lab.topology import OUTSIDE, ROUTED_INTERFACE, RoutedLink
 
 UNDERLAY_SWITCH = "underlay"
 OUTSIDE_SWITCH = "outside"

@@ -18,7 +18,7 @@ from ovenbird_lab.drill.record.outage import Record
 from ovenbird_lab.drill.record.record import EPOCH_CHANGED, Write, load, save
 from ovenbird_lab.drill.run import runner
 from ovenbird_lab.drill.run.final import nb_writes
-from ovenbird_lab.drill.watch.computing import Sample, burst, describe_bursts
+from ovenbird_lab.drill.watch.flow_recompute import Sample, burst, describe_bursts
 from ovenbird_lab.drill.watch.host_watch import parse_error_line
 
 MS = 1_000_000

@@ -6,8 +6,8 @@ import pytest
 
 from ovenbird.model.cluster import GatewayTimes, Neighbor, Role
 from ovenbird.model.errors import UserError
-from ovenbird_lab.lab.shape import OutsideAddress
 from ovenbird_lab.lab.spec import from_yaml, parse, sized, to_data
+from ovenbird_lab.lab.topology import OutsideAddress
 
 
 def test_gateways_of_a_routed_lab_have_legs_and_a_neighbor_on_each() -> None:

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Bfd, Cluster, Timers
-from ovenbird.model.strain_facts import CpuPressureReport, Flap
+from ovenbird.model.cpu_pressure_facts import CpuPressureReport, Flap
 from ovenbird.plan.gateways.bfd_timers import WAITS_MS, bfd_timers, wait_class, warnings
 
 FAST = Cluster(name="c", hosts=(), timers=Timers.FAST)

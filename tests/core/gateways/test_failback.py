@@ -139,8 +139,8 @@ carried = st.builds(
 known = st.builds(
     Gateways,
     drained=st.frozensets(st.sampled_from(NAMES)),
-    unfit=st.frozensets(st.sampled_from(NAMES)),
-    good_since_s=st.dictionaries(st.sampled_from(NAMES), st.floats(0, 100)),
+    unhealthy=st.frozensets(st.sampled_from(NAMES)),
+    healthy_since_s=st.dictionaries(st.sampled_from(NAMES), st.floats(0, 100)),
 )
 memories = st.none() | st.builds(FailbackState, changed_s=st.floats(0, 100), settled=st.booleans())
 

@@ -25,7 +25,7 @@ class Cluster:
         self.leadership = SimpleNamespace(is_leader=True, epoch=1, on_change=lambda _wake: None)
         known = {(change.at_ms, change.router): change for change in changes}
         self.store = SimpleNamespace(synced=True, state=SimpleNamespace(gateway_changes=known))
-        sight = SimpleNamespace(carriers=lambda: {"r1": self.carrier})
+        sight = SimpleNamespace(active_gateways=lambda: {"r1": self.carrier})
         parts: list[Any] = [self.store, self.leadership, sight, self, self]
         self.history = GatewayHistory(*parts, events=cast("Any", None), wall_clock=lambda: 1000.0)
 

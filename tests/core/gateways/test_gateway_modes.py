@@ -14,10 +14,10 @@ from ovenbird.model.errors import UserError
 from ovenbird.model.objects import Declared, Route, Router, RouterGateways
 from ovenbird.plan.admission.admit import AdmissionContext, admit
 from ovenbird.plan.declared import names
+from ovenbird.plan.declared.gateway_ports import gateway_port_names, gateway_ports_of
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.legs import gateway_port_names, gateway_ports_of
 from ovenbird.plan.declared.rows import Gateway, NbRow, Placement
-from ovenbird.plan.gateways.death import BfdEndpoint, dead_peers
+from ovenbird.plan.gateways.dead_peers import BfdEndpoint, dead_peers
 from ovenbird.plan.gateways.failback import Cause, FailbackState, Gateways, RouterState, as_groups, decide, merge_group
 from ovenbird.plan.gateways.moves import rebalancing, single_move
 from ovenbird.plan.gateways.placement import RouterNeed, schedule
@@ -118,11 +118,11 @@ def test_a_gateway_router_leaves_a_dead_gateway_at_once_for_a_good_one_only():
 
 
 def test_what_sb_says_of_a_gateway_router_is_never_followed():
-    assert decide(carried("r1", pinned=True, carrier="g2"), LONG_AGO, ALL_GOOD, 1e6).order == NAMES
+    assert decide(carried("r1", pinned=True, active="g2"), LONG_AGO, ALL_GOOD, 1e6).order == NAMES
 
 
 def test_routers_that_share_an_order_are_one():
-    one, other = carried("a", together="ext"), carried("b", together="ext", carrier="g2", asked="g3")
+    one, other = carried("a", together="ext"), carried("b", together="ext", active="g2", asked="g3")
     alone = carried("c")
     assert [[each.name for each in group] for group in as_groups([one, alone, other])] == [["a", "b"], ["c"]]
     merged = merge_group([one, other])
@@ -138,8 +138,11 @@ def test_shared_routers_move_together_and_rebalance_leaves_them():
 
 
 def test_rebalance_keeps_the_legs_of_a_router_apart():
-    legs = [carried("r1_1", apart="r1"), carried("r1_2", apart="r1", home="g2", carrier="g2", order=("g2", "g1", "g3"))]
-    more_routers = [carried(f"x{number}", home="g2", carrier="g2", order=("g2", "g1", "g3")) for number in range(4)]
+    legs = [
+        carried("r1_1", apart="r1"),
+        carried("r1_2", apart="r1", preferred="g2", active="g2", order=("g2", "g1", "g3")),
+    ]
+    more_routers = [carried(f"x{number}", preferred="g2", active="g2", order=("g2", "g1", "g3")) for number in range(4)]
     moved = {move.router: move.after for move in rebalancing([*legs, *more_routers], ALL_GOOD)}
     assert moved.get("r1_2", "g2") != moved.get("r1_1", "g1")
 

@@ -192,7 +192,7 @@ HOSTS = st.tuples(
             Host,
             name=st.just(name),
             is_gateway=st.just(name != "n1"),
-            silent_s=st.sampled_from((None, 1.0, 8.0, 20.0)),
+            heartbeat_age_s=st.sampled_from((None, 1.0, 8.0, 20.0)),
             confirms=st.sampled_from((None, True, False)),
             matters=st.booleans(),
             bfd=st.dictionaries(

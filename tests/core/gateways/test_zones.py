@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.core.admission.test_admission import BASE, document
 
-from ovenbird.controller.gateways.placing import gateways, router_needs
+from ovenbird.controller.gateways.scheduler import gateways, router_needs
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.documents import parse_documents

@@ -11,9 +11,9 @@ from tests.core.health.test_health import DEAD_G1, A, D, F, L, U, chassis, datab
 from tests.core.health.test_health_pacemaker import FINE
 
 from ovenbird.plan.health.advice import MAX_SIMILAR, Diagnosis, advise
-from ovenbird.plan.health.health import evaluate_health
+from ovenbird.plan.health.assessment import evaluate_health
 from ovenbird.plan.health.observation import Contact, Northd, Reach, Snapshot
-from ovenbird.plan.health.verdict import HealthStatus
+from ovenbird.plan.health.reason import HealthStatus
 
 ADDRESSES = {"g1": "10.0.0.11", "c3": "10.0.0.3"}
 

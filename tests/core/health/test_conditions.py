@@ -8,18 +8,18 @@ import pytest
 from tests.core.health.test_health import BAD_GATEWAY, HELD_GATEWAY, F, L, U, bfd, chassis, healthy, nb, router
 from tests.core.samples import SAMPLE
 
-from ovenbird.api.page_tables import MAX_ROWS, tables
+from ovenbird.api.web_ui_tables import MAX_ROWS, tables
 from ovenbird.model.facts import HostFacts, TaskReport
 from ovenbird.model.objects import FloatingIP
 from ovenbird.model.targets import Listener, ServiceMonitor, TargetView
 from ovenbird.plan.declared.inventory import Inventory
+from ovenbird.plan.health.assessment import Health, evaluate_health
 from ovenbird.plan.health.conditions import BAD, HEALTHY, UNKNOWN, WARNING, Conditions
-from ovenbird.plan.health.health import Health, evaluate_health
-from ovenbird.plan.health.load_balancers import LoadBalancerView
+from ovenbird.plan.health.load_balancer_view import LoadBalancerView
 from ovenbird.plan.health.observation import Contact, Controller, Reach, Report, Snapshot
+from ovenbird.plan.health.reason import HealthStatus, degraded
 from ovenbird.plan.health.rules.load_balancers import load_balancer_health
-from ovenbird.plan.health.verdict import HealthStatus, degraded
-from ovenbird.plan.workloads.running import Fault, Kind, State, Workload, WorkloadInventory
+from ovenbird.plan.workloads.workload_inventory import Fault, Kind, State, Workload, WorkloadInventory
 
 REPORTS = {name: Report(facts=HostFacts(), host_now_s=100.0) for name in ("g1", "g2", "n1", "n2")}
 VM1 = Workload(port="vm1", host="n1", kind=Kind.GUEST, state=State.ATTACHED)

@@ -12,8 +12,7 @@ from hypothesis import strategies as st
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import CertificateReport, Finding, GatewayHealthReport, HostFacts, State, TaskReport
-from ovenbird.plan.health.certificates import DAY_S
-from ovenbird.plan.health.health import (
+from ovenbird.plan.health.assessment import (
     CONFIRM_STALE_S,
     HEARTBEAT_STALE_S,
     LAG_GRACE_S,
@@ -23,6 +22,7 @@ from ovenbird.plan.health.health import (
     sessions_needed,
     why_unhealthy,
 )
+from ovenbird.plan.health.certificates import DAY_S
 from ovenbird.plan.health.observation import (
     Autonomy,
     BadDisk,
@@ -43,7 +43,7 @@ from ovenbird.plan.health.observation import (
     RouterView,
     Snapshot,
 )
-from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S
+from ovenbird.plan.health.reason import UNKNOWN_GRACE_S
 
 L, F, D, A, U = (
     MemberState.LEADER,
@@ -278,7 +278,7 @@ NEAR_MISSES = {
     "northd.missing": northds(ACTIVE, STANDBY, NOT_ASKED),
     "northd.unknown": hung_northd(),
     "northd.hangs": northds(ACTIVE, STANDBY, NOT_ASKED),
-    "northd.behind": healthy(nb_cfg=13, northd_silent_s=16.0, northd_patience_s=60.0),
+    "northd.behind": healthy(nb_cfg=13, northd_silent_s=16.0, northd_timeout_s=60.0),
     "controller.none": controller(holder="c1"),
     "controller.unknown": controller(holder=""),
     "controller.fence": controller(nb_epoch=7),
@@ -337,10 +337,10 @@ def test_every_rule_is_documented_and_has_an_example_and_a_near_miss():
     root = Path(__file__).parents[3]
     documented = set(re.findall(r"^\| `([a-z_.]+)` \|", (root / "docs/health.md").read_text(), re.MULTILINE))
     package = root / "src/ovenbird/plan/health"
-    sources = {path.stem: path.read_text() for path in (package / "health.py", *package.glob("rules/*.py"))}
+    sources = {path.stem: path.read_text() for path in (package / "assessment.py", *package.glob("rules/*.py"))}
     rules = {name: set(re.findall(r'"([a-z_]+\.[a-z_]+)"', text)) for name, text in sources.items()}
     assert set().union(*rules.values(), TRIGGERS) - documented == set()
-    here = rules["health"] | rules["databases"] | rules["hosts"] | rules["gateways"]
+    here = rules["assessment"] | rules["databases"] | rules["hosts"] | rules["gateways"]
     assert here - {"gateway.not_learnt"} <= set(TRIGGERS) == set(NEAR_MISSES)
 
 

@@ -8,8 +8,8 @@ from ovenbird.model.address_facts import AddressConflict, AddressesReport, Unche
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import Finding, GatewayHealthReport, HostFacts, State, read_facts
 from ovenbird.plan.health.observation import Report, Snapshot
+from ovenbird.plan.health.reason import UNKNOWN_GRACE_S, Reason
 from ovenbird.plan.health.rules.addresses import address_rules
-from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S, Reason
 
 NOW_S, MAC = 1000.0, "0a:00:00:00:00:01"
 TWICE = AddressConflict(address="172.16.0.1", localnet="l", physnet="ext", port="r1_public", mac=MAC, other_mac=MAC)

@@ -8,7 +8,7 @@ import pytest
 from tests.core.health.test_conditions import balanced, n1_down, running
 from tests.core.health.test_health import chassis
 
-from ovenbird.plan.health.health import evaluate_health
+from ovenbird.plan.health.assessment import evaluate_health
 from ovenbird.plan.health.observation import Snapshot
 from ovenbird.plan.health.rules.load_balancers import (
     MAX_WARNINGS,
@@ -16,7 +16,7 @@ from ovenbird.plan.health.rules.load_balancers import (
     load_balancer_rules,
     target_warnings,
 )
-from ovenbird.plan.workloads.running import Fault
+from ovenbird.plan.workloads.workload_inventory import Fault
 
 
 def seeing(snapshot: Snapshot, **changes) -> Snapshot:

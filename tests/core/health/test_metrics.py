@@ -28,14 +28,14 @@ from tests.core.health.test_health import (
     told,
 )
 
+from ovenbird.api.local_stats import LocalStats
 from ovenbird.api.metrics import CentralCollector, render_metrics
 from ovenbird.api.monitors import Failovers
-from ovenbird.api.own_host import LocalStats
 from ovenbird.controller.declared.records import GatewayChangeRecord
-from ovenbird.plan.health.health import evaluate_health
+from ovenbird.plan.health.assessment import evaluate_health
 from ovenbird.plan.health.observation import Autonomy, Controller, GatewayHealthView, Problem, Snapshot
 from ovenbird.plan.health.outage_estimate import Estimate
-from ovenbird.plan.workloads.running import GatewayPort, WorkloadInventory
+from ovenbird.plan.workloads.workload_inventory import GatewayPort, WorkloadInventory
 
 ROOT = Path(__file__).parents[3]
 GATEWAYS = (Autonomy(name="g1", works_alone=True), Autonomy(name="g2", works_alone=True))

@@ -7,7 +7,7 @@ import struct
 import pytest
 
 from ovenbird.host.wire.echo import dns_query, request
-from ovenbird.host.wire.echo_ear import arrival_filters, reply_filters
+from ovenbird.host.wire.echo_listener import arrival_filters, reply_filters
 from ovenbird.host.wire.ip_packet import ETHERNET, checksum, frame
 from ovenbird.model.echoes import CLOSED, OPEN, Echo
 

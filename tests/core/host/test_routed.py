@@ -7,7 +7,7 @@ from tests.core.samples import declared
 
 from ovenbird.model.cluster import Bfd, Bgp, Neighbor
 from ovenbird.model.objects import ExternalNetwork, Network, Router
-from ovenbird.plan.gateways.fitness import State
+from ovenbird.plan.gateways.health import State
 from ovenbird.plan.host.announcing import Announcement
 from ovenbird.plan.host.bird import Session, configuration, read_sessions, uplink_finding
 from ovenbird.plan.host.routed import AdvertisedRoute, RoutedNetwork, advertised_routes, changes, routed_networks, rules

@@ -9,7 +9,7 @@ import pytest
 
 import ovenbird
 from ovenbird.host.chassis import daemons
-from ovenbird.install.system_part import UNITS, files
+from ovenbird.install.system_setup import UNITS, files
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.switch import Datapath
 from ovenbird.process import unit

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from ovenbird.cli.agent import agent
 from ovenbird.cli.init import init
-from ovenbird.install import programs, system_part
+from ovenbird.install import programs, system_setup
 from ovenbird.install.distribution import is_tested
 from ovenbird.model.errors import UserError
 from ovenbird_lab.cli.lab import lab
@@ -49,10 +49,10 @@ def test_a_version_older_than_the_tested_ones_is_a_problem(path: Path, name: str
 
 def test_without_dpkg_and_apt_the_missing_programs_are_named(path: Path):
     put(path / "corosync")
-    lacking = tuple(system_part.missing(["corosync", "pacemaker", "fence-agents"]))
+    lacking = tuple(system_setup.missing(["corosync", "pacemaker", "fence-agents"]))
     assert lacking == ("pacemaker",)
     with pytest.raises(UserError) as raised:
-        system_part.install(lacking)
+        system_setup.install(lacking)
     assert "pacemakerd" in raised.value.problems[0].message
 
 

@@ -11,18 +11,18 @@ from hypothesis import given
 from tests.controller_bench import CLUSTER
 from tests.core.odd_facts import FACTS, MAC, NOW_S, ODD_TEXTS, TOO_DEEP, USUAL_ODDITIES, json_paths, with_odd
 
-from ovenbird.controller.declared.acting import problems_in
+from ovenbird.controller.declared.active_report import problems_in
 from ovenbird.controller.declared.records import read_node
 from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import Events
-from ovenbird.controller.gateways.fitness import GatewayHealth, gateway_measurements
-from ovenbird.controller.gateways.silent_hops import observed_workload_state
+from ovenbird.controller.gateways.dead_hops import observed_workload_state
+from ovenbird.controller.gateways.health import GatewayHealth, gateway_measurements
 from ovenbird.controller.gateways.view import GatewayView
-from ovenbird.model import foreign_json
+from ovenbird.model import untrusted_json
 from ovenbird.model.cluster import Database
+from ovenbird.model.cpu_pressure_facts import Flap
 from ovenbird.model.facts import NO_FACTS, ClaimReport, Finding, HostFacts, State, read_facts
-from ovenbird.model.strain_facts import Flap
 from ovenbird.plan.gateways.bfd_timers import bfd_timers, warnings
 from ovenbird.plan.health.outage_estimate import FailoverEvidence, estimate
 
@@ -95,7 +95,7 @@ def everybody_reads(facts: str) -> None:
     for cause in ("failover", "drain", "preempted"):
         when = {"at_ms": 1000 * NOW_S, "before": "g2", "cause": cause, "detect_ms": 600}
         found = estimate(FailoverEvidence(claim=claim, released_ms=released_ms, **when))  # type: ignore[arg-type]
-        assert foreign_json.read_object(json.dumps(found.to_json())) == found.to_json()
+        assert untrusted_json.read_object(json.dumps(found.to_json())) == found.to_json()
 
 
 @pytest.mark.parametrize("text", ["", "null", "[1]", "{", "NaN", TOO_DEEP, '{"a": ' * 100_000])
@@ -105,9 +105,9 @@ def test_a_text_without_an_object_has_no_facts(text: str) -> None:
 
 def test_what_nobody_could_work_with_is_left_out_and_the_rest_counts() -> None:
     text = f'{{"a": NaN, "b": [1, Infinity, {2**70}, 2], "c": {{"d": -1e999}}, "e": "\\ud800", "f": true, "g": null}}'
-    assert foreign_json.read_object(text) == {"b": [1, 2], "c": {}, "e": "\ufffd", "f": True, "g": None}
-    deep = foreign_json.read_object('{"a": ' * 50 + "1" + "}" * 50)
-    assert str(deep).count("a") == foreign_json.MAX_DEPTH - 1
+    assert untrusted_json.read_object(text) == {"b": [1, 2], "c": {}, "e": "\ufffd", "f": True, "g": None}
+    deep = untrusted_json.read_object('{"a": ' * 50 + "1" + "}" * 50)
+    assert str(deep).count("a") == untrusted_json.MAX_DEPTH - 1
 
 
 def test_a_flap_that_cannot_be_read_is_left_out_and_the_others_count() -> None:

@@ -20,8 +20,8 @@ from tests.core.samples import BLUE, FIP1, FIP2, PUBLIC, R1, WEB
 
 from ovenbird.model.addresses6 import derived_address6
 from ovenbird.model.objects import Declared, Key, Route, RouterExternal, RouterGateways
+from ovenbird.plan.declared.gateway_ports import gateway_ports_of
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.legs import gateway_ports_of
 from ovenbird.plan.declared.rows import ANNOUNCED6, NbRow, Placement
 from ovenbird.plan.northbound.compile import CompileContext, compile_object
 from ovenbird.plan.northbound.dirty import dirty

@@ -35,7 +35,7 @@ from ovenbird.model.objects import (
     Target,
 )
 from ovenbird.model.qos import Qos
-from ovenbird.model.router_leg import Outgoing
+from ovenbird.model.router_external import Outgoing
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.rows import Delete, Insert, Mutate, Placement, Plan, Update
 from ovenbird.plan.northbound.compile import CompileContext, compile_object

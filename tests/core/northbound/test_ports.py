@@ -11,7 +11,7 @@ from tests.core.samples import BLUE, CONTEXT, PUBLIC, R1, VM1, VM2, declared
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.documents import Document
 from ovenbird.model.objects import Declared, Network, Port, Route, Router
-from ovenbird.plan.admission.replugging import PortLocation, manual_change_warnings, misplaced_ports
+from ovenbird.plan.admission.attached_ports import PortLocation, manual_change_warnings, misplaced_ports
 from ovenbird.plan.declared.change import change_of
 from ovenbird.plan.declared.inventory import Inventory
 from ovenbird.plan.declared.port_settings import PortSettings, declared_settings

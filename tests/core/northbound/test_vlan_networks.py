@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 from tests.core.samples import declared
 
-from ovenbird.controller.gateways.placing import router_needs
+from ovenbird.controller.gateways.scheduler import router_needs
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.documents import parse_documents
 from ovenbird.model.errors import Problem, UserError
 from ovenbird.model.objects import Declared, ExternalNetwork, Key, Network, Port, Router, RouterExternal, RouterGateways
 from ovenbird.plan.admission.admit import admit
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.packet_sizes import internal_gateway_mtu
-from ovenbird.plan.declared.reach import attachment_blocker
+from ovenbird.plan.declared.mtu import internal_gateway_mtu
+from ovenbird.plan.declared.reachability import attachment_blocker
 from ovenbird.plan.declared.rows import Gateway, NbRow, Placement
 from ovenbird.plan.gateways.placement import schedule
 from ovenbird.plan.northbound.compile import CompileContext, compile_object

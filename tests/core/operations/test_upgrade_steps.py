@@ -41,8 +41,8 @@ COMPUTE = frozenset({Role.COMPUTE})
 def test_hosts_without_databases_come_first_and_who_leads_or_forwards_comes_late() -> None:
     hosts = [
         host("h1", databases=LEADS),
-        host("h2", acts=True),
-        host("h3", carries=("r1",)),
+        host("h2", is_active_controller=True),
+        host("h3", active_routers=("r1",)),
         host("h4"),
         host("n1", COMPUTE, workloads=("vm1",)),
     ]
@@ -59,7 +59,7 @@ def test_hosts_without_databases_come_first_and_who_leads_or_forwards_comes_late
 
 
 def test_only_one_host_at_a_time_may_be_away() -> None:
-    hosts = [host("h1"), host("h2", is_heard=False), host("h3")]
+    hosts = [host("h1"), host("h2", is_reporting=False), host("h3")]
     under_way = Upgrading(host="h2", boot_id="a", since_s=1)
     assert list(upgrade_blockers(hosts[0], hosts, under_way)) == ["h2 is being upgraded", "the agent of h2 is silent"]
     ended = replace(under_way, ended_s=2)
@@ -82,7 +82,7 @@ def test_a_host_with_databases_waits_for_those_without() -> None:
         ({"facts": HostFacts(packages=PackagesReport(outdated=True, half_upgraded=True))}, Stage.HALF),
         ({"facts": HostFacts(packages=PackagesReport(half_upgraded=True)), "boot_id": "b"}, Stage.HALF),
         ({"facts": HostFacts(packages=PackagesReport(outdated=True)), "boot_id": "b"}, Stage.REBOOT),
-        ({"is_heard": False}, Stage.AWAY),
+        ({"is_reporting": False}, Stage.AWAY),
         ({"facts": HostFacts(leaving=True)}, Stage.AWAY),
         ({"boot_id": "b"}, Stage.RETURNING),
     ],

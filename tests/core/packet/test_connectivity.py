@@ -7,10 +7,10 @@ from tests.core.samples import BLUE, FIP1, PUBLIC, R1, declared
 
 from ovenbird.model.addresses6 import derived_address6
 from ovenbird.model.echoes import Echo, EchoBatchRequest
-from ovenbird.model.host_orders import read_request
+from ovenbird.model.host_requests import read_request
 from ovenbird.model.objects import ExternalNetwork, Network, Port, Router, RouterExternal
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.declared.packet_sizes import CompileContext
+from ovenbird.plan.declared.mtu import CompileContext
 from ovenbird.plan.packet.connectivity import MAX_WORKLOADS, pings_of, sample_ports
 
 GREEN = declared("green", Network(cidr="192.168.2.0/24", router="r1", mtu=1300))

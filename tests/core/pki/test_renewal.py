@@ -11,7 +11,7 @@ import pytest
 
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.errors import Refused
-from ovenbird.pki.authority import CertificateAuthority, new_key, request
+from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_cas, write_host
 from ovenbird.pki.renewal import inspect_certificate, renew
 

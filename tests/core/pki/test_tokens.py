@@ -8,7 +8,7 @@ import json
 import pytest
 
 from ovenbird.model.errors import UserError
-from ovenbird.pki.login import LoginToken, read_login
+from ovenbird.pki.login_token import LoginToken, read_login
 from ovenbird.pki.token import Token, read_token
 
 HOSTS = Token(cluster="blue", host="h2", doors=("10.0.0.1",), authority="ab", secret="s3cret")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ovenbird.model.raft_status import RaftStatus, parse_raft_status
-from ovenbird.plan.raft.raft_timer import next_election_timer_ms
+from ovenbird.plan.raft.election_timer import next_election_timer_ms
 
 LEADER = """\
 32d5

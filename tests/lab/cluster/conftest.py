@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 from tests.lab.cluster.site import DECLARED, HOME, LAB_FILE, Site
-from tests.lab.test_life import machine
+from tests.lab.test_lab_lifecycle import machine
 from tests.waiting import eventually_sync
 
 from ovenbird_lab.lab.faults import heal

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from tests.lab.cluster.site import CENTRALS, Site
 from tests.lab.conftest import unique_name
-from tests.lab.test_life import machine
+from tests.lab.test_lab_lifecycle import machine
 from tests.waiting import eventually_sync
 
 from ovenbird.model.errors import OvenbirdError

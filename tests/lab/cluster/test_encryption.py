@@ -6,7 +6,7 @@ import pytest
 from tests.lab.cluster.site import Site
 
 from ovenbird.model.cluster import Cluster, Database
-from ovenbird.pki.authority import CertificateAuthority, new_key, request
+from ovenbird.pki.ca import CertificateAuthority, new_key, request
 from ovenbird.pki.key_files import write_host
 
 pytestmark = pytest.mark.lab

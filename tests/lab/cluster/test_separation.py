@@ -7,7 +7,7 @@ import time
 import pytest
 from tests.lab.cluster.site import CENTRALS, OUTSIDE, R1, Site, ping
 from tests.lab.cluster.test_failover import PORTS, outages_ms, traffic
-from tests.lab.cluster.test_fitness import HOLD_DOWN_S, answers
+from tests.lab.cluster.test_gateway_health import HOLD_DOWN_S, answers
 from tests.waiting import eventually_sync
 
 from ovenbird.model.cluster import GatewayTimes

@@ -19,13 +19,13 @@ from ovenbird import __version__
 from ovenbird.api import bodies
 from ovenbird.api.boundary import field, json_body
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.hosts.copies import active_hosts, with_replicas
-from ovenbird.api.hosts.door import declared_cluster
+from ovenbird.api.hosts.join_endpoint import declared_cluster
 from ovenbird.api.hosts.members import first_unsettled_member, probe_members
+from ovenbird.api.hosts.replicas import active_hosts, with_replicas
 from ovenbird.central.backups import Backups
-from ovenbird.controller.declared.orders import drop_mark, put_mark
+from ovenbird.controller.declared.maintenance_requests import drop_mark, put_mark
 from ovenbird.controller.service import ControllerService
-from ovenbird.install.system_part import install, missing
+from ovenbird.install.system_setup import install, missing
 from ovenbird.model.cluster import Cluster, Host, Role
 from ovenbird.model.cluster_file import parse_cluster, render_cluster
 from ovenbird.model.declared_cluster import objects_from_cluster
@@ -33,11 +33,11 @@ from ovenbird.model.documents import Document
 from ovenbird.model.errors import Problem, Refused, UserError
 from ovenbird.model.layout import Layout
 from ovenbird.pacemaker.host import PACKAGES, is_externally_managed
-from ovenbird.pacemaker.look import own_addresses, query_pacemaker
 from ovenbird.pacemaker.shared import new_shared, read_shared, write_shared
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S
+from ovenbird.pacemaker.status import own_addresses, query_pacemaker
+from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.health.observation import MemberState
-from ovenbird.plan.operations.database_model import (
+from ovenbird.plan.operations.conversion import (
     MARK,
     RAFT,
     Conversion,

@@ -20,23 +20,23 @@ from ovenbird.api import bodies
 from ovenbird.api.boundary import field, json_body
 from ovenbird.api.calls import Call, Permission
 from ovenbird.api.hosts.certificates import reported_certificates
-from ovenbird.api.hosts.door import declared_cluster, signing_ca
+from ovenbird.api.hosts.join_endpoint import declared_cluster, signing_ca
+from ovenbird.api.hosts.maintenance import run_maintenance
 from ovenbird.api.hosts.members import first_unsettled_member
-from ovenbird.api.hosts.planned_work import run_maintenance
-from ovenbird.controller.declared.invitations import store_token
-from ovenbird.controller.declared.orders import put_mark
+from ovenbird.controller.declared.join_tokens import store_token
+from ovenbird.controller.declared.maintenance_requests import put_mark
 from ovenbird.controller.declared.records import JoinTokenRecord
 from ovenbird.controller.service import ControllerService
-from ovenbird.install.encrypted import begin, uses_cluster_file
+from ovenbird.install.enable_tls import begin, uses_cluster_file
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.declared_cluster import objects_from_cluster
 from ovenbird.model.documents import Document
 from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import Key
-from ovenbird.pki.authority import fingerprint
+from ovenbird.pki.ca import fingerprint
 from ovenbird.pki.token import hash_secret, new_secret
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S
+from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.operations.encryption import (
     MARK,
     AwaitCertificates,

@@ -19,12 +19,12 @@ from starlette.requests import Request
 from ovenbird.api import bodies
 from ovenbird.api.boundary import NOT_FOUND, field, json_body
 from ovenbird.api.calls import Call, Permission
-from ovenbird.api.hosts.copies import check_not_active, replica_status
-from ovenbird.api.hosts.door import declared_cluster, signing_ca
+from ovenbird.api.hosts.join_endpoint import declared_cluster, signing_ca
 from ovenbird.api.hosts.leaving import remove_host
 from ovenbird.api.hosts.members import local_raft_statuses, probe_member
-from ovenbird.api.hosts.seats import Voters, check_membership_known, probe_voters
-from ovenbird.controller.declared.invitations import store_token
+from ovenbird.api.hosts.replicas import check_not_active, replica_status
+from ovenbird.api.hosts.voters import Voters, check_membership_known, probe_voters
+from ovenbird.controller.declared.join_tokens import store_token
 from ovenbird.controller.declared.records import JoinTokenRecord
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
@@ -36,10 +36,10 @@ from ovenbird.model.layout import Layout
 from ovenbird.model.names import NAME_PATTERN
 from ovenbird.model.objects import Host as DeclaredHost
 from ovenbird.ovsdb import OvsdbError, Transaction, unixctl
-from ovenbird.pki.authority import fingerprint
+from ovenbird.pki.ca import fingerprint
 from ovenbird.pki.token import Purpose, Scope, Token, hash_secret
 from ovenbird.plan.health.observation import MemberState
-from ovenbird.plan.raft.hearsay import FRESH_S
+from ovenbird.plan.raft.peer_reports import FRESH_S
 from ovenbird.plan.raft.quorum import Liveness, MemberRemoval, Voter, count_up, has_quorum, majority, remedy
 
 HOST_REMOVED = "host.removed"

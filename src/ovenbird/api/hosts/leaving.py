@@ -1,7 +1,7 @@
 """Takes a host out of the cluster: what it carries first, then its place.
 
 The rest follows from that: its agent ends its daemons, the others remove its members of the databases, and the acting
-controller removes its rows (`ovenbird.controller.reconcile.left_hosts`). The agents of all hosts begin anew with each
+controller removes its rows (`ovenbird.controller.reconcile.removed_hosts`). The agents of all hosts begin anew with each
 such change, this API included, so that nothing can be waited for here. Only force takes a workload's host away.
 """
 
@@ -16,10 +16,10 @@ from typing import Any
 
 from ovenbird.api.hosts.certificates import reported_certificates
 from ovenbird.api.hosts.removals import removing
-from ovenbird.api.running import require_safe
+from ovenbird.api.workload_guards import require_safe
 from ovenbird.controller.declared import joins
-from ovenbird.controller.declared.invitations import TABLE as INVITATION
-from ovenbird.controller.declared.journal import ChangeSummary
+from ovenbird.controller.declared.event_log import ChangeSummary
+from ovenbird.controller.declared.join_tokens import TABLE as INVITATION
 from ovenbird.controller.declared.records import CLUSTER_UUID, gateway_uuid, object_uuid
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.unpacking import unpack_first
@@ -32,7 +32,7 @@ from ovenbird.model.removed_hosts import MARK, with_removed
 from ovenbird.ovsdb import Transaction
 from ovenbird.pki.key_files import read_ca
 from ovenbird.plan.declared.rows import row_uuid
-from ovenbird.plan.workloads.cutting_off import removal_refusal
+from ovenbird.plan.workloads.workload_guard import removal_refusal
 
 HOST_LEFT = "host.left"
 DRAINED_S = 30.0

@@ -12,8 +12,8 @@ from starlette.requests import Request
 from ovenbird.api.boundary import BAD_REQUEST, Handler, drain_body, field, json_body
 from ovenbird.api.connections import PEER
 from ovenbird.api.monitor_token import ADDRESS_BURST, ADDRESS_RATE, REFUSAL_DELAY_S, client_address
-from ovenbird.api.rates import RateLimiter
-from ovenbird.controller.declared.journal import Requester, current_requester
+from ovenbird.api.rate_limit import RateLimiter
+from ovenbird.controller.declared.event_log import Requester, current_requester
 from ovenbird.model.errors import Refused, Unavailable, UserError
 from ovenbird.model.names import NAME_PATTERN
 

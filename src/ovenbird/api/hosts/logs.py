@@ -8,8 +8,8 @@ from typing import Any
 
 from starlette.requests import Request
 
-from ovenbird.api.asking import RequestKind, request_from_hosts
 from ovenbird.api.calls import Call, Permission
+from ovenbird.api.host_requests import RequestKind, request_from_hosts
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.log_requests import MARK, LogReport, LogRequest, unpack
 

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 
-from ovenbird.controller.declared.orders import put_mark
+from ovenbird.controller.declared.maintenance_requests import put_mark
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.declared.writer import Proposal

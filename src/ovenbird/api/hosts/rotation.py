@@ -30,14 +30,14 @@ from ovenbird.api.hosts.certificates import (
     select_hosts,
     wait_for_hosts,
 )
-from ovenbird.api.hosts.door import signing_ca
-from ovenbird.controller.declared import invitations
-from ovenbird.controller.declared.orders import put_mark
+from ovenbird.api.hosts.join_endpoint import signing_ca
+from ovenbird.controller.declared import join_tokens
+from ovenbird.controller.declared.maintenance_requests import put_mark
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Refused
-from ovenbird.pki.authority import CertificateAuthority, are_pair, read_certificate
+from ovenbird.pki.ca import CertificateAuthority, are_pair, read_certificate
+from ovenbird.pki.external_ca import external_ca
 from ovenbird.pki.key_files import read_cas, write_cas
-from ovenbird.pki.own_authority import external_ca
 from ovenbird.pki.renewal import short_fingerprint
 from ovenbird.plan.health.certificates import CA_ROTATION_MARK, CaRotation, ca_rotation, is_rotated
 
@@ -66,7 +66,7 @@ async def rotate(service: ControllerService, own: CertificateAuthority | None = 
     if not is_open:
         _check_no_other_rotation(service)
         store = service.store  # a stolen token must not get a certificate of the new CA
-        await store.write(lambda: invitations.delete(store.state, store.state.join_tokens.values()))
+        await store.write(lambda: join_tokens.delete(store.state, store.state.join_tokens.values()))
         now.append(own or CertificateAuthority.new(service.cluster.name, time.strftime("%Y-%m-%d", time.gmtime())))
         new = short_fingerprint(now[-1].certificate)
     await _step(service, keys, now, new)

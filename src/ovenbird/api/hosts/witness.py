@@ -14,7 +14,7 @@ from starlette.requests import Request
 
 from ovenbird.api.boundary import field
 from ovenbird.api.hosts.limits import claimed_host, small_body
-from ovenbird.controller.declared import invitations
+from ovenbird.controller.declared import join_tokens
 from ovenbird.controller.declared.writer import Proposal
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.documents import Document
@@ -42,10 +42,10 @@ async def register_witness(service: ControllerService, request: Request) -> Any:
     key = hash_secret(authority)
 
     def propose() -> Proposal[None]:
-        invitation = invitations.valid(store.state, name, hash_secret(secret), key)
+        invitation = join_tokens.valid(store.state, name, hash_secret(secret), key)
         Scope.of(secret).check(name, Purpose.WITNESS)
         _settings(service, address)  # a witness that is refused keeps its token
-        return invitations.use(store.state, invitation, key)
+        return join_tokens.use(store.state, invitation, key)
 
     await store.ready(REGISTER_TIMEOUT_S)
     await store.write(propose)

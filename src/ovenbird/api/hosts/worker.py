@@ -12,9 +12,9 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from ovenbird.api.hosts.seats import MAINTENANCE_PROBE_S, Voters, check_membership_known, probe_voters
-from ovenbird.central.planned_work import DatabaseMaintenance
-from ovenbird.controller.declared.orders import MaintenanceRequest, latest_request, propose_progress
+from ovenbird.api.hosts.voters import MAINTENANCE_PROBE_S, Voters, check_membership_known, probe_voters
+from ovenbird.central.maintenance import DatabaseMaintenance
+from ovenbird.controller.declared.maintenance_requests import MaintenanceRequest, latest_request, propose_progress
 from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError, Refused, Unavailable

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import asdict
 
-from ovenbird.controller.declared.journal import ChangeSummary
+from ovenbird.controller.declared.event_log import ChangeSummary
 from ovenbird.controller.declared.records import AccessRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.writer import Proposal

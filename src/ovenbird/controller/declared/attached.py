@@ -5,7 +5,7 @@ from __future__ import annotations
 from ovenbird.controller.declared.records import AttachmentRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.model.cluster import Cluster
-from ovenbird.plan.admission.replugging import PortLocation
+from ovenbird.plan.admission.attached_ports import PortLocation
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.port_settings import PortSettings, declared_settings, describe_differences
 

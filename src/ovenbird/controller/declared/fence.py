@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from ovenbird.controller.declared.records import CLUSTER_UUID
 from ovenbird.ovsdb import Canceled, OvsdbError, Transaction, TransactionError
-from ovenbird.plan.election.election import CONTROL_NAME, CONTROL_TABLE, CONTROL_UUID, EPOCH, Claim, Control
-from ovenbird.plan.election.heartbeat import ControllerHeartbeat
+from ovenbird.plan.election.controller_election import CONTROL_NAME, CONTROL_TABLE, CONTROL_UUID, EPOCH, Claim, Control
+from ovenbird.plan.election.controller_heartbeat import ControllerHeartbeat
 
 FENCE_INDEX = 0
 """Index of the fence among a leader's operations."""

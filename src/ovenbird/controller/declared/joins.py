@@ -11,10 +11,10 @@ from dataclasses import asdict, dataclass
 
 from ovenbird.controller.declared.records import CLUSTER_UUID, JoinTokenRecord
 from ovenbird.controller.declared.state import DeclaredState
-from ovenbird.model.foreign_json import read_object
 from ovenbird.model.lenient_json import from_json
+from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Transaction
-from ovenbird.pki.authority import BACKDATE, join_id_of, read_certificate
+from ovenbird.pki.ca import BACKDATE, join_id_of, read_certificate
 
 MARK = ":join:"
 """Followed by the host's name; the value is a `Join` as JSON."""

@@ -17,7 +17,7 @@ from ovenbird.model.cluster import Cluster, Database
 from ovenbird.model.objects import Key
 from ovenbird.ovsdb import ChangeSet, Client, DeadlineExceeded, Replica
 from ovenbird.plan.capabilities import Capabilities
-from ovenbird.plan.election.election import CONTROL_TABLE, CONTROL_UUID, Control, read_control
+from ovenbird.plan.election.controller_election import CONTROL_TABLE, CONTROL_UUID, Control, read_control
 from ovenbird.plan.northbound.index import NbIndex
 from ovenbird.plan.northbound.view import WATCHED_COLUMNS
 from ovenbird.process.keys import tls_of

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ovenbird.controller.declared import batches, journal
+from ovenbird.controller.declared import batches, event_log
 from ovenbird.controller.declared.attached import where_plugged
 from ovenbird.controller.declared.records import (
     CLUSTER_UUID,
@@ -32,15 +32,15 @@ from ovenbird.model.objects import Key, Port, Router
 from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import Transaction
 from ovenbird.plan.admission.admit import AdmissionContext, admit, admit_delete
+from ovenbird.plan.admission.attached_ports import PortLocation, manual_change_warnings, misplaced_ports, unknown_hosts
 from ovenbird.plan.admission.hosts import check_hosts
 from ovenbird.plan.admission.probed import ProbeResults
-from ovenbird.plan.admission.replugging import PortLocation, manual_change_warnings, misplaced_ports, unknown_hosts
 from ovenbird.plan.admission.routed import routed_physnets
 from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.declared.change import Admission, Change
+from ovenbird.plan.declared.gateway_ports import gateway_port_names, router_of
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import gateway_port_names, router_of
-from ovenbird.plan.declared.reach import attachment_blocker
+from ovenbird.plan.declared.reachability import attachment_blocker
 from ovenbird.plan.host.attaching import why_not_interface
 
 Guard = Callable[[Admission], None]
@@ -198,7 +198,7 @@ def _propose_objects(
     for leg in _deleted_gateway_ports(state, changes):
         txn.delete("Home", uuid=preferred_gateway_uuid(leg))
     txn.update("Cluster", {"revision": revision}, uuid=CLUSTER_UUID)
-    deed = journal.summarize(changes, revision)
+    deed = event_log.summarize(changes, revision)
     return Proposal(outcome, txn, lambda: _is_applied(state, changes, revision), rows=len(changes), summary=deed)
 
 

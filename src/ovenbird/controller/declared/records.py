@@ -14,7 +14,7 @@ from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
 
-from ovenbird.model import foreign_json
+from ovenbird.model import untrusted_json
 from ovenbird.model.facts import NO_FACTS, HostFacts, read_facts
 from ovenbird.model.objects import KINDS, Assigned, Declared, Key
 from ovenbird.plan.declared.rows import row_uuid
@@ -274,8 +274,8 @@ def read_attachment(row: Mapping[str, Any]) -> AttachmentRecord:
     return AttachmentRecord(
         port=row["port"],
         node=row["node"],
-        spec=foreign_json.read_object(row["spec"]),
-        status=foreign_json.read_object(row["status"]),
+        spec=untrusted_json.read_object(row["spec"]),
+        status=untrusted_json.read_object(row["status"]),
     )
 
 
@@ -314,5 +314,5 @@ def read_gateway_change(row: Mapping[str, Any]) -> GatewayChangeRecord:
         after=row["after"],
         cause=row["cause"],
         # A database that an older version has made lacks the column.
-        estimate=read_estimate(foreign_json.read_object(row.get("estimate", ""))),
+        estimate=read_estimate(untrusted_json.read_object(row.get("estimate", ""))),
     )

@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 from ovenbird.controller.declared.sb_watch import GATEWAY_BINDING_TYPES
 from ovenbird.ovsdb import Client, Replica, Row
 from ovenbird.plan.declared.rows import OWNER
-from ovenbird.plan.workloads.running import GatewayPort
-from ovenbird.plan.workloads.running_on_host import NO_PHYSNETS, Binding
+from ovenbird.plan.workloads.host_workloads import NO_PHYSNETS, Binding
+from ovenbird.plan.workloads.workload_inventory import GatewayPort
 
 BINDINGS = "Port_Binding"
 DATAPATHS = "Datapath_Binding"

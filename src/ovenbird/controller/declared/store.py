@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, TypeVar
 
-from ovenbird.controller.declared import journal, proposals
+from ovenbird.controller.declared import event_log, proposals
 from ovenbird.controller.declared.proposals import ApplyOutcome, Guard
 from ovenbird.controller.declared.records import CLUSTER_UUID, AttachmentRecord, EventRecord, NodeRecord
 from ovenbird.controller.declared.state import DeclaredState, StateChange
@@ -36,15 +36,15 @@ from ovenbird.model.pause import current_pause
 from ovenbird.ovsdb import Backoff, Client, OvsdbError, Replica, Transaction
 from ovenbird.plan.admission.probed import ProbeResults
 from ovenbird.plan.capabilities import Capabilities
-from ovenbird.plan.declared.host_rights import RBAC_TABLES, rbac_rows, spoofed_nodes
+from ovenbird.plan.declared.host_rbac import RBAC_TABLES, rbac_rows, spoofed_nodes
 from ovenbird.plan.declared.inventory import Inventory
-from ovenbird.plan.operations.access import ACCESS_MARK
+from ovenbird.plan.operations.rbac import ACCESS_MARK
 from ovenbird.process.keys import tls_of
 
 TABLES: Mapping[str, None] = dict.fromkeys(
     (
         *("Cluster", "Object", "Batch", "Node", "Attachment", "Gateway", "Home", "Handover", "GatewayChange"),
-        *("Invitation", "Access", journal.TABLE, *RBAC_TABLES),
+        *("Invitation", "Access", event_log.TABLE, *RBAC_TABLES),
     )
 )
 INIT_TIMEOUT_S = 5.0
@@ -149,7 +149,7 @@ class Store:
     @property
     def keeps_access(self) -> bool:
         """Whether the database has places for people's access and for events; one of an older version has none."""
-        return self._replica.has("Access") and self._replica.has(journal.TABLE)
+        return self._replica.has("Access") and self._replica.has(event_log.TABLE)
 
     @property
     def has_rbac(self) -> bool:
@@ -172,14 +172,14 @@ class Store:
         record = self.state.cluster
         return record.marks.get(self.events.node, "") if record is not None and record.marks is not None else None
 
-    def sign(self, txn: Transaction, mark: str, deed: journal.ChangeSummary) -> None:
+    def sign(self, txn: Transaction, mark: str, deed: event_log.ChangeSummary) -> None:
         """Have a transaction leave a mark by which it is known, however its answer gets lost, and note who wants it."""
         if self._replica.has("Cluster", "marks"):
             txn.mutate("Cluster", "marks", "delete", (self.events.node,), uuid=CLUSTER_UUID)
             txn.mutate("Cluster", "marks", "insert", {self.events.node: mark}, uuid=CLUSTER_UUID)
-        by = journal.current_requester.get()
-        if by is not None and self._replica.has(journal.TABLE):
-            journal.record_change(txn, deed, by, self.events.node, self.state.events)
+        by = event_log.current_requester.get()
+        if by is not None and self._replica.has(event_log.TABLE):
+            event_log.record_change(txn, deed, by, self.events.node, self.state.events)
 
     @property
     def paused(self) -> bool:
@@ -342,7 +342,7 @@ class Store:
     def _log_changes(self, events: Iterable[EventRecord]) -> None:
         """Log the changes that were made through this host since it has begun."""
         for each in events:
-            if each.host == self.events.node and each.kind == journal.CHANGE and each.at_ms >= self._began_ms:
+            if each.host == self.events.node and each.kind == event_log.CHANGE and each.at_ms >= self._began_ms:
                 by = {"by": each.by, "address": each.address or each.host}
                 self.events.emit(CHANGE_MADE, **by, revision=each.revision, what=each.text)
 

@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 from uuid import uuid4
 
+from ovenbird.controller.declared.event_log import ChangeSummary
 from ovenbird.controller.declared.fence import is_transient
-from ovenbird.controller.declared.journal import ChangeSummary
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.events import APPLY_OUTCOME_RESOLVED, Events
 from ovenbird.model.errors import Bug, OvenbirdError, Timeout, Unavailable

@@ -18,7 +18,7 @@ from ovenbird.controller.declared.watch import Watch
 from ovenbird.controller.events import Events
 from ovenbird.ovsdb import Client, OvsdbError, Replica
 from ovenbird.ovsdb.session import Session
-from ovenbird.plan.election.heartbeat import ControllerHeartbeat, HeartbeatTimers
+from ovenbird.plan.election.controller_heartbeat import ControllerHeartbeat, HeartbeatTimers
 
 BEAT_TIMEOUT_S = 30.0
 """A beat that waits at a busy server is carried out when a candidate's doubt is. One that was given up is missing."""

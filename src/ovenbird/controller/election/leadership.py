@@ -1,6 +1,6 @@
 """One candidate's part in the election, and the only way in which this process writes to NB.
 
-It acts out what `plan.election.election` decides. Whoever wants to write to NB goes through `commit`, so that no
+It acts out what `plan.election.controller_election` decides. Whoever wants to write to NB goes through `commit`, so that no
 transaction can leave without the fence, and every one that comes back proves that this leader lives.
 """
 
@@ -23,7 +23,7 @@ from ovenbird.controller.declared.fence import (
     write_probe_in_store,
 )
 from ovenbird.controller.declared.records import CLUSTER_UUID
-from ovenbird.controller.election.seen import NbView, PulseView, StoreView
+from ovenbird.controller.election.views import NbView, PulseView, StoreView
 from ovenbird.controller.election.watchdog import Watchdog
 from ovenbird.controller.events import (
     LEADERSHIP_CLAIM_FAILED,
@@ -33,7 +33,7 @@ from ovenbird.controller.events import (
     Events,
 )
 from ovenbird.ovsdb import DeadlineExceeded, OvsdbError, Transaction, TransactionError, WaitFailed
-from ovenbird.plan.election.election import (
+from ovenbird.plan.election.controller_election import (
     CONTROL_TABLE,
     CONTROL_UUID,
     Beat,
@@ -50,7 +50,12 @@ from ovenbird.plan.election.election import (
     decide,
     next_candidacy_s,
 )
-from ovenbird.plan.election.heartbeat import ControllerHeartbeat, RecordSuspicion, Suspicion, takeover_evidence
+from ovenbird.plan.election.controller_heartbeat import (
+    ControllerHeartbeat,
+    RecordSuspicion,
+    Suspicion,
+    takeover_evidence,
+)
 from ovenbird.plan.raft.consistency import INCONSISTENT
 
 LOCK = "ovenbird_controller"

@@ -1,7 +1,7 @@
 """Whether the reconciler gets anywhere: a leader may live, beat and write its heartbeat, and yet reconcile no more.
 
 The reconciler tells when a turn begins, when part of it is done, and when it is over. What follows from it is decided
-in `plan.election.election`. It must never take waiting for work for a turn: who has nothing to do is not stuck.
+in `plan.election.controller_election`. It must never take waiting for work for a turn: who has nothing to do is not stuck.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from ovenbird.controller.declared.records import GatewayChangeRecord, NodeRecord
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.election.leadership import Leadership
 from ovenbird.controller.events import GATEWAY_CHANGE_UNTOLD, GATEWAY_OUTAGE, Events
-from ovenbird.controller.gateways.fitness import GatewayHealth
+from ovenbird.controller.gateways.health import GatewayHealth
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.model.facts import DaemonReport
 from ovenbird.ovsdb import OvsdbError, WaitFailed

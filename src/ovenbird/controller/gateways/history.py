@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Protocol
 
-from ovenbird.controller.declared import journal
+from ovenbird.controller.declared import event_log
 from ovenbird.controller.declared.committing import Trace, commit_traced
 from ovenbird.controller.declared.fence import begin_in_store
 from ovenbird.controller.declared.records import EventRecord, GatewayChangeRecord, gateway_change_uuid
@@ -24,7 +24,7 @@ from ovenbird.controller.gateways.estimates import GatewayEstimates
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.model.problems import first_few
 from ovenbird.ovsdb import OvsdbError, WaitFailed
-from ovenbird.plan.declared.legs import router_of
+from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.partition import PairFault
 
@@ -225,7 +225,7 @@ class GatewayHistory:
             }
             txn.insert("GatewayChange", row, uuid=gateway_change_uuid(change))
         if new and self._store.keeps_access:
-            journal.append(txn, change_events(new, self._events.node), self._store.state.events)
+            event_log.append(txn, change_events(new, self._events.node), self._store.state.events)
         for _, oldest in sorted(known.items())[: max(0, len(known) + len(new) - MAX_CHANGES)]:
             txn.delete("GatewayChange", uuid=gateway_change_uuid(oldest))
         try:
@@ -256,5 +256,5 @@ def change_events(changes: Sequence[GatewayChangeRecord], host: str) -> list[Eve
         why = _CAUSE_TEXT.get(cause, cause).format(before=before, after=after)
         text = f"{first_few(routers)} went {way}: {why} ({cause})"
         subject = f"Router/{router_of(routers[0])}" if len(routers) == 1 else ""
-        found.append(journal.system_event(GATEWAY_CHANGED, subject, text, host, max(change.at_ms for change in same)))
+        found.append(event_log.system_event(GATEWAY_CHANGED, subject, text, host, max(change.at_ms for change in same)))
     return found

@@ -12,19 +12,19 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from ovenbird.controller.declared.records import NodeRecord
 from ovenbird.controller.declared.sb_watch import SbWatch
 from ovenbird.controller.declared.store import Store
-from ovenbird.controller.gateways.placing import router_states
+from ovenbird.controller.gateways.scheduler import router_states
 from ovenbird.model.cluster import Cluster, Role
+from ovenbird.model.cpu_pressure_facts import CpuPressureReport
 from ovenbird.model.facts import NO_FACTS, DaemonReport
-from ovenbird.model.strain_facts import CpuPressureReport
-from ovenbird.plan.declared.legs import gateway_ports_of
+from ovenbird.plan.declared.gateway_ports import gateway_ports_of
 from ovenbird.plan.declared.rows import Placement
 from ovenbird.plan.gateways import partition
 from ovenbird.plan.gateways.bfd_timers import bfd_timers
-from ovenbird.plan.gateways.death import BfdEndpoint, dead_peers
+from ovenbird.plan.gateways.dead_peers import BfdEndpoint, dead_peers
 from ovenbird.plan.gateways.failback import Gateways, RouterState
 from ovenbird.plan.gateways.partition import seen_by
 from ovenbird.plan.gateways.readiness import HEARTBEAT_TIMEOUT_S, GatewayFacts, Readiness, ReadinessWatch
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S
+from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 
 REQUIRED_DAEMONS = ("ovs-vswitchd", "ovn-controller")
 """Daemons without which a host carries nothing."""

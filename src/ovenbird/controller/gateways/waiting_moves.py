@@ -11,7 +11,7 @@ from collections.abc import Callable
 from itertools import groupby
 
 from ovenbird.model.objects import Key
-from ovenbird.plan.declared.legs import router_of
+from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.gateways.rebalance import Move
 
 BATCH_SIZE = 32

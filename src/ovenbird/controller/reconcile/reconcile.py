@@ -21,11 +21,11 @@ from ovenbird.controller.declared.state import StateChange
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.election.leadership import Leadership, LeadershipLost
 from ovenbird.controller.events import DRIFT_REPAIRED, NB_COMMITTED, NB_UNREACHABLE, Events
-from ovenbird.controller.gateways.fitness import GatewayHealth
+from ovenbird.controller.gateways.health import GatewayHealth
 from ovenbird.controller.gateways.partition_groups import partitions_in_nb
 from ovenbird.controller.gateways.partition_watch import PartitionWatch
-from ovenbird.controller.gateways.placing import GatewayScheduler, Observation
 from ovenbird.controller.gateways.planned_move import PlannedMove
+from ovenbird.controller.gateways.scheduler import GatewayScheduler, Observation
 from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.audit import differing, drift, whole_plan
 from ovenbird.controller.reconcile.nb_options import missing_options, write_options

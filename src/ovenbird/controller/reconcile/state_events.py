@@ -13,8 +13,8 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from ovenbird.controller.declared import journal
-from ovenbird.controller.declared.orders import put_mark
+from ovenbird.controller.declared import event_log
+from ovenbird.controller.declared.maintenance_requests import put_mark
 from ovenbird.controller.declared.records import EventRecord
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.store import Store
@@ -36,7 +36,7 @@ from ovenbird.controller.gateways.view import GatewayView
 from ovenbird.controller.reconcile.reconcile import Reconciler
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.problems import first_few
-from ovenbird.plan.health.health import HEARTBEAT_STALE_S
+from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 from ovenbird.plan.health.state_changes import (
     CONTROLLER,
     Holder,
@@ -97,7 +97,7 @@ class StateEvents:
             self._repairs.append(event.fields)
         elif event.name in _EVENT_TEXTS:
             subject, text = _EVENT_TEXTS[event.name](event.fields)
-            self._news.append(journal.system_event(event.name, subject, text, self._node, int(1000 * event.at_s)))
+            self._news.append(event_log.system_event(event.name, subject, text, self._node, int(1000 * event.at_s)))
 
     async def run(self) -> None:
         """Look for ever."""
@@ -126,10 +126,10 @@ class StateEvents:
         found, told, self._since_s = changes(known, now, hosts, self._since_s, now_s)
         at_ms = int(1000 * time.time())
         news, repairs = tuple(self._news), len(self._repairs)
-        events = [journal.system_event(each.kind, each.subject, each.text, self._node, at_ms) for each in found]
+        events = [event_log.system_event(each.kind, each.subject, each.text, self._node, at_ms) for each in found]
         events += news
         events += [
-            journal.system_event(
+            event_log.system_event(
                 CHANGES_LOST if each.is_loss else HOST_REPAIRED,
                 host,
                 f"{host}: {each.text}",
@@ -140,7 +140,9 @@ class StateEvents:
             for each in repairs_there
         ]
         if repairs and now_s - self._repaired_s >= REPAIRS_EVERY_S:
-            events.append(journal.system_event(DRIFT_REPAIRED, "", _describe_repairs(self._repairs), self._node, at_ms))
+            events.append(
+                event_log.system_event(DRIFT_REPAIRED, "", _describe_repairs(self._repairs), self._node, at_ms)
+            )
         else:
             repairs = 0
         if events:
@@ -155,7 +157,7 @@ class StateEvents:
                 return Proposal(None, None)  # another controller has told it
             proposal = put_mark(state, MARK, text, "changes of state")
             if proposal.txn is not None:
-                journal.append(proposal.txn, events, state.events)
+                event_log.append(proposal.txn, events, state.events)
             return proposal
 
         await self._store.write(propose)

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
-from ovenbird.controller.declared.orders import put_mark
+from ovenbird.controller.declared.maintenance_requests import put_mark
 from ovenbird.controller.declared.store import Store
 from ovenbird.controller.events import ACCESS_CHANGED, DATABASE_CONVERTED, HOST_UPGRADED, Events
 from ovenbird.model.cluster import Cluster, Database
@@ -22,14 +22,14 @@ from ovenbird.model.facts import HostFacts
 from ovenbird.model.upgrading import MARK, read_upgrading
 from ovenbird.model.versions import is_older
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
-from ovenbird.plan.operations.access import (
+from ovenbird.plan.operations.ovn_releases import schema_upgrade_blockers
+from ovenbird.plan.operations.rbac import (
     ACCESS_MARK,
     access_stage,
     later_stage,
     may_convert_schema,
     next_access_stage,
 )
-from ovenbird.plan.operations.newer_ovn import schema_upgrade_blockers
 from ovenbird.plan.operations.upgrade_steps import is_operational
 from ovenbird.process.schemas import packaged_schema, packaged_version
 

@@ -14,16 +14,16 @@ from pathlib import Path
 
 from ovenbird.host.chassis import link_services
 from ovenbird.host.chassis.link import NFT_TABLE, give_to_userspace, has_checksum_offload
-from ovenbird.host.chassis.reach import Responders, find_responders, unresponsive
+from ovenbird.host.chassis.reachability import Responders, find_responders, unresponsive
 from ovenbird.host.chassis.rollback import CONFIRM_TIMEOUT_S, Rollback, script_of
 from ovenbird.model.errors import Down, OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host import link_config as plan
 from ovenbird.plan.host.link_config import Config, Item, KernelState, config_of
 from ovenbird.plan.host.switch import MARK, UNDERLAY_BRIDGE
+from ovenbird.process.abandoned_moves import AbandonedMove
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
-from ovenbird.process.given_up import AbandonedMove
 from ovenbird.process.links import SYSCTL, read_state, read_sysctls
 
 UNDERLAY_MOVED = "underlay.moved"

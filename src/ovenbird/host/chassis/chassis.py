@@ -39,8 +39,8 @@ from ovenbird.plan.host.switch import (
 from ovenbird.process import daemon
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec, Running
-from ovenbird.process.hands_off import repair_pause
 from ovenbird.process.keys import tls_of
+from ovenbird.process.repair_pause import repair_pause
 from ovenbird.process.ruleset import RulesetMonitor
 from ovenbird.process.supervisor import DaemonSupervisor
 from ovenbird.process.task_health import task_health

@@ -9,7 +9,7 @@ from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.switch import Datapath
-from ovenbird.process import allocator, precedence
+from ovenbird.process import allocator, cpu_priority
 from ovenbird.process.command import run
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.keys import tls_of, tls_options
@@ -52,7 +52,7 @@ def vswitchd(layout: Layout, datapath: Datapath) -> DaemonSpec:
         control=str(layout.ovs_run / "ovs-vswitchd.{pid}.ctl"),
         log=layout.ovs_log / "ovs-vswitchd.log",
         env=_environment(layout),
-        session_niceness=precedence.SWITCH,
+        session_niceness=cpu_priority.SWITCH,
         realtime_threads=REALTIME_THREADS[datapath],
     )
 
@@ -67,7 +67,7 @@ def ovn_controller(cluster: Cluster, layout: Layout, *, is_gateway: bool) -> Dae
         log=layout.ovn_log / "ovn-controller.log",
         env={**_environment(layout), **allocator.environment()},
         exit_command=("exit", "--restart"),
-        session_niceness=precedence.GATEWAY if is_gateway else precedence.DAEMON,
+        session_niceness=cpu_priority.GATEWAY if is_gateway else cpu_priority.DAEMON,
     )
 
 

@@ -47,8 +47,8 @@ from ovenbird.plan.host.switch import (
     provider_bridge,
     wanted_switch,
 )
+from ovenbird.process.abandoned_moves import OWN_UPLINK, AbandonedMove, read_abandoned_move
 from ovenbird.process.atomic_file import write_atomically
-from ovenbird.process.given_up import OWN_UPLINK, AbandonedMove, read_abandoned_move
 from ovenbird.process.links import find_obstacles, has_addresses, read_state
 from ovenbird.process.task_health import task_health
 

@@ -13,8 +13,8 @@ from ovenbird.host.chassis.underlay import Underlay, read_underlay, write_underl
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host import link_config as plan
 from ovenbird.plan.host.link_config import Config, Item, config_of
+from ovenbird.process.abandoned_moves import OWN_UPLINK
 from ovenbird.process.atomic_file import write_atomically
-from ovenbird.process.given_up import OWN_UPLINK
 from ovenbird.process.links import read_state
 
 

@@ -15,9 +15,9 @@ from pathlib import Path
 
 from ovenbird.model.layout import Layout
 from ovenbird.process import unit
+from ovenbird.process.abandoned_moves import AbandonedMove
 from ovenbird.process.atomic_file import write_atomically
 from ovenbird.process.command import run
-from ovenbird.process.given_up import AbandonedMove
 
 CONFIRM_TIMEOUT_S = 60
 LOCK_S = 10

@@ -2,7 +2,7 @@
 
 It asks for what is to be announced (`host/gateway/announcer.py`), who belongs to which group
 (`host/gateway/membership.py`), what nobody claims (`host/gateway/unclaimed.py`) and what others do
-(`host/gateway/left_behind.py`), not for logical flows. While SB is away, what was there at last stays. Must never
+(`host/gateway/stale_flows.py`), not for logical flows. While SB is away, what was there at last stays. Must never
 write.
 """
 

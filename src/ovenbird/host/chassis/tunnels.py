@@ -19,7 +19,7 @@ from ovenbird.model.cluster import Host
 from ovenbird.model.errors import OvenbirdError, Unavailable
 from ovenbird.model.layout import Layout
 from ovenbird.model.tunnel_facts import TunnelFault, TunnelsReport
-from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S
+from ovenbird.plan.health.reason import UNKNOWN_GRACE_S
 from ovenbird.plan.host import tunnel_probes as plan
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 from ovenbird.plan.host.tunnel_probes import Tunnel

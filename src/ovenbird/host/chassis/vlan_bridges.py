@@ -19,8 +19,8 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Transaction
 from ovenbird.plan.host.switch import MAPPINGS, describe_steps, sharing_a_bridge
 from ovenbird.plan.host.vlan_move import plan_vlan_move
-from ovenbird.process.hands_off import repair_pause
 from ovenbird.process.keys import tls_of
+from ovenbird.process.repair_pause import repair_pause
 
 VLANS_MOVED = "switch.vlans_moved"
 POLL_S = 1.0

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING
 
 from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound_rows import SouthboundRows
+from ovenbird.host.gateway.admission_flows import AdmissionFlows
 from ovenbird.host.gateway.bridge_rules import BridgeRules
-from ovenbird.host.gateway.carried import AdmissionFlows
 from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
 from ovenbird.host.wire.announcement import frame
 from ovenbird.host.wire.openflow import Connection

@@ -21,7 +21,7 @@ from ovenbird.model.errors import OvenbirdError
 from ovenbird.model.facts import BgpReport, DaemonReport, Finding, State
 from ovenbird.model.layout import Layout
 from ovenbird.plan.host.bird import Session, configuration, read_sessions, uplink_finding
-from ovenbird.process import daemon, precedence, unit
+from ovenbird.process import cpu_priority, daemon, unit
 from ovenbird.process.daemon import DaemonSpec
 from ovenbird.process.supervisor import DaemonSupervisor
 
@@ -174,6 +174,6 @@ def _spec(layout: Layout) -> DaemonSpec:
         pidfile=run / "bird.pid",
         control=str(run / "bird.ctl"),
         log=layout.bird_log,
-        session_niceness=precedence.SWITCH,
+        session_niceness=cpu_priority.SWITCH,
         is_ovs=False,
     )

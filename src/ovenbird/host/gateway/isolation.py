@@ -17,7 +17,7 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.chassis.southbound import Southbound
 from ovenbird.host.gateway.announcer import Announcer
 from ovenbird.host.gateway.bridge_rules import BridgeRules
-from ovenbird.host.gateway.left_behind import StaleFlows
+from ovenbird.host.gateway.stale_flows import StaleFlows
 from ovenbird.model.cluster import Host
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import OvsdbError

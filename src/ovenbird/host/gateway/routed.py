@@ -21,9 +21,9 @@ from ovenbird.host.chassis.chassis import Chassis
 from ovenbird.host.gateway import routed_links
 from ovenbird.model.cluster import Bgp, Cluster
 from ovenbird.model.errors import OvenbirdError
-from ovenbird.model.foreign_json import read_object
 from ovenbird.model.layout import Layout
 from ovenbird.model.objects import KINDS, Assigned, Declared
+from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.host.announcing import ServedAddresses
 from ovenbird.plan.host.routed import (

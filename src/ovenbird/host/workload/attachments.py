@@ -26,15 +26,15 @@ from ovenbird.host.workload.record import Record
 from ovenbird.host.workload.workload import InterfaceState, Workload
 from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import OvenbirdError, Refused
-from ovenbird.model.foreign_json import read_object
 from ovenbird.model.layout import Layout
 from ovenbird.model.names import NAME_PATTERN
+from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
 from ovenbird.ovsdb.signal import Signal
 from ovenbird.plan.declared.port_settings import PortSettings
 from ovenbird.plan.host.attaching import why_not_interface
-from ovenbird.plan.host.stray_guests import BIND_GRACE_S, MAX_REPORTED
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, Datapath
+from ovenbird.plan.host.unbound_guests import BIND_GRACE_S, MAX_REPORTED
 from ovenbird.process.task_health import task_health
 
 ATTACHED = "attachment.attached"

@@ -61,7 +61,7 @@ async def read_ports(
     rows = await _read(client, {Key("Port", port) for port in ports})
     wanted = {Key("Network", name) for row in rows.values() if (name := _reference(row, "network"))}
     rows |= await _read(client, wanted)
-    # A router matters for the MTU of networks that are VLANs of a physical network (`plan.declared.packet_sizes`).
+    # A router matters for the MTU of networks that are VLANs of a physical network (`plan.declared.mtu`).
     behind = {Key("Router", name) for key in wanted & rows.keys() if (name := _reference(rows[key], "router", "vlan"))}
     rows |= await _read(client, behind)
     found: dict[str, PortSettings | OvenbirdError] = {}

@@ -17,7 +17,7 @@ from ovenbird.model.layout import Layout
 from ovenbird.ovsdb import Client, OvsdbError, Replica, Row, Transaction
 from ovenbird.plan.host.guests import IFACE_ID, binding_keys, claimed_port
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
-from ovenbird.process.hands_off import repair_pause
+from ovenbird.process.repair_pause import repair_pause
 
 DATABASE = "Open_vSwitch"
 GUEST_BOUND = "guest.bound"

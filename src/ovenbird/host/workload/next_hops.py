@@ -2,7 +2,7 @@
 
 By ARP, or by neighbor solicitations where only their IPv6 address is a next hop. Only where another next hop leads to
 the same prefix: else nothing would follow from it. Who takes a dead one out is the acting controller
-(`plan.gateways.silent_hops`).
+(`plan.gateways.dead_hops`).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ovenbird.host.wire.next_hops import NextHops
 from ovenbird.host.workload.declared_port import read_ports
 from ovenbird.model.addresses6 import derived_address6
 from ovenbird.model.facts import Finding, State
-from ovenbird.model.foreign_json import read_object
+from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, OvsdbError, Replica
 from ovenbird.plan.declared.port_settings import PortSettings
 from ovenbird.plan.gateways.next_hops import shared_vias

@@ -14,7 +14,7 @@ from ovenbird.host.wire.arp_probe import Target
 from ovenbird.host.wire.next_hops import NextHops
 from ovenbird.model.cluster import Host
 from ovenbird.model.facts import Finding
-from ovenbird.model.foreign_json import read_object
+from ovenbird.model.untrusted_json import read_object
 from ovenbird.ovsdb import Client, Replica
 from ovenbird.plan.declared.names import localnet_port
 from ovenbird.plan.gateways.next_hops import hops_to_probe

@@ -34,10 +34,10 @@ from ovenbird.plan.admission.routed import RoutedChecks, RoutedPhysnets
 from ovenbird.plan.admission.topology import TopologyChecks
 from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.declared.change import Admission, Change, change_of
+from ovenbird.plan.declared.gateway_ports import gateway_port_networks, is_pinned
 from ovenbird.plan.declared.health_checks import balancers_to_reassign
 from ovenbird.plan.declared.index_terms import probe_sources
 from ovenbird.plan.declared.inventory import Draft, Inventory
-from ovenbird.plan.declared.legs import gateway_port_networks, is_pinned
 
 _SUGGESTIONS = 5
 """Objects that are gone for which a similar name is looked for: whoever deletes many has not mistyped them."""

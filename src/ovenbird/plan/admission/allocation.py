@@ -37,9 +37,9 @@ from ovenbird.model.objects import (
     SecurityGroup,
     Spec,
 )
+from ovenbird.plan.declared.gateway_ports import gateway_port_networks
 from ovenbird.plan.declared.health_checks import allocate_probe_sources, lacks_addresses, retained_probe_sources
 from ovenbird.plan.declared.inventory import Draft, InventoryView
-from ovenbird.plan.declared.legs import gateway_port_networks
 
 _KIND_ORDER = {kind: at for at, kind in enumerate(KINDS)}
 _DIGITS = re.compile(r"(\d+)")

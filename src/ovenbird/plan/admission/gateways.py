@@ -21,11 +21,11 @@ from ovenbird.model.objects import (
     RouterGateways,
 )
 from ovenbird.plan.admission.findings import FieldRef, Findings
+from ovenbird.plan.declared.gateway_ports import ACTIVE_ACTIVE, SHARED, gateway_port_count, is_pinned
 from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import ACTIVE_ACTIVE, SHARED, gateway_port_count, is_pinned
-from ovenbird.plan.declared.packet_sizes import is_bridged
-from ovenbird.plan.declared.reach import router_between
+from ovenbird.plan.declared.mtu import is_bridged
+from ovenbird.plan.declared.reachability import router_between
 from ovenbird.plan.declared.transit import TRANSIT
 
 _MODE = ("gateways", "mode")

@@ -21,13 +21,13 @@ from ovenbird.model.objects import (
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.capabilities import BASELINE, Capabilities
 from ovenbird.plan.declared.addressing6 import gateway_port_address6
+from ovenbird.plan.declared.gateway_ports import gateway_ports_of, is_pinned
 from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import gateway_ports_of, is_pinned
-from ovenbird.plan.declared.reach import router_between
+from ovenbird.plan.declared.reachability import router_between
 from ovenbird.plan.declared.transit import TRANSIT6
-from ovenbird.plan.northbound.further import default_network
 from ovenbird.plan.northbound.gateway_router import ANYWHERE6
+from ovenbird.plan.northbound.multi_external import default_network
 
 _EXAMPLE_MAC = "0a:12:34:56:78:9a"
 _SHOWN = 5

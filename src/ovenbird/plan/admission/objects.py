@@ -32,14 +32,14 @@ from ovenbird.model.objects import (
     RouterExternal,
     SecurityGroup,
 )
-from ovenbird.model.router_leg import Outgoing
+from ovenbird.model.router_external import Outgoing
 from ovenbird.plan.admission.addresses import AddressChecks
 from ovenbird.plan.admission.findings import FieldRef, Findings
-from ovenbird.plan.admission.inward import InboundChecks
+from ovenbird.plan.admission.inbound import InboundChecks
 from ovenbird.plan.admission.ipv6 import Ipv6Checks
 from ovenbird.plan.capabilities import Capabilities
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.packet_sizes import is_tunnelled
+from ovenbird.plan.declared.mtu import is_tunnelled
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,8 +14,8 @@ from ovenbird.model.errors import Problem, Refused
 from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, Key, LoadBalancer
 from ovenbird.model.problems import first_few
 from ovenbird.plan.admission.allocation import pool_of
+from ovenbird.plan.declared.gateway_ports import gateway_ports_of
 from ovenbird.plan.declared.inventory import Draft
-from ovenbird.plan.declared.legs import gateway_ports_of
 
 SPARES = 16
 """Further addresses to probe, in case that the chosen ones are taken; more where many were."""

@@ -13,7 +13,7 @@ from ovenbird.model.cluster import Cluster
 from ovenbird.model.objects import ExternalNetwork, FloatingIP, Key, Network, Router
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.packet_sizes import is_bridged
+from ovenbird.plan.declared.mtu import is_bridged
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

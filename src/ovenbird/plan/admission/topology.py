@@ -13,8 +13,8 @@ from ovenbird.model.objects import ExternalNetwork, Key, Network, Router
 from ovenbird.plan.admission.findings import FieldRef, Findings
 from ovenbird.plan.admission.ipv6 import Ipv6Checks
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.packet_sizes import CompileContext, network_mtu
-from ovenbird.plan.northbound.further import default_network
+from ovenbird.plan.declared.mtu import CompileContext, network_mtu
+from ovenbird.plan.northbound.multi_external import default_network
 
 _DEFAULT_ROUTE = "0.0.0.0/0"
 AttachedSubnet = tuple[Subnet, Key]

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from ovenbird.model.facts import HostFacts
 from ovenbird.model.objects import Declared, FloatingIP, Key, LoadBalancer
 from ovenbird.plan.declared.addressing6 import addresses6_of
+from ovenbird.plan.declared.gateway_ports import gateway_ports_of
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import gateway_ports_of
 from ovenbird.plan.declared.names import localnet_port
 
 

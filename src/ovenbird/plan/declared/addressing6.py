@@ -4,8 +4,13 @@ from __future__ import annotations
 
 from ovenbird.model.addresses6 import derived_address6
 from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, LoadBalancer, Network, Port, Router
+from ovenbird.plan.declared.gateway_ports import (
+    GatewayPort,
+    floating_ip_gateway_port,
+    gateway_port_networks,
+    gateway_ports_of,
+)
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import GatewayPort, floating_ip_gateway_port, gateway_port_networks, gateway_ports_of
 
 
 def gateway_port_address6(leg: GatewayPort, spec: Router, external: ExternalNetwork) -> str:

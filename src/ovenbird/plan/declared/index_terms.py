@@ -20,7 +20,7 @@ from ovenbird.model.objects import (
     Router,
     SecurityGroup,
 )
-from ovenbird.plan.declared.legs import gateway_port_networks
+from ovenbird.plan.declared.gateway_ports import gateway_port_networks
 
 Term = tuple[object, ...]
 """What an index is asked for: a tuple whose first item names the index."""

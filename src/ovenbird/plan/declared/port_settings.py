@@ -12,7 +12,7 @@ from typing import Any, Self
 from ovenbird.model.addresses import gateway_address
 from ovenbird.model.objects import Declared, Key, Network, Port, Router
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.packet_sizes import CompileContext, network_mtu
+from ovenbird.plan.declared.mtu import CompileContext, network_mtu
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -191,7 +191,7 @@ class Placement:
     partitioned: frozenset[str] = frozenset()
     """Pairs of gateways that are in no group together, as `ovenbird.plan.gateways.partition` writes them."""
     unreachable_hops: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """router -> next hops of its static routes that do not answer its gateway (`plan.gateways.silent_hops`)."""
+    """router -> next hops of its static routes that do not answer its gateway (`plan.gateways.dead_hops`)."""
 
     def preferred_gateway(self, router: str) -> str:
         """Return a router's home gateway; "" when it has none."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from ovenbird.model.cluster import Bfd, Cluster
-from ovenbird.model.strain_facts import CpuPressureReport, Flap
+from ovenbird.model.cpu_pressure_facts import CpuPressureReport, Flap
 
 INTERVALS_MS = (50, 100, 200, 500)
 """A policy's own is where it begins."""

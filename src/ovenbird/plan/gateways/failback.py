@@ -62,7 +62,7 @@ class Gateways:
     seen_by: Mapping[str, frozenset[str]] = field(default_factory=dict)
     """Gateway -> hosts that see it by BFD now."""
     dead: frozenset[str] = frozenset()
-    """Gateways that most of those that watch them say are dead (`ovenbird.plan.gateways.death`)."""
+    """Gateways that most of those that watch them say are dead (`ovenbird.plan.gateways.dead_peers`)."""
 
     lost: frozenset[str] = frozenset()
     """Gateways that were not known to be good for long: they come last, which moves nothing that they do not carry."""
@@ -93,7 +93,7 @@ class RouterState:
     """All that may carry it."""
     preferred: str
     unhealthy: frozenset[str] = frozenset()
-    """Those that lack more of what it needs than others do (`ovenbird.plan.gateways.fitness`)."""
+    """Those that lack more of what it needs than others do (`ovenbird.plan.gateways.health`)."""
     barred: frozenset[str] = frozenset()
     """Those that could, but must not be in a group with one that is in it (`ovenbird.plan.gateways.partition`)."""
     requested: str = ""

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.explain import did_you_mean
-from ovenbird.plan.declared.legs import router_of
+from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.gateways.failback import Failback, FailbackState, Gateways, RouterState, decide
 from ovenbird.plan.gateways.rebalance import Assignment, Move, rebalance
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 
 from ovenbird.plan.declared.rows import Gateway, Placement
-from ovenbird.plan.gateways.fitness import Requirements
+from ovenbird.plan.gateways.health import Requirements
 
 TOP_PRIORITY = 100
 PRIORITY_STEP = 10

@@ -33,7 +33,7 @@ class GatewayFacts:
     connected: bool | None = None
     """Whether its ovn-controller is connected to SB."""
     dead: bool = False
-    """Whether most of those that watch it by BFD say so (`ovenbird.plan.gateways.death`)."""
+    """Whether most of those that watch it by BFD say so (`ovenbird.plan.gateways.dead_peers`)."""
     bfd: tuple[bool | None, ...] = ()
     """Its ends of BFD sessions: up or not. None at all is no evidence against it: it may be in no group."""
     incarnation: str = ""

@@ -10,10 +10,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from ovenbird.model.cluster import Database
-from ovenbird.plan.health.health import SEVERITY, Health
+from ovenbird.plan.health.assessment import SEVERITY, Health
 from ovenbird.plan.health.observation import MemberState, Reach, Snapshot
+from ovenbird.plan.health.reason import HealthStatus, Reason
 from ovenbird.plan.health.state_changes import REPORT_TIMEOUT_S
-from ovenbird.plan.health.verdict import HealthStatus, Reason
 
 MAX_SIMILAR = 3
 """So many like reasons are told one by one."""

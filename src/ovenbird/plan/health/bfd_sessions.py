@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import combinations, product
 
-from ovenbird.plan.gateways.death import BfdEndpoint, dead_peers
+from ovenbird.plan.gateways.dead_peers import BfdEndpoint, dead_peers
 from ovenbird.plan.health.observation import HEARTBEAT_STALE_S, RouterView, Snapshot
 
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 
 from ovenbird.model.cluster import Host
 from ovenbird.model.facts import CertificateReport
-from ovenbird.model.foreign_json import read_object
 from ovenbird.model.lenient_json import from_json
+from ovenbird.model.untrusted_json import read_object
 
 DAY_S = 86400
 WARN_S = 60 * DAY_S

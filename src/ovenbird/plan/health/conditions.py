@@ -13,14 +13,14 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from ovenbird.model.objects import FloatingIP
-from ovenbird.plan.declared.legs import router_of
+from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.health.advice import is_reachable, unresponsive_hosts
-from ovenbird.plan.health.health import Health, gateway_liveness, why_unhealthy
+from ovenbird.plan.health.assessment import Health, gateway_liveness, why_unhealthy
 from ovenbird.plan.health.observation import RouterView, Snapshot
+from ovenbird.plan.health.reason import HealthStatus, Reason
 from ovenbird.plan.health.rules.gateways import is_gateway_healthy
 from ovenbird.plan.health.rules.load_balancers import LoadBalancerHealth, TargetState
-from ovenbird.plan.health.verdict import HealthStatus, Reason
-from ovenbird.plan.workloads.running import GatewayPort, State, Workload
+from ovenbird.plan.workloads.workload_inventory import GatewayPort, State, Workload
 
 HEALTHY, WARNING, BAD, DRAINED, UNKNOWN = "well", "care", "bad", "drained", "unknown"
 WORST_FIRST = (BAD, WARNING, UNKNOWN, DRAINED, HEALTHY)

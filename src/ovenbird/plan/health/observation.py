@@ -1,4 +1,4 @@
-"""What was seen of a cluster at one moment, as `ovenbird.plan.health.health` judges it. Values only.
+"""What was seen of a cluster at one moment, as `ovenbird.plan.health.assessment` judges it. Values only.
 
 None always means "could not be asked", and a `why` beside it says why: it must never be filled with a guess, nor with
 False. What was seen earlier carries its age.
@@ -12,10 +12,10 @@ from enum import Enum
 
 from ovenbird.model.cluster import Host
 from ovenbird.model.facts import CertificateReport, HostFacts, NorthdState
-from ovenbird.plan.health.load_balancers import LoadBalancerView
+from ovenbird.plan.health.load_balancer_view import LoadBalancerView
 from ovenbird.plan.pacemaker.report import PacemakerReport
 from ovenbird.plan.raft.quorum import majority
-from ovenbird.plan.workloads.running import WorkloadInventory
+from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
 
 HEARTBEAT_STALE_S = 15.0
 """Three times the agents' period."""

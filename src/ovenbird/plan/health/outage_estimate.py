@@ -14,7 +14,7 @@ from typing import Any
 
 from ovenbird.model.facts import ClaimReport, ClaimState
 from ovenbird.plan.gateways.failback import Cause
-from ovenbird.plan.gateways.fitness import BRIDGE, NEXT_HOP, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
+from ovenbird.plan.gateways.health import BRIDGE, NEXT_HOP, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
 from ovenbird.plan.host.next_hop_answers import REPORT_FOR_S
 
 PREEMPTED = "preempted"

@@ -26,7 +26,7 @@
 | obsolete.both_forms | a router port has gateway_chassis and ha_chassis_group: OVN ignores the first | unsafe |
 | obsolete.pinned | a router with `options:chassis` has a port with a list of gateways: it is left out | unsafe |
 
-What is not known makes no finding. This module must never judge what is broken now: see `ovenbird.plan.health.health`.
+What is not known makes no finding. This module must never judge what is broken now: see `ovenbird.plan.health.assessment`.
 """
 
 from __future__ import annotations
@@ -41,11 +41,11 @@ from ovenbird.model.facts import AccessReport, CertificateReport
 from ovenbird.model.objects import ExternalNetwork, FloatingIP, Router
 from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.names import vlan_physnet
-from ovenbird.plan.declared.reach import attachment_blocker
+from ovenbird.plan.declared.reachability import attachment_blocker
 from ovenbird.plan.declared.rows import VACANT
 from ovenbird.plan.health.certificates import certificate_problems
 from ovenbird.plan.health.observation import DatabaseView
-from ovenbird.plan.operations.access import access_blockers
+from ovenbird.plan.operations.rbac import access_blockers
 
 
 class Severity(Enum):

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from ovenbird.model.cluster import Host, Role
 from ovenbird.model.facts import NORTHD, Finding, HostFacts, State
-from ovenbird.plan.gateways.fitness import BRIDGE, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
+from ovenbird.plan.gateways.health import BRIDGE, OVN_CONTROLLER, OVS_VSWITCHD, UPLINK
 
 FLOWS = "flows"
 MOVE = "move of "

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from ovenbird.model.addresses import parse_address, parse_subnet
 from ovenbird.model.objects import Declared, ExternalNetwork, Network, Router
-from ovenbird.plan.declared.legs import gateway_ports_of
+from ovenbird.plan.declared.gateway_ports import gateway_ports_of
 from ovenbird.plan.host.announcing import Announcement
 from ovenbird.plan.host.switch import provider_bridge
 

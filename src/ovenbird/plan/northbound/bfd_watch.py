@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from ovenbird.model.objects import Declared, ExternalNetwork
 from ovenbird.plan.declared import names
-from ovenbird.plan.declared.packet_sizes import CompileContext
+from ovenbird.plan.declared.mtu import CompileContext
 from ovenbird.plan.declared.rows import OWNER, PARTITIONED_KEY, NbRow, Parent, row_uuid
 
 

@@ -33,15 +33,15 @@ from ovenbird.model.objects import (
 )
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.addressing6 import port_address6
+from ovenbird.plan.declared.gateway_ports import floating_ip_gateway_port, gateway_ports_of
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import floating_ip_gateway_port, gateway_ports_of
-from ovenbird.plan.declared.packet_sizes import CompileContext
+from ovenbird.plan.declared.mtu import CompileContext
 from ovenbird.plan.declared.port_security import routed_prefixes
-from ovenbird.plan.declared.reach import groups_of, router_between
+from ovenbird.plan.declared.reachability import groups_of, router_between
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.northbound.bfd_watch import watch_rows
-from ovenbird.plan.northbound.further import reroute_policy
 from ovenbird.plan.northbound.load_balancer import load_balancer_rows
+from ovenbird.plan.northbound.multi_external import reroute_policy
 from ovenbird.plan.northbound.network import external_network_rows, network_rows, snat_row, uses_dhcpv6
 from ovenbird.plan.northbound.pinning import floating_ip_pin, target_address
 from ovenbird.plan.northbound.qos import qos_rows

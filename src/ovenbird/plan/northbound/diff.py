@@ -16,7 +16,7 @@ from typing import Any
 
 from ovenbird.model.objects import KINDS, Key
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.packet_sizes import CompileContext
+from ovenbird.plan.declared.mtu import CompileContext
 from ovenbird.plan.declared.rows import Conflict, ConflictKind, Delete, Insert, Mutate, NbRow, Plan, Step, Update
 from ovenbird.plan.northbound.compile import compile_object
 from ovenbird.plan.northbound.map_keys import merged

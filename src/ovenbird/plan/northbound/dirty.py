@@ -19,12 +19,12 @@ from ovenbird.model.objects import (
     Route,
     Router,
 )
+from ovenbird.plan.declared.gateway_ports import gateway_port_count, is_pinned, router_of
 from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import gateway_port_count, is_pinned, router_of
-from ovenbird.plan.declared.packet_sizes import is_bridged
+from ovenbird.plan.declared.mtu import is_bridged
 from ovenbird.plan.declared.port_security import next_hop_ports
-from ovenbird.plan.declared.reach import router_between
+from ovenbird.plan.declared.reachability import router_between
 from ovenbird.plan.declared.rows import Placement
 from ovenbird.plan.northbound.virtual import holder_keys
 

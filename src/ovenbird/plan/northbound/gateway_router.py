@@ -24,9 +24,9 @@ from ovenbird.model.addresses6 import PREFIX_LEN, is_link_local, is_within
 from ovenbird.model.objects import Declared, ExternalNetwork, Network, Router
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.addressing6 import announced_addresses6, gateway_port_address6
+from ovenbird.plan.declared.gateway_ports import GatewayPort, gateway_ports_of
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import GatewayPort, gateway_ports_of
-from ovenbird.plan.declared.packet_sizes import CompileContext, external_gateway_mtu
+from ovenbird.plan.declared.mtu import CompileContext, external_gateway_mtu
 from ovenbird.plan.declared.rows import ANNOUNCED6, OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.declared.transit import (
     DISTRIBUTED_ADDRESS,
@@ -37,8 +37,8 @@ from ovenbird.plan.declared.transit import (
     transit_address6,
     watch_address,
 )
-from ovenbird.plan.gateways.neighbors import MAC_BINDING_AGE_S
-from ovenbird.plan.gateways.silent_hops import installed
+from ovenbird.plan.gateways.dead_hops import installed
+from ovenbird.plan.gateways.mac_bindings import MAC_BINDING_AGE_S
 from ovenbird.plan.northbound.pinning import internal_traffic_policy
 from ovenbird.plan.northbound.qos import qos_rows
 

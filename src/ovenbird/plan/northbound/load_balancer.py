@@ -16,7 +16,7 @@ from ovenbird.model.targets import Listener, TargetView
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.index_terms import probe_sources, target_ports
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.reach import router_between
+from ovenbird.plan.declared.reachability import router_between
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.northbound.pinning import load_balancer_pins, target_address
 

@@ -13,9 +13,9 @@ from ovenbird.model.addresses6 import PREFIX_LEN, router_address6
 from ovenbird.model.objects import Declared, ExternalNetwork, Key, Network, Router
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.addressing6 import gateway_port_address6
+from ovenbird.plan.declared.gateway_ports import gateway_ports_of, is_pinned
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import gateway_ports_of, is_pinned
-from ovenbird.plan.declared.packet_sizes import IPV6_MIN_MTU, CompileContext, internal_gateway_mtu, network_mtu
+from ovenbird.plan.declared.mtu import IPV6_MIN_MTU, CompileContext, internal_gateway_mtu, network_mtu
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.northbound.gateway_router import network_gateway_rows
 

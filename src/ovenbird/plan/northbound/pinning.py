@@ -13,16 +13,16 @@ from collections.abc import Iterable, Iterator
 from ovenbird.model.objects import Declared, Key, LoadBalancer, Network, Port, Router
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.addressing6 import port_address6
-from ovenbird.plan.declared.index_terms import target_ports
-from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import (
+from ovenbird.plan.declared.gateway_ports import (
     GatewayPort,
     floating_ip_gateway_port,
     gateway_port_count,
     gateway_ports_of,
     is_pinned,
 )
-from ovenbird.plan.declared.reach import router_between
+from ovenbird.plan.declared.index_terms import target_ports
+from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.declared.reachability import router_between
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.declared.transit import transit_address, transit_address6
 

@@ -11,9 +11,9 @@ from ovenbird.model.addresses6 import PREFIX_LEN
 from ovenbird.model.objects import Declared, ExternalNetwork, Router
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.addressing6 import announced_addresses6, gateway_port_address6
+from ovenbird.plan.declared.gateway_ports import GatewayPort, gateway_ports_of, is_pinned
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import GatewayPort, gateway_ports_of, is_pinned
-from ovenbird.plan.declared.packet_sizes import CompileContext, external_gateway_mtu, is_bridged
+from ovenbird.plan.declared.mtu import CompileContext, external_gateway_mtu, is_bridged
 from ovenbird.plan.declared.rows import (
     ANNOUNCED6,
     OWNER,
@@ -25,8 +25,7 @@ from ovenbird.plan.declared.rows import (
     Parent,
     row_uuid,
 )
-from ovenbird.plan.gateways.silent_hops import dead_hops_of, installed
-from ovenbird.plan.northbound.further import default_network
+from ovenbird.plan.gateways.dead_hops import dead_hops_of, installed
 from ovenbird.plan.northbound.gateway_router import (
     ANYWHERE,
     ANYWHERE6,
@@ -35,6 +34,7 @@ from ovenbird.plan.northbound.gateway_router import (
     pinned_rows,
     watch_rows,
 )
+from ovenbird.plan.northbound.multi_external import default_network
 from ovenbird.plan.northbound.qos import qos_rows
 
 

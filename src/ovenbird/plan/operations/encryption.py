@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from ovenbird.model.cluster import Cluster
-from ovenbird.model.foreign_json import read_object
 from ovenbird.model.lenient_json import from_json
+from ovenbird.model.untrusted_json import read_object
 
 MARK = ":encryption"
 """Mark in the row `Cluster`: the `Offer` as JSON."""
@@ -27,7 +27,7 @@ class TlsMigration:
     """Central host that signs."""
     address: str
     authority: str
-    """`pki.authority.fingerprint` of the certificate that it shows."""
+    """`pki.ca.fingerprint` of the certificate that it shows."""
     restarted: tuple[str, ...] = ()
     """Central hosts whose database servers have keys."""
 

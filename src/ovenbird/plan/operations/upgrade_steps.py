@@ -11,7 +11,7 @@ from ovenbird.model.facts import MEMBER, HostFacts
 from ovenbird.model.problems import first_few
 from ovenbird.model.upgrading import Upgrading
 from ovenbird.model.versions import as_numbers, is_older
-from ovenbird.plan.operations.newer_ovn import OVN, OVS, can_roll, release_of, rolling_targets
+from ovenbird.plan.operations.ovn_releases import OVN, OVS, can_roll, release_of, rolling_targets
 
 OVENBIRD = "ovenbird"
 PACKAGES = (OVENBIRD, OVN, OVS)

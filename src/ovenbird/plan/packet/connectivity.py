@@ -10,10 +10,10 @@ from itertools import chain, zip_longest
 from ovenbird.model.addresses6 import is_link_local
 from ovenbird.model.objects import ExternalNetwork, FloatingIP, Key, Network, Port, Router
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.packet_sizes import CompileContext, network_mtu
-from ovenbird.plan.northbound.further import default_network
+from ovenbird.plan.declared.mtu import CompileContext, network_mtu
+from ovenbird.plan.northbound.multi_external import default_network
 from ovenbird.plan.northbound.pinning import target_address
-from ovenbird.plan.packet.ends import Endpoint
+from ovenbird.plan.packet.endpoints import Endpoint
 from ovenbird.plan.packet.flow import DropReason, Flow, Protocol, flow_of
 
 MAX_WORKLOADS = 30

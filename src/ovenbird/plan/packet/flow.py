@@ -12,13 +12,13 @@ from ipaddress import ip_address, ip_network
 from ovenbird.model.addresses import derived_mac
 from ovenbird.model.objects import Declared, ExternalNetwork, FloatingIP, Key, LoadBalancer, Network, Port, Router
 from ovenbird.plan.declared import names
+from ovenbird.plan.declared.gateway_ports import GatewayPort, floating_ip_gateway_port, gateway_ports_of
 from ovenbird.plan.declared.index_terms import target_ports
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.legs import GatewayPort, floating_ip_gateway_port, gateway_ports_of
-from ovenbird.plan.declared.reach import router_between
+from ovenbird.plan.declared.reachability import router_between
 from ovenbird.plan.northbound.network import router_port_mac
 from ovenbird.plan.northbound.pinning import target_address
-from ovenbird.plan.packet.ends import Endpoint, owner_in
+from ovenbird.plan.packet.endpoints import Endpoint, owner_in
 
 SOURCE_PORT = 40000
 """Of the sender, with TCP and UDP: one of those that systems choose."""

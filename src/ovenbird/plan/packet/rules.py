@@ -8,10 +8,10 @@ from ovenbird.model.objects import Network, Port, SecurityGroup
 from ovenbird.model.security_group import Rule
 from ovenbird.plan.declared import names
 from ovenbird.plan.declared.inventory import InventoryView
-from ovenbird.plan.declared.reach import groups_of
+from ovenbird.plan.declared.reachability import groups_of
 from ovenbird.plan.northbound.security_group import matches
 from ovenbird.plan.packet.flow import DropReason, Flow
-from ovenbird.plan.packet.output import Step
+from ovenbird.plan.packet.trace_output import Step
 
 
 def acl_drop_reason(step: Step, earlier: Sequence[Step], flow: Flow, view: InventoryView) -> DropReason:

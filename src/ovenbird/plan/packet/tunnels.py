@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from itertools import pairwise
 
+from ovenbird.plan.health.reason import Reason
 from ovenbird.plan.health.rules.tunnels import tunnel_down, tunnel_too_small
-from ovenbird.plan.health.verdict import Reason
 from ovenbird.plan.packet.flow import DropReason
 
 Crossing = tuple[str, str]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from ovenbird.model.facts import MEMBER
 from ovenbird.model.raft_status import RaftStatus
-from ovenbird.plan.raft.hearsay import Reports
+from ovenbird.plan.raft.peer_reports import Reports
 from ovenbird.plan.raft.quorum import majority
 
 INCONSISTENT = "inconsistent data"

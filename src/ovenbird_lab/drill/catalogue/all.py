@@ -11,12 +11,12 @@ from collections.abc import Sequence
 
 from ovenbird.model.errors import UserError
 from ovenbird_lab.drill.catalogue.control import CONTROL
+from ovenbird_lab.drill.catalogue.defaults import HA
 from ovenbird_lab.drill.catalogue.gateways import GATEWAYS
-from ovenbird_lab.drill.catalogue.many import MANY
+from ovenbird_lab.drill.catalogue.many_routers import MANY
 from ovenbird_lab.drill.catalogue.members import MEMBERS
 from ovenbird_lab.drill.catalogue.pacemaker import PACEMAKER
 from ovenbird_lab.drill.catalogue.script import Drill, Return, once
-from ovenbird_lab.drill.catalogue.terms import HA
 from ovenbird_lab.drill.judge.expect import Expect
 
 DRILLS: tuple[Drill, ...] = (

@@ -6,8 +6,8 @@ from dataclasses import replace
 from functools import partial
 
 from ovenbird_lab.drill.catalogue.control import CONTROL_PLANE
+from ovenbird_lab.drill.catalogue.defaults import PEER_LOST
 from ovenbird_lab.drill.catalogue.script import Drill, Needs, once
-from ovenbird_lab.drill.catalogue.terms import PEER_LOST
 from ovenbird_lab.drill.judge.expect import Expect
 
 MOVED_MS = 6000.0

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from ovenbird_lab.drill.judge import verdicts, writes
+from ovenbird_lab.drill.judge import healthy_traffic, writes
 from ovenbird_lab.drill.judge.writes import Violations
 from ovenbird_lab.drill.record.arp import overlaps
 from ovenbird_lab.drill.record.east_west import between_workloads, lost_packets
@@ -28,7 +28,7 @@ from ovenbird_lab.drill.record.record import (
     Event,
     RunRecord,
 )
-from ovenbird_lab.drill.record.unseen import evidence_check
+from ovenbird_lab.drill.record.unobserved import evidence_check
 
 ARP_OVERLAP_MS = 3500.0
 """Two gateways may answer for one address this long. In a planned move the old one does until the new one has taken
@@ -337,9 +337,9 @@ _ALL = (
     ),
     Invariant(
         name=HEALTHY_MEANS_TRAFFIC,
-        what=f"no stream is dead for over {verdicts.DEAD_S} s while status is HEALTHY",
-        check=verdicts.healthy_while_dead,
-        has_evidence=verdicts.was_sampled,
+        what=f"no stream is dead for over {healthy_traffic.DEAD_S} s while status is HEALTHY",
+        check=healthy_traffic.healthy_while_dead,
+        has_evidence=healthy_traffic.was_sampled,
     ),
     Invariant(
         name="realised",

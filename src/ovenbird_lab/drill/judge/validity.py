@@ -30,7 +30,7 @@ from ovenbird_lab.drill.record.record import (
     RunRecord,
     Write,
 )
-from ovenbird_lab.drill.record.unseen import is_unobserved, unobserved_ms
+from ovenbird_lab.drill.record.unobserved import is_unobserved, unobserved_ms
 
 DELIVERY_FLOOR = 0.99
 """Share of requests that must be answered before the fault."""

@@ -20,7 +20,7 @@ from ovenbird_lab.drill.report.markup import cleaned
 from ovenbird_lab.drill.report.plot import patterns, plot, view_streams, views
 from ovenbird_lab.drill.report.timeline import notable_events
 from ovenbird_lab.drill.results.judged import HELD, VIOLATED, Judged
-from ovenbird_lab.drill.watch.computing import describe_bursts
+from ovenbird_lab.drill.watch.flow_recompute import describe_bursts
 
 MAX_EVENTS = 400
 MAX_VIOLATIONS = 50

@@ -18,11 +18,11 @@ from typing import Any
 
 from ovenbird.model.cluster import Role
 from ovenbird.model.errors import OvenbirdError, Refused
-from ovenbird.process import precedence
+from ovenbird.process import cpu_priority
 from ovenbird_lab.drill.catalogue.script import Detector, Drill
 from ovenbird_lab.drill.load import modes, sessions
 from ovenbird_lab.drill.load import testbed as testbeds
-from ovenbird_lab.drill.load.bearable import start_load
+from ovenbird_lab.drill.load.adaptive_rate import start_load
 from ovenbird_lab.drill.load.load import Load, Stream
 from ovenbird_lab.drill.load.many_routers import more_routers
 from ovenbird_lab.drill.load.testbed import Api
@@ -70,7 +70,7 @@ async def run(
     stock = Baseline(lab, same_timers=same_timers) if baseline else None
     own = setup or Setup(lab, progress)
     try:
-        with precedence.low_priority():
+        with cpu_priority.low_priority():
             record = await _run_on_testbed(own, drill, chosen, stock, progress)
         if setup is None:
             record = replace(record, final=replace(record.final, residue=await own.close()))

@@ -16,7 +16,7 @@ from ovenbird.model.cluster import Database
 from ovenbird.model.errors import OvenbirdError
 from ovenbird.ovsdb import CallError, ConnectionLost, OvsdbError, parse_remote
 from ovenbird.ovsdb.connection import Connection
-from ovenbird_lab.drill.watch.backup_member import member_status
+from ovenbird_lab.drill.watch.active_backup_member import member_status
 
 QUERY_TIMEOUT_S = 1.0
 CONNECTION_TIMEOUT_S = 5.0

@@ -15,7 +15,7 @@ from ovenbird.model.errors import OvenbirdError, UserError
 from ovenbird_lab.lab import relay, wiring
 from ovenbird_lab.lab.faults.fault import Fault
 from ovenbird_lab.lab.node import Node
-from ovenbird_lab.lab.shape import UNDERLAY_INTERFACE
+from ovenbird_lab.lab.topology import UNDERLAY_INTERFACE
 from ovenbird_lab.lab.wiring import VethPair
 
 _RETRY_S = 0.2

@@ -9,7 +9,7 @@ from ovenbird.model.cluster import Role
 from ovenbird.model.facts import State
 from ovenbird.model.problems import first_few
 from ovenbird.plan.health.observation import Report, Snapshot
-from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S, Reason, degraded, unknown
+from ovenbird.plan.health.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
 
 
 def address_rules(snapshot: Snapshot) -> Iterator[Reason]:

@@ -1,6 +1,6 @@
 """What speaks against the databases: their quorum, counted by the members that they have, and each member.
 
-Rules of `ovenbird.plan.health.health`, kept apart for length.
+Rules of `ovenbird.plan.health.assessment`, kept apart for length.
 """
 
 from __future__ import annotations
@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator
 
 from ovenbird.model.cluster import Database
 from ovenbird.plan.health.observation import DatabaseView, Member, MemberState, Snapshot
-from ovenbird.plan.health.rules.copies import replica_rules
-from ovenbird.plan.health.verdict import Reason, because, degraded, down, unknown
+from ovenbird.plan.health.reason import Reason, because, degraded, down, unknown
+from ovenbird.plan.health.rules.replicas import replica_rules
 from ovenbird.plan.raft.quorum import majority
 
 RUNNING_STATES = (MemberState.LEADER, MemberState.FOLLOWER, MemberState.DISCONNECTED)

@@ -1,6 +1,6 @@
 """What speaks against gateways: bad or held down, no way to SB of their own, pairs that had to be parted.
 
-Findings of `ovenbird.plan.health.health`, kept apart for length. Each is (rule, subject, message, hint), and degrades.
+Findings of `ovenbird.plan.health.assessment`, kept apart for length. Each is (rule, subject, message, hint), and degrades.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from ovenbird.model.facts import State
 from ovenbird.plan.gateways.partition import PairFault, parse_partitions
 from ovenbird.plan.health.observation import Report, Snapshot
-from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S
+from ovenbird.plan.health.reason import UNKNOWN_GRACE_S
 
 GatewayFinding = tuple[str, str, str, str]
 

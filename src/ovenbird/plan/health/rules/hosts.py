@@ -9,7 +9,7 @@ from ovenbird.model.facts import HostFacts, State
 from ovenbird.model.problems import first_few
 from ovenbird.plan.health.certificates import replace_ca_hint
 from ovenbird.plan.health.observation import Reach, Snapshot
-from ovenbird.plan.health.verdict import Reason, because, degraded, unknown
+from ovenbird.plan.health.reason import Reason, because, degraded, unknown
 from ovenbird.plan.host.evidence import FLOWS, MOVE
 
 

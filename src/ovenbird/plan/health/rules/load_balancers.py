@@ -19,9 +19,9 @@ from enum import Enum
 from ovenbird.model.problems import first_few
 from ovenbird.model.targets import Listener, TargetView
 from ovenbird.plan.health.bfd_sessions import down_by_bfd
-from ovenbird.plan.health.load_balancers import LoadBalancerView
+from ovenbird.plan.health.load_balancer_view import LoadBalancerView
 from ovenbird.plan.health.observation import Snapshot
-from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S, Reason, degraded, unknown
+from ovenbird.plan.health.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
 
 MAX_WARNINGS = 20
 

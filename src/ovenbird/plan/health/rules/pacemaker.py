@@ -1,6 +1,6 @@
 """What keeps another host from taking over active-backup databases, though all is well as long as nothing dies.
 
-Rules of `ovenbird.plan.health.health`, kept apart for length. Only the observer's own Pacemaker is asked.
+Rules of `ovenbird.plan.health.assessment`, kept apart for length. Only the observer's own Pacemaker is asked.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ovenbird.plan.health.observation import MemberState, Snapshot
-from ovenbird.plan.health.verdict import Reason, degraded, down
+from ovenbird.plan.health.reason import Reason, degraded, down
 
 
 def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:

@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from ovenbird.model.tunnel_facts import TunnelsReport
 from ovenbird.plan.health.bfd_sessions import down_by_bfd, sessions_needed
 from ovenbird.plan.health.observation import Snapshot
-from ovenbird.plan.health.verdict import Reason, degraded, unknown
+from ovenbird.plan.health.reason import Reason, degraded, unknown
 from ovenbird.plan.host.tunnel_probes import FAILED_LOSSES, ROUND_S
 
 MAX_NAMED = 5

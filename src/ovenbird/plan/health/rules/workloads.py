@@ -18,8 +18,8 @@ from collections.abc import Iterator, Sequence
 
 from ovenbird.model.problems import first_few
 from ovenbird.plan.health.observation import Snapshot
-from ovenbird.plan.health.verdict import UNKNOWN_GRACE_S, Reason, degraded, unknown
-from ovenbird.plan.workloads.running import Fault, GatewayPort, Workload, WorkloadInventory
+from ovenbird.plan.health.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
+from ovenbird.plan.workloads.workload_inventory import Fault, GatewayPort, Workload, WorkloadInventory
 
 LIST_HINT = "`ovenbird port list` shows the state of each workload"
 MOVE_HINT = "Ovenbird does not move others' routers: repair the gateway, or move them in the system that created them"

@@ -1,0 +1,89 @@
+"""Wires the parts of an agent that only a gateway has: what it carries, says outside, hands over and lets go of.
+
+Imported late: nothing of it is needed to start daemons.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from ovenbird.agent.address_tasks import address_section
+from ovenbird.agent.sections import Section
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.southbound import Southbound
+from ovenbird.host.chassis.southbound_rows import SouthboundRows
+from ovenbird.host.gateway.announcer import Announcer
+from ovenbird.host.gateway.bridge_rules import BridgeRules
+from ovenbird.host.gateway.health_checks import GatewayHealthChecks
+from ovenbird.host.gateway.isolation import IsolationGuard
+from ovenbird.host.gateway.move_pause import MovePause
+from ovenbird.host.gateway.next_hop_confirmation import NextHopConfirmation
+from ovenbird.host.gateway.recompute import Recompute
+from ovenbird.host.gateway.stale_flows import StaleFlows
+from ovenbird.model.cluster import Cluster, Host, Role
+from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import Client
+
+if TYPE_CHECKING:
+    from ovenbird.host.gateway.bird import Bird
+
+
+@dataclass(frozen=True, slots=True)
+class GatewayTasks:
+    """What to run, by name, and whom to ask what the outside knows and what is carried."""
+
+    tasks: dict[str, Callable[[], Awaitable[None]]]
+    next_hops: NextHopConfirmation
+    active_ports: Callable[[], int]
+    """How many routers' ports this gateway carries, or still forwards for."""
+    addresses: Section
+
+
+def gateway_tasks(
+    cluster: Cluster,
+    host: Host,
+    layout: Layout,
+    chassis: Chassis,
+    southbound: Southbound,
+    fitness: GatewayHealthChecks,
+    client: Client,
+    bird: Bird | None,
+) -> GatewayTasks:
+    """Return what announces what this gateway carries, hands it over without a gap, and sees that it lets go."""
+    gateways = [each.name for each in cluster.hosts if Role.GATEWAY in each.roles]
+    rows = SouthboundRows(cluster)
+    outside = NextHopConfirmation(host, chassis, fitness.upstreams, gateways)
+    rules = BridgeRules(host, chassis, layout)
+    moves = MovePause(host, chassis, client, gateways=gateways)
+
+    def is_ours() -> bool:
+        return not (fitness.controller_is_bad or moves.holding)
+
+    def may_add() -> bool:
+        early = moves.senders_wait and not outside.lost_gateway(time.monotonic())
+        return is_ours() and not early and chassis.held is not True
+
+    announcer = Announcer(host, chassis, layout, rows, is_ours, lambda: moves.senders_wait, outside, rules)
+    left_behind = StaleFlows(host.name, rows, announcer, lambda: not fitness.controller_is_bad)
+    isolated = IsolationGuard(host, chassis, southbound, announcer, rules, gateways, left_behind)
+    parts: dict[str, Callable[[], Awaitable[None]]] = {}
+    routed = None
+    if host.bgp is not None and bird is not None:
+        from ovenbird.host.gateway.routed import Routed
+
+        whom = (host.bgp, cluster, chassis, layout, client)
+        routed = Routed(*whom, may_add=may_add, is_silent=lambda: isolated.is_blocked)
+        parts |= {"routed": routed.run, "bird": bird.run}
+    parts |= {
+        "southbound-rows": rows.run,
+        "announcer": partial(announcer.run, routed),
+        "isolation": isolated.run,
+        "recompute": Recompute(host.name, chassis, rows, announcer).run,
+        "handover": partial(moves.run, announcer),
+    }
+    addresses = address_section(host, chassis, client, announcer, lambda: is_ours() and not isolated.is_blocked)
+    return GatewayTasks(parts, outside, lambda: len(rows.claimed_by(host.name)) + moves.holding, addresses)

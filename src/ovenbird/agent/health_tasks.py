@@ -1,0 +1,48 @@
+"""Wires what an agent reports about its own health: its tasks, its switch, and the measurements that are missing."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+
+from ovenbird.agent.sections import Section
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.link import possible_uplinks, watch_links
+from ovenbird.host.chassis.switch_checks import SwitchChecks
+from ovenbird.host.chassis.uplinks import in_other_bridges
+from ovenbird.host.workload.upstream import UpstreamProber
+from ovenbird.model.cluster import Host, Role
+from ovenbird.model.facts import HostFacts
+from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import Client
+from ovenbird.plan.health.reason import UNKNOWN_GRACE_S
+from ovenbird.plan.host.evidence import Grace, missing_evidence
+from ovenbird.process.task_health import task_health
+
+
+def health_section(host: Host, layout: Layout, chassis: Chassis | None, client: Client, news: asyncio.Event) -> Section:
+    """Return the tasks, and what they report. This section comes last: it judges the others."""
+    # An interface that a script has just created is reported before that script's `apply` names it.
+    parts: dict[str, Callable[[], Awaitable[None]]] = {"links": lambda: watch_links(news)}
+    checks, upstream, grace = None, None, Grace(UNKNOWN_GRACE_S)
+    if chassis is not None:
+        checks = SwitchChecks(host, chassis, layout)
+        parts["switch-checks"] = checks.run
+        if host.uplinks and Role.GATEWAY not in host.roles:
+            upstream = UpstreamProber(host, chassis, client)
+            parts["upstream"] = upstream.run
+
+    def add_facts(facts: HostFacts) -> HostFacts:
+        taken = {*chassis.workloads().values(), *in_other_bridges(chassis.replica)} if chassis is not None else ()
+        facts = replace(
+            facts,
+            switch=checks.report() if checks is not None else {},
+            upstream=upstream.report if upstream is not None else {},
+            interfaces=possible_uplinks(taken),
+        )
+        unknown = grace.overdue(missing_evidence(host, facts), time.monotonic())
+        return replace(facts, tasks=task_health.report(), unknown=unknown)
+
+    return Section(parts, add_facts)

@@ -1,0 +1,98 @@
+"""Takes the steps by which each host comes to write only what is its own (`ovenbird.plan.operations.rbac`).
+
+A host remembers the last one: it must know at which ports its databases listen before it can ask any.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterator, Mapping
+
+from ovenbird.agent.identity import source_address_to
+from ovenbird.model.cluster import Access, Cluster, Database, Host
+from ovenbird.model.facts import AccessReport
+from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import OvsdbError, probe_server
+from ovenbird.pki.key_files import write_public
+from ovenbird.plan.operations.rbac import access_stage, later_stage
+from ovenbird.process.keys import tls_of
+
+ACCESS_FOLLOWED = "access.followed"
+POLL_S = 5.0
+PROBE_S = 2.0
+
+_log = logging.getLogger(__name__)
+
+
+def read_access(layout: Layout) -> Access:
+    """Return the last step that this host has heard of."""
+    try:
+        return Access(layout.access_file.read_text("ascii").strip())
+    except (FileNotFoundError, ValueError):
+        return Access.SHARED
+
+
+class AccessMigration:
+    """One host's part of it."""
+
+    def __init__(
+        self, cluster: Cluster, host: Host, marks: Mapping[str, str], layout: Layout, news: asyncio.Event
+    ) -> None:
+        self._unreached: tuple[str, ...] | None = None
+        """Ports of central hosts; None: not known yet."""
+        self._cluster = cluster
+        self._host = host
+        self._marks = marks
+        self._layout = layout
+        self._news = news
+
+    def report(self, trouble: str) -> AccessReport | None:
+        """Return what a central host tells; `trouble`: why others may write more than they should."""
+        known = self._cluster.access
+        if known is Access.SHARED and self._unreached is None:
+            return None
+        return AccessReport(access=known, unreached=self._unreached or (), trouble=trouble)
+
+    async def run(self) -> None:
+        """Return once this host is to listen or connect elsewhere, which its agent does when it begins anew."""
+        known = self._cluster.access
+        while True:
+            if known is not Access.BY_ROLE:
+                told = later_stage(known, access_stage(self._marks))
+                if told is not known:
+                    write_public(self._layout.access_file, f"{told.value}\n")
+                    _log.info(ACCESS_FOLLOWED, extra={"was": known.value, "now": told.value})
+                    if self._host.is_central:
+                        return
+                    known = told
+            if self._host.is_central:
+                await self._check_central_hosts()
+            await asyncio.sleep(POLL_S)
+
+    async def _check_central_hosts(self) -> None:
+        """See whether this host reaches the other central hosts as they let it in."""
+        found = [text for host in self._cluster.centrals for text in self._wrong_source_address(host)]
+        if self._cluster.access is Access.SHARED:
+            closed = await asyncio.gather(*(self._closed_ports(host) for host in self._cluster.centrals))
+            found += [port for ports in closed for port in ports]
+        before, self._unreached = self._unreached, tuple(found)
+        if self._unreached != before:
+            self._news.set()
+
+    def _wrong_source_address(self, host: Host) -> Iterator[str]:
+        """Yield a host to which this one comes from an address that is not the declared one."""
+        source = source_address_to(host.address) if host.name != self._host.name else ""
+        if source and source != self._host.address:
+            yield f"{host.name} from {self._host.address} (it comes from {source})"
+
+    async def _closed_ports(self, host: Host) -> list[str]:
+        """Return the ports of a central host that central hosts are to use, and that do not answer."""
+        closed = []
+        for database in (Database.SB, Database.OVENBIRD):
+            remote = self._cluster.central_remote(host, database)
+            try:
+                await probe_server(remote, tls=tls_of(self._cluster), timeout_s=PROBE_S)
+            except (OvsdbError, OSError):
+                closed.append(remote.partition(":")[2])
+        return closed

@@ -1,0 +1,36 @@
+"""Wires the tasks that look after a chassis' workloads."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from ovenbird.agent.sections import Section
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.workload.attachments import Attachments
+from ovenbird.host.workload.guests import GuestBinder
+from ovenbird.host.workload.next_hops import WorkloadHops
+from ovenbird.host.workload.unbound_guests import UnboundGuests
+from ovenbird.model.cluster import Cluster, Host
+from ovenbird.model.facts import HostFacts
+from ovenbird.model.layout import Layout
+from ovenbird.ovsdb import Client
+
+
+def workload_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
+    """Return the tasks, and what they report."""
+    hops, strays = WorkloadHops(chassis, client, cluster.underlay_mtu), UnboundGuests(chassis)
+    attachments = Attachments(cluster, host.name, chassis, client, layout)
+    parts = {
+        "attachments": attachments.run,
+        "guests": GuestBinder(layout, client).run,
+        "workload-hops": hops.run,
+        "stray-guests": strays.run,
+    }
+
+    def add_facts(facts: HostFacts) -> HostFacts:
+        report = strays.report and replace(strays.report, unattached=attachments.unattached())
+        return replace(
+            facts, workload_hops=hops.report, stray_guests=strays.ports, guest_macs=strays.macs, workloads=report
+        )
+
+    return Section(parts, add_facts)

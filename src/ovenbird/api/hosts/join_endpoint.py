@@ -1,0 +1,300 @@
+"""The door of the cluster: what hosts ask over the network to join, stay or leave. Monitors are answered there, too.
+
+It speaks TLS with this host's certificate. Who joins has none yet: the token's secret is what counts. Who leaves, or
+wants its certificate renewed, has one, and speaks for nobody but itself.
+This module takes 0.3 s to import: load it in a thread.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from pydantic import ValidationError
+from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.routing import BaseRoute
+
+from ovenbird.api.boundary import BAD_REQUEST, field, on_http_exception
+from ovenbird.api.calls import Call, Permission
+from ovenbird.api.connections import PEER, PEER_CERTIFICATE
+from ovenbird.api.hosts.limits import Limits, claimed_host, small_body
+from ovenbird.api.hosts.witness import REGISTER_TIMEOUT_S, register_witness
+from ovenbird.api.monitor_token import client_address
+from ovenbird.controller.declared import join_tokens, joins, proposals
+from ovenbird.controller.declared.event_log import Requester, current_requester
+from ovenbird.controller.declared.writer import Proposal
+from ovenbird.controller.service import ControllerService
+from ovenbird.model.cluster import KEY_FILES, Cluster, Role
+from ovenbird.model.cluster import Host as Declared
+from ovenbird.model.cluster_file import render_cluster
+from ovenbird.model.declared_cluster import cluster_from_objects, objects_from_cluster
+from ovenbird.model.documents import Document
+from ovenbird.model.errors import Problem, Refused, UserError
+from ovenbird.model.explain import explain
+from ovenbird.model.objects import Cluster as Settings
+from ovenbird.model.objects import Host, Key
+from ovenbird.pacemaker.shared import read_shared
+from ovenbird.pki.ca import CertificateAuthority, public_key_digest
+from ovenbird.pki.key_files import CA_KEY, read_ca
+from ovenbird.pki.renewal import REJOIN_HINT
+from ovenbird.pki.token import Purpose, Scope, hash_secret
+
+HOST_JOINED = "host.joined"
+HOST_CERTIFIED = "host.certified"
+WANTED_CENTRALS, WANTED_CENTRALS_ACTIVE_BACKUP = 3, 2
+"""So many hosts become central when nobody says otherwise."""
+JOIN_S = 30.0
+LEAVE_S = 60.0
+
+_log = logging.getLogger(__name__)
+
+
+def make_join_app(
+    service: ControllerService, remove: Callable[[str, bool], Awaitable[Any]], further: Sequence[BaseRoute] = ()
+) -> Starlette:
+    """Return the application; `remove` takes a host out, by force or not, `further` routes guard themselves."""
+    door, limited = JoinEndpoint(service), Limits().wrap
+
+    async def leave(request: Request) -> Any:
+        host, body = getattr(request.state, PEER), await small_body(request)
+        if not host:
+            raise Refused("only a host with a certificate of this cluster can leave it", code="no_certificate")
+        current_requester.set(Requester(name=host, address=client_address(request)))
+        await door.check_certificate(request)
+        return await remove(host, field(body, "force", bool, default=False))
+
+    async def witness(request: Request) -> Any:
+        return await register_witness(service, request)
+
+    routes = [
+        Call("/v1/witness", limited(witness), Permission.NONE, timeout_s=REGISTER_TIMEOUT_S, method="POST"),
+        Call("/v1/authority", limited(door.authority), Permission.NONE, timeout_s=JOIN_S),
+        Call("/v1/join", limited(door.join), Permission.NONE, timeout_s=JOIN_S, method="POST"),
+        Call("/v1/certificate", limited(door.certificate), Permission.NONE, timeout_s=JOIN_S, method="POST"),
+        Call("/v1/leave", limited(leave), Permission.NONE, timeout_s=LEAVE_S, method="POST"),
+        *further,
+    ]
+    return Starlette(routes=routes, exception_handlers={HTTPException: on_http_exception})
+
+
+class JoinEndpoint:
+    """The handlers."""
+
+    def __init__(self, service: ControllerService) -> None:
+        self._service = service
+
+    async def authority(self, request: Request) -> Any:
+        """Tell whom hosts of this cluster trust, what a host can check before it joins, and whether it was removed."""
+        cluster, host = self._service.cluster, getattr(request.state, PEER)
+        is_removed = bool(host) and self._service.store.synced and self._is_removed(request)
+        knows = bool(host) and not is_removed and self._service.store.synced  # its old description may lead nowhere
+        told = {
+            "time_s": time.time(),
+            "underlay_mtu": cluster.underlay_mtu,
+            "databases": cluster.databases,
+            "datapath": cluster.datapath,
+            "needs_central": self._service.store.synced and Role.CENTRAL.value in self._default_roles({}),
+            "is_removed": is_removed,
+            "description": render_cluster(declared_cluster(self._service)) if knows else "",
+        }
+        return {"certificate": signing_ca(cluster).certificate, **told}
+
+    async def join(self, request: Request) -> Any:
+        """Take a host in: its place in the description, its certificate, and on central hosts the authority's key."""
+        body = await small_body(request)
+        name, secret = claimed_host(request, body), field(body, "secret", str)
+        signing_request, settings = field(body, "request", str), field(body, "settings", dict)
+        authority, key = signing_ca(self._service.cluster), _public_key_of(signing_request)
+        await self._service.store.ready(JOIN_S)
+        await self._service.store.write(lambda: self._propose_join(name, secret, key, settings))
+        join_id = joins.id_in_certificate(self._service.store.state, name, hash_secret(secret))
+        host, answer = self._issue(authority, signing_request, name, join_id)
+        _log.info(
+            HOST_JOINED, extra={"host": name, "address": host.address, "roles": [one.value for one in host.roles]}
+        )
+        return {**answer, "access": self._service.cluster.access.value}
+
+    async def certificate(self, request: Request) -> Any:
+        """Issue a new certificate to a host of the cluster, which proves its name by a token or its current one."""
+        body = await small_body(request)
+        name, secret = claimed_host(request, body), field(body, "secret", str, default="")
+        signing_request, shown = field(body, "request", str), getattr(request.state, PEER)
+        authority, key = signing_ca(self._service.cluster), _public_key_of(signing_request)
+        store = self._service.store
+        await store.ready(JOIN_S)
+        if secret or not shown:
+            secret_hash = hash_secret(secret) if secret else self._pending_token_hash(name, request)
+            await store.write(lambda: self._propose_rejoin(name, secret_hash, Scope.of(secret), key))
+            join_id = joins.id_in_certificate(store.state, name, secret_hash)
+        elif shown == name:
+            await self.check_certificate(request)
+            join_id = joins.id_in_renewal(store.state, getattr(request.state, PEER_CERTIFICATE))
+        else:
+            raise _unauthenticated_error(name, shown)
+        host, answer = self._issue(authority, signing_request, name, join_id)
+        _log.info(HOST_CERTIFIED, extra={"host": name, "address": host.address, "invited": bool(secret)})
+        return answer
+
+    async def check_certificate(self, request: Request) -> None:
+        """Raise Refused if the client's certificate is that of an earlier host of its name."""
+        store, name = self._service.store, getattr(request.state, PEER)
+
+        def check() -> Proposal[None]:
+            if joins.is_superseded(store.state, getattr(request.state, PEER_CERTIFICATE)):
+                message = f"this certificate is of a former host: {name} has joined again since"
+                raise Refused(message, code="host_left", subject=name, hint=REJOIN_HINT)
+            return join_tokens.NOTHING
+
+        await store.write(check)  # writes nothing, but judges by the newest state
+
+    def _is_removed(self, request: Request) -> bool:
+        state = self._service.store.state
+        is_declared = state.inventory.get(Key("Host", getattr(request.state, PEER))) is not None
+        return not is_declared or joins.is_superseded(state, getattr(request.state, PEER_CERTIFICATE))
+
+    def _pending_token_hash(self, name: str, request: Request) -> str:
+        """Return the secret's hash for a host that can prove nothing yet, as the cluster is only being encrypted.
+
+        Its address has to do, once: a second key is refused. What it could change before was open to everybody.
+        """
+        cluster, state = declared_cluster(self._service), self._service.store.state
+        host, node = cluster.host(name), state.nodes.get(name)
+        is_there = host is not None and client_address(request) == host.address
+        has_keys = node is not None and node.facts.certificate is not None and bool(node.facts.certificate.serial)
+        if not is_there or has_keys or not cluster.unencrypted or name not in state.join_tokens:
+            raise _unauthenticated_error(name, "")
+        return state.join_tokens[name].secret
+
+    def _propose_join(self, name: str, secret: str, key: str, settings: dict[str, Any]) -> Proposal[Any]:
+        """Propose to use a token and declare the host. A repeated join changes nothing."""
+        state, scope = self._service.store.state, Scope.of(secret)
+        invitation = join_tokens.valid(state, name, hash_secret(secret), key)
+        scope.check(name, Purpose.HOST)
+        there = state.inventory.spec(Host, name)
+        roles = settings.get("roles") or scope.roles or (there.roles if there else self._default_roles(settings))
+        spec = _parse_host_spec(name, {**settings, "roles": tuple(roles) if isinstance(roles, list) else roles})
+        scope.check(name, Purpose.HOST, spec.roles)
+        if invitation.key and there is not None:
+            _check_repeat(name, there, spec)
+            return join_tokens.NOTHING
+        documents = [Document("Host", name, spec)]
+        change = proposals.apply(state, self._service.cluster, documents, dry_run=False, joining={name})
+        return join_tokens.use_to_join(state, invitation, key, change)
+
+    def _propose_rejoin(self, name: str, secret_hash: str, scope: Scope, key: str) -> Proposal[Any]:
+        """Propose to use the token of a declared host, which stays as it is."""
+        state = self._service.store.state
+        invitation, there = join_tokens.valid(state, name, secret_hash, key), state.inventory.spec(Host, name)
+        if there is None:
+            raise _removed_error(name)
+        scope.check(name, Purpose.HOST, there.roles)
+        return join_tokens.use_to_join(state, invitation, key)
+
+    def _default_roles(self, settings: dict[str, Any]) -> list[str]:
+        hosts = [host.spec for host in self._service.store.inventory.of_kind("Host").values()]
+        centrals = sum(Role.CENTRAL.value in host.roles for host in hosts if isinstance(host, Host))
+        wanted = WANTED_CENTRALS_ACTIVE_BACKUP if self._service.cluster.is_active_backup else WANTED_CENTRALS
+        central = [Role.CENTRAL.value] if centrals < wanted else []
+        return [*central, *([Role.GATEWAY.value] if settings.get("uplinks") else []), Role.COMPUTE.value]
+
+    def _issue(
+        self, authority: CertificateAuthority, signing_request: str, name: str, join_id: str
+    ) -> tuple[Declared, dict[str, Any]]:
+        """Return a host of the cluster and what it gets; the CA key goes to central hosts alone."""
+        cluster = declared_cluster(self._service)
+        host, keys = cluster.host(name), Path(cluster.tls)
+        if host is None:
+            raise _removed_error(name)
+        shared = read_shared() if host.is_central and cluster.is_active_backup else None
+        return host, {
+            "certificate": authority.sign(signing_request, host.name, host.address, join_id=join_id),
+            "trusted": (keys / KEY_FILES[0]).read_text("ascii"),
+            "authority_key": (keys / CA_KEY).read_text("ascii") if host.is_central else "",
+            "description": render_cluster(cluster),
+            "corosync": shared.to_json() if shared is not None else {},
+        }
+
+
+def _parse_host_spec(name: str, settings: dict[str, Any]) -> Host:
+    try:
+        return Host.model_validate(settings)
+    except ValidationError as error:
+        told = explain(error, Host)
+        problems = [Problem(message=message, kind="Host", name=name, hint=hint) for _, message, hint in told]
+        raise UserError(f"{name} cannot join so", subject=name, problems=problems) from error
+
+
+def _check_repeat(name: str, there: Host, wanted: Host) -> None:
+    """Raise Refused if a repeated join asks for other settings than the host has."""
+    differs = {
+        "roles": set(wanted.roles) != set(there.roles),
+        "address": wanted.address != there.address,
+        "uplinks": bool(wanted.uplinks) and wanted.uplinks != there.uplinks,
+    }
+    if changed := [setting for setting, is_changed in differs.items() if is_changed]:
+        raise Refused(
+            f"{name} has already joined with this token, which cannot change its {' or '.join(changed)}",
+            code="token_used",
+            subject=name,
+            hint=f"repeat the first command unchanged, or get a new token: `ovenbird host add {name}`",
+        )
+
+
+def _removed_error(name: str) -> Refused:
+    return Refused(f"{name} was removed from the cluster", code="host_left", subject=name, hint=REJOIN_HINT)
+
+
+def _public_key_of(signing_request: str) -> str:
+    """Return by what the key of a request is known."""
+    try:
+        return public_key_digest(signing_request)
+    except ValueError as error:
+        raise UserError(f"the request to sign a key is not valid: {error}", code=BAD_REQUEST) from error
+
+
+def _unauthenticated_error(name: str, shown: str) -> Refused:
+    return Refused(
+        f"{name} has shown the certificate of {shown}" if shown else f"{name} has shown no certificate of this cluster",
+        code="no_certificate",
+        subject=name,
+        hint=f"`ovenbird host add {name}` on a central host, then `ovenbird join TOKEN` on {name}",
+    )
+
+
+def signing_ca(cluster: Cluster) -> CertificateAuthority:
+    """Return the authority with which this host signs. Raises Refused where it cannot."""
+    if not cluster.declared:
+        raise Refused(
+            "hosts join only clusters that `ovenbird init` has made",
+            code="described_by_file",
+            subject=cluster.name,
+            hint="this one is described in /etc/ovenbird/cluster.yaml: write the new host there, on every host",
+        )
+    authority = read_ca(Path(cluster.tls))
+    if authority is None:
+        hint = "ask another central host: --server, or type the command there"
+        raise Refused("this host has no key to sign with", code="no_authority", hint=hint)
+    return authority
+
+
+def declared_cluster(service: ControllerService) -> Cluster:
+    """Return the cluster as it is declared now."""
+    inventory = service.store.inventory
+    hosts = {name: host.spec for name, host in inventory.of_kind("Host").items()}
+    return cluster_from_objects(service.cluster.name, inventory.spec(Settings, service.cluster.name), hosts).cluster
+
+
+async def declare_initial_config(service: ControllerService) -> None:
+    """Declare hosts and settings as this host knows them, where nobody has: the cluster has just been made."""
+    cluster, store = service.cluster, service.store
+    if not cluster.declared:
+        return
+    await store.ready(JOIN_S)
+    if store.inventory.get(Key("Cluster", cluster.name)) is None:
+        documents = [Document(key.kind, key.name, spec) for key, spec in objects_from_cluster(cluster).items()]
+        await store.apply(documents, joining={host.name for host in cluster.hosts})

@@ -1,0 +1,241 @@
+"""The page that shows a cluster at a glance: one answer with all that it needs, and the same data again as it changes.
+
+It only reads, and shows what `status`, `gateway list`, `gateway history` and `events` print. Texts of people and hosts
+go as data, never as markup. People who look at the same time share a look.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+import time
+from collections.abc import Mapping
+from dataclasses import asdict
+from importlib.resources import files
+from typing import Any
+
+from starlette.requests import Request
+from starlette.responses import Response
+
+from ovenbird.api.boundary import json_response
+from ovenbird.api.calls import Call, Permission
+from ovenbird.api.events import EventCalls, event_json
+from ovenbird.api.monitors import Monitors
+from ovenbird.api.pausing import cluster_pause, pause_json
+from ovenbird.api.render import render_diagnoses
+from ovenbird.api.web_ui_tables import tables
+from ovenbird.client.remote import CUT_OFF_HEADER
+from ovenbird.controller.gateways.latest import active_since, latest_changes
+from ovenbird.controller.service import ControllerService
+from ovenbird.model.cluster import Host, Role
+from ovenbird.model.facts import NorthdState
+from ovenbird.model.problems import first_few
+from ovenbird.plan.health.assessment import (
+    HEARTBEAT_STALE_S,
+    Health,
+    active_controller,
+    gateway_liveness,
+    why_unhealthy,
+)
+from ovenbird.plan.health.conditions import WORST_FIRST, Conditions
+from ovenbird.plan.health.diagram import draw
+from ovenbird.plan.health.observation import RouterView, Snapshot
+
+READ_S = 10.0
+CACHE_S = 1.0
+"""Who asks within this time is shown the same."""
+MAX_EVENTS = 40
+MAX_HOSTS = 100
+MAX_ROUTERS = 60
+MAX_CHANGES = 8
+"""Of each router's changes of gateways, so many are told."""
+_FILES = files("ovenbird.api") / "web"
+_SCRIPT_ESCAPES = {ord(each): f"\\u{ord(each):04x}" for each in "<>&\u2028\u2029"}
+"""What could end a script element, or a line of it."""
+
+
+class WebUi:
+    """The handlers, over one service."""
+
+    def __init__(self, service: ControllerService, monitors: Monitors, events: EventCalls) -> None:
+        self._service = service
+        self._reporter = monitors.reporter
+        self._events = events
+        self._lock = asyncio.Lock()
+        self._cached: tuple[float, dict[str, Any]] | None = None
+
+    async def page(self, _request: Request) -> Response:
+        """Return the page, for a browser that `ovenbird page` has opened the way for."""
+        shown = await self._current()
+        return _with_cut_off_header(html(shown), shown)
+
+    async def data(self, _request: Request) -> Any:
+        """Tell what the page shows now."""
+        shown = await self._current()
+        return _with_cut_off_header(json_response(shown), shown)
+
+    async def _current(self) -> dict[str, Any]:
+        async with self._lock:
+            if self._cached is None or time.monotonic() - self._cached[0] > CACHE_S:
+                self._cached = time.monotonic(), self._build(*await self._reporter.cached_status())
+            return self._cached[1]
+
+    def _build(self, snapshot: Snapshot, health: Health) -> dict[str, Any]:
+        service = self._service
+        conditions = Conditions(snapshot, health)
+        addresses = {host.name: host.address for host in service.cluster.hosts}
+        newest = self._events.since(0)[-MAX_EVENTS:]
+        return {
+            "cluster": snapshot.cluster,
+            "observer": snapshot.observer,
+            "at_s": round(snapshot.at_s, 3),
+            "cut_off": any(reason.rule == "database.cut_off" for reason in health.reasons),
+            "verdict": health.verdict.value,
+            "traffic": traffic(snapshot, health),
+            "pause": pause_json(cluster_pause(service)),
+            "matters": render_diagnoses(snapshot, health, addresses),
+            "warnings": list(snapshot.warnings),
+            "hosts": hosts(conditions, service.cluster.hosts),
+            "backup": self._reporter.newest_backup(),
+            "picture": asdict(draw(conditions, service.cluster.hosts, service.store.inventory)),
+            "tables": tables(conditions, service.store.inventory),
+            "routers": self._routers(conditions, health),
+            "events": [event_json(each) for each in reversed(newest)],
+        }
+
+    def _routers(self, conditions: Conditions, health: Health) -> dict[str, Any]:
+        """Return who carries each router, those that are not well first, with their gateways and latest changes."""
+        changes: dict[str, list[dict[str, Any]]] = {}
+        pinned = self._service.gateways.pinned
+        known = self._service.store.state.gateway_changes
+        for _, change in sorted(known.items(), reverse=True):
+            told = changes.setdefault(change.router, [])
+            if len(told) < MAX_CHANGES:
+                told.append(change.to_json(pinned=change.router in pinned))
+        snapshot, latest = conditions.snapshot, latest_changes(known)
+        live, legs = gateway_liveness(snapshot), snapshot.routers or ()
+        shown = sorted(legs, key=lambda leg: (WORST_FIRST.index(conditions.router_port(leg).state), leg.name))
+        return {
+            "are_known": snapshot.routers is not None,
+            "count": len(legs),
+            "shown": [
+                {
+                    **_router_json(conditions, health, leg, live),
+                    **active_since(latest, leg.name, leg.active),
+                    "changes": changes.get(leg.name, []),
+                }
+                for leg in shown[:MAX_ROUTERS]
+            ],
+        }
+
+
+def web_ui_calls(page: WebUi) -> list[Call]:
+    """Return the calls of the page."""
+    return [
+        Call("/page", page.page, Permission.READ, timeout_s=READ_S),
+        Call("/v1/page", page.data, Permission.READ, timeout_s=READ_S),
+    ]
+
+
+def _with_cut_off_header(response: Response, shown: Mapping[str, Any]) -> Response:
+    """Return an answer that says whether its host is cut off."""
+    if shown["cut_off"]:
+        response.headers[CUT_OFF_HEADER] = "yes"
+    return response
+
+
+def html(data: Mapping[str, Any]) -> Response:
+    """Return the page with its data in it. The browser runs no script but ours, and asks nobody but who sent it."""
+    nonce = secrets.token_urlsafe(16)
+    parts = {
+        "{{nonce}}": nonce,
+        "{{style}}": (_FILES / "page.css").read_text("utf-8"),
+        "{{script}}": (_FILES / "page.js").read_text("utf-8"),
+        "{{data}}": json.dumps(data).translate(_SCRIPT_ESCAPES),
+    }
+    text = (_FILES / "page.html").read_text("utf-8")
+    for name, part in parts.items():  # the data last: nothing in it is taken for a name
+        text = text.replace(name, part)
+    rules = (
+        f"default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; img-src data:; "
+        "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+    )
+    headers = {
+        "Content-Security-Policy": rules,
+        "Cache-Control": "no-store",
+        "Referrer-Policy": "no-referrer",
+        "X-Content-Type-Options": "nosniff",
+    }
+    return Response(text.encode("utf-8", "replace"), media_type="text/html; charset=utf-8", headers=headers)
+
+
+def traffic(snapshot: Snapshot, health: Health) -> str:
+    """Return whether routers have gateways: what people ask first."""
+    if snapshot.routers is None or any(reason.rule == "router.unknown" for reason in health.reasons):
+        return "whether routers have gateways is not known"
+    stranded = [reason.subject for reason in health.reasons if reason.rule == "router.no_gateway"]
+    if not stranded:
+        return "every router has a gateway" if snapshot.routers else ""
+    return f"{len(stranded)} of {len(snapshot.routers)} routers have no gateway: {first_few(stranded)}"
+
+
+def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> dict[str, Any]:
+    """Return what each host is and does, those that are not well first."""
+    snapshot = conditions.snapshot
+    members = {(member.host, view.name): member.state.value for view in snapshot.databases for member in view.members}
+    northds = {one.host: one.state for one in snapshot.northds}
+    silent = {one.name: one.heartbeat_age_s for one in snapshot.chassis}
+    silent |= {one.host: one.age_s for one in snapshot.northds if one.host not in silent}
+    carried: dict[str, list[str]] = {}
+    for router in snapshot.routers or ():
+        carried.setdefault(router.active or "", []).append(router.name)
+
+    def told(host: Host) -> dict[str, Any]:
+        states = {view.name: members.get((host.name, view.name), "") for view in snapshot.databases}
+        age_s = silent.get(host.name)
+        found = conditions.host(host.name)
+        is_silent = age_s is not None and age_s > HEARTBEAT_STALE_S
+        does = ["acts as controller"] if active_controller(snapshot.controller) == host.name else []
+        does += ["active ovn-northd"] if northds.get(host.name) is NorthdState.ACTIVE else []
+        if there := carried.get(host.name):
+            does.append(f"carries {', '.join(there[:3])}{f' and {len(there) - 3} more' if len(there) > 3 else ''}")
+        if count := len(snapshot.running.on(host.name)):
+            does.append(f"{count} workload{'s' * (count != 1)}")
+        return {
+            "name": host.name,
+            "address": host.address,
+            "roles": [role.value for role in Role if role in host.roles],
+            "state": found.state,
+            "note": found.note,
+            "silent_s": round(age_s) if is_silent and age_s is not None else None,
+            "databases": states if host.is_central else {},
+            "does": does,
+        }
+
+    found = sorted(map(told, declared), key=lambda host: (WORST_FIRST.index(host["state"]), host["name"]))
+    return {"count": len(found), "shown": found[:MAX_HOSTS]}
+
+
+def _router_json(
+    conditions: Conditions, health: Health, leg: RouterView, live: Mapping[str, bool | None]
+) -> dict[str, Any]:
+    snapshot = conditions.snapshot
+    names = dict.fromkeys((*(name for name, _ in leg.gateways), *filter(None, (leg.active,))))
+    return {
+        "name": leg.name,
+        "mode": leg.mode,
+        "verdict": health.about("router", leg.name).value,
+        **asdict(conditions.router_port(leg)),
+        "active": leg.active,
+        "gateways": [
+            {
+                "name": name,
+                "alive": live.get(name),
+                "drained": name in snapshot.drained,
+                "unfit": why_unhealthy(snapshot, leg, name),
+                **asdict(conditions.gateway(name, leg)),
+            }
+            for name in names
+        ],
+    }

@@ -1,0 +1,70 @@
+"""Guards that keep commands from cutting off what is running."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from ovenbird.controller.declared.attached import is_machine
+from ovenbird.controller.declared.proposals import Guard
+from ovenbird.controller.service import ControllerService
+from ovenbird.model.errors import Refused
+from ovenbird.model.objects import Port
+from ovenbird.plan.declared.change import Admission
+from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
+from ovenbird.plan.workloads.disruptions import disruptions_of
+from ovenbird.plan.workloads.workload_guard import Disruptions, attach_refusal, change_refusal
+from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
+
+T = TypeVar("T")
+SETTLE_S = 3.0
+"""A guest that has just been stopped stays in the inventory for a moment: a guard waits so long before it refuses."""
+POLL_S = 0.2
+
+
+class _Threatened(Exception):
+    def __init__(self, threats: Disruptions) -> None:
+        self.threats = threats
+
+
+async def require_safe(service: ControllerService, refusal: Callable[[WorkloadInventory], Refused | None]) -> None:
+    """Raise what `refusal` finds in the inventory, unless that is gone within `SETTLE_S`."""
+    deadline_s = time.monotonic() + SETTLE_S
+    while (found := refusal(service.running.now())) is not None:
+        if time.monotonic() > deadline_s:
+            raise found
+        await asyncio.sleep(POLL_S)
+
+
+async def guarded(service: ControllerService, change: Callable[[Guard | None], Awaitable[T]], *, force: bool) -> T:
+    """Make a change of declarations. Raises Refused if it would cut off running workloads, unless forced."""
+    state, cluster = service.store.state, service.cluster
+
+    def guard(admission: Admission) -> None:
+        namespaces = {port for port, each in state.attachments.items() if not is_machine(each)}
+        threats = disruptions_of(admission, state.inventory, cluster, namespaces)
+        if (threats.ports or threats.hosts) and change_refusal(threats, service.running.now(), cluster):
+            raise _Threatened(threats)
+
+    try:
+        return await change(None if force else guard)
+    except _Threatened as first:
+        threats = first.threats
+    await require_safe(service, lambda running: change_refusal(threats, running, cluster))
+    return await change(None)
+
+
+async def require_no_guest(service: ControllerService, port: str, node: str) -> None:
+    """Raise Refused if attaching a port would take it from a running guest."""
+    spec = service.store.inventory.spec(Port, port)
+    if spec is not None and port not in service.store.state.attachments:
+        moves = len(spec.hosts) > 1
+        await require_safe(service, lambda now: attach_refusal(port, node, now, service.cluster, is_migration=moves))
+
+
+def reported_interfaces(service: ControllerService) -> dict[str, tuple[str, ...] | None]:
+    """Return the interfaces that could be uplinks, by host that has reported lately."""
+    now_s, nodes = time.time(), service.store.state.nodes
+    return {name: node.facts.interfaces for name, node in nodes.items() if node.age_s(now_s) <= HEARTBEAT_STALE_S}

@@ -1,0 +1,60 @@
+"""Reads what the other central hosts tell of their members, from the Ovenbird database's leader."""
+
+from __future__ import annotations
+
+import time
+
+from ovenbird.model.cluster import Cluster, Database, Host, Role
+from ovenbird.ovsdb import Backoff, Client, OvsdbError, Row, Transaction
+from ovenbird.plan.raft.peer_reports import Reports, fresh_reports, may_be_listed, replaced_cluster_ids
+from ovenbird.process.keys import tls_of
+
+CONNECT_TIMEOUT_S = 2.0
+READ_TIMEOUT_S = 2.0
+FAST_BACKOFF = Backoff(first_ms=10, cap_ms=200)
+"""A host that is off refuses at once, and the next one is asked right away."""
+
+
+async def read_peer_reports(cluster: Cluster, database: Database) -> Reports:
+    """Return what hosts that were heard lately tell; nothing where the Ovenbird database cannot be asked."""
+    return fresh_reports(_report_tuples(await _reports(cluster, _leader_client(cluster)) or ()), database, time.time())
+
+
+async def may_have_member(cluster: Cluster, database: Database, cid: str, address: str) -> bool:
+    """Whether a database's cluster may still count a member of that address, by what hosts tell."""
+    rows = await _reports(cluster, _leader_client(cluster))
+    return rows is None or may_be_listed(_report_tuples(rows), database, cid, address, time.time())
+
+
+async def replaced_clusters(cluster: Cluster, host: Host, database: Database) -> frozenset[str]:
+    """Return the ids of the clusters of a database that were given up, as one host's Ovenbird database has it."""
+    remote = cluster.remote(host.address, Database.OVENBIRD)
+    rows = await _reports(cluster, Client(Database.OVENBIRD.value, [remote], tls=tls_of(cluster), leader_only=False))
+    return replaced_cluster_ids((row["facts"] for row in rows or ()), database)
+
+
+def _leader_client(cluster: Cluster) -> Client:
+    remotes = cluster.remotes(Database.OVENBIRD)
+    return Client(Database.OVENBIRD.value, remotes, tls=tls_of(cluster), backoff=FAST_BACKOFF)
+
+
+def _report_tuples(rows: tuple[Row, ...]) -> list[tuple[str, int, str]]:
+    return [(row["name"], row["heartbeat_s"], row["facts"]) for row in rows]
+
+
+async def _reports(cluster: Cluster, asked: Client) -> tuple[Row, ...] | None:
+    """Return the reports of central hosts; None where they cannot be read.
+
+    Database files are put aside for what these say. Any host may call itself central, but only by its own name.
+    """
+    try:
+        async with asked as client:
+            await client.wait_connected(timeout_s=CONNECT_TIMEOUT_S)
+            txn = Transaction()
+            where = [("roles", "includes", frozenset({Role.CENTRAL.value}))]
+            txn.select("Node", where=where, columns=["name", "heartbeat_s", "facts"])
+            rows = (await client.transact(txn, timeout_s=READ_TIMEOUT_S)).rows(0)
+            centrals = {host.name for host in cluster.centrals}
+            return tuple(row for row in rows if row["name"] in centrals or not cluster.has_host_identities)
+    except (OvsdbError, OSError):
+        return None

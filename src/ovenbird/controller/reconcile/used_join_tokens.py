@@ -1,0 +1,22 @@
+"""Deletes a host's invitation once the host has reported: from then on no join needs to be repeated."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+
+from ovenbird.controller.declared import join_tokens
+from ovenbird.controller.declared.store import Store
+from ovenbird.model.errors import Timeout, Unavailable
+
+CHECK_INTERVAL_S = 1.0
+
+
+async def delete_used_join_tokens(store: Store, is_leader: Callable[[], bool]) -> None:
+    """Delete them while this process leads, until cancelled."""
+    while True:
+        await asyncio.sleep(CHECK_INTERVAL_S)
+        if is_leader() and store.synced and join_tokens.finished(store.state):
+            with suppress(Timeout, Unavailable):  # the next round tries again
+                await store.write(lambda: join_tokens.delete(store.state, join_tokens.finished(store.state)))

@@ -1,0 +1,167 @@
+"""Measures how long ovs-vswitchd has to wait for a processor, and which BFD sessions flap meanwhile.
+
+The kernel counts for each thread how long it was ready and did not run (proc(5), /proc/pid/schedstat): all that is seen
+of a busy host, without being misled by how busy this process is itself. What a virtual machine's own host keeps from it
+is in no such count: that is measured besides. Must never end or change anything.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections import deque
+from collections.abc import Mapping
+from contextlib import suppress
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.model.cpu_pressure_facts import CpuPressureReport, Flap
+from ovenbird.plan.gateways.bfd_timers import wait_class
+from ovenbird.process import daemon, steal_time
+
+SAMPLE_S = 0.2
+WINDOW_S = 60.0
+"""The worst wait of so long counts: faster timers must not come back between two bursts of load."""
+BEFORE_FLAP_S = 3.0
+NON_BFD_THREADS = ("revalidator", "urcu", "ct_clean", "dpif_")
+"""How ovs-vswitchd's threads are called that have nothing to do with BFD."""
+NAME_CACHE_S = 5.0
+"""How long the names of threads are remembered."""
+STARTING_S = 5.0
+"""A process that has just started builds everything at once; what it waits for then says nothing of later."""
+SHORT_S = 1.5
+"""A session that failed because this host was late is up again after 0.7 to 1.0 s here (seven seen), and after 2.6 s
+and more where the peer was killed and started again."""
+FLAPS_KEPT = 20
+
+
+class SlidingMaximum:
+    """The worst of what was measured lately, at any time."""
+
+    def __init__(self) -> None:
+        self._falling: deque[tuple[float, float]] = deque()
+        """(monotonic moment, ms): each is the worst since."""
+
+    def add(self, now_s: float, ms: float) -> None:
+        """Note one measurement; what is older than `REMEMBERED_S` is forgotten."""
+        while self._falling and self._falling[-1][1] <= ms:
+            self._falling.pop()
+        self._falling.append((now_s, ms))
+        while self._falling[0][0] < now_s - WINDOW_S:
+            self._falling.popleft()
+
+    def class_since(self, since_s: float) -> int:
+        """Return the class of the worst since then; 0 if nothing was measured."""
+        return wait_class(next((ms for at_s, ms in self._falling if at_s >= since_s), 0.0))
+
+
+class CpuPressureMonitor:
+    """The strain on one host. `report` is for its facts."""
+
+    def __init__(self, chassis: Chassis) -> None:
+        self._chassis = chassis
+        self._waited_ns: dict[str, int] = {}
+        """Thread -> how long it has waited since it began."""
+        self._non_bfd: set[str] = set()
+        """Threads that have nothing to do with BFD."""
+        self._known: set[str] = set()
+        """Threads whose names were read; a thread has its own a moment after it began."""
+        self._named_s = 0.0
+        self._waits, self._steal_times = SlidingMaximum(), SlidingMaximum()
+        self._stolen_ms: Mapping[str, float] = {}
+        self._started, self._since_s, self._sampled_s = 0, 0.0, 0.0
+        self._flap_counts: dict[str, int] = {}
+        self._up_s: dict[str, float] = {}
+        """Peer -> when its session was last seen up."""
+        self._flaps: deque[Flap] = deque(maxlen=FLAPS_KEPT)
+
+    def report(self) -> CpuPressureReport:
+        """Return what was found, for the host's facts."""
+        waited_ms = self._waits.class_since(time.monotonic() - WINDOW_S)
+        return CpuPressureReport(waited_ms=waited_ms, flaps=tuple(self._flaps))
+
+    async def run(self) -> None:
+        """Measure until cancelled."""
+        await self._chassis.settled.wait()
+        while True:
+            self._sample(time.monotonic())
+            await asyncio.sleep(SAMPLE_S)
+
+    def _sample(self, now_s: float) -> None:
+        running = daemon.find(self._chassis.vswitchd_spec)
+        counts = self._waits_ns(running.pid, now_s) if running is not None else {}
+        waited_ms = max(
+            ((count - self._waited_ns[thread]) / 1e6 for thread, count in counts.items() if thread in self._waited_ns),
+            default=0.0,
+        )
+        # A look that came late has summed up many waits: only a look's share of them counts.
+        waited_ms *= min(1.0, SAMPLE_S / max(SAMPLE_S, now_s - self._sampled_s))
+        self._waited_ns, self._sampled_s = counts, now_s
+        if running is not None and running.started != self._started:
+            self._started, self._since_s = running.started, now_s
+        if now_s - self._since_s < STARTING_S:
+            waited_ms = 0.0
+        self._waits.add(now_s, waited_ms)
+        self._sample_steal_time(now_s)
+        self._sample_flaps()
+
+    def _sample_steal_time(self, now_s: float) -> None:
+        before = self._stolen_ms
+        with suppress(OSError, ValueError):
+            self._stolen_ms = steal_time.stolen_ms()
+        self._steal_times.add(now_s, max(steal_time.steal_delta_ms(before, self._stolen_ms).values(), default=0.0))
+
+    def _sample_flaps(self) -> None:
+        replica = self._chassis.replica
+        if replica is None or not replica.synced:
+            return
+        interfaces = replica.table("Interface")
+        for port in replica.table("Port").values():
+            peer = port["external_ids"].get("ovn-chassis-id", "").partition("@")[0]
+            for uuid in port["interfaces"] if peer else ():
+                interface = interfaces.get(uuid)
+                status = interface["bfd_status"] if interface is not None else {}
+                if status.get("state") == "up" and status.get("flap_count", "").isdigit():
+                    self._note_session_up(peer, int(status["flap_count"]))
+
+    def _note_session_up(self, peer: str, count: int) -> None:
+        now_s = time.monotonic()
+        is_flap = count > self._flap_counts.get(peer, count)
+        # One that was down for longer had lost its peer, as when that died.
+        if is_flap and now_s - self._up_s.get(peer, 0.0) < SHORT_S:
+            since_s = now_s - BEFORE_FLAP_S
+            flap = Flap(
+                peer=peer,
+                at_s=round(time.time(), 1),
+                waited_ms=self._waits.class_since(since_s),
+                stolen_ms=self._steal_times.class_since(since_s),
+            )
+            self._flaps.append(flap)
+            self._chassis.news.set()
+        self._flap_counts[peer], self._up_s[peer] = count, now_s
+
+    def _waits_ns(self, pid: int, now_s: float) -> dict[str, int]:
+        """Return how long each of its threads that may handle BFD has waited for a processor since it began."""
+        tasks = f"/proc/{pid}/task"
+        try:
+            threads = {thread.name for thread in os.scandir(tasks)}
+        except OSError:  # it has ended
+            return {}
+        if threads != self._known or now_s - self._named_s > NAME_CACHE_S:
+            self._known, self._named_s = threads, now_s
+            self._non_bfd = {
+                thread for thread in threads if _text(f"{tasks}/{thread}/comm").startswith(NON_BFD_THREADS)
+            }
+        found = {}
+        for thread in threads - self._non_bfd:
+            with suppress(ValueError, IndexError):
+                found[thread] = int(_text(f"{tasks}/{thread}/schedstat").split()[1])
+        return found
+
+
+def _text(path: str) -> str:
+    """Return a file of /proc, "" when its thread has ended."""
+    try:
+        return daemon.read_small_file(path)
+    except OSError:
+        return ""

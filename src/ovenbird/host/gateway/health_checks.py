@@ -1,0 +1,232 @@
+"""Measures on a gateway host what BFD between tunnels cannot see: uplinks, next hops, daemons that hang.
+
+What it finds goes into the host's facts at once; who carries routers is decided by the acting controller
+(`plan.gateways.health`). One thing is done here, because only this host can: an ovn-controller that hangs is ended, so
+that its supervisor starts another. Left alone, its flows would go on answering ARP for routers that others carry.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.chassis.uplinks import ProviderBridges, carrier
+from ovenbird.host.wire.arp_probe import Target
+from ovenbird.host.wire.next_hops import NextHops
+from ovenbird.model.cluster import Host
+from ovenbird.model.facts import Finding, GatewayHealthReport, State
+from ovenbird.ovsdb import Client, Replica
+from ovenbird.plan.gateways.health import BRIDGE, NEXT_HOP, OVN_CONTROLLER, OVS_VSWITCHD, ROUTE, UPLINK
+from ovenbird.plan.gateways.next_hops import Hop, hops_to_probe
+from ovenbird.plan.gateways.probing import NORMAL_INTERVAL_S
+from ovenbird.plan.host.next_hop_answers import Upstream
+from ovenbird.plan.host.switch import provider_bridge
+from ovenbird.process import daemon
+from ovenbird.process.hang_detector import HangDetector
+from ovenbird.process.task_health import task_health
+
+if TYPE_CHECKING:
+    from ovenbird.host.gateway.bird import Bird
+
+HEALTH_CHANGED = "fitness.changed"
+CONTROLLER_KILLED = "fitness.hung_controller_ended"
+DAEMON_POLL_S = 0.5
+REPEATED_S = 30.0
+"""An ovn-controller that hung twice within this time is not trusted for as long."""
+SETTLE_S = 5.0
+"""Measuring starts after this time even if the switch is not set up: that is when it is needed most."""
+NETWORKS = {"Object": ("kind", "name", "spec")}
+
+_log = logging.getLogger(__name__)
+
+
+class GatewayHealthChecks:
+    """The fitness of one gateway host. `told()` is for its facts."""
+
+    def __init__(self, host: Host, chassis: Chassis, client: Client, bird: Bird | None = None) -> None:
+        """`bird` tells of the networks that the host routes to."""
+        self._host = host
+        self._bird = bird
+        self._chassis = chassis
+        self._client = client
+        self._daemons = {
+            OVS_VSWITCHD: HangDetector(chassis.vswitchd_spec),
+            OVN_CONTROLLER: HangDetector(chassis.controller_spec),
+        }
+        self._next_hops = {physnet: NextHops(provider_bridge(physnet)) for physnet in host.uplinks}
+        self._bridges = ProviderBridges()
+        self._found: dict[tuple[str, str], Finding] = {}
+        """(physical network or "" for the host, measurement) -> what it says."""
+        self._hops: dict[str, dict[str, Hop]] = {}
+        """Physical network -> measurement -> the next hop that is asked."""
+        self._macs: dict[str, str] = {}
+        """Measurement -> hardware address of the next hop, as last told."""
+        self._killed_s: list[float] = []
+        """When a hung ovn-controller was ended (monotonic)."""
+        self._vswitchd_alive_s = 0.0
+        """ovs-vswitchd answered a question that was asked then (monotonic)."""
+        self._probe_missed = asyncio.Event()
+
+    def report(self) -> GatewayHealthReport:
+        """Return what was found, for the host's facts."""
+        physnets: dict[str, dict[str, Finding]] = {physnet: {} for physnet in sorted(self._host.physnets)}
+        host: dict[str, Finding] = {}
+        for (physnet, what), finding in sorted(self._found.items()):
+            (physnets[physnet] if physnet else host)[what] = finding
+        upstream, neighbors = {}, dict[str, dict[str, str]]()
+        for hops in self._hops.values():
+            for name, hop in hops.items():
+                if mac := self._macs.get(name):
+                    neighbors.setdefault(hop.network, {})[hop.address] = mac
+                    if hop.is_upstream and ":" not in hop.address:
+                        upstream[hop.network] = mac
+        return GatewayHealthReport(host=host, physnets=physnets, next_hops=upstream, neighbors=neighbors)
+
+    def upstreams(self) -> list[Upstream]:
+        """Return the next hops of external networks as they are now."""
+        return [
+            Upstream(
+                physnet=physnet,
+                vlan=hop.vlan,
+                address=hop.address,
+                cidr=hop.cidr,
+                mac=self._next_hops[physnet].mac(name),
+            )
+            for physnet, hops in self._hops.items()
+            for name, hop in hops.items()
+            if hop.is_upstream and ":" not in hop.address
+        ]
+
+    @property
+    def hangs(self) -> bool:
+        """Whether ovn-controller is known not to answer; asking it would only take time."""
+        return self._found.get(("", OVN_CONTROLLER), Finding(State.OK)).state is not State.OK
+
+    @property
+    def controller_is_bad(self) -> bool:
+        """Whether ovn-controller is known not to work: what it has once asked of ovs-vswitchd says nothing any more."""
+        return self._found.get(("", OVN_CONTROLLER), Finding(State.OK)).state is State.BAD
+
+    async def run(self) -> None:
+        """Measure until cancelled."""
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._chassis.settled.wait(), SETTLE_S)
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._watch_uplinks())
+                group.create_task(self._watch_networks())
+                group.create_task(self._watch_vswitchd_loop())
+                for name in self._daemons:
+                    group.create_task(self._watch_daemon(name))
+        finally:
+            for probes in self._next_hops.values():
+                probes.close()
+
+    def _note(self, physnet: str, what: str, finding: Finding) -> None:
+        """Keep a finding; a new state or new evidence is told at once."""
+        before = self._found.get((physnet, what), Finding())
+        if (physnet, what) in self._found and replace(before, since_s=0.0) == finding:
+            return
+        since_s = before.since_s if before.state is finding.state and before.since_s else time.time()
+        self._found[physnet, what] = replace(finding, since_s=since_s)
+        fields = {"physnet": physnet, "what": what, "state": finding.state.value, "evidence": finding.evidence}
+        _log.info(HEALTH_CHANGED, extra=fields)
+        self._chassis.news.set()
+
+    # Uplinks and next hops.
+
+    async def _watch_uplinks(self) -> None:
+        last_s = time.monotonic()
+        while True:
+            late = time.monotonic() - last_s > 2 * NORMAL_INTERVAL_S
+            last_s = time.monotonic()
+            for physnet, interface in self._host.uplinks.items():
+                self._note(physnet, UPLINK, carrier(interface))
+                self._note(physnet, BRIDGE, self._bridges.check(self._chassis.replica, physnet, interface))
+                # Answers that came while this process did not run are read first; silence then proves nothing.
+                # Nor does it while a new ovs-vswitchd is held back, which forwards nothing.
+                is_held = self._next_hops[physnet].has_suspect and self._chassis.held is not False
+                found = self._next_hops[physnet].tick(
+                    count_silence=not (late or is_held), switch_turned_s=self._vswitchd_alive_s
+                )
+                for name, finding in found.items():
+                    self._note(physnet, name, finding)
+            self._note_macs()
+            if self._bird is not None:
+                for physnet in self._host.routed:
+                    self._note(physnet, UPLINK, self._bird.finding)
+                    bridge = self._bridges.check(self._chassis.replica, physnet, provider_bridge(physnet))
+                    self._note(physnet, BRIDGE, bridge)
+            if any(probes.has_suspect for probes in self._next_hops.values()):
+                self._probe_missed.set()
+            await asyncio.sleep(min((probes.pause_s for probes in self._next_hops.values()), default=NORMAL_INTERVAL_S))
+
+    def _note_macs(self) -> None:
+        """Keep where next hops are; another machine behind the same address is told at once."""
+        macs = {name: mac for probes in self._next_hops.values() for name, mac in probes.macs().items()}
+        if macs != self._macs:
+            self._macs = macs
+            self._chassis.news.set()
+
+    async def _watch_vswitchd_loop(self) -> None:
+        """While a next hop is in doubt, find out whether ovs-vswitchd's loop turns: else nothing passes through it."""
+        while True:
+            await self._probe_missed.wait()
+            self._probe_missed.clear()
+            asked_s = time.monotonic()
+            if await daemon.is_responsive(self._chassis.vswitchd_spec):
+                self._vswitchd_alive_s = asked_s
+
+    async def _watch_networks(self) -> None:
+        """Keep the next hops those of what is declared; what cannot be read stays as it was."""
+        where = {"Object": [("kind", "==", kind) for kind in ("ExternalNetwork", "Router")]}
+        async with Replica(self._client, NETWORKS, where=where) as replica:
+            async for _ in replica.changes():
+                rows = [(row["kind"], row["name"], _spec(row["spec"])) for row in replica.table("Object").values()]
+                routers = [spec for kind, _, spec in rows if kind == "Router" and spec.get("routes")]
+                for physnet, probes in self._next_hops.items():
+                    networks = {name: spec for _, name, spec in rows if spec.get("physnet") == physnet}
+                    hops = self._hops[physnet] = hops_to_probe(networks, routers)
+                    probes.set_targets({name: Target(hop.address, hop.vlan) for name, hop in hops.items()})
+                    for key in [
+                        key for key in self._found if key[0] == physnet and key[1].startswith((NEXT_HOP, ROUTE))
+                    ]:
+                        if key[1] not in hops:
+                            del self._found[key]
+                            self._chassis.news.set()
+
+    # Daemons.
+
+    async def _watch_daemon(self, name: str) -> None:
+        working = self._daemons[name]
+        while True:
+            with task_health.step(f"the check of {name}"):
+                finding = await working.check()
+            if name == OVN_CONTROLLER:
+                if finding.state is State.BAD and working.kill_if_hung():
+                    self._killed_s = [*self._killed_s[-9:], time.monotonic()]
+                    _log.warning(CONTROLLER_KILLED, extra={"evidence": finding.evidence})
+                finding = self._fail_if_repeated(finding)
+            self._note("", name, finding)
+            await asyncio.sleep(DAEMON_POLL_S)
+
+    def _fail_if_repeated(self, finding: Finding) -> Finding:
+        lately = [at_s for at_s in self._killed_s if time.monotonic() - at_s < REPEATED_S]
+        if finding.state is State.OK and len(lately) > 1:
+            return Finding(State.BAD, f"it hung {len(lately)} times within {REPEATED_S:.0f} s")
+        return finding
+
+
+def _spec(text: str) -> Mapping[str, Any]:
+    try:
+        value = json.loads(text)
+    except ValueError:
+        return {}
+    return value if isinstance(value, dict) else {}

@@ -1,0 +1,76 @@
+"""Counts the workloads in this host's switch, and notices those that have no steady network.
+
+Only central hosts know why, and whether a guest has its port's MAC address: this reports what the switch shows.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable, Mapping
+
+from ovenbird.host.chassis.chassis import Chassis
+from ovenbird.host.workload.guests import plugged_in
+from ovenbird.model.workload_facts import WorkloadsReport
+from ovenbird.ovsdb import Row
+from ovenbird.plan.host.guests import port_of
+from ovenbird.plan.host.unbound_guests import MAX_REPORTED, Guest, update_guests
+
+POLL_S = 1.0
+INSTALLED, INSTALLED_AT = "ovn-installed", "ovn-installed-ts"
+"""ovn-controller sets both when it binds an interface, and removes only the first when it releases it."""
+
+
+class UnboundGuests:
+    """Looks from time to time. `ports`, `macs` and `report` are for the host's facts."""
+
+    def __init__(self, chassis: Chassis) -> None:
+        self._chassis = chassis
+        self._guests: Mapping[str, Guest] = {}
+        self.ports: tuple[str, ...] = ()
+        self.macs: Mapping[str, str] = {}
+        self.report: WorkloadsReport | None = None
+
+    async def run(self) -> None:
+        """Look until cancelled."""
+        await self._chassis.settled.wait()
+        while True:
+            replica, before = self._chassis.replica, (self.ports, self.macs, self.report)
+            if replica is not None and replica.synced:
+                self._update(plugged_in(replica), time.monotonic())
+            else:
+                self.report = None
+            if before != (self.ports, self.macs, self.report):
+                self._chassis.news.set()
+            await asyncio.sleep(POLL_S)
+
+    def _update(self, interfaces: Iterable[Row], now_s: float) -> None:
+        ids, stale = _by_port(interfaces)
+        in_force = {port: one.get(INSTALLED_AT, "") if INSTALLED in one else "" for port, one in ids.items()}
+        self._guests = guests = update_guests(self._guests, in_force, now_s)
+        self.macs = {port: one["attached-mac"] for port, one in ids.items() if "attached-mac" in one}
+        strays = [port for port, guest in guests.items() if guest.is_unstable(now_s)]
+        # Neutron's metadata ports are never bound, and must not crowd out real guests.
+        strays.sort(key=lambda port: (INSTALLED_AT not in ids[port], port not in self.macs, port))
+        self.ports = tuple(sorted(strays[:MAX_REPORTED]))
+        self.report = WorkloadsReport(
+            plugged=len(ids),
+            flapping=tuple(port for port in self.ports if guests[port].is_flapping(now_s)),
+            once_bound=tuple(port for port in self.ports if INSTALLED_AT in ids[port]),
+            stopped=tuple(sorted(stale - ids.keys()))[:MAX_REPORTED],
+        )
+
+
+def _by_port(interfaces: Iterable[Row]) -> tuple[dict[str, Mapping[str, str]], set[str]]:
+    """Return the `external_ids` of live interfaces by the port that they name, and the ports that stale ones hold."""
+    live, stale = {}, set()
+    # Of two interfaces that name one port, the one that has it counts.
+    for row in sorted(interfaces, key=lambda row: (INSTALLED in row["external_ids"], row.uuid)):
+        ids = row["external_ids"]
+        if port := port_of(row["name"], row["type"], ids):
+            # When a device is deleted, the userspace datapath keeps its ofport, and OVN its binding.
+            if row["ofport"] != -1 and row["mac_in_use"]:
+                live[port] = ids
+            elif INSTALLED in ids:
+                stale.add(port)
+    return live, stale

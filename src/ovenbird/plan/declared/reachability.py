@@ -1,0 +1,72 @@
+"""What leads to a port: the router from an external network, what its host must have, and the rules that count for it.
+
+Floating IPs and load balancers stand on the first. It must never say why there is none: that is for admission.
+"""
+
+from __future__ import annotations
+
+from ovenbird.model.cluster import Host, Role
+from ovenbird.model.objects import ExternalNetwork, FloatingIP, Network, Port, Router
+from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.declared.mtu import is_bridged
+
+
+def router_between(external: str, port: str, inventory: InventoryView) -> str | None:
+    """Return the router of the port's network if it has a leg into that ExternalNetwork, else None."""
+    spec = inventory.spec(Port, port)
+    network = inventory.spec(Network, spec.network) if spec else None
+    router = inventory.spec(Router, network.router) if network else None
+    if network is None or router is None or all(leg.network != external for leg in router.externals):
+        return None
+    return network.router
+
+
+def groups_of(port: Port, network: Network) -> tuple[str, ...]:
+    """Return the SecurityGroups whose rules count for a port of a network."""
+    return network.security_groups if port.security_groups is None else port.security_groups
+
+
+def attachment_blocker(host: Host, port: str, inventory: InventoryView) -> tuple[str, str] | None:
+    """Return what keeps a port from working on a host, and why it matters; None when nothing does."""
+    spec = inventory.spec(Port, port)
+    if spec and spec.holders:
+        named = ", ".join(f"Port/{holder}" for holder in spec.holders)
+        return f"Port/{port} has no workload of its own", f"its address is held by that of {named}"
+    if spec and spec.hosts and host.name not in spec.hosts:
+        return f"Port/{port} may not be on {host.name}", f"its 'hosts' are {', '.join(spec.hosts)}"
+    network = inventory.spec(Network, spec.network) if spec else None
+    if spec is None or network is None or network.physnet is None:
+        return None
+    if network.physnet not in host.uplinks:
+        why = f"Network/{spec.network} is VLAN {network.vlan} of {network.physnet}"
+        return f"{host.name} has no uplink to {network.physnet}", why
+    router = inventory.spec(Router, network.router) if network.router else None
+    if router is None or router.external is None or not is_bridged(router):
+        return None
+    external = inventory.spec(ExternalNetwork, router.external.network)
+    why = f'Router/{network.router} has redirect "bridged"'
+    if external is not None and external.physnet not in host.uplinks:
+        return f"{host.name} has no uplink to {external.physnet}", f"{why}: what leaves goes to its gateway there"
+    if Role.GATEWAY in host.roles:
+        return f"{host.name} is a gateway", f"{why}: a standby gateway would send with the active one's MAC address"
+    return None
+
+
+def uplinks_needed(inventory: InventoryView) -> dict[str, frozenset[str]]:
+    """Return the ports that need uplinks on their own host, each with the physical networks."""
+    needs: dict[str, frozenset[str]] = {}
+    for declared in inventory.of_kind("Network").values():
+        network = declared.spec
+        if isinstance(network, Network) and network.physnet is not None:
+            router = inventory.spec(Router, network.router)
+            leg = router.external if router is not None and is_bridged(router) else None
+            external = inventory.spec(ExternalNetwork, leg.network) if leg else None
+            physnets = frozenset((network.physnet, external.physnet) if external else (network.physnet,))
+            needs.update((user.name, physnets) for user in inventory.users(declared.key) if user.kind == "Port")
+    for declared in inventory.of_kind("FloatingIP").values():
+        floating = declared.spec
+        if isinstance(floating, FloatingIP) and floating.distributed:
+            external = inventory.spec(ExternalNetwork, floating.network)
+            if external is not None:
+                needs[floating.port] = needs.get(floating.port, frozenset()) | {external.physnet}
+    return needs

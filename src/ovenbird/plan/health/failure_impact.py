@@ -1,0 +1,124 @@
+"""What would stop, and what would go on, if a host died now. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum
+
+from ovenbird.model.problems import first_few
+from ovenbird.plan.health.assessment import gateway_liveness, standbys
+from ovenbird.plan.health.observation import DatabaseView, MemberState, RouterView, Snapshot
+from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
+
+
+class Impact(Enum):
+    """What becomes of something; the values are what people read."""
+
+    STOPS = "stops"
+    LOSES_REDUNDANCY = "weaker"
+    """It goes on, and the next failure could end it."""
+    CONTINUES = "goes on"
+
+
+@dataclass(frozen=True, slots=True)
+class Consequence:
+    """One of them."""
+
+    fate: Impact
+    text: str
+
+
+def consequences(snapshot: Snapshot, host: str) -> tuple[Consequence, ...]:
+    """Return what the death of a host would do, worst first."""
+    found = [*_databases(snapshot.databases, host), *_routers(snapshot, host), *_running(snapshot.running, host)]
+    if not found:
+        found.append(Consequence(Impact.CONTINUES, "everything: it carries nothing now"))
+    return tuple(sorted(found, key=lambda each: list(Impact).index(each.fate)))
+
+
+def _running(running: WorkloadInventory, host: str) -> Iterator[Consequence]:
+    if workloads := [each.port for each in running.on(host)]:
+        yield Consequence(Impact.STOPS, f"{_count(workloads, 'workload')} on it: {first_few(workloads)}")
+    if routers := sorted({each.router for each in running.gateway_ports_on(host)}):
+        what = f"{_count(routers, 'router')} that others created: {first_few(routers)}"
+        yield Consequence(Impact.STOPS, f"{what}; unless their creator has set up a standby, and OVN fails over to it")
+    if running.unreadable:
+        yield Consequence(
+            Impact.STOPS, f"perhaps guests, and others' routers: SB cannot be read ({running.unreadable})"
+        )
+
+
+def _databases(views: Sequence[DatabaseView], host: str) -> Iterator[Consequence]:
+    by_fate: dict[Consequence, list[str]] = {}
+    for view in views:
+        if any(one.host == host for one in view.members):
+            by_fate.setdefault(_database(view, host), []).append(view.name)
+    for each, names in by_fate.items():
+        yield Consequence(each.fate, f"{', '.join(names)}: {each.text}")
+
+
+def _database(view: DatabaseView, host: str) -> Consequence:
+    others = [one.host for one in view.members_in(MemberState.LEADER, MemberState.FOLLOWER) if one.host != host]
+    if view.is_active_backup:
+        return _active_backup_database(view, host, others)
+    if not any(one.host != host for one in view.voters):
+        return Consequence(Impact.STOPS, "nobody else has what is declared; see `ovenbird backup list` there")
+    left = f"{len(others)} of {len(view.voters)} members are left"
+    if len(others) < view.quorum:
+        return Consequence(Impact.STOPS, f"{left}, too few: nothing can be changed until it is back; packets go on")
+    if len(others) == view.quorum:
+        return Consequence(
+            Impact.LOSES_REDUNDANCY, f"{left}, and all of them are needed; nothing that was confirmed is lost"
+        )
+    return Consequence(Impact.CONTINUES, f"{left}; nothing that was confirmed is lost")
+
+
+def _active_backup_database(view: DatabaseView, host: str, others: Sequence[str]) -> Consequence:
+    is_active = any(one.host == host for one in view.members_in(MemberState.LEADER))
+    if not others:
+        return Consequence(
+            Impact.STOPS, "no other host has a copy that follows: nothing can be changed until it is back"
+        )
+    late_s = max((one.behind_s or 0 for one in view.members if one.host in others), default=0)
+    lost = f"without what was changed in the last {max(1, late_s)} s"
+    then = f"{' or '.join(others)} takes over, perhaps {lost}" if is_active else "the active one goes on"
+    return Consequence(Impact.LOSES_REDUNDANCY if len(others) == 1 else Impact.CONTINUES, then)
+
+
+def _routers(snapshot: Snapshot, host: str) -> Iterator[Consequence]:
+    if snapshot.routers is None:
+        yield Consequence(Impact.STOPS, f"perhaps routers: who carries them is not known ({snapshot.routers_why})")
+        return
+    live = gateway_liveness(snapshot)
+    moves: dict[str, list[str]] = {}
+    alone: list[str] = []
+    for router in snapshot.routers:
+        left = [name for name in standbys(router, live) if name != host]
+        if router.active == host:
+            moves.setdefault(left[0] if left else "", []).append(router.name)
+        if _loses_last_standby(router, host, left, live):
+            alone.append(router.name)
+    for gateway, names in moves.items():
+        what = f"{_count(names, 'router')}: {first_few(names)}"
+        if gateway:
+            yield Consequence(Impact.CONTINUES, f"{what}; {gateway} takes over")
+        else:
+            yield Consequence(
+                Impact.STOPS, f"{what}; no other gateway lives, and what is behind is cut off from outside"
+            )
+    if alone:
+        yield Consequence(
+            Impact.LOSES_REDUNDANCY, f"{_count(alone, 'router')} without a standby then: {first_few(alone)}"
+        )
+
+
+def _loses_last_standby(router: RouterView, host: str, left: Sequence[str], live: Mapping[str, bool | None]) -> bool:
+    """Whether the death would cost a router the last one that could take over from who carries it then."""
+    if router.active == host:
+        return len(left) == 1
+    return not left and host in standbys(router, live)
+
+
+def _count(names: Sequence[str], what: str) -> str:
+    return f"{len(names)} {what}{'' if len(names) == 1 else 's'}"

@@ -1,0 +1,59 @@
+"""How it is, and why: the values in which `ovenbird.plan.health.assessment` and its parts judge."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum
+
+UNKNOWN_GRACE_S = 15.0
+"""A measurement may be missing for this long, as after a start or a change, before it degrades the cluster."""
+
+
+class HealthStatus(Enum):
+    """How it is; the values are what people read."""
+
+    HEALTHY = "healthy"
+    DEGRADED = "degraded"
+    DOWN = "down"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reason:
+    """Why it is not healthy."""
+
+    verdict: HealthStatus
+    rule: str
+    """Name of the rule, `section.rule`."""
+    subject: str
+    """What it is about: a database, a host, a router."""
+    message: str
+    hint: str = ""
+    is_unknown: bool = False
+    """Whether evidence is missing, as opposed to evidence of a fault."""
+
+    @property
+    def section(self) -> str:
+        """Section of the status that shows it."""
+        return self.rule.partition(".")[0]
+
+
+def degraded(rule: str, subject: str, message: str, hint: str = "") -> Reason:
+    """Return a reason that makes it degraded."""
+    return Reason(verdict=HealthStatus.DEGRADED, rule=rule, subject=subject, message=message, hint=hint)
+
+
+def unknown(rule: str, subject: str, message: str, hint: str = "") -> Reason:
+    """Return a reason for missing evidence: it degrades, and never makes anything down."""
+    return Reason(
+        verdict=HealthStatus.DEGRADED, rule=rule, subject=subject, message=message, hint=hint, is_unknown=True
+    )
+
+
+def down(rule: str, subject: str, message: str, hint: str = "") -> Reason:
+    """Return a reason that makes it down."""
+    return Reason(verdict=HealthStatus.DOWN, rule=rule, subject=subject, message=message, hint=hint)
+
+
+def because(why: str) -> str:
+    """Return a reason in brackets, if there is one."""
+    return f" ({why})" if why else ""

@@ -1,0 +1,210 @@
+"""The two ends of a packet that people ask about, found among what is declared.
+
+People name ports, floating IPs, load balancers and routers, or give addresses. An address that nothing declared has is
+outside. This module must never guess between two things that could be meant.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from ipaddress import ip_address, ip_network
+
+from ovenbird.model.errors import UserError
+from ovenbird.model.explain import did_you_mean
+from ovenbird.model.objects import Declared, FloatingIP, Key, Network, Port
+from ovenbird.plan.declared.gateway_ports import gateway_ports_of
+from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.northbound.pinning import target_address
+
+SENDERS = ("Port", "FloatingIP")
+RECEIVERS = ("Port", "FloatingIP", "LoadBalancer", "Router")
+"""Kinds that have an address, the most probable one first: a port and its floating IP are often called alike."""
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """Who sends or receives."""
+
+    key: Key | None
+    """What is declared there; None: nothing, it is outside."""
+    address: str = ""
+    """"" is that of the port of the same family as the other end's."""
+
+    def __str__(self) -> str:
+        if self.key is None:
+            return self.address
+        return f"{self.key} ({self.address})" if self.address else str(self.key)
+
+
+def resolve_source(text: str, view: InventoryView) -> Endpoint:
+    """Return the port or the address outside that is meant; raises UserError."""
+    if not (address := _address(text)):
+        found = _named(text, SENDERS, view)
+        return Endpoint(_port_of(found))
+    owners = dict(_owners(address, view))
+    ports = sorted({owner for owner in owners.values() if owner.kind == "Port"})
+    if len(ports) > 1:
+        raise _ambiguous(address, ports)
+    if ports:
+        return Endpoint(ports[0], address)
+    for owner in owners.values():
+        declared = view.get(owner)
+        if declared is not None and owner.kind == "FloatingIP":
+            return Endpoint(_port_of(declared))
+        raise UserError(
+            f"{address} is an address of {owner}, which sends nothing by itself",
+            code="no_sender",
+            subject=text,
+            hint="packets are followed from ports and from addresses outside",
+        )
+    _refuse_unused(address, view)
+    return Endpoint(None, address)
+
+
+def resolve_target(text: str, source: Endpoint, view: InventoryView) -> Endpoint:
+    """Return who is meant to receive; raises UserError."""
+    if not (address := _address(text)):
+        return _named_target(_named(text, RECEIVERS, view), source, view)
+    owners = dict(_owners(address, view))
+    near = _local_networks(source, view)
+    found = sorted({owner for space, owner in owners.items() if space in near} or set(owners.values()))
+    outside = [owner for space, owner in owners.items() if space.kind == "ExternalNetwork"]
+    if len(found) > 1 and not outside:
+        if source.key is None:
+            raise _ambiguous(address, found)
+        return Endpoint(None, address)  # of others, who have the same addresses; its own router says where that leads
+    if source.key is None and not owners:
+        message = f"neither {source.address} nor {address} is an address of what is declared"
+        raise UserError(message, code="both_outside", subject=address, hint="one end at least must be")
+    return Endpoint((outside or found)[0] if owners else None, address)
+
+
+def _named_target(found: Declared, source: Endpoint, view: InventoryView) -> Endpoint:
+    """Return an object as a receiver: a port behind another router by its floating IP, if it has one."""
+    ipv6 = ":" in source.address
+    if isinstance(found.spec, Port):
+        if Key("Network", found.spec.network) in _local_networks(source, view):
+            return Endpoint(found.key, target_address(found, view, ipv6=ipv6))
+        for user in sorted(view.users(found.key)):
+            outer = view.get(user)
+            if outer is not None and isinstance(outer.spec, FloatingIP) and (outer.spec.address6 or not ipv6):
+                return Endpoint(user, (outer.spec.address6 or "") if ipv6 else outer.assigned.address)
+        return Endpoint(found.key, target_address(found, view, ipv6=ipv6))
+    address = (getattr(found.spec, "address6", None) or "") if ipv6 else found.assigned.address
+    if not address:
+        family = "IPv6" if ipv6 else "IPv4"
+        raise UserError(f"{found.key} has no {family} address", code="no_address", subject=str(found.key))
+    return Endpoint(found.key, address)
+
+
+def _local_networks(source: Endpoint, view: InventoryView) -> frozenset[Key]:
+    """Return the networks that a port reaches without leaving its router."""
+    spec = view.spec(Port, source.key.name) if source.key is not None else None
+    if spec is None:
+        return frozenset()
+    network = view.spec(Network, spec.network)
+    others = (each.key for each in view.networks_of(network.router)) if network and network.router else ()
+    return frozenset((Key("Network", spec.network), *others))
+
+
+def owner_in(network: str, address: str, view: InventoryView) -> Key | None:
+    """Return who has an address in a Network, the network itself where it is its router's."""
+    number, space = int(ip_address(address)), Key("Network", network)
+    if owners := view.address_owners(space, number):
+        return min(owners)
+    return next(_ports6(space, address, view), None) if ":" in address else None
+
+
+def _owners(address: str, view: InventoryView) -> Iterator[tuple[Key, Key]]:
+    """Yield the networks in which something declared has an address, and what has it; upstream routers are outside."""
+    number = int(ip_address(address))
+    for kind in ("Network", "ExternalNetwork"):
+        for name, declared in view.of_kind(kind).items():
+            space = Key(kind, name)
+            owners = [each for each in view.address_owners(space, number) if each.kind != "ExternalNetwork"]
+            if not owners and kind == "Network" and ":" in address and _contains(declared, address):
+                owners = list(_ports6(space, address, view))
+            if owners:
+                yield space, min(owners)
+
+
+def _ports6(network: Key, address: str, view: InventoryView) -> Iterator[Key]:
+    """Yield the ports of a network that have made themselves an IPv6 address: no index has those."""
+    for user in view.users(network):
+        port = view.get(user)
+        if port is not None and user.kind == "Port" and target_address(port, view, ipv6=True) == address:
+            yield user
+
+
+def _contains(declared: Declared, address: str) -> bool:
+    """Whether an address lies in a Network."""
+    spec = declared.spec
+    if not isinstance(spec, Network):
+        return False
+    cidr = spec.cidr6 if ":" in address else spec.cidr
+    return cidr is not None and ip_address(address) in ip_network(cidr)
+
+
+def _refuse_unused(address: str, view: InventoryView) -> None:
+    """Raise UserError for a sender whose address lies in a network and is nobody's: it is not outside."""
+    for name, declared in view.of_kind("Network").items():
+        if _contains(declared, address):
+            raise UserError(
+                f"no port of Network/{name} has the address {address}",
+                code="not_found",
+                subject=address,
+                hint="`ovenbird port list` shows those that are in use",
+            )
+
+
+def outside_address(port: Key, external: str, view: InventoryView) -> str:
+    """Return the address that others in an ExternalNetwork see a port by: its floating IP's, or its router's."""
+    for user in sorted(view.users(port)):
+        found = view.get(user)
+        if found is not None and isinstance(found.spec, FloatingIP) and found.spec.network == external:
+            return found.assigned.address
+    spec = view.spec(Port, port.name)
+    network = view.spec(Network, spec.network) if spec else None
+    router = view.get(Key("Router", network.router)) if network and network.router else None
+    return next((leg.address for leg in gateway_ports_of(router) if leg.network == external), "") if router else ""
+
+
+def _port_of(declared: Declared) -> Key:
+    return Key("Port", declared.spec.port) if isinstance(declared.spec, FloatingIP) else declared.key
+
+
+def _address(text: str) -> str:
+    """Return an address as it is written in OVN; "" for a name."""
+    try:
+        return str(ip_address(text))
+    except ValueError:
+        return ""
+
+
+def _named(text: str, kinds: tuple[str, ...], view: InventoryView) -> Declared:
+    """Return the object that is called so; `Kind/name` says which of several."""
+    kind, slash, name = text.partition("/")
+    chosen, name = ((kind,), name) if slash else (kinds, text)
+    if slash and kind not in kinds:
+        raise UserError(f"{text} has no place here", code="wrong_kind", subject=text, hint=f"known: {', '.join(kinds)}")
+    for each in chosen:
+        if found := view.get(Key(each, name)):
+            return found
+    known = [other for each in chosen for other in view.of_kind(each)]
+    raise UserError(
+        f"no {' or '.join(chosen)} is called {name}",
+        code="not_found",
+        subject=text,
+        hint=did_you_mean(name, known) or "give the address of what is outside",
+    )
+
+
+def _ambiguous(address: str, owners: list[Key]) -> UserError:
+    return UserError(
+        f"{len(owners)} networks have an address {address}",
+        code="ambiguous",
+        subject=address,
+        evidence=", ".join(map(str, owners[:8])),
+        hint="name the one that is meant",
+    )

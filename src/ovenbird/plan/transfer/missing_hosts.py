@@ -1,0 +1,40 @@
+"""What networks that were taken over ask of hosts, and no host here is or has. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from ovenbird.model.cluster import Cluster
+from ovenbird.plan.transfer.nb_import import ImportPlan, pairs
+
+
+def missing_host_warnings(takeover: ImportPlan, cluster: Cluster) -> tuple[str, ...]:
+    """Return a sentence for each kind of thing that is missing."""
+    rows = [(one["table"], one["row"]) for one in takeover.operations if one["op"] == "insert"]
+    hosts = {name for table, row in rows for name in _hosts(table, row)} - {host.name for host in cluster.hosts}
+    physnets = {name for table, row in rows if (name := _physnet(table, row))} - cluster.physnets
+    told = []
+    if hosts:
+        told.append(
+            f"no host here is called {', '.join(sorted(hosts))}: routers that name them as gateways need others "
+            "(`ovn-nbctl lrp-set-gateway-chassis`)"
+        )
+    if physnets:
+        told.append(f"no host here has an uplink for {', '.join(sorted(physnets))}")
+    return tuple(told)
+
+
+def _hosts(table: str, row: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the chassis that a row names (ovn-nb(5))."""
+    if table in ("HA_Chassis", "Gateway_Chassis"):
+        yield row.get("chassis_name", "")
+    elif table == "Logical_Router" and (chassis := pairs(row, "options").get("chassis")):
+        yield chassis
+    elif table == "Logical_Switch_Port" and (chassis := pairs(row, "options").get("requested-chassis")):
+        yield from chassis.split(",")
+
+
+def _physnet(table: str, row: Mapping[str, Any]) -> str:
+    is_localnet = table == "Logical_Switch_Port" and row.get("type") == "localnet"
+    return pairs(row, "options").get("network_name", "") if is_localnet else ""

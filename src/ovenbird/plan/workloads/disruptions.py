@@ -1,0 +1,149 @@
+"""Which workloads a change of declarations would cut off, if they were running. Pure.
+
+Changes whose very purpose is to take something away, such as a security group rule or a floating IP, are no threats.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+
+from ovenbird.model.cluster import Cluster, Role
+from ovenbird.model.objects import ExternalNetwork, FloatingIP, Host, Key, Network, Port, Router
+from ovenbird.plan.declared.change import Admission, Change
+from ovenbird.plan.declared.gateway_ports import gateway_port_networks
+from ovenbird.plan.declared.inventory import InventoryView
+from ovenbird.plan.declared.port_settings import declared_settings
+from ovenbird.plan.declared.reachability import uplinks_needed
+from ovenbird.plan.workloads.workload_guard import Disruptions, HostDisruption, PortDisruption
+from ovenbird.plan.workloads.workload_inventory import Kind
+
+PortDisruptions = Iterator[tuple[str, PortDisruption]]
+ATTACHMENTS = frozenset({Kind.ATTACHMENT})
+COMPUTE, GATEWAY = Role.COMPUTE.value, Role.GATEWAY.value
+
+
+def disruptions_of(
+    admission: Admission, old: InventoryView, cluster: Cluster, namespaces: Collection[str]
+) -> Disruptions:
+    """Return what a change threatens; `namespaces`: ports whose interfaces an agent reconfigures."""
+    ports, changes, new = defaultdict[str, list[PortDisruption]](list), admission.effective, admission.view
+    found = [each for change in changes for each in _deleted(change)]
+    hosts = {change.key.name: loss for change in changes if (loss := _host(change))}
+    if new is not None:
+        for change in changes:
+            if change.action == "update":
+                found += (each for each in _readdressed(change, old, new, cluster) if each[0] not in namespaces)
+                found += _misplaced(change, cluster)
+        if cause := next((change.key for change in changes if _may_need_uplinks(change)), None):
+            found += _without_uplinks(cause, old, new, cluster)
+        if hosts:
+            found += _without_gateways(Key("Host", min(hosts)), old, new)
+    for port, threat in found:
+        ports[port].append(threat)
+    return Disruptions(ports=ports, hosts=hosts)
+
+
+def _deleted(change: Change) -> PortDisruptions:
+    if change.action == "delete" and change.key.kind == "Port":
+        # Attached ports have a refusal of their own, which nothing overrides.
+        threat = PortDisruption(by=change.key, why="its port would be deleted", spared=ATTACHMENTS, is_deletion=True)
+        yield change.key.name, threat
+
+
+def _host(change: Change) -> HostDisruption | None:
+    before, after = change.old and change.old.spec, change.new and change.new.spec
+    if not isinstance(before, Host) or not isinstance(after, Host):
+        return None
+    roles = sorted({COMPUTE, GATEWAY}.intersection(before.roles).difference(after.roles))
+    uplinks = _physnets(before) - _physnets(after)
+    if not roles and not uplinks:
+        return None
+    lost = [*(f"the role {role}" for role in roles), *(f"its uplink to {physnet}" for physnet in sorted(uplinks))]
+    is_chassis = COMPUTE in after.roles or GATEWAY in after.roles
+    return HostDisruption(
+        why=f"would lose {' and '.join(lost)}",
+        workloads=COMPUTE in roles or not is_chassis,
+        gateway=GATEWAY in roles or not is_chassis,
+        uplinks=uplinks,
+    )
+
+
+def _physnets(host: Host) -> frozenset[str]:
+    return frozenset((*host.uplinks, *(host.bgp.physnets if host.bgp else ())))
+
+
+def _readdressed(change: Change, old: InventoryView, new: InventoryView, cluster: Cluster) -> PortDisruptions:
+    """Yield the ports whose machines would keep settings that no longer work."""
+    if change.key.kind not in ("Port", "Network"):
+        return
+    for port in [change.key.name] if change.key.kind == "Port" else _ports_in(change.key, new):
+        has, gets = (declared_settings(port, view, cluster.underlay_mtu) for view in (old, new))
+        if has is None or gets is None:
+            continue
+        pairs = {
+            "network": (has.network, gets.network),
+            "MAC address": (has.mac, gets.mac),
+            "address": (has.address.partition("/")[0], gets.address.partition("/")[0]),
+            "gateway": (has.gateway, gets.gateway),
+        }
+        differs = [f"its {what} would change from {a} to {b}" for what, (a, b) in pairs.items() if a and b and a != b]
+        if differs:
+            yield port, PortDisruption(by=change.key, why=", ".join(differs))
+        elif change.key.kind == "Network":
+            return  # what a network gives is the same for all its ports
+
+
+def _misplaced(change: Change, cluster: Cluster) -> PortDisruptions:
+    before, after = change.old and change.old.spec, change.new and change.new.spec
+    if not isinstance(before, Port) or not isinstance(after, Port):
+        return
+    if after.holders and not before.holders:
+        yield change.key.name, PortDisruption(by=change.key, why="a port with 'holders' has no workload of its own")
+    if after.hosts and after.hosts != before.hosts:
+        # OVN blocks the port on its second host until a migration ends there.
+        others = frozenset(host.name for host in cluster.hosts) - {after.hosts[0]}
+        why = f"the first of its 'hosts' would be {after.hosts[0]}"
+        yield change.key.name, PortDisruption(by=change.key, why=why, hosts=others)
+
+
+def _may_need_uplinks(change: Change) -> bool:
+    before, after = change.old and change.old.spec, change.new and change.new.spec
+    if isinstance(before, Port) and isinstance(after, Port):
+        return before.network != after.network
+    if isinstance(after, FloatingIP):
+        return after.distributed
+    return before is not None and isinstance(after, Network | Router | ExternalNetwork)
+
+
+def _without_uplinks(cause: Key, old: InventoryView, new: InventoryView, cluster: Cluster) -> PortDisruptions:
+    """Yield the ports that come to need an uplink, with the hosts that lack it."""
+    before, threats = uplinks_needed(old), dict[str, PortDisruption]()
+    uplinks = {host.name: (new.spec(Host, host.name) or host).uplinks for host in cluster.hosts if host.is_chassis}
+    for port, physnets in uplinks_needed(new).items():
+        for physnet in physnets.difference(before.get(port, ())) if old.spec(Port, port) else ():
+            if physnet not in threats:
+                lacking = frozenset(host for host, has in uplinks.items() if physnet not in has)
+                threats[physnet] = PortDisruption(by=cause, why=f"it would need an uplink to {physnet}", hosts=lacking)
+            if threats[physnet].hosts:
+                yield port, threats[physnet]
+
+
+def _without_gateways(cause: Key, old: InventoryView, new: InventoryView) -> PortDisruptions:
+    """Yield the ports behind routers whose physical network loses its last gateway."""
+    lost = _served(old) - _served(new)
+    for name, router in new.of_kind("Router").items() if lost else ():
+        legs = gateway_port_networks(router.spec) if isinstance(router.spec, Router) else ()
+        externals = (new.spec(ExternalNetwork, network) for network in legs)
+        if physnet := next((each.physnet for each in externals if each and each.physnet in lost), None):
+            threat = PortDisruption(by=cause, why=f"Router/{name} would have no gateway to {physnet}")
+            yield from ((port, threat) for network in new.networks_of(name) for port in _ports_in(network.key, new))
+
+
+def _served(view: InventoryView) -> set[str]:
+    specs = (view.spec(Host, name) for name in view.of_kind("Host"))
+    return {physnet for spec in specs if spec and GATEWAY in spec.roles for physnet in _physnets(spec)}
+
+
+def _ports_in(network: Key, view: InventoryView) -> list[str]:
+    return [user.name for user in view.users(network) if user.kind == "Port"]

@@ -1,0 +1,21 @@
+"""Copies of active-backup databases: how late they are is told, and is an illness only when it is much."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from tests.core.health.test_health import F, L, database, healthy
+from tests.core.health.test_metrics import read
+
+from ovenbird.plan.health.assessment import evaluate_health
+from ovenbird.plan.health.rules.replicas import MAX_LAG_S
+
+
+@pytest.mark.parametrize(("late_s", "rules"), [(0, []), (MAX_LAG_S // 2, []), (MAX_LAG_S, ["database.copy_late"])])
+def test_a_copy_that_is_late(late_s: int, rules: list[str]) -> None:
+    view = database(states=(L, F))
+    members = (view.members[0], replace(view.members[1], behind_s=late_s))
+    snapshot = healthy(databases=(replace(view, members=members, is_active_backup=True),))
+    assert [reason.rule for reason in evaluate_health(snapshot).reasons] == rules
+    assert read(snapshot)["ovenbird_database_copy_behind_seconds{nb,c2}"] == late_s

@@ -1,0 +1,31 @@
+"""Which backups are kept."""
+
+from __future__ import annotations
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ovenbird.plan.operations.backup_retention import DAY_S, expired_backups
+
+NOW_S = 1_800_000_000
+HOUR_S = 3600
+
+
+def test_a_year_of_hourly_backups_becomes_some_fifty_that_reach_back_twelve_weeks():
+    kept: set[int] = set()
+    for hour in range(365 * 24):
+        now_s = NOW_S + hour * HOUR_S
+        kept.add(now_s)
+        kept -= expired_backups(kept, now_s)
+    ages = sorted((now_s - at_s) / DAY_S for at_s in kept)
+    assert [age for age in ages if age <= 1] == [hour / 24 for hour in range(25)]
+    assert 12 <= sum(1 < age <= 14 for age in ages) <= 14
+    assert 75 < ages[-1] <= 84
+    assert len(ages) < 55
+
+
+@given(st.sets(st.integers(NOW_S - 400 * DAY_S, NOW_S)))
+def test_what_was_made_today_stays_and_what_stays_is_not_thinned_further(made):
+    going = expired_backups(made, NOW_S)
+    assert not any(NOW_S - at_s <= DAY_S for at_s in going)
+    assert expired_backups(made - going, NOW_S) == set()

@@ -1,0 +1,270 @@
+"""Which copy of active-backup databases may become the active one, over every order in which hosts come and go."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+
+import pytest
+from hypothesis import settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
+
+from ovenbird.model.errors import Refused, UserError
+from ovenbird.plan.pacemaker.promotion import (
+    PromotionDecision,
+    PromotionState,
+    ReplicaStatus,
+    Term,
+    decide_promotion,
+    force_promotion,
+    read_replica_status,
+    read_term,
+)
+
+HOSTS = ("h1", "h2")
+LOOKS = st.sampled_from((0, 4))
+
+
+def told(text: str) -> ReplicaStatus:
+    return read_replica_status(text)
+
+
+def seen_by(host: str, record: str, **others: str) -> PromotionState:
+    """Return what a host sees whose databases follow nobody."""
+    return PromotionState(
+        host=host,
+        record=read_term(record),
+        others={name: read_replica_status(text) for name, text in others.items()},
+        acts=False,
+        followed=0,
+        replicates=False,
+        has_majority=True,
+        is_settled=True,
+    )
+
+
+def verdict(seen: PromotionState, *, was_heir: bool = False) -> tuple[int | None, str]:
+    step = decide_promotion(seen, was_heir=was_heir)
+    return step.score, step.why
+
+
+def test_what_hosts_tell_is_read_as_it_is_written():
+    term = Term(number=7, active="h1", successors=frozenset({"h1", "h2"}))
+    for standing in (ReplicaStatus(), ReplicaStatus(term=term, acts=True), ReplicaStatus(term=term, in_sync=True)):
+        assert read_replica_status(str(standing)) == standing
+    assert read_replica_status("") == read_replica_status("x y z") == ReplicaStatus()
+
+
+def test_the_last_active_host_goes_on_alone_if_nobody_was_its_heir():
+    assert verdict(seen_by("h1", "7 h1 h1")) == (100, "")
+
+
+def test_it_waits_for_an_heir_who_may_have_been_active_since():
+    assert verdict(seen_by("h1", "7 h1 h1 h2")) == (None, "h2 may have a later copy")
+    assert verdict(seen_by("h1", "7 h1 h1 h2", h2="- 8 h2 h2")) == (None, "its copy is not complete: h2 had the latest")
+    assert verdict(seen_by("h2", "8 h2 h2", h1="- 7 h1 h1 h2")) == (100, "")
+    assert verdict(seen_by("h1", "7 h1 h1 h2", h2="- 7 h1 h1 h2")) == (100, "")
+
+
+def test_who_followed_to_the_end_takes_over():
+    assert verdict(seen_by("h2", "7 h1 h1 h2"), was_heir=True) == (50, "")
+    assert verdict(seen_by("h2", "7 h1 h1 h2")) == (None, "h1 may have a later copy")
+
+
+def test_new_databases_have_no_active_host():
+    assert verdict(seen_by("h1", "")) == (None, "no host has ever been active")
+
+
+def test_where_two_were_active_the_one_that_pacemaker_keeps_begins_a_later_term():
+    kept = replace(seen_by("h1", "7 h1 h1 h2", h2="- 8 h2 h2"), acts=True)
+    assert str(decide_promotion(kept, was_heir=False).standing.term) == "9 h1 h1"
+
+
+@dataclass
+class Machine:
+    """A host: what is on its disk, and what it knows while it runs."""
+
+    record: Term = field(default_factory=Term)
+    copy: frozenset[int] = frozenset()
+    on: bool = False
+    apart: bool = False
+    """Whether it is cut off from all others."""
+    acts: bool = False
+    followed: int = 0
+    replicates: bool = False
+    is_heir: bool = False
+    score: int | None = None
+    standing: ReplicaStatus = field(default_factory=ReplicaStatus)
+
+
+class Successions(RuleBasedStateMachine):
+    """Two hosts and a witness: hosts lose power, come back, are cut off, and look around soon or late.
+
+    Pacemaker makes a host active that has a score and the majority, once nobody acts. A write reaches all copies that
+    follow. Whoever becomes active has to have everything that was ever written.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.hosts = {name: Machine() for name in HOSTS}
+        first = self.hosts["h1"]
+        first.on = first.acts = True
+        first.record = Term(number=1, active="h1", successors=frozenset({"h1"}))
+        first.standing = ReplicaStatus(term=first.record, acts=True)
+        self.written = 0
+
+    def together(self, name: str) -> dict[str, Machine]:
+        """Return the hosts that a host reaches, with itself."""
+        host = self.hosts[name]
+        if host.apart or not host.on:
+            return {name: host}
+        return {other: one for other, one in self.hosts.items() if one.on and not one.apart}
+
+    @property
+    def active(self) -> str | None:
+        return next((name for name, host in self.hosts.items() if host.acts), None)
+
+    def break_off(self, name: str) -> None:
+        """End what a host follows, or what others follow there."""
+        for each in HOSTS if self.hosts[name].acts else (name,):
+            self.hosts[each].replicates = False
+
+    @rule(name=st.sampled_from(HOSTS), looks=LOOKS)
+    def switch(self, name: str, looks: int) -> None:
+        host = self.hosts[name]
+        self.break_off(name)
+        host.on, host.apart, host.acts, host.is_heir, host.followed = not host.on, False, False, False, 0
+        host.score, host.standing = None, ReplicaStatus(term=host.record)
+        self.look_around(looks)
+
+    @rule(name=st.sampled_from(HOSTS), looks=LOOKS)
+    def cut_off(self, name: str, looks: int) -> None:
+        """One without a majority is demoted soon: Pacemaker does that, and its agent sees it before it is back."""
+        if self.hosts[name].on and sum(host.apart for host in self.hosts.values()) == 0:
+            self.break_off(name)
+            self.hosts[name].apart = True
+            self.look(name)
+            self.hosts[name].acts = False
+            self.look(name)
+            self.look_around(looks)
+
+    @rule(name=st.sampled_from(HOSTS), looks=LOOKS)
+    def come_back(self, name: str, looks: int) -> None:
+        self.hosts[name].apart = False
+        self.look_around(looks)
+
+    def look_around(self, times: int) -> None:
+        for name in HOSTS * times:
+            self.look(name)
+
+    @rule(name=st.sampled_from(HOSTS))
+    def look(self, name: str) -> None:
+        if self.hosts[name].on:
+            self.follow(name, self.see(name))
+
+    def see(self, name: str) -> PromotionDecision:
+        host = self.hosts[name]
+        others = {other: one.standing for other, one in self.together(name).items() if other != name}
+        seen = PromotionState(
+            host=name,
+            record=host.record,
+            others=others,
+            acts=host.acts,
+            followed=host.followed,
+            replicates=host.replicates,
+            has_majority=not host.apart,
+            is_settled=not host.apart,
+        )
+        step = decide_promotion(seen, was_heir=host.is_heir)
+        host.record, host.standing, host.is_heir, host.score = (
+            step.standing.term,
+            step.standing,
+            step.is_successor,
+            step.score,
+        )
+        return step
+
+    def follow(self, name: str, step: PromotionDecision) -> None:
+        host, active = self.hosts[name], self.active
+        if step.follow and active in self.together(name) and not (host.followed == step.follow and host.replicates):
+            host.followed = step.follow
+            if self.hosts[active].record.number == step.follow:
+                host.copy, host.replicates = self.hosts[active].copy, True
+
+    @precondition(lambda self: self.active is not None)
+    @rule()
+    def write(self) -> None:
+        self.written += 1
+        for host in self.hosts.values():
+            if host.acts or host.replicates:
+                host.copy |= {self.written}
+
+    @precondition(lambda self: self.active is None)
+    @rule(name=st.sampled_from(HOSTS))
+    def promote(self, name: str) -> None:
+        host = self.hosts[name]
+        if host.on and not host.apart and host.score is not None:
+            host.acts, host.replicates = True, False
+            host.record = Term(number=host.record.number + 1, active=name, successors=frozenset({name}))
+            host.standing = ReplicaStatus(term=host.record, acts=True)
+            for other in self.hosts.values():
+                other.replicates = False
+            for other in self.together(
+                name
+            ):  # within a second; what is written before may be lost, as while it is copied
+                self.see(other)
+
+    @invariant()
+    def the_active_one_has_everything(self) -> None:
+        if self.active is not None:
+            assert len(self.hosts[self.active].copy) == self.written
+
+
+def test_a_former_heir_does_not_overtake_who_went_on_without_it():
+    site = Successions()
+    site.switch("h2", 4)
+    site.switch("h2", 0)
+    site.write()
+    for name in HOSTS:
+        site.switch(name, 4)
+    site.promote("h2")
+    assert site.active is None
+    site.promote("h1")
+    site.the_active_one_has_everything()
+
+
+def test_who_was_cut_off_while_active_does_not_go_on_alone_later():
+    site = Successions()
+    site.switch("h2", 4)
+    site.cut_off("h1", 4)
+    site.promote("h2")
+    site.write()
+    site.switch("h2", 0)
+    site.come_back("h1", 4)
+    site.promote("h1")
+    assert site.active is None
+    site.switch("h2", 4)
+    site.promote("h2")
+    site.the_active_one_has_everything()
+
+
+TestSuccessions = Successions.TestCase
+TestSuccessions.settings = settings(max_examples=150, stateful_step_count=60, deadline=None)
+
+
+@pytest.mark.parametrize(
+    ("record", "others", "gone", "why"),
+    [
+        ("7 h1 h1 h2", {"h1": "acts 7 h1 h1 h2"}, [], "h1 has the active databases"),
+        ("7 h1 h1 h2", {}, [], "h1 may have a later copy: nothing was changed"),
+        ("7 h1 h1 h2", {"h1": "- 7 h1 h1 h2"}, [], "h1 has a newer copy"),
+        ("7 h1 h1", {"h1": "- 8 h1 h1"}, ["h1"], "h1 is not gone"),
+    ],
+)
+def test_no_host_goes_on_while_another_one_may_have_more(record, others, gone, why):
+    with pytest.raises((Refused, UserError), match=why):
+        force_promotion("h2", read_term(record), {name: told(text) for name, text in others.items()}, gone)
+
+
+def test_a_host_goes_on_without_one_that_is_gone_for_good():
+    assert str(force_promotion("h2", read_term("7 h1 h1 h2"), {}, ["h1"])) == "8 h2 h2"

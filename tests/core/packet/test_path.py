@@ -1,0 +1,125 @@
+"""What OVN's tracer prints, in the words of what is declared; the texts are as OVN 23.03 and newer ones print them."""
+
+from __future__ import annotations
+
+import pytest
+from tests.core.samples import BLUE, FIP1, PUBLIC, R1, VM1, VM2, declared
+
+from ovenbird.model.errors import UserError
+from ovenbird.model.objects import Key, Network, Port, SecurityGroup
+from ovenbird.plan.declared.inventory import Inventory
+from ovenbird.plan.packet.endpoints import Endpoint, resolve_source, resolve_target
+from ovenbird.plan.packet.flow import DropReason, Flow, Protocol, flow_of
+from ovenbird.plan.packet.path import Bindings, TraceResult, bindings_of, packet_path
+from ovenbird.plan.packet.trace_output import parse_trace
+
+GROUP = declared(
+    "web-servers",
+    SecurityGroup.model_validate({"in": [{"protocol": "tcp", "ports": [80, "8000-8010"], "from_groups": ["ops"]}]}),
+)
+WEB = declared(
+    "web", Port(network="blue", security_groups=("web-servers",)), address="192.168.1.20", mac="0a:00:00:00:00:20"
+)
+FAR = declared("far", Port(network="elsewhere"), address="192.168.1.12", mac="0a:00:00:00:00:30")
+ELSEWHERE = declared("elsewhere", Network(cidr="192.168.1.0/24"))
+VIEW = Inventory([PUBLIC, R1, BLUE, VM1, VM2, FIP1, GROUP, WEB, FAR, ELSEWHERE])
+
+DROPPED_23_03 = """
+ingress(dp="blue", inport="vm1")
+--------------------------------
+ 0. ls_in_check_port_sec (northd.c:8432): 1, priority 50, uuid 4bdb38fc
+    reg0[15] = check_in_port_sec();
+    next;
+25. ls_in_l2_lkup (northd.c:9122): eth.dst == 0a:00:00:00:00:20, priority 50, uuid 99fd6185
+    outport = "web";
+    output;
+
+egress(dp="blue", inport="vm1", outport="web")
+----------------------------------------------
+ 4. ls_out_acl (northd.c:6543): reg0[9] == 1 && (outport == @sg_web_servers && ip), priority 2001, uuid 2dcee94a
+    drop;
+"""
+DROPPED_LATER = (
+    DROPPED_23_03.partition(" 4. ls_out_acl")[0]
+    + """
+ 4. ls_out_acl_eval (northd.c:7110): reg0[9] == 1 && (outport == @sg_web_servers && ip), priority 2001, uuid a5ef1b64
+    reg8[17] = 1;
+    next;
+ 5. ls_out_acl_action (northd.c:7281): reg8[17] == 1, priority 1000, uuid ad679ab9
+    reg8[16] = 0;
+    reg8[17] = 0;
+"""
+)
+TO_WEB = Flow(
+    inport="vm1", from_mac="", to_mac="", source="192.168.1.11", target="192.168.1.20", protocol=Protocol("tcp", 22)
+)
+
+
+@pytest.mark.parametrize("text", [DROPPED_23_03, DROPPED_LATER])
+def test_a_drop_by_rules_names_group_and_rules(text: str) -> None:
+    steps = parse_trace(text)
+    assert bindings_of(steps) == {"vm1", "web"}
+    way = packet_path(steps, TO_WEB, Bindings({"vm1": "n1", "web": "n2"}), VIEW)
+    assert way.verdict is TraceResult.DROPPED
+    assert way.why == DropReason(
+        "security_group",
+        "no rule of SecurityGroup/web-servers lets Port/web receive tcp 22 from 192.168.1.11: "
+        "it may receive tcp 80, 8000-8010 with ops",
+        "a rule {protocol: tcp, ports: [22]} in `in` of the group would",
+    )
+    assert [(hop.name, hop.host) for hop in way.hops] == [("Port/vm1", "n1"), ("Network/blue", "n1")]
+
+
+def test_an_acl_of_others_is_not_taken_for_a_group() -> None:
+    text = DROPPED_23_03.replace("@sg_web_servers && ip", '"web" && tcp.dst == 22')
+    why = packet_path(parse_trace(text), TO_WEB, Bindings({"vm1": "n1", "web": "n2"}), VIEW).why
+    assert why is not None
+    assert (why.rule, "tcp.dst == 22" in why.message) == ("foreign_acl", True)
+
+
+def test_a_dead_host_drops_a_packet_before_a_later_rule_does() -> None:
+    places = Bindings({"vm1": "n1", "web": "n2"}, away={"n1": "its agent is silent for 30 s"})
+    way = packet_path(parse_trace(DROPPED_23_03), TO_WEB, places, VIEW)
+    assert way.why is not None
+    assert (way.why.rule, len(way.hops)) == ("host_dead", 1)
+
+
+def test_what_the_tracer_does_not_follow_is_never_called_delivered() -> None:
+    assert packet_path([], TO_WEB, Bindings({}), VIEW).verdict is TraceResult.DROPPED
+
+
+def test_an_address_is_that_of_the_senders_own_network() -> None:
+    """vm2 and far have the same one, in networks that don't meet."""
+    vm1 = resolve_source("vm1", VIEW)
+    assert resolve_target("192.168.1.12", vm1, VIEW) == Endpoint(Key("Port", "vm2"), "192.168.1.12")
+    stop = flow_of(vm1, resolve_target("far", vm1, VIEW), Protocol(), VIEW)
+    assert isinstance(stop, DropReason)
+    assert stop.rule == "same_addresses"
+    with pytest.raises(UserError, match="2 networks have an address"):
+        resolve_source("192.168.1.12", VIEW)
+
+
+def test_from_outside_a_port_is_reached_by_its_floating_ip() -> None:
+    target = resolve_target("vm1", resolve_source("8.8.8.8", VIEW), VIEW)
+    flow = flow_of(Endpoint(None, "8.8.8.8"), target, Protocol("tcp", 80), VIEW)
+    assert isinstance(flow, Flow)
+    assert target == Endpoint(Key("FloatingIP", "fip1"), "172.16.0.101")
+    assert flow.microflow() == (
+        'inport == "public_localnet" && eth.src == 0a:e6:7f:d6:38:56 && eth.dst == 0a:00:00:00:00:21 && '
+        "ip4.src == 8.8.8.8 && ip4.dst == 172.16.0.101 && ip.ttl == 64 && tcp && tcp.src == 40000 && tcp.dst == 80"
+    )
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "said"),
+    [
+        ("vm9", "vm1", "is called vm9"),
+        ("192.168.1.99", "vm1", "no port of Network/blue has the address"),
+        ("172.16.0.1", "vm1", "sends nothing by itself"),
+        ("1.1.1.1", "8.8.8.8", "neither 1.1.1.1 nor 8.8.8.8"),
+        ("vm1", "Network/blue", "has no place here"),
+    ],
+)
+def test_ends_that_cannot_be_are_refused(source: str, target: str, said: str) -> None:
+    with pytest.raises(UserError, match=said):
+        resolve_target(target, resolve_source(source, VIEW), VIEW)

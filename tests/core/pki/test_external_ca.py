@@ -1,0 +1,146 @@
+"""A site's own certificate authority: what hosts get for it, and why one is refused."""
+
+from __future__ import annotations
+
+import subprocess
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+from cryptography.x509.oid import NameOID
+
+from ovenbird.model.errors import UserError
+from ovenbird.pki.ca import new_key, request
+from ovenbird.pki.external_ca import external_ca
+
+PEM = serialization.Encoding.PEM
+RSA_KEY = rsa.generate_private_key(65537, 2048)
+OTHER_KEY = ec.generate_private_key(ec.SECP256R1())
+
+
+def pem(key: object, password: bytes = b"") -> str:
+    hidden = serialization.BestAvailableEncryption(password) if password else serialization.NoEncryption()
+    return key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, hidden).decode()
+
+
+def named(text: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, text)])
+
+
+@dataclass(frozen=True)
+class Site:
+    """A root, and an intermediate authority that it has certified."""
+
+    root: str
+    intermediate: str
+
+
+def site(*, days: int = 900, ca: bool = True, key: object = RSA_KEY) -> Site:
+    root = ec.generate_private_key(ec.SECP256R1())
+
+    def certified(subject: str, public: object, ends: timedelta, *, ca: bool) -> str:
+        now = datetime.now(UTC)
+        found = (
+            x509.CertificateBuilder()
+            .subject_name(named(subject))
+            .issuer_name(named("Root"))
+            .public_key(public)
+            .serial_number(x509.random_serial_number())
+            .not_valid_before(now - timedelta(days=1000))
+            .not_valid_after(now + ends)
+            .add_extension(x509.BasicConstraints(ca=ca, path_length=None), critical=True)
+            .add_extension(x509.SubjectKeyIdentifier.from_public_key(public), critical=False)
+            .sign(root, hashes.SHA256())
+        )
+        return found.public_bytes(PEM).decode()
+
+    own = certified("Root", root.public_key(), timedelta(days=3000), ca=True)
+    return Site(own, certified("Network", key.public_key(), timedelta(days=days), ca=ca))
+
+
+def verified(directory: Path, *options: str) -> str:
+    words = ["openssl", "verify", *options, "host.pem"]
+    return subprocess.run(words, cwd=directory, capture_output=True, text=True, check=False).stdout
+
+
+def test_hosts_and_the_rest_of_the_site_both_verify_a_host(tmp_path: Path) -> None:
+    its = site()
+    authority = external_ca(its.intermediate, pem(RSA_KEY))
+    certificate = authority.sign(request(new_key(), "h1"), "h1", "10.0.0.1")
+    texts = {"ca": authority.certificate, "root": its.root, "between": its.intermediate, "host": certificate}
+    for name, text in texts.items():
+        (tmp_path / f"{name}.pem").write_text(text)
+    assert verified(tmp_path, "-x509_strict", "-CAfile", "ca.pem") == "host.pem: OK\n"
+    assert verified(tmp_path, "-CAfile", "root.pem", "-untrusted", "between.pem") == "host.pem: OK\n"
+    assert authority.has_signed(certificate)
+    (tmp_path / "host.pem").write_text(its.intermediate)  # what the root alone has signed counts nowhere
+    assert verified(tmp_path, "-CAfile", "ca.pem") == ""
+
+
+@pytest.mark.parametrize(
+    ("certificate", "key", "why"),
+    [
+        (site(days=-2).intermediate, pem(RSA_KEY), ["the certificate ended on"]),
+        (site(days=30).intermediate, pem(RSA_KEY), ["the certificate ends in 29 days"]),
+        (site(ca=False).intermediate, pem(RSA_KEY), ["not one of an authority"]),
+        (site().intermediate, pem(OTHER_KEY), ["the key is not that of the certificate"]),
+        (site().intermediate, pem(RSA_KEY, b"secret"), ["the key has a password"]),
+        (site().intermediate, pem(ed25519.Ed25519PrivateKey.generate()), ["the key is neither RSA"]),
+        ("no certificate", "no key", ["the certificate cannot be read", "the key cannot be read"]),
+        (site(days=-2, ca=False).intermediate, pem(OTHER_KEY), ["ended on", "not one of", "not that of"]),
+    ],
+)
+def test_a_bad_authority_is_refused_with_all_that_is_wrong(certificate: str, key: str, why: list[str]) -> None:
+    with pytest.raises(UserError) as refused:
+        external_ca(certificate, key)
+    said = [problem.message for problem in refused.value.problems]
+    assert len(said) == len(why)
+    assert all(part in message for part, message in zip(why, said, strict=True)), said
+
+
+P192, P256 = "ec -pkeyopt ec_paramgen_curve:P-192", "ec -pkeyopt ec_paramgen_curve:P-256"
+
+
+def chain(
+    directory: Path, *, key: str = P256, digest: str = "sha256", root_key: str = P256, root_digest: str = "sha256"
+) -> tuple[str, str]:
+    """Return an intermediate CA followed by its root, and its key. Only openssl still signs with SHA-1."""
+    request = "openssl req -x509 -noenc -days 900 -addext basicConstraints=critical,CA:TRUE"
+    for options in (
+        f"-newkey {root_key} -{root_digest} -subj /O=Root -keyout root.key -out root.pem",
+        f"-newkey {key} -{digest} -subj /O=Network -keyout own.key -out own.pem -CA root.pem -CAkey root.key",
+    ):
+        subprocess.run(f"{request} {options}".split(), cwd=directory, capture_output=True, check=True, timeout=60)
+    own, root, own_key = ((directory / name).read_text() for name in ("own.pem", "root.pem", "own.key"))
+    return own + root, own_key
+
+
+@pytest.mark.parametrize(
+    ("options", "weak"),
+    [
+        ({"key": P192}, ["key of O=Network"]),
+        ({"key": "rsa:1024"}, ["key of O=Network"]),
+        ({"digest": "sha1"}, ["signature of O=Network"]),
+        ({"root_key": P192}, ["key of O=Root"]),
+        ({"root_key": "rsa:1024", "digest": "md5"}, ["signature of O=Network", "key of O=Root"]),
+        ({"root_digest": "sha1"}, []),
+        ({"key": "ec -pkeyopt ec_paramgen_curve:P-224"}, []),
+        ({"root_key": "ed25519"}, []),
+    ],
+)
+def test_a_chain_is_refused_exactly_when_openssl_finds_it_too_weak(tmp_path: Path, options, weak: list[str]) -> None:
+    certificates, key = chain(tmp_path, **options)
+    (tmp_path / "host.pem").write_text(certificates)
+    assert bool(verified(tmp_path, "-auth_level", "2", "-CAfile", "root.pem")) == (not weak)
+    if not weak:
+        external_ca(certificates, key)
+        return
+    with pytest.raises(UserError) as refused:
+        external_ca(certificates, key)
+    assert [problem.message.partition(" is too weak")[0] for problem in refused.value.problems] == [
+        f"the {part}" for part in weak
+    ]

@@ -1,0 +1,71 @@
+"""The election timer follows what servers need, in few steps, and is short where little is stored."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ovenbird.plan.election.controller_election import Timers
+from ovenbird.plan.raft.election_timer import (
+    MAX_TIMER_MS,
+    Sample,
+    client_inactivity_ms,
+    needed_ms,
+    next_election_timer_ms,
+    wanted_timer_ms,
+)
+
+DECLARED_BYTES, NB_BYTES = 1_500_000, 3_600_000
+"""What 10,000 ports add to the logs of the Ovenbird database and of NB."""
+
+
+def test_a_small_database_keeps_the_clusters_own_value():
+    samples = [Sample(at_s=1, upstream_bytes=50_000), Sample(at_s=2, busy_ms=0)]
+    assert wanted_timer_ms(needed_ms(30_000, samples), 1000, 1000) == 1000
+
+
+@pytest.mark.parametrize(("coming_bytes", "timer_ms"), [(DECLARED_BYTES, 16_000), (NB_BYTES, 64_000)])
+def test_what_comes_is_prepared_for(coming_bytes: int, timer_ms: int):
+    assert wanted_timer_ms(needed_ms(0, [Sample(at_s=1, upstream_bytes=coming_bytes)]), 1000, 1000) == timer_ms
+
+
+def test_a_server_that_was_busy_gets_three_times_as_long():
+    needed = needed_ms(0, [Sample(at_s=1, busy_ms=5000), Sample(at_s=2, busy_ms=1100)])
+    assert wanted_timer_ms(needed, 1000, 1000) == 16_000
+
+
+def test_it_comes_back_but_not_for_a_little_less():
+    assert wanted_timer_ms(7000, 16_000, 1000) == 16_000
+    assert wanted_timer_ms(5000, 16_000, 1000) == 8000
+    assert wanted_timer_ms(0, 16_000, 1000) == 1000
+
+
+@pytest.mark.parametrize(("timers_ms", "silence_ms"), [((1000, 1000), 10_000), ((8000, 64_000), 64_000)])
+def test_clients_may_be_silent_for_as_long_as_a_leader_but_no_less_than_by_themselves(timers_ms, silence_ms):
+    assert client_inactivity_ms(timers_ms) == silence_ms
+
+
+def test_what_the_cluster_file_says_is_the_least():
+    assert wanted_timer_ms(0, 1000, 3000) == 3000
+    assert wanted_timer_ms(0, 8000, 3000) == 3000
+    assert wanted_timer_ms(10**9, 1000, 600_000) == 600_000
+
+
+@given(needed=st.floats(0, 1e9), now_ms=st.integers(100, 600_000), least_ms=st.integers(100, 600_000))
+def test_steps_lead_to_a_timer_that_stays(needed: float, now_ms: int, least_ms: int):
+    wanted_ms = wanted_timer_ms(needed, now_ms, least_ms)
+    assert least_ms <= wanted_ms <= max(MAX_TIMER_MS, least_ms)
+    steps = 0
+    while (step_ms := next_election_timer_ms(now_ms, wanted_ms)) is not None:
+        assert step_ms <= 2 * now_ms
+        now_ms, steps = step_ms, steps + 1
+    assert steps <= 13
+    assert wanted_timer_ms(needed, now_ms, least_ms) == now_ms
+
+
+def test_controllers_are_as_patient_as_much_is_declared():
+    small, great = Timers().scaled_for(500), Timers().scaled_for(10_000)
+    assert small == Timers()
+    assert (great.deadline_s, great.pulse.doubt_s, great.pulse.grace_s) == (15, 6, 3)
+    assert (great.heartbeat_s, great.pulse.beat_s) == (Timers().heartbeat_s, Timers().pulse.beat_s)
