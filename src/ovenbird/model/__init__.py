@@ -1,1 +1,1 @@
-"""What people declare, what the world looks like, ids, units and the error tree. Pure: no I/O, no clock."""
+"""Data types: declared objects, host reports, identifiers and errors. Pure: no I/O and no clock."""

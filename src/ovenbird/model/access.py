@@ -1,4 +1,4 @@
-"""What people may do who work from their own machine."""
+"""The roles of users who access the API remotely."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from enum import StrEnum
 
 
 class Role(StrEnum):
-    """Of a person in one cluster."""
+    """A user's role in one cluster."""
 
     READ = "read"
-    """See everything but passwords."""
+    """May read everything except passwords."""
     OPERATE = "operate"
-    """Also change everything but who may do what."""
+    """May also change everything except users and their permissions."""

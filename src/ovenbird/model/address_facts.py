@@ -1,4 +1,4 @@
-"""What a gateway reports about external addresses, and how it is asked whether addresses are free."""
+"""A gateway's reports about external addresses, and the request to probe whether addresses are free."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ from dataclasses import dataclass, field
 from ovenbird.model.host_requests import HostRequest
 
 SURVEY_MARK = ":addresses"
-"""No host has such a name: the other marks are by host."""
+"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
 MAX_SURVEY_ADDRESSES = 1280
-"""Addresses in one order."""
+"""Maximum number of addresses in one request."""
 SURVEY_PASSES = 2
 SURVEY_PROBES_PER_S = 1000
-"""Probes a second."""
+"""Rate at which a gateway sends the probes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AddressConflict:
-    """An address of a router that is active on this gateway, for which another machine answers."""
+    """An address that another machine answers for, although it belongs to a router that is active on this gateway."""
 
     address: str = ""
     localnet: str = ""
@@ -34,11 +34,11 @@ class AddressConflict:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Unchecked:
-    """Why a gateway does not probe on a physical network."""
+    """The reason why a gateway does not probe for conflicts on a physical network."""
 
     why: str = ""
     since_s: float = 0.0
-    """Unix seconds by that host's clock."""
+    """Unix time in seconds, by the gateway's clock."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,12 +50,12 @@ class SurveyedNetwork:
     vlan: int = 0
     cidr: str
     ranges: tuple[str, ...]
-    """Each "FIRST-LAST", or one address."""
+    """Each item is "FIRST-LAST" or a single address."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SurveyRequest(HostRequest):
-    """Asks one gateway to probe addresses once."""
+    """A request to one gateway to probe addresses once."""
 
     host: str
     networks: tuple[SurveyedNetwork, ...]
@@ -63,7 +63,7 @@ class SurveyRequest(HostRequest):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SurveyReport:
-    """The result of a `SurveyOrder`."""
+    """The result of a `SurveyRequest`."""
 
     id: str
     taken: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
@@ -74,10 +74,10 @@ class SurveyReport:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AddressesReport:
-    """The external addresses of one gateway with uplinks."""
+    """The state of the external addresses on one gateway that has uplinks."""
 
     conflicts: tuple[AddressConflict, ...] = field(default_factory=tuple)
     unchecked: Mapping[str, Unchecked] = field(default_factory=dict)
-    """By physical network."""
+    """Keyed by physical network."""
     survey: SurveyReport | None = None
-    """Only while an apply waits for it."""
+    """Present only while an apply is waiting for the result."""

@@ -1,6 +1,6 @@
-"""Addresses, networks and ports as fields of what people declare: checked, and written in one way.
+"""Pydantic field types that validate and normalize addresses, networks and port numbers.
 
-It must never know of a kind: what must be beside what is for the specs.
+This module does not know the declarable kinds. Rules that involve several fields belong in the specs.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def _checked_address(text: str) -> str:
 
 
 def _checked_subnet(text: str) -> str:
-    return str(parse_usable_subnet(text))  # /024 is /24
+    return str(parse_usable_subnet(text))  # normalizes /024 to /24
 
 
 def _checked_destination(text: str) -> str:
@@ -45,23 +45,25 @@ def _checked_peers(text: str) -> str:
     if ":" in text:
         return parse_source6(text)
     if not text[:1].isdigit():
-        raise ValueError(f"{text!r} is no network; security groups stand in 'from_groups' or 'to_groups'")
+        raise ValueError(
+            f"{text!r} is not a network in CIDR notation; to name a security group, use 'from_groups' or 'to_groups'"
+        )
     if "/" not in text:
         parse_address(text)
-        raise ValueError(f"{text!r} has no prefix length; one address alone is {text}/32")
+        raise ValueError(f"{text!r} has no prefix length; for a single address, write {text}/32")
     return str(parse_subnet(text))
 
 
 def _checked_ports(given: Any) -> int | str:
-    """Return one port as a number, several as "first-last"."""
+    """Return a single port as a number and a range as "first-last"."""
     found = _PORTS.fullmatch(str(given)) if isinstance(given, int | str) and not isinstance(given, bool) else None
     if found is None:
-        raise ValueError(f"{given!r} is neither a port nor a range, e.g. 443 or 8000-8100")
+        raise ValueError(f"{given!r} is not a port number or a port range, e.g. 443 or 8000-8100")
     first, last = int(found[1]), int(found[2] or found[1])
     if not (1 <= first <= 65535 and 1 <= last <= 65535):
-        raise ValueError(f"{given}: ports are 1 to 65535")
+        raise ValueError(f"{given}: port numbers must be between 1 and 65535")
     if last < first:
-        raise ValueError(f"{given} begins after its end; write {last}-{first}")
+        raise ValueError(f"the port range {given} ends before it starts; write {last}-{first}")
     return first if first == last else f"{first}-{last}"
 
 
@@ -83,7 +85,7 @@ Cidr6 = Annotated[str, AfterValidator(parse_prefix6), Field(examples=["2001:db8:
 L4Port = Annotated[int, Field(ge=1, le=65535)]
 Mac = Annotated[str, AfterValidator(parse_mac), Field(examples=["0a:00:00:00:00:01"])]
 Peers = Annotated[str, AfterValidator(_checked_peers), Field(examples=["10.0.0.0/8", "192.0.2.7/32", "2001:db8::/32"])]
-"""Whoever is talked to: a network or a single address, of IPv4 or IPv6."""
+"""The remote side of a security group rule: an IPv4 or IPv6 network in CIDR notation."""
 L4Ports = Annotated[
     int | str,
     PlainValidator(_checked_ports),
@@ -97,4 +99,4 @@ L4Ports = Annotated[
         }
     ),
 ]
-"""A TCP or UDP port, or a range of them."""
+"""A TCP or UDP port, or a range of ports."""

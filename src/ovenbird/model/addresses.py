@@ -1,8 +1,8 @@
-"""Addresses as the declared kinds use them: IPv4 networks, pools, and MACs that follow from an identity.
+"""IPv4 addresses, subnets and pools, and deterministic MAC addresses.
 
-Addresses are `int` inside (cheap to compare, to index and to search for a free one) and text outside.
-IPv6 has fields of its own beside these (`addresses6.py`): text of an IPv6 address or network is recognised here, and
-refused with words that say so. It must never know of a declared kind.
+Addresses are `int` internally, which is cheap to compare, index and search, and text in interfaces. IPv6 has separate
+fields (`addresses6.py`); this module recognizes IPv6 text only to reject it with a helpful message. The parse functions
+raise ValueError with a message for the user. This module does not know the declarable kinds.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from ipaddress import AddressValueError, IPv4Address, IPv6Address
 from typing import NamedTuple
 
 PHYSICAL_MTU = 1500
-"""MTU of a physical network when nothing else is declared."""
+"""Default MTU of a physical network."""
 GENEVE_OVERHEAD_BYTES = 58
 """Geneve over IPv4 with OVN's 8-byte option: outer Ethernet 14, IPv4 20, UDP 8, Geneve 8, option 8."""
 
 _OCTETS = {str(number): number for number in range(256)}
-_IPV6_HINT = "and IPv6 beside it where there is a field for it, such as cidr6"
+_IPV6_HINT = "and IPv6 belongs in a separate field such as cidr6, where one exists"
 _MAC = re.compile(
     r"[0-9a-f]{1,2}(?:([:-])[0-9a-f]{1,2})(?:\1[0-9a-f]{1,2}){4}"  # 02:ab:0:0:0:11, 02-AB-00-00-00-11
     r"|[0-9a-f]{4}([.:-])[0-9a-f]{4}\2[0-9a-f]{4}"  # 02ab.0000.0011, as switches print it
@@ -30,7 +30,7 @@ _MAC = re.compile(
 
 
 class Range(NamedTuple):
-    """Addresses from `first` to `last`, both of them included."""
+    """The addresses from `first` to `last`, inclusive."""
 
     first: int
     last: int
@@ -41,31 +41,31 @@ class Range(NamedTuple):
 
 
 class Subnet(NamedTuple):
-    """An IPv4 network: its first address and the length of its prefix."""
+    """An IPv4 subnet: its network address and prefix length."""
 
     base: int
     prefix_len: int
 
     @property
     def first(self) -> int:
-        """First address that a host may have."""
+        """The first usable host address."""
         return self.base + (1 if self.prefix_len < 31 else 0)
 
     @property
     def last(self) -> int:
-        """Last address that a host may have."""
+        """The last usable host address."""
         return self.broadcast - (1 if self.prefix_len < 31 else 0)
 
     @property
     def broadcast(self) -> int:
-        """Highest address of the network."""
+        """The highest address of the subnet."""
         return self.base | (0xFFFFFFFF >> self.prefix_len)
 
     def __contains__(self, address: object) -> bool:
         return isinstance(address, int) and self.base <= address <= self.broadcast
 
     def overlaps(self, other: Subnet) -> bool:
-        """Whether some address lies in both."""
+        """Whether the two subnets have an address in common."""
         return self.base <= other.broadcast and other.base <= self.broadcast
 
     def __str__(self) -> str:
@@ -73,31 +73,33 @@ class Subnet(NamedTuple):
 
 
 def format_address(address: int) -> str:
-    """Return an address as people write it."""
+    """Return an address in dotted-decimal notation."""
     return f"{address >> 24}.{address >> 16 & 255}.{address >> 8 & 255}.{address & 255}"
 
 
 _RESERVED = (
     (Subnet(0, 8), '"this network"'),
     (Subnet(127 << 24, 8), "loopback"),
-    (Subnet(224 << 24, 3), "multicast and experiments"),
+    (Subnet(224 << 24, 3), "multicast and experimental use"),
 )
 
 
 @lru_cache(maxsize=65536)
 def parse_address(text: str) -> int:
-    """Return an IPv4 address as a number. Raises ValueError with a sentence for people."""
+    """Parse an IPv4 address into a number. Raises ValueError."""
     try:
         one, two, three, four = text.split(".")
         return _OCTETS[one] << 24 | _OCTETS[two] << 16 | _OCTETS[three] << 8 | _OCTETS[four]
     except (ValueError, KeyError) as error:
         if _is_ipv6(text):
-            raise ValueError(f"{text!r} is an IPv6 address; here goes an IPv4 one, {_IPV6_HINT}") from error
+            raise ValueError(f"{text!r} is an IPv6 address; this field takes IPv4, {_IPV6_HINT}") from error
         _reject_leading_zeros(text, text)
         address, _, length = text.partition("/")
         if re.fullmatch(r"[0-9]+", length):
             parse_address(address)
-            raise ValueError(f"{text!r} has a prefix length; here goes one address: {address}") from error
+            raise ValueError(
+                f"{text!r} has a prefix length, but this field takes a single address; write {address}"
+            ) from error
         raise ValueError(f"{text!r} is not an IPv4 address") from error
 
 
@@ -106,11 +108,11 @@ def _is_number(text: str, most: int) -> bool:
 
 
 def _reject_leading_zeros(whole: str, address: str) -> None:
-    """Name the cause when only leading zeros are wrong: some programs take 010 for 8, others for 10."""
+    """Raise a specific error if leading zeros are the only problem. Some programs read 010 as 8, others as 10."""
     parts = address.split(".")
     if len(parts) == 4 and all(_is_number(part, 255) for part in parts):
         meant = whole.replace(address, ".".join(str(int(part)) for part in parts), 1)
-        raise ValueError(f"{whole!r} has leading zeros, which some programs take for octal numbers; write {meant}")
+        raise ValueError(f"{whole!r} has leading zeros, which some programs read as octal; write {meant}")
 
 
 def _is_ipv6(text: str) -> bool:
@@ -123,7 +125,7 @@ def _is_ipv6(text: str) -> bool:
 
 @lru_cache(maxsize=16384)
 def parse_subnet(text: str) -> Subnet:
-    """Return an IPv4 network. Host bits must be zero. Raises ValueError with a sentence for people."""
+    """Parse an IPv4 network whose host bits are zero. Raises ValueError."""
     address_text, slash, length_text = text.partition("/")
     address = _parse_network_address(text, address_text)
     if not slash:
@@ -134,12 +136,12 @@ def parse_subnet(text: str) -> Subnet:
     base = address & ~(0xFFFFFFFF >> length) & 0xFFFFFFFF
     if base != address:
         meant = Subnet(base, length)
-        raise ValueError(f"{text!r} has host bits set; the network of that address is {meant}")
+        raise ValueError(f"{text!r} has host bits set; the network address is {meant}")
     return Subnet(base, length)
 
 
 def parse_usable_subnet(text: str) -> Subnet:
-    """Return a network that hosts can live in: unicast, /8 to /30. Raises ValueError with a sentence for people."""
+    """Parse a subnet that hosts can use: unicast, /8 to /30. Raises ValueError."""
     subnet = parse_subnet(text)
     if not 8 <= subnet.prefix_len <= 30:
         size = "large" if subnet.prefix_len < 8 else "small"
@@ -155,13 +157,13 @@ def _parse_network_address(whole: str, text: str) -> int:
         return int(IPv4Address(text))
     except AddressValueError as error:
         if _is_ipv6(text):
-            raise ValueError(f"{whole!r} is an IPv6 network; here goes an IPv4 one, {_IPV6_HINT}") from error
+            raise ValueError(f"{whole!r} is an IPv6 network; this field takes IPv4, {_IPV6_HINT}") from error
         _reject_leading_zeros(whole, text)
         raise ValueError(f"{whole!r} is not an IPv4 network, e.g. 192.168.1.0/24") from error
 
 
 def parse_range(text: str) -> Range:
-    """Return the addresses of "first-last" or of one address. Raises ValueError with a sentence for people."""
+    """Parse "first-last" or a single address. Raises ValueError."""
     first_text, dash, last_text = text.partition("-")
     first = parse_address(first_text.strip())
     last = parse_address(last_text.strip()) if dash else first
@@ -171,17 +173,17 @@ def parse_range(text: str) -> Range:
 
 
 def gateway_address(cidr: str, gateway: str | None) -> str:
-    """Return a network's gateway: the given one, else the first address that a host may have."""
+    """Return a network's gateway address, which defaults to the first usable address."""
     return gateway or format_address(parse_subnet(cidr).first)
 
 
 def geneve_mtu(underlay_mtu: int) -> int:
-    """Return the greatest MTU of a virtual network that fits an underlay's MTU."""
+    """Return the largest overlay MTU that fits the underlay MTU."""
     return underlay_mtu - GENEVE_OVERHEAD_BYTES
 
 
 def parse_mac(text: str) -> str:
-    """Return a unicast MAC in lower case with colons, from any usual form. Raises ValueError with a sentence."""
+    """Parse a unicast MAC address in any common notation into lower case with colons. Raises ValueError."""
     given = text.strip().lower()
     if not _MAC.fullmatch(given):
         raise ValueError(f"{text!r} is not a MAC address, e.g. 0a:00:00:00:00:01")
@@ -189,17 +191,19 @@ def parse_mac(text: str) -> str:
     digits = "".join(each.zfill(2) for each in octets) if len(octets) == 6 else re.sub("[^0-9a-f]", "", given)
     mac = ":".join(digits[at : at + 2] for at in range(0, 12, 2))
     if int(mac[:2], 16) & 1:
-        raise ValueError(f"{text!r} is a multicast MAC; a port needs a unicast one (even first byte)")
+        raise ValueError(
+            f"{text!r} is a multicast MAC address; a port needs a unicast address, whose first byte is even"
+        )
     if mac == "00:00:00:00:00:00":
-        raise ValueError("the MAC must not be all zeros")
+        raise ValueError("the MAC address must not be all zeros")
     return mac
 
 
 def derived_mac(*parts: str | int) -> str:
-    """Return a locally administered unicast MAC (0a:...) that follows from an identity, the same everywhere."""
+    """Derive a locally administered unicast MAC address (0a:...) from an identity. Every host gets the same result."""
     return "0a:" + hashlib.blake2b("\0".join(map(str, parts)).encode(), digest_size=5).digest().hex(":")
 
 
 def is_outside_ranges(ranges: Iterable[Range], address: int) -> bool:
-    """Whether an address lies in none of the ranges."""
+    """Whether an address is in none of the ranges."""
     return not any(first <= address <= last for first, last in ranges)

@@ -1,7 +1,7 @@
-"""The cluster's description: which hosts there are, what each is for, and the timers they share.
+"""The cluster configuration: the hosts, their roles, and the settings that they share.
 
-The same `cluster.yaml` lies in /etc/ovenbird on every host. This module holds its typed form and the ports
-and paths that follow from it. It must never read a file: callers hand it text (see `cluster_file.py`).
+Every host has the same configuration, as /etc/ovenbird/cluster.yaml or as declared objects. This module holds its typed
+form and the ports and remotes derived from it. It never reads a file; `cluster_file.py` parses the text.
 """
 
 from __future__ import annotations
@@ -11,35 +11,35 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 JOIN_PORT = 6660
-"""TCP port at which central hosts take in new ones."""
+"""TCP port of the join endpoint on central hosts."""
 KEY_FILES = ("ca.pem", "host.pem", "host-key.pem")
-"""The certificate that all trust, the host's own one, and its private key."""
+"""The CA certificate, the host certificate, and the host's private key."""
 
 
 class Role(Enum):
-    """What a host is for."""
+    """The role of a host."""
 
     CENTRAL = "central"
-    """Database member, ovn-northd and controller candidate; 1, 3 or 5 hosts have it."""
+    """Runs the databases and ovn-northd and is a controller candidate. 1, 3 or 5 hosts have this role."""
     GATEWAY = "gateway"
-    """May carry traffic to external networks."""
+    """Can be the active gateway between routers and external networks."""
     COMPUTE = "compute"
     """Runs workloads."""
 
 
 class Access(Enum):
-    """What hosts may write to the databases: the steps by which a cluster of an older version gets there."""
+    """The database write permissions of hosts. A cluster created by an older version passes through these in order."""
 
     SHARED = "shared"
     """Every host may write everything."""
     APART = "apart"
-    """The same, but central hosts use ports of their own for it."""
+    """Like SHARED, but central hosts already connect through their dedicated ports."""
     BY_ROLE = "by-role"
-    """Other hosts write what is theirs, and do not reach the ports at which one may write more."""
+    """RBAC: other hosts may write only their own rows and cannot reach the ports of central hosts."""
 
 
 class Database(Enum):
-    """The three RAFT databases of a cluster."""
+    """The three databases of a cluster."""
 
     NB = "OVN_Northbound"
     SB = "OVN_Southbound"
@@ -52,28 +52,28 @@ class Database(Enum):
 
     @property
     def central_port(self) -> int:
-        """TCP port at which central hosts may write everything, once other hosts may not (`Access`)."""
+        """TCP port with unrestricted write access for central hosts, used once RBAC restricts the others (`Access`)."""
         return {Database.NB: 6641, Database.SB: 6645, Database.OVENBIRD: 6664}[self]
 
     @property
     def raft_port(self) -> int:
-        """TCP port that members use among themselves."""
+        """TCP port for Raft traffic between members."""
         return {Database.NB: 6643, Database.SB: 6644, Database.OVENBIRD: 6663}[self]
 
     @property
     def ports(self) -> frozenset[int]:
-        """All of them."""
+        """All TCP ports of the database."""
         return frozenset({self.client_port, self.central_port, self.raft_port})
 
     @property
     def short(self) -> str:
-        """Short name for people: nb, sb, ovenbird."""
+        """The short name shown to users: nb, sb or ovenbird."""
         return {Database.NB: "nb", Database.SB: "sb", Database.OVENBIRD: "ovenbird"}[self]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bfd:
-    """Timers of the tunnels' BFD; detection takes about `min_rx_ms * mult`."""
+    """BFD timers. Failure detection takes about `min_rx_ms * mult`."""
 
     min_rx_ms: int = 200
     min_tx_ms: int = 200
@@ -81,36 +81,36 @@ class Bfd:
 
     @property
     def detect_ms(self) -> int:
-        """Time in which the loss of a gateway is noticed."""
+        """The time that BFD needs to detect the failure of a gateway."""
         return max(self.min_rx_ms, self.min_tx_ms) * self.mult
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Neighbor:
-    """A router that a gateway tells by BGP what it carries (RFC 4271)."""
+    """A BGP neighbor (RFC 4271) to which a gateway advertises the addresses of its active routers."""
 
     address: str
-    """IPv4."""
+    """An IPv4 address."""
     asn: int
     password: str = field(default="", repr=False)
-    """Of the session (RFC 2385); "" is none."""
+    """TCP MD5 password of the session (RFC 2385), or "" for none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bgp:
-    """How a gateway reaches physical networks that it shares no layer 2 with: by routes, told to its neighbors."""
+    """A gateway's BGP settings, for physical networks that it reaches by routing instead of over layer 2."""
 
     asn: int
-    """This host's autonomous system."""
+    """The host's autonomous system number."""
     physnets: tuple[str, ...]
-    """Physical networks that it routes to; no interface of this host is part of them."""
+    """The routed physical networks. The host has no interface in them."""
     neighbors: tuple[Neighbor, ...]
     bfd: Bfd | None = None
-    """Timers of BFD to the neighbors; None: those of the tunnels."""
+    """BFD timers for the neighbors. None selects the timers of the tunnels."""
 
 
 class Timers(Enum):
-    """How soon the loss of a gateway is noticed, against how much a busy host may be late without a false alarm."""
+    """A BFD timer preset: the trade-off between fast failure detection and false alarms on a busy host."""
 
     CONSERVATIVE = "conservative"
     NORMAL = "normal"
@@ -118,44 +118,44 @@ class Timers(Enum):
 
     @property
     def bfd(self) -> Bfd:
-        """Timers of BFD where no host is so busy that they would fail it (`ovenbird.plan.gateways.bfd_timers`)."""
+        """The BFD timers to use while no host is too busy to meet them (`ovenbird.plan.gateways.bfd_timers`)."""
         interval_ms = {Timers.CONSERVATIVE: 500, Timers.NORMAL: 200, Timers.FAST: 50}[self]
         return Bfd(min_rx_ms=interval_ms, min_tx_ms=interval_ms)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayTimes:
-    """How long a gateway must be well, or away, until that counts. Seconds."""
+    """The delays, in seconds, after which a gateway counts as recovered or lost."""
 
     hold_down_s: int = 10
-    """One that was unfit must be good for so long; doubled with every relapse within a quarter of an hour."""
+    """How long an unhealthy gateway must be healthy again. Doubles with each new failure within 15 minutes."""
     longest_hold_down_s: int = 600
     lost_after_s: int = 300
-    """One that was not known to be good for so long comes last in the lists of those that it does not carry."""
+    """A gateway not known to be healthy for this long gets the lowest priority wherever it is a standby."""
 
 
 GATEWAY_TIME_BOUNDS_S = {"hold_down_s": (1, 3600), "longest_hold_down_s": (1, 86400), "lost_after_s": (10, 86400)}
-"""Least and most of each of `GatewayTimes`."""
+"""The minimum and maximum of each field of `GatewayTimes`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Host:
-    """One host of the cluster. Its name is its hostname, its OVN chassis name and its name everywhere else."""
+    """One host of the cluster. Its name is also its hostname and its OVN chassis name."""
 
     name: str
     address: str
-    """Underlay address: databases listen on it, tunnels end on it."""
+    """The underlay address, which the databases listen on and which is the tunnel endpoint."""
     roles: frozenset[Role]
     uplinks: Mapping[str, str] = field(default_factory=dict)
-    """physnet -> network interface that leads to it."""
+    """Physical network -> the host's interface to it."""
     underlay_interface: str = ""
-    """Interface that carries `address`; needed only with the userspace datapath."""
+    """The interface that has `address`. Needed only with the userspace datapath."""
     zone: str = ""
-    """Availability zone: gateways of one zone may fail together, and routers may choose by it. "" is none."""
+    """The availability zone, or "". Gateways in one zone may fail together; a router can be limited to zones."""
     weight: int = 1
-    """Of a gateway: how many routers it should carry, compared with the others."""
+    """For a gateway: its share of the active routers, relative to the other gateways."""
     bgp: Bgp | None = None
-    """Of a gateway: which physical networks it reaches by routing; None: none."""
+    """For a gateway that reaches physical networks by routing: its BGP settings."""
 
     @property
     def routed(self) -> tuple[str, ...]:
@@ -169,7 +169,7 @@ class Host:
 
     @property
     def is_central(self) -> bool:
-        """Whether this host keeps database members."""
+        """Whether this host runs the databases."""
         return Role.CENTRAL in self.roles
 
     @property
@@ -180,7 +180,7 @@ class Host:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cluster:
-    """The whole description."""
+    """The complete cluster configuration."""
 
     name: str
     hosts: tuple[Host, ...]
@@ -190,42 +190,46 @@ class Cluster:
     election_timer_ms: int = 1000
     timers: Timers = Timers.NORMAL
     own_bfd: Bfd | None = None
-    """Timers of BFD that the operator has fixed; they take the place of the policy's."""
+    """Explicit BFD timers, which override the `timers` preset."""
     gateways: GatewayTimes = GatewayTimes()
     declared: bool = False
-    """Whether hosts and settings are declared objects; else people keep the same file on every host."""
+    """Whether hosts and settings are declared objects. Otherwise the operator maintains cluster.yaml on every host."""
     tls: str = ""
-    """Directory with a host's keys, the same path on every host (`KEY_FILES`): the databases speak TLS, and only TLS.
-    "": they speak plain TCP."""
+    """The directory with the host's `KEY_FILES`, which is the same path on every host.
+
+    If set, the databases accept only TLS. If "", they use plain TCP.
+    """
     unencrypted: tuple[str, ...] = ()
-    """Central hosts whose databases still speak plain TCP although there are keys: the cluster is being encrypted
-    (`ovenbird.plan.operations.encryption`)."""
+    """Central hosts whose databases still use plain TCP while TLS is being enabled.
+
+    See `ovenbird.plan.operations.encryption`.
+    """
     access: Access = field(default=Access.SHARED, compare=False)
-    """As this host knows it. Nobody declares it."""
+    """The access mode as last seen by this host. It is not a declared setting."""
     databases: str = "raft"
-    """"raft", or "active-backup": one host has the active databases, the others follow, and Pacemaker says which."""
+    """"raft", or "active-backup": Pacemaker selects one active host, and the others replicate from it."""
     address: str = ""
-    """With active-backup: where the active databases are found, whichever host has them."""
+    """With active-backup: the virtual IP of the active databases."""
     load_balancer: bool = False
-    """With active-backup: somebody else's load balancer has that address."""
+    """With active-backup: whether an external load balancer holds the virtual IP."""
     witness: str = ""
-    """With active-backup: address of the machine that has the third vote."""
+    """With active-backup: the address of the witness (quorum device)."""
     accepted_risk: str = ""
-    """With active-backup: the risk that people run by name."""
+    """With active-backup: the name of the risk that the operator has explicitly accepted."""
 
     @property
     def is_active_backup(self) -> bool:
-        """Whether one host has the active databases and the others follow; else a majority keeps them."""
+        """Whether the databases run in active-backup mode instead of Raft."""
         return self.databases == "active-backup"
 
     @property
     def bfd(self) -> Bfd:
-        """Timers of BFD on hosts that are not too busy for them."""
+        """The BFD timers to use while no host is too busy to meet them."""
         return self.own_bfd or self.timers.bfd
 
     @property
     def centrals(self) -> tuple[Host, ...]:
-        """Hosts that keep database members, in the order of the file."""
+        """The central hosts, in configuration order."""
         return tuple(host for host in self.hosts if host.is_central)
 
     @property
@@ -235,7 +239,7 @@ class Cluster:
 
     @property
     def routed(self) -> frozenset[str]:
-        """Those of them that hosts reach by routing: there is no layer 2 that they share."""
+        """The physical networks that hosts reach by routing, without a shared layer 2."""
         return frozenset(physnet for host in self.hosts for physnet in host.routed)
 
     @property
@@ -244,50 +248,52 @@ class Cluster:
         return frozenset(host.zone for host in self.hosts if host.zone and Role.GATEWAY in host.roles)
 
     def host(self, name: str) -> Host | None:
-        """Return the host of that name, or None."""
+        """Return the host with this name, or None."""
         return next((host for host in self.hosts if host.name == name), None)
 
     @property
     def has_host_identities(self) -> bool:
-        """Whether each host has a certificate that names it, so that its rights can depend on that."""
+        """Whether every host has a certificate with its own name, which RBAC requires."""
         return self.declared and bool(self.tls) and not self.is_active_backup and not self.unencrypted
 
     def remotes(self, database: Database) -> tuple[str, ...]:
-        """OVSDB remotes of every member of a database, e.g. `ssl:10.0.0.1:6641`; one of active-backup ones listens.
+        """Return the OVSDB remotes of all members of a database, e.g. `ssl:10.0.0.1:6641`.
 
-        A member that is about to be encrypted has two: a host that was off meanwhile finds it by the second one.
+        With active-backup, only the active member listens. A member that is about to switch to TLS has both a tcp and
+        an ssl remote, so that a host that was down during the switch can still reach it.
         """
         now = [self.remote(host.address, database) for host in self.centrals]
         soon = [one.replace("tcp:", "ssl:", 1) for one in now if self.tls and one.startswith("tcp:")]
         return (*now, *soon)
 
     def daemon_remotes(self, database: Database) -> tuple[str, ...]:
-        """OVSDB remotes for OVN's daemons on any host: of active-backup databases the common address.
+        """Return the OVSDB remotes for OVN's daemons. With active-backup, this is the virtual IP.
 
-        Our own clients do not wait until that has gone over to another host, nor for what is lost on its way.
+        Ovenbird's own clients use `remotes`, so that they do not wait for the virtual IP to move or for the packets
+        that are lost while it moves.
         """
         return (self.remote(self.address, database),) if self.is_active_backup else self.remotes(database)
 
     def central_remotes(self, database: Database) -> tuple[str, ...]:
-        """OVSDB remotes for who writes more than a host's own rows: ovn-northd and the controllers."""
+        """Return the OVSDB remotes for clients that need unrestricted write access: ovn-northd and the controllers."""
         if self.access is Access.SHARED:
             return self.remotes(database)
         return tuple(self.central_remote(host, database) for host in self.centrals)
 
     def central_remote(self, host: Host, database: Database) -> str:
-        """OVSDB remote of a host's member that only central hosts use."""
+        """Return the OVSDB remote of a host's member on the port reserved for central hosts."""
         return f"{self._protocol(host.address)}:{bracketed(host.address)}:{database.central_port}"
 
     def remote(self, address: str, database: Database) -> str:
-        """OVSDB remote of the member at an address."""
+        """Return the OVSDB remote of the member at an address."""
         return f"{self._protocol(address)}:{bracketed(address)}:{database.client_port}"
 
     def raft_remote(self, host: Host, database: Database) -> str:
-        """Where a host's member listens for members, e.g. `ssl:10.0.0.1:6643`."""
+        """Return the Raft address of a host's member, e.g. `ssl:10.0.0.1:6643`."""
         return f"{self._protocol(host.address)}:{bracketed(host.address)}:{database.raft_port}"
 
     def is_encrypted(self, host: Host) -> bool:
-        """Whether a central host's databases speak TLS."""
+        """Whether the databases of a central host use TLS."""
         return bool(self.tls) and host.name not in self.unencrypted
 
     def _protocol(self, address: str) -> str:
@@ -296,5 +302,5 @@ class Cluster:
 
 
 def bracketed(address: str) -> str:
-    """Return an address as OVSDB remotes need it: IPv6 in brackets."""
+    """Return an address in the form that OVSDB remotes need, with IPv6 in brackets."""
     return f"[{address}]" if ":" in address else address

@@ -1,7 +1,7 @@
-"""What `cluster.yaml` says of BGP: to its typed form and back, and what must be so among its fields.
+"""The BGP section of `cluster.yaml`: conversion to and from its typed form, and rules that involve several fields.
 
-Problems are (message, path, hint), for `cluster_file.py` to give them their lines. It must never judge one field alone:
-see `cluster_fields.py`.
+Problems are (message, path, hint) tuples, to which `cluster_file.py` adds line numbers. Single fields are validated in
+`cluster_fields.py`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ FieldProblem = tuple[str, Path, str]
 
 
 def bgp_from_fields(fields: BgpFields) -> Bgp:
-    """Return what good fields describe."""
+    """Convert validated fields to `Bgp`."""
     return Bgp(
         asn=fields.asn,
         physnets=fields.physnets,
@@ -29,7 +29,7 @@ def bgp_from_fields(fields: BgpFields) -> Bgp:
 
 
 def render_bgp(bgp: Bgp) -> dict[str, Any]:
-    """Return the fields of a cluster file that say the same."""
+    """Convert `Bgp` to the fields of a cluster file."""
     return {
         "asn": bgp.asn,
         "physnets": list(bgp.physnets),
@@ -39,25 +39,25 @@ def render_bgp(bgp: Bgp) -> dict[str, Any]:
 
 
 def bgp_problems(at: int, host: HostFields) -> Iterator[FieldProblem]:
-    """Judge one host, the one at that place of the file."""
+    """Yield the problems in the BGP settings of the host at index `at` of the file."""
     bgp, path = host.bgp, ("hosts", at, "bgp")
     if bgp is None:
         return
     if Role.GATEWAY.value not in host.roles:
-        message = f"host {host.name} has bgp, and is no gateway: nothing that routes lead to is carried there"
-        yield message, path, "give it the role gateway, or leave bgp out"
+        message = f"host {host.name} has 'bgp' but is not a gateway, so it has no routes to advertise"
+        yield message, path, "add the role gateway, or remove 'bgp'"
     if not bgp.physnets:
-        yield f"bgp of {host.name} names no physnet", (*path, "physnets"), "for instance physnets: [routed]"
+        yield f"'bgp' of {host.name} lists no physical network", (*path, "physnets"), "for example, physnets: [routed]"
     if not bgp.neighbors:
-        hint = "for instance neighbors: [{address: 10.0.0.1, asn: 64600}]"
-        yield f"bgp of {host.name} has no neighbor: nobody would be told of a route", (*path, "neighbors"), hint
+        hint = "for example, neighbors: [{address: 10.0.0.1, asn: 64600}]"
+        yield f"'bgp' of {host.name} has no neighbor to advertise routes to", (*path, "neighbors"), hint
     for index, physnet in enumerate(bgp.physnets):
         where: Path = (*path, "physnets", index)
         if physnet in bgp.physnets[:index]:
-            yield f"physnet {physnet} is named twice", where, "name it once"
+            yield f"physnet {physnet} is listed twice", where, "remove the duplicate"
         if physnet in host.uplinks:
-            message = f"{host.name} has an uplink to {physnet} and routes to it as well"
-            yield message, where, "either the uplink, or the route: an interface joins hosts on layer 2"
+            message = f"{host.name} lists {physnet} in both 'uplinks' and 'bgp'"
+            yield message, where, "use either an uplink (layer 2) or BGP (routed)"
     yield from _neighbor_problems(path, host.name, host.address, [each.address for each in bgp.neighbors])
 
 
@@ -65,18 +65,18 @@ def _neighbor_problems(path: Path, name: str, own: str, addresses: Sequence[str]
     for index, address in enumerate(addresses):
         where = (*path, "neighbors", index, "address")
         if address == own:
-            yield f"neighbor {address} is {name} itself", where, "the address of the router upstream"
+            yield f"neighbor {address} is {name} itself", where, "use the address of the upstream router"
         if address in addresses[:index]:
-            yield f"neighbor {address} is named twice", where, "one session for each router"
+            yield f"neighbor {address} is listed twice", where, "remove the duplicate"
 
 
 def cross_host_bgp_problems(hosts: Sequence[HostFields]) -> Iterator[FieldProblem]:
-    """Judge what hosts say of the same physical network."""
+    """Yield a problem for each physical network that one host routes to and another has an uplink to."""
     by_uplink = {physnet: host.name for host in reversed(hosts) for physnet in host.uplinks}
     for at, host in enumerate(hosts):
         for index, physnet in enumerate(host.bgp.physnets if host.bgp is not None else ()):
             other = by_uplink.get(physnet, host.name)
             if other != host.name:
-                message = f"{host.name} routes to {physnet}, and {other} has an uplink to it"
-                hint = "a physical network is either one layer 2 for all, or routed by all"
+                message = f"{host.name} routes to {physnet}, but {other} has an uplink to it"
+                hint = "all hosts must reach a physical network the same way: by uplinks or by BGP"
                 yield message, ("hosts", at, "bgp", "physnets", index), hint

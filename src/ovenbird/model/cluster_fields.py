@@ -1,7 +1,6 @@
-"""The fields of `cluster.yaml` with their types and bounds, as they are validated one by one.
+"""The fields of `cluster.yaml`, with their types and bounds.
 
-What fields must be beside each other is checked in `cluster_file.py` and `cluster_bgp.py`. It must never hold a rule
-that needs two fields.
+Each field is validated on its own. Rules that involve several fields are in `cluster_file.py` and `cluster_bgp.py`.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ _INTERFACE = re.compile(r"[^\s/]{1,15}")
 _DIRECTORY = re.compile(r"(/(?!\.\.?(/|$))[\w.+-]+)+")
 _PASSWORD = re.compile(r"[ !#-~]{0,80}")
 _RESERVED_ASNS = (23456, 65535)
-"""AS_TRANS (RFC 6793) and the last number of two octets (RFC 7300)."""
+"""AS_TRANS (RFC 6793) and the last 16-bit AS number (RFC 7300)."""
 
 
 def _checked_address(text: str) -> str:
@@ -29,25 +28,25 @@ def _checked_address(text: str) -> str:
 
 def _checked_interface(text: str) -> str:
     if not _INTERFACE.fullmatch(text) or text in (".", ".."):
-        raise ValueError(f"{text!r} is not a network interface's name (1 to 15 characters, no '/' or space)")
+        raise ValueError(f"{text!r} is not a valid network interface name (1 to 15 characters, no '/' or space)")
     return text
 
 
 def _checked_directory(text: str) -> str:
     if not _DIRECTORY.fullmatch(text):
-        raise ValueError(f"{text!r} is not a directory as daemons take it: absolute, without spaces or '..'")
+        raise ValueError(f"{text!r} is not a valid directory; use an absolute path without spaces or '..'")
     return text
 
 
 def _checked_asn(number: int) -> int:
     if number in _RESERVED_ASNS:
-        raise ValueError(f"{number} is reserved and nobody's autonomous system; private ones are 64512 to 65534")
+        raise ValueError(f"AS number {number} is reserved; private AS numbers are 64512 to 65534")
     return number
 
 
 def _checked_password(text: str) -> str:
     if not _PASSWORD.fullmatch(text):
-        raise ValueError("a password of BGP has at most 80 printable characters of ASCII, and no quotation mark")
+        raise ValueError("a BGP password must have at most 80 printable ASCII characters and no double quote")
     return text
 
 
@@ -56,20 +55,20 @@ Asn = Annotated[int, Field(ge=1, le=4294967294), AfterValidator(_checked_asn)]
 
 
 class Fields(BaseModel):
-    """Unknown fields are errors."""
+    """Base model that rejects unknown fields."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", use_attribute_docstrings=True)
 
 
 class BfdFields(Fields):
-    """Timers of BFD."""
+    """BFD timers."""
 
     min_rx_ms: Annotated[int, Field(ge=10, le=60000)] = Bfd().min_rx_ms
-    """Milliseconds between packets that this end takes"""
+    """Minimum interval between received BFD packets, in milliseconds."""
     min_tx_ms: Annotated[int, Field(ge=10, le=60000)] = Bfd().min_tx_ms
-    """Milliseconds between packets that this end sends"""
+    """Minimum interval between transmitted BFD packets, in milliseconds."""
     mult: Annotated[int, Field(ge=1, le=255)] = Bfd().mult
-    """So many missing packets in a row mean that the other end is lost"""
+    """Number of consecutive missed packets after which the peer is declared down."""
 
 
 def _bounded(name: str) -> Any:
@@ -78,101 +77,101 @@ def _bounded(name: str) -> Any:
 
 
 class GatewayFields(Fields):
-    """Times of gateways."""
+    """Hold-down and loss timers for gateways."""
 
     hold_down_s: int = _bounded("hold_down_s")
-    """Seconds that a gateway which was unfit must be good; doubled with each relapse"""
+    """Seconds that a failed gateway must stay healthy until it counts as recovered. Doubles with each new failure."""
     longest_hold_down_s: int = _bounded("longest_hold_down_s")
-    """The most that this becomes"""
+    """Upper limit of the doubled hold-down time, in seconds."""
     lost_after_s: int = _bounded("lost_after_s")
-    """A gateway that was not good for so many seconds comes last everywhere"""
+    """Seconds after which a gateway that has not been healthy gets the lowest priority wherever it is a standby."""
 
 
 class NeighborFields(Fields):
-    """A router that is told by BGP."""
+    """A BGP neighbor: an upstream router to which the gateway advertises routes."""
 
     address: Annotated[str, AfterValidator(_checked_address)]
-    """The neighbor's IPv4 address, on a leg of this host"""
+    """IPv4 address of the neighbor, in a subnet that this host is directly connected to."""
     asn: Asn
-    """The neighbor's autonomous system"""
+    """AS number of the neighbor."""
     password: Annotated[str, AfterValidator(_checked_password)] = ""
-    """Password of the BGP session, which the neighbor has to be given as well"""
+    """TCP MD5 password of the BGP session. The neighbor must be configured with the same password."""
 
 
 class BgpFields(Fields):
-    """How a gateway routes to physical networks."""
+    """BGP settings of a gateway that reaches physical networks by routing."""
 
     asn: Asn
-    """This host's autonomous system"""
+    """AS number of this host."""
     physnets: tuple[Name, ...]
-    """Physical networks that this host reaches by routing"""
+    """Physical networks that this host reaches by routing instead of through an uplink."""
     neighbors: tuple[NeighborFields, ...]
-    """Routers that are told what this gateway carries, each with address and asn"""
+    """Upstream routers to advertise routes to, each with address and asn."""
     bfd: BfdFields | None = None
-    """Timers of BFD to the neighbors; those of the tunnels when not given"""
+    """BFD timers for the BGP sessions. Defaults to the BFD timers of the tunnels."""
 
 
 class HostSettings(Fields):
-    """What is said of a host, beside its name."""
+    """The settings of a host, except its name."""
 
     address: Annotated[str, AfterValidator(_checked_address)]
-    """The host's underlay address"""
+    """Underlay IPv4 address of the host, used for tunnels and database connections."""
     roles: tuple[str, ...]
-    """What the host is for: central, gateway, compute"""
+    """Roles of the host: one or more of central, gateway and compute."""
     uplinks: dict[Name, Interface] = {}
-    """Physical network: interface that leads there"""
+    """Maps each physical network to the host interface that is connected to it, e.g. {ext: eth1}."""
     underlay_interface: Interface | Literal[""] = ""
-    """Interface that the userspace datapath takes for tunnels; found by the address when not given"""
+    """Interface that the userspace datapath uses for tunnels. Defaults to the interface that has `address`."""
     zone: Name | Literal[""] = ""
-    """Availability zone of the host"""
+    """Availability zone of the host."""
     weight: Annotated[int, Field(ge=1, le=100)] = 1
-    """Of a gateway: how many routers it carries beside others"""
+    """For a gateway: its share of the active routers, relative to the other gateways."""
     bgp: BgpFields | None = None
-    """Of a gateway: which physical networks it reaches by routing"""
+    """For a gateway: BGP settings for the physical networks that it reaches by routing."""
 
 
 class HostFields(HostSettings):
     """One host."""
 
     name: str
-    """The host's name, as `hostname` prints it"""
+    """Name of the host, as printed by `hostname`."""
 
 
 class ClusterSettings(Fields):
-    """What all hosts share."""
+    """Cluster-wide settings."""
 
     datapath: Literal["auto", "system", "netdev"] = "auto"
-    """The kernel's, userspace's, or the kernel's where it has the module openvswitch"""
+    """Open vSwitch datapath: "system" (kernel), "netdev" (userspace), or "auto" (kernel if its module is available)."""
     underlay_mtu: Annotated[int, Field(ge=1280, le=9216)] = 1500
-    """MTU between the hosts"""
+    """MTU of the underlay network between the hosts."""
     election_timer_ms: Annotated[int, Field(ge=100, le=600000)] = 1000
-    """The shortest time after which the databases elect another leader"""
+    """Raft election timer in milliseconds: the minimum time before the databases elect a new leader."""
     timers: Literal["conservative", "normal", "fast"] = "normal"
-    """How soon a dead gateway is noticed"""
+    """BFD timer preset, which determines how quickly a failed gateway is detected."""
     bfd: BfdFields | None = None
-    """Fixes the timers of BFD instead"""
+    """Explicit BFD timers, which override `timers`."""
     gateways: GatewayFields = GatewayFields()
-    """Times after which gateways count as good, or as lost"""
+    """Timers that determine when a gateway counts as recovered or lost."""
     tls: Annotated[str, AfterValidator(_checked_directory)] = ""
-    """Directory with the keys of each host"""
+    """Directory with the TLS keys and certificates. The path is the same on every host."""
     unencrypted: tuple[Name, ...] = ()
-    """Central hosts whose databases still speak plain TCP; `ovenbird cert encrypt` takes them off one by one"""
+    """Central hosts whose databases still use plain TCP. `ovenbird cert encrypt` converts them one at a time."""
     databases: Literal["raft", "active-backup"] = "raft"
-    """Whether a majority keeps the databases, or one host, followed by the others, under Pacemaker"""
+    """Database HA mode: "raft" (majority quorum) or "active-backup" (one active host, managed by Pacemaker)."""
     address: Annotated[str, AfterValidator(_checked_address)] | Literal[""] = ""
-    """With active-backup: the address at which the active databases are found, whichever host has them"""
+    """With active-backup: the virtual IP of the databases, which follows the active host."""
     load_balancer: bool = False
-    """With active-backup: a load balancer of yours has that address, and finds the host that listens"""
+    """With active-backup: whether your own load balancer holds `address` and forwards to the active host."""
     witness: Annotated[str, AfterValidator(_checked_address)] | Literal[""] = ""
-    """With active-backup on two hosts: the machine that has the third vote; `ovenbird witness` sets it"""
+    """With active-backup on two hosts: the address of the witness (quorum device). Set by `ovenbird host witness`."""
     accepted_risk: Literal["", "two-actives"] = ""
-    """With active-backup: that both of two hosts may become active, without a witness and without fences"""
+    """With active-backup: "two-actives" accepts the risk of split brain on two hosts without a witness or fencing."""
 
 
 class ClusterFields(ClusterSettings):
-    """The whole file."""
+    """The complete cluster file."""
 
     name: Name
-    """Name of the cluster"""
+    """Name of the cluster."""
     hosts: tuple[HostFields, ...]
-    """The cluster's hosts, each with name, address and roles"""
+    """The hosts of the cluster, each with name, address and roles."""

@@ -1,7 +1,7 @@
-"""`cluster.yaml` to `Cluster` and back.
+"""Converts `cluster.yaml` to `Cluster` and back.
 
-The file is the same on every host, and wrong files are found before anything starts: every problem at once, each with
-its line. It must never read a file: callers hand over the text.
+The file is the same on every host. It is validated before anything starts, and all problems are reported at once with
+their line numbers. This module never reads a file; callers pass the text.
 """
 
 from __future__ import annotations
@@ -28,28 +28,28 @@ _ROLES = tuple(role.value for role in Role)
 _MAX_CENTRALS = 7
 _ACTIVE_BACKUP_FIELDS = ("databases", "address", "load_balancer", "witness", "accepted_risk")
 _ACTIVE_BACKUP_SIZES = (1, 2, 3)
-"""Central hosts with active-backup databases; the first one is alone until the second has joined."""
+"""Allowed numbers of central hosts with active-backup. The first host is alone until the second has joined."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterFile:
-    """A good cluster file, and what an operator should know about it."""
+    """A valid cluster file and its warnings."""
 
     cluster: Cluster
     warnings: tuple[Problem, ...] = ()
 
 
 def parse_cluster(text: str, file: str = "cluster.yaml") -> ClusterFile:
-    """Return the cluster that a text describes. Raises UserError (`bad_input`) that carries every problem."""
+    """Parse a cluster file. Raises UserError (`bad_input`) with all problems."""
     documents, problems = load(text, file)
     if len(documents) != 1 or not isinstance(documents[0].value, dict):
-        message = "a cluster file is one YAML mapping with the fields name and hosts"
+        message = "a cluster file must be a single YAML mapping with the fields name and hosts"
         raise bad_input(file, [*problems, Problem(message=message, file=file, line=1)])
     return read_cluster(documents[0], file, problems)
 
 
 def read_cluster(located: Located, file: str = "", problems: Sequence[Problem] = ()) -> ClusterFile:
-    """Return the cluster that a mapping describes; `problems` were found in it before."""
+    """Build the cluster from a loaded mapping. `problems` are those that loading has already found."""
     reader = _Reader(located, file)
     cluster = reader.cluster()
     if cluster is None or problems or reader.problems:
@@ -58,12 +58,12 @@ def read_cluster(located: Located, file: str = "", problems: Sequence[Problem] =
 
 
 def render_cluster(cluster: Cluster) -> str:
-    """Return a cluster file that `parse_cluster` reads back to the same cluster."""
+    """Return a cluster file that `parse_cluster` parses into the same cluster."""
     return yaml_text(cluster_fields(cluster))
 
 
 def cluster_fields(cluster: Cluster) -> dict[str, Any]:
-    """Return the fields of that file."""
+    """Return the fields of the cluster file for a cluster."""
     hosts = []
     for host in cluster.hosts:
         fields: dict[str, Any] = {
@@ -108,7 +108,7 @@ def _host(fields: HostFields) -> Host:
 
 
 class _Reader:
-    """Reads the one document of a cluster file."""
+    """Validates the single document of a cluster file."""
 
     def __init__(self, located: Located, file: str) -> None:
         self._located = located
@@ -117,7 +117,7 @@ class _Reader:
         self.warnings: list[Problem] = []
 
     def cluster(self) -> Cluster | None:
-        """Return the cluster, or None with `problems` saying why not."""
+        """Return the cluster, or return None and record the reasons in `problems`."""
         try:
             fields = ClusterFields.model_validate(self._located.value, strict=True)
         except ValidationError as error:
@@ -146,7 +146,7 @@ class _Reader:
 
     def _host(self, at: int, host: HostFields) -> Iterator[Problem]:
         if not _HOST_NAME.fullmatch(host.name):
-            reason = "it is also the chassis name, so only a-z, 0-9, '-' and '.', 1 to 63 characters"
+            reason = "the name is also the chassis name, so it must be 1 to 63 characters of a-z, 0-9, '-' and '.'"
             hint = reason if "@" in host.name else f"{name_hint(host.name).split(';')[0]}; {reason}"
             yield self._problem(f"{host.name!r} is not a valid host name", ("hosts", at, "name"), hint)
         for index, role in enumerate(host.roles):
@@ -157,8 +157,10 @@ class _Reader:
         seen: dict[str, str] = {}
         for physnet, interface in host.uplinks.items():
             if (other := seen.setdefault(interface, physnet)) != physnet:
-                message = f"interface {interface!r} is the uplink of {physnet} and also {other}'s"
-                yield self._problem(message, ("hosts", at, "uplinks", physnet), "give each its own interface")
+                message = f"interface {interface!r} is the uplink of both {physnet} and {other}"
+                yield self._problem(
+                    message, ("hosts", at, "uplinks", physnet), "use a separate interface for each physical network"
+                )
         for found in bgp_problems(at, host):
             yield self._problem(*found)
 
@@ -170,54 +172,61 @@ class _Reader:
                 before = first.setdefault(value, at)
                 if before != at:
                     line = self._located.line_of(("hosts", before, field))
-                    message = f"the {field} {value} is given to two hosts; first on line {line}"
-                    yield self._problem(message, ("hosts", at, field), f"each host has its own {field}")
+                    message = f"two hosts have the {field} {value}; the first is on line {line}"
+                    yield self._problem(message, ("hosts", at, field), f"each host needs a unique {field}")
 
     def _times(self, times: GatewayFields) -> Iterator[Problem]:
         if times.longest_hold_down_s < times.hold_down_s:
-            message = f"the longest hold-down, {times.longest_hold_down_s} s, is less than the first one"
+            message = f"longest_hold_down_s ({times.longest_hold_down_s} s) is less than hold_down_s"
             given = "longest_hold_down_s" if "longest_hold_down_s" in times.model_fields_set else "hold_down_s"
-            yield self._problem(message, ("gateways", given), f"{times.hold_down_s} s (hold_down_s) or more")
+            yield self._problem(message, ("gateways", given), f"set it to at least {times.hold_down_s} s")
 
     def _address(self, fields: ClusterFields) -> Iterator[Problem]:
         if fields.databases == "raft":
             for name in _ACTIVE_BACKUP_FIELDS[1:]:
                 if getattr(fields, name):
-                    message = f"{name} is for active-backup databases; a majority keeps these"
-                    yield self._problem(message, (name,), "leave it out, or say databases: active-backup")
+                    message = f"'{name}' applies only to active-backup databases, but this cluster uses Raft"
+                    yield self._problem(message, (name,), "remove it, or set databases: active-backup")
         elif not fields.address:
-            message = "active-backup databases need an address that goes with the active host"
-            yield self._problem(message, ("databases",), "address: a free one of the network between the hosts")
+            message = "active-backup databases need a virtual IP"
+            yield self._problem(message, ("databases",), "set 'address' to an unused address in the underlay network")
         elif host := next((host for host in fields.hosts if host.address == fields.address), None):
-            message = f"{fields.address} is the address of {host.name} itself; the common one goes from host to host"
-            yield self._problem(message, ("address",), "choose one that no host has")
+            message = f"{fields.address} is the address of host {host.name}, so it cannot be the virtual IP"
+            yield self._problem(message, ("address",), "choose an address that no host uses")
 
     def _quorum(self, cluster: Cluster) -> Iterator[Problem]:
         count = len(cluster.centrals)
         if cluster.is_active_backup:
             if count not in _ACTIVE_BACKUP_SIZES:
-                hint = "2, or 3 where two hosts may fail; databases: raft is for more"
-                yield self._problem(f"active-backup databases on {count} central hosts", ("databases",), hint)
+                hint = "use 2, or 3 to survive the failure of two hosts; for more hosts, set databases: raft"
+                yield self._problem(
+                    f"active-backup databases cannot run on {count} central hosts", ("databases",), hint
+                )
             return
         if not count:
             hint = "give 1, 3 or 5 hosts the role central"
-            yield self._problem("no host has the role central, so nothing keeps the databases", ("hosts",), hint)
+            yield self._problem("no host has the role central, which runs the databases", ("hosts",), hint)
         elif count > _MAX_CENTRALS:
-            hint = "3 or 5; more members make every write slower and nothing safer"
-            yield self._problem(f"{count} hosts have the role central", ("hosts",), hint)
+            hint = "use 3 or 5; more members slow down every write without making the cluster safer"
+            yield self._problem(f"too many hosts ({count}) have the role central", ("hosts",), hint)
 
     def _warnings(self, cluster: Cluster) -> Iterator[Problem]:
         count = len(cluster.centrals)
         if count and count % 2 == 0 and not cluster.is_active_backup:
-            message = f"{count} central hosts survive no more failures than {count - 1} would, and fail more often"
+            message = (
+                f"{count} central hosts tolerate no more failures than {count - 1}, and failures are more frequent"
+            )
             yield self._problem(message, ("hosts",), "give the role central to 1, 3 or 5 hosts")
         gateways = [(at, host) for at, host in enumerate(cluster.hosts) if Role.GATEWAY in host.roles]
         for at, host in gateways:
             if not host.physnets:
-                message = f"gateway {host.name} has no uplinks, so it can carry no router"
+                message = f"gateway {host.name} has no uplinks, so no router can be active on it"
                 yield self._problem(message, ("hosts", at), "add uplinks: {physnet: interface}")
         if not gateways:
-            yield self._problem("no host has the role gateway: networks cannot reach the outside", ("hosts",))
+            yield self._problem("no host has the role gateway, so workloads cannot reach external networks", ("hosts",))
         if cluster.bfd.detect_ms < 60:
-            message = f"BFD would call a gateway dead after {cluster.bfd.detect_ms} ms; a busy host is late by more"
-            yield self._problem(message, ("bfd",), "60 ms or more")
+            message = (
+                f"BFD would declare a gateway down after {cluster.bfd.detect_ms} ms, but a busy host can be "
+                "delayed for longer"
+            )
+            yield self._problem(message, ("bfd",), "use a detection time of at least 60 ms")

@@ -1,4 +1,4 @@
-"""What an agent reports about CPU pressure on its host, and the BFD flaps that came with it."""
+"""An agent's report of CPU pressure on its host, and of the BFD flaps that coincided with it."""
 
 from __future__ import annotations
 
@@ -7,26 +7,26 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flap:
-    """A BFD session that went down and came back, as one end saw it."""
+    """A BFD session that went down and came back up, as seen from one end."""
 
     peer: str
     at_s: float
-    """Unix seconds."""
+    """Unix time in seconds."""
     waited_ms: int
-    """Longest wait of ovs-vswitchd for a processor just before; a class."""
+    """The longest scheduling delay of ovs-vswitchd just before the flap, rounded to a bucket."""
     stolen_ms: int = 0
-    """Longest time just before in which the host's own host, a hypervisor, kept a processor from it; a class."""
+    """The longest CPU steal time by the hypervisor just before the flap, rounded to a bucket."""
 
     @property
     def late_ms(self) -> int:
-        """How late BFD may have been for either reason."""
+        """The longest delay that BFD may have suffered from either cause."""
         return max(self.waited_ms, self.stolen_ms)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CpuPressureReport:
-    """How busy a host is."""
+    """The CPU pressure on a host."""
 
     waited_ms: int = 0
-    """Longest wait of ovs-vswitchd for a processor lately; a class (`plan.gateways.bfd_timers`)."""
+    """The longest recent scheduling delay of ovs-vswitchd, rounded to a bucket (`plan.gateways.bfd_timers`)."""
     flaps: tuple[Flap, ...] = ()

@@ -1,6 +1,6 @@
-"""The cluster as declared objects of the kinds Host and Cluster, and back.
+"""Converts between the cluster configuration and declared Host and Cluster objects.
 
-The rules are those of the cluster file: a cluster is what one could write there. It must never have rules of its own.
+The objects are validated by the rules of the cluster file. This module adds no rules of its own.
 """
 
 from __future__ import annotations
@@ -17,15 +17,18 @@ from ovenbird.model.objects import Key, Spec
 
 
 def cluster_from_objects(name: str, settings: Spec | None, hosts: Mapping[str, Spec]) -> ClusterFile:
-    """Return the cluster that objects describe. Raises UserError: a problem's line is its host's number by name."""
-    told = [{"name": host, **_explicit_fields(spec)} for host, spec in sorted(hosts.items())]
-    value = {"name": name, **(_explicit_fields(settings) if settings is not None else {}), "hosts": tuple(told)}
-    found = read_cluster(Located(0, value, {("hosts", at): at + 1 for at in range(len(told))}))
+    """Build the cluster from its objects.
+
+    Raises UserError. The `line` of a problem is the 1-based position of its host in name order.
+    """
+    host_fields = [{"name": host, **_explicit_fields(spec)} for host, spec in sorted(hosts.items())]
+    value = {"name": name, **(_explicit_fields(settings) if settings is not None else {}), "hosts": tuple(host_fields)}
+    found = read_cluster(Located(0, value, {("hosts", at): at + 1 for at in range(len(host_fields))}))
     return replace(found, cluster=replace(found.cluster, declared=True))
 
 
 def objects_from_cluster(cluster: Cluster) -> dict[Key, Spec]:
-    """Return the objects that describe a cluster."""
+    """Return the Host and Cluster objects of a cluster."""
     fields = cluster_fields(cluster)
     hosts = {Key("Host", host.pop("name")): objects.Host.model_validate(host) for host in fields.pop("hosts")}
     return {Key("Cluster", fields.pop("name")): objects.Cluster.model_validate(fields), **hosts}

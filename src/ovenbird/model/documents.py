@@ -1,7 +1,7 @@
-"""Text that people write to documents: multi-document YAML (or JSON) of declared objects, with all problems at once.
+"""Parses manifests: multi-document YAML or JSON with declared objects.
 
-A good document takes the short way: one pass over the YAML, one validation. A bad one is explained: every problem of
-the file, each with its line, in one UserError. Rules between objects are not here: see `ovenbird.plan.admission.admit`.
+A valid document takes one pass over the YAML and one validation. For invalid input, one UserError reports every problem
+of the file with its line. Rules that involve several objects are in `ovenbird.plan.admission.admit`.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ _NAME = re.compile(NAME_PATTERN)
 _FIELDS = frozenset({"kind", "name", "spec"})
 _KINDS_BY_LOWERCASE = {kind.lower(): kind for kind in KINDS}
 _OUTPUT_ONLY_FIELDS = frozenset({"assigned", "revision", "objects"})
-"""Fields beside these that `ovenbird get -o json` prints."""
+"""Additional top-level fields in the output of `ovenbird get -o json`."""
 _OTHER_FILES = {
-    "hosts": ("this is a cluster file, no declaration", "it belongs to /etc/ovenbird/cluster.yaml of each host"),
-    "nodes": ("this is a lab file, no declaration", "use it with `ovenbird lab up --file`"),
+    "hosts": ("this is a cluster file, not a manifest", "install it as /etc/ovenbird/cluster.yaml on each host"),
+    "nodes": ("this is a lab file, not a manifest", "use it with `ovenbird lab up --file`"),
 }
-"""Field that only another sort of file has -> what to say."""
+"""A field that identifies another type of file -> message and hint."""
 
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """One object that somebody asks for, and where they wrote it."""
+    """One object in a manifest, with its location."""
 
     kind: str
     name: str
@@ -44,23 +44,23 @@ class Document:
     """1-based line of the document's first field; 0 when it was not read from text."""
     located: Located | None = field(default=None, repr=False, compare=False)
     was: Declared | None = field(default=None, repr=False, compare=False)
-    """The object as it was once, to be brought back with the addresses that it had."""
+    """An earlier state of the object, whose assigned addresses are to be restored."""
 
     @property
     def key(self) -> Key:
-        """Identity of the object asked for."""
+        """The kind and name of the object."""
         return Key(self.kind, self.name)
 
     def problem(self, message: str, *path: str | int, hint: str = "") -> Problem:
-        """Return a problem of this document at a field of its spec, e.g. `"external", "address"`."""
+        """Return a problem located at a field of this document's spec, e.g. `"external", "address"`."""
         line = self.located.line_of(("spec", *path)) if self.located else self.line
         return Problem(message=message, file=self.file, line=line, kind=self.kind, name=self.name, hint=hint)
 
 
 def parse_documents(text: str, file: str = "") -> tuple[Document, ...]:
-    """Return the documents of a text; those that are empty or only comments are skipped.
+    """Parse a manifest, skipping documents that are empty or contain only comments.
 
-    `file` is only for messages. Raises UserError (`bad_input`) that carries every problem of the text.
+    `file` is used only in messages. Raises UserError (`bad_input`) with all problems.
     """
     located, problems = load(text, file)
     documents: list[Document] = []
@@ -72,26 +72,26 @@ def parse_documents(text: str, file: str = "") -> tuple[Document, ...]:
         problems += reader.problems
         if (key := reader.key) and (before := first.setdefault(key, each)) is not each:
             message = f"declared twice; first on line {before.line}"
-            problems.append(reader.problem(message, ("name",), "keep one of them"))
+            problems.append(reader.problem(message, ("name",), "remove the duplicate"))
     if problems:
         raise bad_input(file, problems)
     return tuple(documents)
 
 
 def bad_input(file: str, problems: Sequence[Problem]) -> UserError:
-    """Return the error of a file with its problems in the order of their lines."""
+    """Return the error for an invalid file, with its problems in line order."""
     message = f"{count_text(problems)} in {file or 'the input'}"
     hint = "nothing was changed; correct the file and apply it again"
     return UserError(message, subject=file, hint=hint, problems=collapse_similar(problems))
 
 
 def canonical_kind(text: str) -> str:
-    """Return the kind that is written so, in capitals or not, with or without dashes; "" when there is none."""
+    """Return the kind that a text names, ignoring case and separators, or "" if there is none."""
     return text if text in KINDS else _KINDS_BY_LOWERCASE.get(re.sub("[-_ ]", "", text.lower()), "")
 
 
 def _parts(whole: Located) -> Iterator[Located]:
-    """Yield the documents of one YAML document: itself, or those of a list, as other tools write them."""
+    """Yield the objects in one YAML document: the document itself, or its items if it is a list."""
     value = whole.value
     if isinstance(value, tuple):
         yield from whole.items(())
@@ -102,7 +102,7 @@ def _parts(whole: Located) -> Iterator[Located]:
 
 
 def _alias_external_paths(lines: dict[Path, int]) -> None:
-    """Give each field of a router's list of external networks the path too that it has as the main or a further leg."""
+    """Record the lines of a list-valued `external` under the paths `external` and `further`, where its items go."""
     for path, line in [*lines.items()]:
         match path:
             case ("spec", "external", 0, *field):
@@ -112,7 +112,7 @@ def _alias_external_paths(lines: dict[Path, int]) -> None:
 
 
 class _Reader:
-    """Reads one YAML document."""
+    """Validates one YAML document."""
 
     def __init__(self, located: Located, file: str) -> None:
         self._located = located
@@ -121,7 +121,7 @@ class _Reader:
         self.problems: list[Problem] = []
 
     def document(self) -> Document | None:
-        """Return the document, or None with `problems` saying why not."""
+        """Return the document, or return None and record the reasons in `problems`."""
         value = self._located.value
         if not isinstance(value, dict):
             self._report("a document must be a mapping with the fields kind, name and spec", ())
@@ -149,12 +149,12 @@ class _Reader:
 
     def _spec(self, model: type[Spec], value: Any) -> Spec | None:
         try:
-            # An absent spec is an empty one, so that what is missing in it is said by name.
+            # Treat an absent spec as empty, so that the missing fields are reported by name.
             return model.model_validate({} if value is None else value, strict=True)
         except ValidationError as error:
             for path, message, hint in explain(error, model, self._spec_texts()):
-                said = message if path or isinstance(value, dict) else "'spec' must be a mapping of fields"
-                self._report(said, ("spec", *path), hint)
+                text = message if path or isinstance(value, dict) else "'spec' must be a mapping of fields"
+                self._report(text, ("spec", *path), hint)
             return None
 
     def _spec_texts(self) -> dict[Path, str]:
@@ -166,32 +166,35 @@ class _Reader:
         elif isinstance(kind, str):
             self._report(f"unknown kind {kind!r}", ("kind",), did_you_mean(kind, KINDS))
         else:
-            self._report("'kind' must be text", ("kind",), f"known: {', '.join(KINDS)}")
+            self._report("'kind' must be a string", ("kind",), f"known: {', '.join(KINDS)}")
 
     def _explain_name(self, name: Any) -> None:
         if name is None:
-            self._report("'name' is missing", ("name",), "every object has a name, unique in its kind")
+            self._report("'name' is missing", ("name",), "every object needs a name that is unique within its kind")
         elif isinstance(name, str):
             self._report(f"{name!r} is not a valid name", ("name",), name_hint(name))
         else:
             written = self._located.texts.get(("name",), "")
             hint = f'put it in quotes: "{written}"' if written else ""
-            self._report("'name' must be text", ("name",), hint)
+            self._report("'name' must be a string", ("name",), hint)
 
     def _explain_fields(self, value: dict[str, Any]) -> None:
         for each in value.keys() - _FIELDS:
             if each == "metadata":
-                hint = "write the name at the top: 'name: ...'"
+                hint = "put 'name' at the top level, next to 'kind'"
             elif each in _OUTPUT_ONLY_FIELDS:
-                hint = "this is what `ovenbird get -o json` prints; declarations are printed by `ovenbird get -o yaml`"
+                hint = (
+                    "this field is from the output of `ovenbird get -o json`; use `ovenbird get -o yaml` to "
+                    "print a manifest"
+                )
             elif each in fields_at(KINDS.get(canonical_kind(str(value.get("kind"))), Spec), ()):
-                hint = f"move {each!r} into 'spec', indented"
+                hint = f"indent {each!r} under 'spec'"
             else:
                 hint = did_you_mean(each, _FIELDS)
             self._report(f"unknown field {each!r}", (each,), hint)
 
     def problem(self, message: str, path: Path, hint: str = "") -> Problem:
-        """Return a problem at a path of the whole document."""
+        """Return a problem located at a path from the root of the document."""
         value = self._located.value
         kind, name = (value.get("kind"), value.get("name")) if isinstance(value, dict) else (None, None)
         known = isinstance(kind, str) and isinstance(name, str)

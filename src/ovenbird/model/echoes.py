@@ -1,4 +1,4 @@
-"""Pings, first packets of TCP, or datagrams that hosts send as if workloads did: `ovenbird check connectivity`."""
+"""Pings, TCP SYNs and UDP datagrams that hosts send on behalf of workloads, for `ovenbird check connectivity`."""
 
 from __future__ import annotations
 
@@ -9,54 +9,54 @@ from ovenbird.model.host_requests import HostRequest
 from ovenbird.model.tunnel_facts import TunnelFault
 
 MARK = ":echoes"
-"""No host has such a name: the other marks are by host."""
+"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
 CLOSED, OPEN = 1, 2
-"""What a port answered, or whoever speaks for it. Agents that know only pings answer greater numbers."""
+"""Results of a TCP probe. Agents that support only pings report a packet size instead, which is larger."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Echo:
-    """One ping."""
+    """One probe."""
 
     number: int
     host: str
     port: str
-    """Port that it leaves by."""
+    """The logical port that the probe is sent from."""
     from_mac: str
     to_mac: str
     source: str
     target: str
     sizes: tuple[int, ...]
-    """Of whole IP packets, which must not be fragmented."""
+    """Sizes of the complete IP packets, which must not be fragmented."""
     tcp: int = 0
-    """Port at which a connection is begun instead; its answer is `CLOSED` or `OPEN`, not a size."""
+    """If set, send a SYN to this TCP port instead of a ping. The result is `CLOSED` or `OPEN` instead of a size."""
     udp: int = 0
-    """Port to which a datagram is sent instead. Who listens there need not answer, so the receiver's host listens."""
+    """If set, send a datagram to this UDP port instead. A service need not reply, so the receiving host listens."""
     to_host: str = ""
     to_port: str = ""
-    """Host and port of the workload that gets it, if it is one."""
+    """The host and logical port of the receiver, if it is a workload."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EchoBatchRequest(HostRequest):
-    """All that are sent at the same time."""
+    """A request for probes that are sent at the same time."""
 
     echoes: tuple[Echo, ...]
     tunnels: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """Host -> peers whose tunnels it is to probe instead, to explain pings that failed."""
+    """Host -> peers whose tunnels it should probe instead, to explain failed pings."""
     underlay_mtu: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EchoReport:
-    """What became of the pings that the whole cluster was told to send last."""
+    """A host's results for the latest `EchoBatchRequest`."""
 
     id: str
     answered: Mapping[str, int] = field(default_factory=dict)
-    """Number of a ping -> size of the greatest packet that was answered."""
+    """Probe number -> size of the largest packet that was answered."""
     arrived: tuple[int, ...] = field(default_factory=tuple)
-    """Numbers of the datagrams that came to workloads of this host."""
+    """The numbers of the datagrams that reached workloads on this host."""
     tunnels: tuple[TunnelFault, ...] = field(default_factory=tuple)
-    """Those of the probed tunnels that fail."""
+    """The probed tunnels that failed."""
     trouble: str = ""
-    """Why some could not be sent."""
+    """Why some probes could not be sent."""

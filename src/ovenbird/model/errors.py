@@ -1,16 +1,16 @@
-"""The error tree: every failure that a person may see, sorted by what that person should do.
+"""The exception hierarchy: every failure that a user can see, grouped by what the user should do.
 
     OvenbirdError                 code, subject, evidence, hint, exit_status
-    +-- UserError          exit 2  fix your input (carries all problems of a file at once)
-    +-- Refused            exit 3  a safety rule said no; names the rule
-    +-- Degraded           exit 4  done or alive, but not healthy
-    +-- Down               exit 5  the thing asked about does not work
-    +-- Unavailable        exit 69 could not ask: no server, no leader, database unreachable
-    +-- Bug                exit 70 an invariant of ours is broken
-    +-- Timeout            exit 75 not done in time; trying again is reasonable
+    +-- UserError          exit 2  invalid input (holds all problems of a file)
+    +-- Refused            exit 3  blocked by a safety rule, which the code names
+    +-- Degraded           exit 4  completed or running, but not healthy
+    +-- Down               exit 5  the checked component does not work
+    +-- Unavailable        exit 69 the query failed: no server, no leader, or database unreachable
+    +-- Bug                exit 70 an internal invariant is violated
+    +-- Timeout            exit 75 not completed in time; a retry may succeed
 
-A message says what happened, to which object, with which evidence, and what to do next.
-This module must never import anything of ours: every room may raise from it.
+An error says what happened, to which object, with what evidence, and what to do next. This module must not import other
+Ovenbird modules, because every layer uses it.
 """
 
 from __future__ import annotations
@@ -22,20 +22,20 @@ from typing import Any, ClassVar
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Problem:
-    """One thing wrong with one place of the input."""
+    """One problem at one location in the input."""
 
     message: str
-    """What is wrong, without the place."""
+    """What is wrong, without the location."""
     file: str = ""
     line: int = 0
-    """1-based; 0 when the place is not known."""
+    """1-based; 0 if the location is unknown."""
     kind: str = ""
     name: str = ""
     hint: str = ""
     """What to do next."""
 
     def render(self) -> str:
-        """Return `file:line: Kind/name: message (hint)`, leaving out what is not known."""
+        """Return `file:line: Kind/name: message (hint)`, omitting unknown parts."""
         place = f"{self.file or '<input>'}:{self.line}: " if self.line else ""
         subject = f"{self.kind}/{self.name}: " if self.kind else ""
         hint = f" ({self.hint})" if self.hint else ""
@@ -43,7 +43,7 @@ class Problem:
 
 
 class OvenbirdError(Exception):
-    """Base of every error that Ovenbird raises on purpose."""
+    """Base class of every error that Ovenbird raises deliberately."""
 
     exit_status: ClassVar[int] = 1
     default_code: ClassVar[str] = "error"
@@ -80,49 +80,49 @@ class OvenbirdError(Exception):
 
 
 class UserError(OvenbirdError):
-    """The input is wrong; nothing was changed."""
+    """The input is invalid; nothing was changed."""
 
     exit_status = 2
     default_code = "bad_input"
 
 
 class Refused(OvenbirdError):
-    """A safety rule said no; `code` names the rule."""
+    """A safety rule blocked the request; `code` names the rule."""
 
     exit_status = 3
     default_code = "refused"
 
 
 class Degraded(OvenbirdError):
-    """Alive or done, but not healthy."""
+    """Running or completed, but not healthy."""
 
     exit_status = 4
     default_code = "degraded"
 
 
 class Down(OvenbirdError):
-    """The thing asked about does not work."""
+    """The checked component does not work."""
 
     exit_status = 5
     default_code = "down"
 
 
 class Unavailable(OvenbirdError):
-    """Could not ask. Never to be read as "is down"."""
+    """The query could not be made. This does not mean that the component is down."""
 
     exit_status = 69
     default_code = "unavailable"
 
 
 class Bug(OvenbirdError):
-    """An invariant of ours is broken."""
+    """An internal invariant is violated."""
 
     exit_status = 70
     default_code = "bug"
 
 
 class Timeout(OvenbirdError):
-    """Not done in time; the message names the culprit."""
+    """Not completed in time; the message names what was being waited for."""
 
     exit_status = 75
     default_code = "timeout"
@@ -134,7 +134,7 @@ BY_STATUS: dict[int, type[OvenbirdError]] = {
 
 
 def from_json(data: dict[str, Any]) -> OvenbirdError:
-    """Rebuild the error that `to_json` described (used by clients of the HTTP API)."""
+    """Rebuild an error from the result of `to_json`, for clients of the HTTP API."""
     cls = BY_STATUS.get(int(data.get("exit_status", 1)), OvenbirdError)
     return cls(
         str(data.get("message", "")),

@@ -1,7 +1,6 @@
-"""Field errors in words for people: what is wrong, where, and what was probably meant.
+"""Turns pydantic validation errors into messages for users: what is wrong, where, and what was probably meant.
 
-Takes a pydantic error and the located YAML that it is about. Runs only when something is wrong, so it may be slow.
-It must never show a word of pydantic's.
+This code runs only on invalid input, so it may be slow. Pydantic's own wording must never reach the user.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from pydantic.fields import FieldInfo
 from ovenbird.model.characters import lookalike_hint
 from ovenbird.model.located_yaml import Path
 
-NAME_RULE = "1 to 63 characters: a-z, 0-9, '-' and '.', starting and ending with a letter or digit"
+NAME_RULE = "a name has 1 to 63 characters (a-z, 0-9, '-' and '.') and starts and ends with a letter or digit"
 
 _SYNONYMS = {
     "subnet": ("cidr", "Network"),
@@ -57,23 +56,23 @@ _SYNONYMS = {
     "groups": ("security_groups", "from_groups", "to_groups"),
     "sg": ("SecurityGroup",),
 }
-"""What other systems call it -> what it may be here."""
+"""A term used by other systems -> the fields or kinds that it may correspond to in Ovenbird."""
 
 Explained = tuple[Path, str, str]
-"""Path of the field inside what was validated, message, hint."""
+"""Path of the field within the validated value, message, hint."""
 
 
 MAX_SUGGESTION_CANDIDATES = 2000
-"""Words among which a similar one is looked for: that takes 0.03 s, in which an agent does nothing else."""
+"""Limit for the similarity search. This many words take 0.03 s, during which the agent is blocked."""
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:
-    """Return "did you mean 'x'?" for the nearest known word, else the known words, else ""."""
+    """Return "did you mean 'x'?" for the closest known word, otherwise a list of the known words, otherwise ""."""
     if odd := lookalike_hint(word):
         return odd
     by_lower = {each.lower(): each for each in known}
     if len(by_lower) > MAX_SUGGESTION_CANDIDATES:
-        return f"there are {len(by_lower)} others"
+        return f"{len(by_lower)} other names exist"
     near = [each.lower() for each in _SYNONYMS.get(word.lower(), ()) if each.lower() in by_lower]
     if near := near or difflib.get_close_matches(word.lower(), by_lower, n=1, cutoff=0.6):
         return f"did you mean {by_lower[near[0]]!r}?"
@@ -83,15 +82,16 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
 
 
 def explain(error: ValidationError, model: type[BaseModel], texts: Mapping[Path, str] | None = None) -> list[Explained]:
-    """Return every error of a validation in words for people.
+    """Return a user-facing explanation of every error of a validation.
 
-    `texts` says what was written where a value was not read as text (`Located.texts`, from the place of the model on).
+    `texts` holds the source text of values that were not parsed as strings: `Located.texts`, with paths relative to the
+    model.
     """
     explained = []
     for each in error.errors(include_url=False):
         path, value = tuple(each["loc"]), each["input"]
         if each["type"] == "too_short" and value:
-            continue  # its items are wrong, which is said of each
+            continue  # its items are invalid, and each is reported separately
         written = (texts or {}).get(path, "")
         where, message, hint = _explain(each["type"], path, value, each.get("ctx", {}), model, written)
         odd = lookalike_hint(value) if isinstance(value, str) else ""
@@ -120,7 +120,7 @@ def _explain(
             return path, f"{field} must {_bound(context)}, not {context.get('actual_length', value)}", ""
         case "value_error":
             return path, f"{field}: {context['error']}" if path else str(context["error"]), ""
-    wanted, hint = _EXPECTED_TYPES.get(kind, ("something else", ""))
+    wanted, hint = _EXPECTED_TYPES.get(kind, ("of a different type", ""))
     if kind == "string_type" and isinstance(value, int | float):
         written = written or str(value).lower()
         return path, f"{field} must be {wanted}, not {written}", f'put it in quotes: "{written}"'
@@ -138,20 +138,20 @@ def _bound(context: Mapping[str, Any]) -> str:
 
 
 _EXPECTED_TYPES = {
-    "string_type": ("text", ""),
-    "int_type": ("a whole number", ""),
-    "int_from_float": ("a whole number", ""),
+    "string_type": ("a string", ""),
+    "int_type": ("an integer", ""),
+    "int_from_float": ("an integer", ""),
     "bool_type": ("true or false", ""),
     "too_short": ("a list with at least one item", ""),
-    "tuple_type": ("a list", "write [a, b], or one item a line, each after '- '"),
-    "model_type": ("a mapping of fields", "write {field: value}, or one field a line, indented"),
-    "model_attributes_type": ("a mapping of fields", "write {field: value}, or one field a line, indented"),
-    "dict_type": ("a mapping", "write {name: value}, or one a line, indented"),
+    "tuple_type": ("a list", "write [a, b], or one item per line starting with '- '"),
+    "model_type": ("a mapping of fields", "write {field: value}, or one indented field per line"),
+    "model_attributes_type": ("a mapping of fields", "write {field: value}, or one indented field per line"),
+    "dict_type": ("a mapping", "write {name: value}, or one indented entry per line"),
 }
 
 
 def _as_mapping(text: str, model: type[BaseModel] | None) -> str:
-    """Return the mapping that was probably meant by a single word, e.g. app:22 for a target; "" when none is known."""
+    """Suggest the mapping that a single word probably stands for, e.g. app:22 for a target, or return ""."""
     fields = list(_fields(model)) if model else []
     if not fields or not text:
         return ""
@@ -166,13 +166,13 @@ def _is_number(value: Any) -> bool:
 
 
 def field_text(path: Path) -> str:
-    """Return a path as people write it: 'routes[0].via', quoted."""
+    """Format a path for a message, with quotes: 'routes[0].via'."""
     text = "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in path)
     return repr(text.removeprefix("."))
 
 
 def _describe_value(value: Any) -> str:
-    """Return a wrong value with its type, cut short."""
+    """Describe an invalid value for a message, truncated to 60 characters."""
     if value is None:
         return "empty"
     if isinstance(value, tuple | list):
@@ -184,20 +184,20 @@ def _describe_value(value: Any) -> str:
 
 
 def name_hint(name: str) -> str:
-    """Return what to do about an invalid name: a valid one like it if there is one, and the rule."""
+    """Return the hint for an invalid name: a similar valid name, if there is one, and the naming rule."""
     if odd := lookalike_hint(name):
         return odd
     plain = "".join(each for each in unicodedata.normalize("NFD", name.lower()) if not unicodedata.combining(each))
     fixed = re.sub(r"[^a-z0-9.-]+", "-", plain).strip("-.")[:63]
-    return f"perhaps {fixed!r}; {NAME_RULE}" if fixed else NAME_RULE
+    return f"try {fixed!r}; {NAME_RULE}" if fixed else NAME_RULE
 
 
 def _unknown_field_hint(word: str, fields: Iterable[str]) -> str:
-    """Return what to write instead of an unknown field."""
+    """Return the hint for an unknown field."""
     if any(f"{other}_groups" in fields for given, other in _OPPOSITE.items() if word in (given, f"{given}_groups")):
-        return "rules of 'in' say 'from' whom, those of 'out' say 'to' whom"
+        return "rules under 'in' use 'from' and 'from_groups'; rules under 'out' use 'to' and 'to_groups'"
     if word == "action" and any(name in fields for name in ("from_groups", "to_groups")):
-        return "a rule allows; what no rule allows is dropped"
+        return "rules have no action: every rule allows traffic, and all other traffic is dropped"
     return did_you_mean(word, fields)
 
 
@@ -205,13 +205,13 @@ _OPPOSITE = {"from": "to", "to": "from"}
 
 
 def fields_at(model: type[BaseModel], path: Path) -> list[str]:
-    """Return the fields of the model found by following a path of fields and positions."""
+    """Return the field names of the nested model at a path."""
     found = _model_at(model, path)
     return list(_fields(found)) if found else []
 
 
 def _fields(model: type[BaseModel]) -> dict[str, FieldInfo]:
-    """Return a model's fields by the names that people write."""
+    """Return a model's fields, keyed by their names in YAML."""
     return {field.alias or name: field for name, field in model.model_fields.items()}
 
 

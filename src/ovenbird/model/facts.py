@@ -1,8 +1,8 @@
-"""What an agent reports of its host (`Node.facts`): the agent writes these classes, and everybody else reads them.
+"""The host report that an agent writes to `Node.facts`, and that all other components read.
 
-The fields are the keys of the JSON (docs/files.md, "Facts of a host"). An agent of another version may report
-less or more, so a field never changes its name or meaning, and each has a default: not known. Only what changes when
-something happened may be in here: counters and ages would make every look a write to the database.
+The field names are the JSON keys (docs/files.md, "Facts of a host"). An agent of another version may report fewer or
+more fields, so a field never changes its name or meaning, and its default means unknown. A value may change only when
+something has happened: counters and ages would turn every check into a database write.
 """
 
 from __future__ import annotations
@@ -25,53 +25,53 @@ from ovenbird.model.workload_facts import WorkloadsReport
 
 NORTHD = "ovn-northd"
 MEMBER = "cluster member"
-"""Status of a member that takes part (`RaftStatus.status`)."""
+"""The `RaftStatus.status` of a member that participates in its cluster."""
 CONNECTED = "connected"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DaemonReport:
-    """A daemon that should run."""
+    """The state of a daemon that should be running."""
 
     pid: int | None = None
-    """0: there is no process."""
+    """0 if there is no process."""
     alive: bool | None = None
-    """None: the process is there and does not answer."""
+    """None if the process exists but does not respond."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberReport:
-    """The host's member of one RAFT database."""
+    """The state of the host's member of one database."""
 
     status: str = ""
     role: str = ""
     term: int | None = None
     leader: str = ""
-    """Its address."""
+    """The leader's address."""
     servers: int | None = None
     cid: str = ""
     sid: str = ""
     members: Mapping[str, str] | None = None
-    """First digits of server ids -> addresses, by the database's own list."""
+    """Short server ID -> address, according to the database's own member list."""
     strangers: tuple[str, ...] = ()
-    """Those of them that are no central host by this host's description of the cluster."""
+    """The members that are not central hosts in this host's cluster configuration."""
     replaced: tuple[str, ...] | None = None
-    """Ids of clusters in whose place this host has made another one (`ovenbird recover`)."""
+    """IDs of the Raft clusters that this host has replaced with a new one (`ovenbird db recover`)."""
     behind_s: int | None = None
-    """Of a copy that follows the active database: how late it gets changes, in whole seconds; a class."""
+    """For an active-backup standby: its replication lag in seconds, rounded to a bucket."""
     has_long_log: bool | None = None
-    """True where its file holds far more single changes than compacting ever leaves there."""
+    """True if the database file holds far more log entries than compaction would leave."""
     is_consistent: bool | None = None
-    """Whether it could apply every change of its log."""
+    """Whether the member could apply every entry of its log."""
 
     @property
     def is_leader(self) -> bool:
-        """Whether it leads its cluster."""
+        """Whether the member is the leader of its cluster."""
         return self.role == "leader" and self.status == MEMBER
 
 
 class NorthdState(Enum):
-    """What an ovn-northd is."""
+    """The state of an ovn-northd."""
 
     ACTIVE = "active"
     STANDBY = "standby"
@@ -81,19 +81,19 @@ class NorthdState(Enum):
 
 
 def parse_northd(text: str) -> NorthdState:
-    """Return the state that `ovn-appctl -t ovn-northd status` tells: `Status: active`."""
+    """Parse the output of `ovn-appctl -t ovn-northd status`, e.g. `Status: active`."""
     word = text.rpartition(":")[2].strip().lower()
     return next((state for state in NorthdState if state.value == word), NorthdState.UNKNOWN)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BfdReport:
-    """The host's end of a tunnel with BFD."""
+    """The local state of the BFD session on one tunnel."""
 
     chassis: str
-    """At the other end."""
+    """The remote chassis."""
     state: str = NOT_KNOWN
-    """As ovs-vswitchd has it (ovs-vswitchd.conf.db(5), `bfd_status`)."""
+    """As reported by ovs-vswitchd (ovs-vswitchd.conf.db(5), `bfd_status`)."""
 
     @property
     def is_up(self) -> bool | None:
@@ -103,28 +103,28 @@ class BfdReport:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SouthboundReport:
-    """Whom a gateway's ovn-controller gets SB from, and whether the gateway fails over with the central tier away."""
+    """Where a gateway's ovn-controller reads SB from, and whether failover works while the central hosts are down."""
 
     path: str = NOT_KNOWN
-    """members or copy."""
+    """"members" or "copy"."""
     relay: str = NOT_KNOWN
-    """connected or not connected."""
+    """"connected" or "not connected"."""
     works_alone: bool | None = None
     why: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BgpReport:
-    """A BGP session of a gateway that routes."""
+    """A BGP session of a gateway."""
 
     neighbor: str
     state: str = NOT_KNOWN
     default_route: bool = False
-    """Whether the neighbor gives one."""
+    """Whether the neighbor advertises a default route."""
 
 
 class State(Enum):
-    """What a measurement says."""
+    """The result of a check."""
 
     OK = "ok"
     BAD = "bad"
@@ -133,113 +133,114 @@ class State(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One thing that was measured on a gateway."""
+    """The result of one check on a host, with its evidence."""
 
     state: State = State.UNKNOWN
     evidence: str = ""
     since_s: float = 0.0
-    """Unix seconds by that host's clock; 0: not told."""
+    """Unix time in seconds, by the host's clock; 0 if not reported."""
     unanswered_probes: int | None = None
     """Set for a next hop that has never answered, once it has ignored this many probes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayHealthReport:
-    """What was measured of a gateway's way outside."""
+    """The health checks of a gateway's external connectivity."""
 
     host: Mapping[str, Finding] = field(default_factory=dict)
-    """What concerns all physical networks."""
+    """Findings that apply to all physical networks."""
     physnets: Mapping[str, Mapping[str, Finding]] = field(default_factory=dict)
     next_hops: Mapping[str, str] = field(default_factory=dict)
-    """ExternalNetwork -> hardware address of its upstream router."""
+    """ExternalNetwork -> MAC address of its upstream router."""
     neighbors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    """ExternalNetwork -> address of a next hop -> its hardware address."""
+    """ExternalNetwork -> IP address of a next hop -> its MAC address."""
 
     def by_physnet(self) -> dict[str, dict[str, Finding]]:
-        """Return all findings that concern each physical network."""
+        """Return the findings for each physical network, including the host-wide ones."""
         return {physnet: {**self.host, **found} for physnet, found in self.physnets.items()}
 
 
 class ClaimState(Enum):
-    """What is known of one MAC address that a gateway carries."""
+    """Whether the external network has learned that a MAC address is now on this gateway."""
 
     WAITING = "waiting"
     ANSWERED = "answered"
     SILENT = "silent"
-    """The next hop answers, only not to this address: what is sent to it does not come here."""
+    """The next hop answers other probes but not those from this address, so its traffic does not arrive here."""
     UNKNOWN = "unknown"
-    """Nobody can be asked, or the next hop answers no such question at all."""
+    """There is no next hop to probe, or it does not answer such probes at all."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClaimReport:
-    """A MAC address that a gateway has taken lately."""
+    """A MAC address that a gateway has recently taken over."""
 
     address: str = ""
     next_hop: str = ""
     taken_ms: int | None = None
-    """Unix milliseconds."""
+    """Unix time in milliseconds."""
     state: ClaimState | None = None
     answered_ms: int | None = None
-    """From the claim until the next hop answered."""
+    """Time from the takeover until the next hop answered."""
     lost: Mapping[str, int] = field(default_factory=dict)
-    """Peer whose BFD session went down just before -> how many milliseconds before."""
+    """Peer whose BFD session went down shortly before the takeover -> how many milliseconds before."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AnnouncementsReport:
-    """What the outside has learnt of a gateway."""
+    """The MAC addresses that a gateway has announced on, or released from, its external networks."""
 
     claims: Mapping[str, ClaimReport] = field(default_factory=dict)
-    """By MAC address."""
+    """Keyed by MAC address."""
     released: Mapping[str, int] = field(default_factory=dict)
-    """MAC address -> when it was let go (unix milliseconds)."""
+    """MAC address -> when it was released (Unix time in milliseconds)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CertificateReport:
-    """The certificate by which a host proves who it is."""
+    """The host's TLS certificate."""
 
     host: str = ""
-    """Whom it names; without a serial number, who waits for a first one."""
+    """The host name in the certificate. Without a serial number, this host is waiting for its first certificate."""
     addresses: tuple[str, ...] = field(default_factory=tuple)
     issuer: str = ""
     serial: str = ""
     """Hexadecimal, as openssl(1) prints it."""
     begins_s: int | None = None
-    """Unix seconds."""
+    """Unix time in seconds."""
     ends_s: int | None = None
     trusted: tuple[str, ...] = field(default_factory=tuple)
-    """Authorities that the host trusts, by the first digits of their fingerprints. The first one signs."""
+    """The CAs that the host trusts, as fingerprint prefixes. The first one signs new certificates."""
     signed_by: str = ""
-    """Which of them has signed it."""
+    """The trusted CA that signed the certificate."""
     signs: bool = False
-    """Whether the host has the key of the cluster's authority beside it."""
+    """Whether the host has the private key of the cluster's CA."""
     trouble: str = ""
-    """Why it could not be renewed; "" when it needed not, or was."""
+    """Why renewal failed; "" if it succeeded or was not due."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AccessReport:
-    """How a central host keeps apart what others may write to its databases."""
+    """How a central host restricts the write access of other hosts to its databases."""
 
     access: Access
-    """What its agent works by."""
+    """The access mode that the agent is using."""
     unreached: tuple[str, ...] = field(default_factory=tuple)
-    """Central hosts that it does not reach as they let it in, or ports of theirs that it needs for the next step."""
+    """Central hosts that this host cannot reach in their current access mode, or their ports that the next mode needs.
+    """
     trouble: str = ""
-    """Why other hosts may write more than they should; "" when they may not, or still may."""
+    """Why the restriction is not in effect; "" if it is, or if it is not due yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RepairReport:
-    """Something that an agent has put right by itself."""
+    """A repair that an agent has made automatically."""
 
     at_ms: int
-    """Unix milliseconds; no other repair of the host has the same."""
+    """Unix time in milliseconds; unique among the host's repairs."""
     text: str
     is_loss: bool = False
-    """Whether changes were lost that somebody had been told are stored."""
+    """Whether acknowledged changes were lost."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -254,34 +255,34 @@ class UnrealisedReport:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActiveControllerReport:
-    """What the acting controller alone finds out; its host tells it, so that all central hosts say the same."""
+    """State known only to the active controller. Its host publishes it so that all central hosts report the same."""
 
     epoch: int
-    """Of its leadership."""
+    """The controller's leadership epoch."""
     problems: tuple[UnrealisedReport, ...] = field(default_factory=tuple)
-    """The first ones."""
+    """Limited to the first few."""
     unfit: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    """Gateway -> physical network -> why it must not carry routers there while others can."""
+    """Gateway -> physical network -> why the gateway is unhealthy there and is used only as a last resort."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PackagesReport:
-    """What an upgrade of the host's packages has left to do."""
+    """The work that remains after an upgrade of the host's packages."""
 
     half_upgraded: bool = False
-    """Whether dpkg has begun with some and not finished."""
+    """Whether dpkg has left packages partly installed."""
     outdated: bool = False
-    """Whether a daemon runs a program that was replaced on disk: the host has to reboot."""
+    """Whether a daemon is running a binary that has been replaced on disk, so that the host must reboot."""
 
     @property
     def are_settled(self) -> bool:
-        """Whether nothing is left."""
+        """Whether no work remains."""
         return not (self.half_upgraded or self.outdated)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskReport:
-    """A task of the agent that does not work."""
+    """An agent task that keeps failing or is stuck."""
 
     error: str = ""
     """Why it keeps failing."""
@@ -291,50 +292,50 @@ class TaskReport:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostFacts:
-    """All that an agent reports. Sections that the host's roles do not have are empty."""
+    """The complete host report. Sections that do not apply to the host's roles are empty."""
 
     versions: Mapping[str, str] = field(default_factory=dict)
     daemons: Mapping[str, DaemonReport] = field(default_factory=dict)
     databases: Mapping[str, MemberReport] = field(default_factory=dict)
-    """By `Database.short`."""
+    """Keyed by `Database.short`."""
     disks: Mapping[str, str] = field(default_factory=dict)
-    """Directory of databases -> what is wrong with its disk."""
+    """Database directory -> the problem with its disk."""
     northd: NorthdState | None = None
     controller: str | None = None
-    """Whether ovn-controller is connected to SB: connected, not connected or unknown."""
+    """The connection of ovn-controller to SB: "connected", "not connected" or "unknown"."""
     bfd: tuple[BfdReport, ...] = field(default_factory=tuple)
     datapath: str | None = None
-    """system or netdev."""
+    """"system" or "netdev"."""
     southbound: SouthboundReport | None = None
     bgp: tuple[BgpReport, ...] = field(default_factory=tuple)
     leaving: bool = False
-    """Whether the host is about to be switched off, and hands over what it carries."""
+    """Whether the host is about to shut down and is handing over its active routers."""
     packages: PackagesReport = field(default_factory=PackagesReport)
     held: bool | None = False
-    """Whether ovs-vswitchd is held back from the tunnels. Agents of 0.1 do not tell: nothing speaks for it."""
+    """Whether tunnel traffic to ovs-vswitchd is still blocked. Agents of 0.1 omit this, which means False."""
     fitness: GatewayHealthReport = field(default_factory=GatewayHealthReport)
     outside: AnnouncementsReport = field(default_factory=AnnouncementsReport)
     strain: CpuPressureReport = field(default_factory=CpuPressureReport)
     certificate: CertificateReport | None = None
-    """None where the databases speak plain TCP, and of agents of 0.1."""
+    """None if the databases use plain TCP, and from agents of 0.1."""
     reads_schema: str | None = None
-    """Newest version of the Ovenbird database's schema that a central host's agent knows. Older ones do not tell."""
+    """The newest Ovenbird database schema that a central host's agent supports. None from older agents."""
     access: AccessReport | None = None
-    """None where a host is not central, or its certificate need not name it, and of older agents."""
+    """None on a host that is not central, in a cluster without per-host certificates, and from older agents."""
     acting: ActiveControllerReport | None = None
-    """None where the host's controller does not act."""
+    """None unless the host runs the active controller."""
     echoes: EchoReport | None = None
-    """There only while the cluster is told to send pings."""
+    """Present only during a connectivity check."""
     flow_counts: FlowCountReport | None = None
-    """There only while the cluster is told to count."""
+    """Present only while flow counters are requested."""
     logs: LogReport | None = None
-    """There only while somebody waits for them."""
+    """Present only while logs are requested."""
     workload_hops: Mapping[str, Finding] = field(default_factory=dict)
-    """Port of a workload that is a next hop -> whether it answers."""
+    """Port of a workload that is a next hop -> whether it answers probes."""
     stray_guests: tuple[str, ...] = field(default_factory=tuple)
-    """Ports that guests are plugged in as and do not get, or lose again and again."""
+    """Ports that a guest is plugged into, but that are not bound on this host or keep losing their binding."""
     guest_macs: Mapping[str, str] = field(default_factory=dict)
-    """Port -> MAC address of the guest that is plugged in as it, where libvirt tells it."""
+    """Port -> MAC address of the guest that is plugged into it, if libvirt provides it."""
     workloads: WorkloadsReport | None = None
     """None on a host that is not a chassis, and from older agents."""
     tunnels: TunnelsReport | None = None
@@ -342,36 +343,36 @@ class HostFacts:
     addresses: AddressesReport | None = None
     """None on a host that is not a chassis, and from older agents."""
     tasks: Mapping[str, TaskReport] = field(default_factory=dict)
-    """Only those that keep failing or are stuck, by name."""
+    """The tasks that keep failing or are stuck, keyed by name."""
     unknown: Mapping[str, str] = field(default_factory=dict)
     """Required measurement that has been missing for longer than the grace period -> why."""
     switch: Mapping[str, Finding] = field(default_factory=dict)
-    """The flows of br-int, and the uplinks of a host that is not a gateway."""
+    """Checks of the flows in br-int and, on a host that is not a gateway, of the uplinks."""
     upstream: Mapping[str, Finding] = field(default_factory=dict)
     """The next hops of external networks, as probed from a host that has uplinks and is not a gateway."""
     interfaces: tuple[str, ...] | None = None
-    """Those that could be an uplink. None: not known, or too many."""
+    """The interfaces that could be uplinks. None if unknown or too many."""
     repairs: tuple[RepairReport, ...] = field(default_factory=tuple)
-    """The latest, oldest first."""
+    """The most recent repairs, oldest first."""
 
     def to_text(self) -> str:
-        """Return them as the column has them; the same facts give the same text."""
+        """Serialize the report for the `facts` column. Equal reports give identical text."""
         return json.dumps(to_json(self), sort_keys=True)
 
     @property
     def running(self) -> dict[str, bool]:
-        """Daemons of which it is known whether they run."""
+        """Daemon -> whether it is running. Daemons in an unknown state are omitted."""
         return {name: one.alive for name, one in self.daemons.items() if one.alive is not None}
 
     @property
     def terms(self) -> dict[Database, int]:
-        """RAFT terms of the host's members."""
-        told = {database: self.databases.get(database.short, MemberReport()).term for database in Database}
-        return {database: term for database, term in told.items() if term is not None}
+        """The Raft terms of the host's members."""
+        reported = {database: self.databases.get(database.short, MemberReport()).term for database in Database}
+        return {database: term for database, term in reported.items() if term is not None}
 
     @property
     def northd_state(self) -> NorthdState:
-        """What the host's ovn-northd is."""
+        """The state of the host's ovn-northd."""
         if self.running.get(NORTHD) is False:
             return NorthdState.STOPPED
         return self.northd or NorthdState.UNKNOWN
@@ -383,7 +384,7 @@ class HostFacts:
 
     @property
     def bfd_up(self) -> dict[str, bool | None]:
-        """Peer -> whether this host's end of the BFD session with it is up."""
+        """Peer -> whether the local BFD session with it is up."""
         return {one.chassis: one.is_up for one in self.bfd}
 
 
@@ -391,5 +392,5 @@ NO_FACTS = HostFacts()
 
 
 def read_facts(text: str) -> HostFacts:
-    """Return the facts of a host, as far as they can be read: nothing that an agent writes may stop who reads it."""
+    """Parse a host report as far as possible. Nothing that an agent writes may make a reader fail."""
     return from_json(HostFacts, read_object(text)) or NO_FACTS

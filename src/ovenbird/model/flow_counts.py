@@ -1,4 +1,4 @@
-"""Flows whose packets hosts are told to count, for `ovenbird describe security-group`."""
+"""The request to read OpenFlow counters on all hosts, and its results, for `ovenbird describe security-group`."""
 
 from __future__ import annotations
 
@@ -8,23 +8,23 @@ from dataclasses import dataclass, field
 from ovenbird.model.host_requests import HostRequest
 
 MARK = ":flow-counts"
-"""No host has such a name: the other marks are by host."""
+"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FlowCountRequest(HostRequest):
-    """All that are counted at the same time."""
+    """A request for the counters of several sets of flows."""
 
     cookies: Mapping[str, tuple[int, ...]]
-    """What is asked about -> cookies of its flows."""
+    """Label -> cookies of the flows to sum up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FlowCountReport:
-    """What was counted when the whole cluster was told to count last."""
+    """A host's results for the latest `FlowCountRequest`."""
 
     id: str
     counts: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
-    """What was asked about -> packets and bytes; nothing for what had none."""
+    """Label -> packets and bytes. Labels without traffic are omitted."""
     trouble: str = ""
-    """Why nothing could be counted."""
+    """Why the counters could not be read."""

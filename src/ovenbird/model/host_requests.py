@@ -1,6 +1,6 @@
-"""What all hosts are told to do, or to look up, once: a mark in the row `Cluster`, and how it is written.
+"""One-time requests to hosts, stored as records in `Cluster.marks`.
 
-It is there while somebody waits for the answers, which hosts give in their facts, and is gone afterwards.
+A record exists only while a client waits for the results, which hosts return in their host reports.
 """
 
 from __future__ import annotations
@@ -12,22 +12,22 @@ from typing import TypeVar
 from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.untrusted_json import read_object
 
-O = TypeVar("O", bound="HostRequest")  # noqa: E741 - an order
+O = TypeVar("O", bound="HostRequest")  # noqa: E741 - short type variable
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostRequest:
-    """What every order has."""
+    """The fields common to all requests."""
 
     id: str
     until_s: int
-    """Unix seconds; later nobody waits for it."""
+    """Unix time in seconds at which the request expires."""
 
     def to_text(self) -> str:
-        """Return it as the mark has it."""
+        """Serialize the request for `Cluster.marks`."""
         return json.dumps(to_json(self), separators=(",", ":"))
 
 
 def read_request(kind: type[O], text: str) -> O | None:
-    """Return the order in a mark; None for what is none."""
+    """Parse a request from `Cluster.marks`. Return None if the text is not a valid request."""
     return from_json(kind, read_object(text))

@@ -1,4 +1,4 @@
-"""Where a host's files and sockets lie (docs/architecture.md, "Files and sockets of a host"). Names only, no I/O."""
+"""The paths of a host's files and sockets (docs/files.md). This module does no I/O."""
 
 from __future__ import annotations
 
@@ -10,38 +10,38 @@ from ovenbird.model.cluster import Database
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """Paths of one host; `root` is "/" but for hosts that share a file system with others."""
+    """The paths of one host. `root` is "/" except for hosts that share a file system with others."""
 
     root: Path = Path("/")
 
     @property
     def cluster_file(self) -> Path:
-        """Cluster description."""
+        """The static cluster configuration."""
         return self.root / "etc/ovenbird/cluster.yaml"
 
     @property
     def former_cluster_file(self) -> Path:
-        """The same, put aside when `ovenbird cert encrypt` made hosts declared objects: another one counts no more."""
+        """The cluster file as archived by `ovenbird cert encrypt`. While this exists, a new cluster file is ignored."""
         return self.root / "etc/ovenbird/cluster.yaml.before-encryption"
 
     @property
     def cached_cluster_file(self) -> Path:
-        """Cluster description as this host last heard it, where hosts are declared objects."""
+        """The host's cached copy of the cluster configuration, if hosts are declared objects."""
         return self.state_dir / "cluster.yaml"
 
     @property
     def access_file(self) -> Path:
-        """What hosts of the cluster may write (`model.cluster.Access`), as this host last heard it."""
+        """The host's cached copy of the database access mode (`model.cluster.Access`)."""
         return self.state_dir / "access"
 
     @property
     def keys(self) -> Path:
-        """The host's keys, where `ovenbird init` or `ovenbird join` has made them."""
+        """The directory with the TLS keys that `ovenbird init` or `ovenbird join` created."""
         return self.root / "etc/ovenbird/tls"
 
     @property
     def monitor_token(self) -> Path:
-        """What monitors elsewhere show to be answered."""
+        """The token that remote monitoring systems authenticate with."""
         return self.root / "etc/ovenbird/monitor-token"
 
     @property
@@ -51,42 +51,42 @@ class Layout:
 
     @property
     def bootstrap_flag(self) -> Path:
-        """Permission to create the databases, once."""
+        """Flag file that permits the agent to create the databases, once."""
         return self.root / "etc/ovenbird/bootstrap"
 
     @property
     def state_dir(self) -> Path:
-        """What the agent must remember across reboots."""
+        """The agent's persistent state."""
         return self.root / "var/lib/ovenbird"
 
     @property
     def api_socket(self) -> Path:
-        """HTTP API."""
+        """The socket of the HTTP API."""
         return self.root / "run/ovenbird/api.sock"
 
     @property
     def metrics_socket(self) -> Path:
-        """Where a host that is not central writes its metrics to whoever connects."""
+        """The socket on which a host that is not central serves its metrics."""
         return self.root / "run/ovenbird/metrics.sock"
 
     @property
     def agent_pidfile(self) -> Path:
-        """Pid file of the agent, locked by it as OVS daemons lock theirs."""
+        """The agent's pid file, which it locks in the same way as the OVS daemons."""
         return self.root / "run/ovenbird/agent.pid"
 
     @property
     def shutdown_request(self) -> Path:
-        """There while the host is about to be switched off, and is to hand over what it carries and leads."""
+        """Exists while the host is shutting down and should hand over its active routers and its leadership."""
         return self.root / "run/ovenbird/shutdown"
 
     @property
     def handed_over(self) -> Path:
-        """There once it has done so."""
+        """Exists once that handover is complete."""
         return self.root / "run/ovenbird/handed-over"
 
     @property
     def hold_tunnels(self) -> Path:
-        """There from a boot until the tunnels have been opened; `packaging/open-vswitch` creates it."""
+        """Exists from boot until tunnel traffic is unblocked. Created by `packaging/open-vswitch`."""
         return self.root / "run/ovenbird/hold-tunnels"
 
     @property
@@ -111,12 +111,12 @@ class Layout:
 
     @property
     def conf_db(self) -> Path:
-        """Open vSwitch's own database."""
+        """The local Open vSwitch database."""
         return self.root / "etc/openvswitch/conf.db"
 
     @property
     def ovs_socket(self) -> str:
-        """OVSDB remote of Open vSwitch's own database."""
+        """The OVSDB remote of the local Open vSwitch database."""
         return f"unix:{self.ovs_run / 'db.sock'}"
 
     @property
@@ -131,94 +131,94 @@ class Layout:
 
     @property
     def routed_networks(self) -> Path:
-        """External networks that this host routes to, as they were declared when it last heard."""
+        """The host's cached copy of the external networks that it routes to."""
         return self.state_dir / "routed.json"
 
     @property
     def southbound_relay(self) -> Path:
-        """Stem of the sockets and the pid file of a gateway's relay of SB."""
+        """Path prefix of the sockets and pid file of a gateway's SB relay."""
         return self.ovn_run / "ovnsb_relay"
 
     @property
     def southbound_copy(self) -> Path:
-        """Stem of the sockets and the pid file of the copy of SB that a gateway serves itself."""
+        """Path prefix of the sockets and pid file of the server for a gateway's local SB copy."""
         return self.ovn_run / "ovnsb_copy"
 
     @property
     def southbound_copy_file(self) -> Path:
-        """That copy; there only while no SB member can be had."""
+        """The local SB copy. Exists only while no SB member is reachable."""
         return self.state_dir / "southbound-copy.db"
 
     @property
     def southbound_cluster(self) -> Path:
-        """File with the id of the SB cluster that this host's ovn-controller has seen last."""
+        """The file with the SB cluster ID that this host's ovn-controller saw last."""
         return self.state_dir / "southbound.cid"
 
     def northd_cluster(self, database: Database) -> Path:
-        """File with the id of the cluster of a database that this host's ovn-northd has seen last."""
+        """Return the file with the cluster ID of a database that this host's ovn-northd saw last."""
         return self.state_dir / f"northd-{database.short}.cid"
 
     def database_file(self, database: Database) -> Path:
-        """File of a RAFT database."""
+        """Return the path of a database file."""
         if database is Database.OVENBIRD:
             return self.state_dir / "ovenbird.db"
         return self.root / f"var/lib/ovn/ovn{database.short}_db.db"
 
     @property
     def databases_listen(self) -> Path:
-        """What active-backup databases listen on when they are active: control socket and remotes, a line each."""
+        """The remotes that active-backup databases listen on when active: control socket and remotes, one line each."""
         return self.root / "run/ovenbird/databases"
 
     @property
     def databases_active(self) -> Path:
-        """There while this host has the active databases; the OCF agent makes it."""
+        """Exists while this host has the active databases. Created by the OCF agent."""
         return self.root / "run/ovenbird/databases-active"
 
     @property
     def databases_guard(self) -> Path:
-        """Pid file of the daemon that has this host let go of the active databases when it must."""
+        """Pid file of the guard daemon, which demotes this host's active databases when necessary."""
         return self.root / "run/ovenbird/databases-guard.pid"
 
     @property
     def databases_held(self) -> Path:
-        """Why this host's copy of them must not become the active one; empty if it may."""
+        """The reason why this host's replica must not be promoted; empty if it may be."""
         return self.root / "run/ovenbird/databases-held"
 
     @property
     def term_file(self) -> Path:
-        """Which host had the active databases last, and whose copies were complete (`plan.pacemaker.promotion`)."""
+        """The last active host and the standbys that were in sync with it (`plan.pacemaker.promotion`)."""
         return self.state_dir / "term"
 
     @property
     def taken_over(self) -> Path:
-        """Number of the term in which this host became active last, and the declared revision that it had then."""
+        """The term in which this host was last promoted, and the revision of the desired state at that time."""
         return self.state_dir / "taken-over"
 
     @property
     def backups(self) -> Path:
-        """Folder of this host's backups."""
+        """The directory of this host's backups."""
         return self.state_dir / "backups"
 
     def recovery_request(self, database: Database) -> Path:
-        """Order to make a new cluster of this host's copy of a database; `ovenbird recover` writes it."""
+        """Return the file by which `ovenbird db recover` requests a new Raft cluster from this host's database file."""
         return self.state_dir / f"recover-{database.short}"
 
     def inconsistent_member(self, database: Database) -> Path:
-        """File with the server id of this host's latest member that was found to lack a change."""
+        """Return the file with the server ID of the last member on this host that was found to be inconsistent."""
         return self.state_dir / f"inconsistent-{database.short}.sid"
 
     def replaced_clusters(self, database: Database) -> Path:
-        """File with the ids of the clusters in whose place this host has made new ones."""
+        """Return the file with the IDs of the Raft clusters that this host has replaced."""
         return self.state_dir / f"replaced-{database.short}.cids"
 
     def database_run(self, database: Database) -> Path:
-        """Stem of a RAFT database's sockets and pid file: add ".sock", ".ctl" or ".pid"."""
+        """Return the path prefix of a database's sockets and pid file. Append ".sock", ".ctl" or ".pid"."""
         if database is Database.OVENBIRD:
             return self.root / "run/ovenbird/db"
         return self.ovn_run / f"ovn{database.short}_db"
 
     def database_log(self, database: Database) -> Path:
-        """Log of a RAFT database's server."""
+        """Return the log file of a database server."""
         if database is Database.OVENBIRD:
             return self.root / "var/log/ovenbird/db.log"
         return self.ovn_log / f"ovsdb-server-{database.short}.log"

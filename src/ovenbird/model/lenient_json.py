@@ -1,8 +1,8 @@
-"""Dataclasses to JSON and back, for what another version of us may read or has written.
+"""Converts dataclasses to JSON and back, tolerating data from other Ovenbird versions.
 
-A class's annotations say all. Reading never raises: what is odd in one field is not known, and the rest counts. A list
-or an object loses its odd members; an object that lacks a field without a default is odd as a whole. This module must
-never know what the values mean.
+The type annotations define the format. Parsing never raises an exception: an invalid field gets its default, and the
+other fields are kept. Invalid items are dropped from lists and maps. An object that lacks a field without a default is
+invalid as a whole. This module does not know what the values mean.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from ovenbird.model.untrusted_json import as_natural, as_timestamp
 
 T = TypeVar("T")
 NOT_KNOWN = "unknown"
-"""How a boolean is written that is neither."""
+"""The JSON value of an optional boolean that is None."""
 _INVALID = object()
 
 
 def to_json(value: Any) -> Any:
-    """Return a dataclass, and all in it, as JSON has it; what is None, and sections without anything, are left out."""
+    """Convert a dataclass to JSON values recursively, omitting None and empty sections."""
     if is_dataclass(value):
         shape: Any = type(value)
         found = {}
@@ -41,9 +41,9 @@ def to_json(value: Any) -> Any:
     return [to_json(each) for each in value] if isinstance(value, tuple) else value
 
 
-def from_json(kind: type[T], told: object) -> T | None:
-    """Return what `to_json` has written, as far as it can be read; None if that is nothing."""
-    found = _read(kind, told)
+def from_json(kind: type[T], raw: object) -> T | None:
+    """Convert the result of `to_json` back as far as possible. Return None if it is invalid as a whole."""
+    found = _read(kind, raw)
     return None if found is _INVALID else found
 
 
@@ -57,36 +57,36 @@ def _is_empty_section(each: Field[Any], value: Any) -> bool:
     return each.default_factory is not MISSING and value == each.default_factory()
 
 
-def _read(kind: Any, told: Any) -> Any:
-    """Return a value of a kind, or `_ODD`."""
+def _read(kind: Any, raw: Any) -> Any:
+    """Convert a JSON value to a type, or return `_INVALID`."""
     origin, inner = get_origin(kind), get_args(kind)
     if origin is UnionType:
-        found = _read(next(one for one in inner if one is not NoneType), told)
+        found = _read(next(one for one in inner if one is not NoneType), raw)
         return None if found is _INVALID else found
     if origin is not None:
-        return _read_many(origin, inner, told)
+        return _read_many(origin, inner, raw)
     if is_dataclass(kind):
-        return _read_object(kind, told)
+        return _read_object(kind, raw)
     if kind is int or kind is float:
-        number = as_natural(told) if kind is int else as_timestamp(told)
+        number = as_natural(raw) if kind is int else as_timestamp(raw)
         return _INVALID if number is None else number
     if issubclass(kind, Enum):
-        return next((one for one in kind if one.value == told), _INVALID)
-    return told if isinstance(told, kind) else _INVALID
+        return next((one for one in kind if one.value == raw), _INVALID)
+    return raw if isinstance(raw, kind) else _INVALID
 
 
-def _read_many(origin: Any, inner: tuple[Any, ...], told: Any) -> Any:
+def _read_many(origin: Any, inner: tuple[Any, ...], raw: Any) -> Any:
     if origin is tuple:
-        items = [_read(inner[0], each) for each in told] if isinstance(told, list) else None
+        items = [_read(inner[0], each) for each in raw] if isinstance(raw, list) else None
         return _INVALID if items is None else tuple(each for each in items if each is not _INVALID)
-    pairs = {str(key): _read(inner[1], each) for key, each in told.items()} if isinstance(told, Mapping) else None
+    pairs = {str(key): _read(inner[1], each) for key, each in raw.items()} if isinstance(raw, Mapping) else None
     return _INVALID if pairs is None else {key: each for key, each in pairs.items() if each is not _INVALID}
 
 
-def _read_object(kind: Any, told: Any) -> Any:
-    if not isinstance(told, Mapping):
+def _read_object(kind: Any, raw: Any) -> Any:
+    if not isinstance(raw, Mapping):
         return _INVALID
-    known = {each.name: _read(inside, told[each.name]) for each, inside in _fields(kind) if each.name in told}
+    known = {each.name: _read(inside, raw[each.name]) for each, inside in _fields(kind) if each.name in raw}
     known = {name: value for name, value in known.items() if value is not _INVALID}
     needed = {each.name for each, _ in _fields(kind) if each.default is MISSING and each.default_factory is MISSING}
     return kind(**known) if needed <= known.keys() else _INVALID

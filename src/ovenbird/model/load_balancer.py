@@ -1,4 +1,4 @@
-"""What people declare of a load balancer."""
+"""The spec of the LoadBalancer kind."""
 
 from __future__ import annotations
 
@@ -12,51 +12,53 @@ from ovenbird.model.spec import Spec
 
 
 class HealthCheck(Spec):
-    """How a load balancer asks its targets whether they answer: TCP by connecting, UDP by a packet."""
+    """Health check of a load balancer's targets: a connection attempt for TCP, a datagram for UDP."""
 
     interval_s: Annotated[int, Field(ge=1, le=3600)] = 2
-    """Seconds between two questions."""
+    """Seconds between probes."""
     timeout_s: Annotated[int, Field(ge=1, le=3600)] = 2
-    """Seconds after which no answer is a failure."""
+    """Seconds after which an unanswered probe counts as failed."""
     failures: Annotated[int, Field(ge=1, le=100)] = 2
-    """So many failures one after the other, and a target gets no new connections."""
+    """Number of consecutive failed probes after which a target stops receiving new connections."""
     successes: Annotated[int, Field(ge=1, le=100)] = 2
-    """So many answers one after the other, and it gets some again."""
+    """Number of consecutive successful probes after which a target receives new connections again."""
 
 
 class Target(Spec):
     """A backend of a load balancer."""
 
     port: Name
-    """Port that connections are led to."""
+    """Name of the Port that receives the connections."""
     target_port: L4Port | None = None
-    """TCP or UDP port that the workload listens on; the same as the outer one when not given."""
+    """TCP or UDP port that the workload listens on. Defaults to the port that clients connect to."""
 
 
 class BalancedPort(Spec):
-    """One TCP or UDP port of a load balancer."""
+    """A listener: one TCP or UDP port of a load balancer, with its targets."""
 
     port: L4Port
     """TCP or UDP port that clients connect to."""
     targets: Annotated[tuple[Target, ...], Field(min_length=1)]
-    """Backends that new connections are spread over; a single one is plain port forwarding."""
+    """Backends across which new connections are distributed. A single target gives plain port forwarding."""
 
 
 class LoadBalancer(Spec):
-    """An external address whose TCP or UDP ports lead to one or several ports each (DNAT)."""
+    """An external address whose TCP or UDP ports are each forwarded to one or more workloads (DNAT)."""
 
     network: Name
-    """External network that the address is taken from; all targets are behind one router that leads there."""
+    """Name of the ExternalNetwork of the address. All targets must be behind one router that is connected to it."""
     address: Address | None = None
-    """Allocated from the network's pool when not given. Several load balancers of one router may share an address as
-    long as no two have the same protocol and port."""
+    """IPv4 address of the load balancer. Allocated from the network's pool by default.
+
+    Load balancers on the same router may share an address if no two use the same protocol and port.
+    """
     address6: Address6 | None = None
-    """An address of the network's `cidr6` that leads to the targets' IPv6 addresses, in the same way."""
+    """IPv6 address of the load balancer, in the network's `cidr6`. It is forwarded to the targets' IPv6 addresses."""
     protocol: Literal["tcp", "udp"] = "tcp"
-    """Protocol of all its ports."""
+    """Protocol of all listeners."""
     ports: Annotated[tuple[BalancedPort, ...], Field(min_length=1)]
-    """What is led where."""
+    """The listeners, each with a port and its targets."""
     affinity: Literal["none", "client"] = "none"
-    """"none": each connection goes to any target; "client": all connections of one client address to the same."""
+    """Session affinity. With "client", all connections from one client address go to the same target."""
     health_check: HealthCheck | None = None
-    """Leave out targets that do not answer; not when not given. `{}` takes the defaults."""
+    """Stops sending new connections to targets that do not answer. Disabled by default; `{}` uses default settings."""

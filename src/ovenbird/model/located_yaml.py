@@ -1,11 +1,12 @@
-"""YAML text to plain values that still know their lines.
+"""Parses YAML into plain values and records the line of each field.
 
-Values are built from libyaml's events, not from its node composer: the composer recurses in C without a limit, and
-a few kilobytes of brackets end the process that calls it. Only what a declaration needs is understood: mappings,
-sequences and scalars of YAML 1.2's core schema (so `no`, `on` and 10:20:30 are text). Anchors, aliases, tags and
-repeated keys are problems. Line breaks around a block are not part of it: no field of ours has a use for them.
-JSON is YAML; several JSON values one after the other are several documents.
-It must never construct anything but dict, tuple, str, int, float, bool and None.
+Values are built from libyaml's events instead of with its node composer. The composer recurses in C without a limit, so
+a few kilobytes of brackets would crash the process.
+
+Only what a manifest needs is supported: mappings, sequences, and scalars of the YAML 1.2 core schema (so `no`, `on` and
+10:20:30 are strings). Anchors, aliases, tags and duplicate keys are reported as problems. Line breaks around a block
+scalar are stripped, because no field needs them. JSON is accepted as YAML, and consecutive JSON values are separate
+documents. The result contains only dict, tuple, str, int, float, bool and None.
 """
 
 from __future__ import annotations
@@ -42,14 +43,14 @@ _CONSTANTS: dict[str, Any] = {
     for text in (word, word.title(), word.upper())
 } | {"": None, "~": None}
 NUMBER = re.compile(r"[-+]?(?:[0-9]{1,18}|(?:[0-9]{1,18}\.[0-9]{0,18}|\.[0-9]{1,18})(?:[eE][-+]?[0-9]{1,3})?)\Z")
-"""Plain text that is read as a number (YAML 1.2, core schema: 08 is one)."""
+"""An unquoted scalar that is parsed as a number (YAML 1.2 core schema, in which 08 is a number)."""
 _NUMBER_STARTS = frozenset("0123456789+-.")
 _BOM = "\ufeff"
 _LEADING_BOM = re.compile(f"^{_BOM}+", re.MULTILINE)
-"""A byte-order mark at the start; joined files have more of them."""
+"""A byte order mark at the start of a line. Concatenated files contain several."""
 _FENCE = "```"
 _FENCE_LINE = re.compile(f"^{_FENCE}", re.MULTILINE)
-"""What stands around a file that was copied out of Markdown; no YAML begins so."""
+"""A Markdown code fence that was copied along with the manifest. No YAML line starts like this."""
 _JSON_VALUE = re.compile(r"^(?=[{\[])", re.MULTILINE)
 
 
@@ -60,12 +61,12 @@ class Located:
     line: int
     value: Any = None
     lines: dict[Path, int] = field(default_factory=dict)
-    """Path of keys and positions -> line. A field's line is its key's."""
+    """Path of keys and indexes -> line. The line of a field is the line of its key."""
     texts: dict[Path, str] = field(default_factory=dict)
-    """Path -> what was written, of each value that was not read as text: 007 is the number 7."""
+    """Path -> source text of each value that was not parsed as a string, e.g. 007 for the number 7."""
 
     def line_of(self, path: Path) -> int:
-        """Return the line of a field, or of the nearest thing around it that is there."""
+        """Return the line of a field or, if the field is absent, of its closest existing parent."""
         while path:
             if found := self.lines.get(path):
                 return found
@@ -73,7 +74,7 @@ class Located:
         return self.line
 
     def items(self, path: Path) -> list[Located]:
-        """Return the items of the list at a path, each as a document of its own."""
+        """Return the items of the list at a path, each as a separate document."""
         listed = self.value
         for part in path:
             listed = listed[part]
@@ -89,16 +90,18 @@ class Located:
 
 
 class _TooDeep(Exception):
-    """Nested deeper than any declaration is."""
+    """The input is nested more deeply than any valid manifest."""
 
 
 def load(text: str, file: str) -> tuple[list[Located], list[Problem]]:
-    """Return every document that is not empty, and the problems of their form (repeated keys, anchors, tags).
+    """Return all non-empty documents and their syntax problems (duplicate keys, anchors, tags).
 
-    Raises UserError with one problem when the text is not YAML at all, too long or too deep.
+    Raises UserError with a single problem if the text is not YAML, is too long, or is nested too deeply.
     """
     if len(text) > MAX_CHARACTERS:
-        raise _malformed(file, 0, f"the text is longer than {MAX_CHARACTERS} characters", "split it")
+        raise _malformed(
+            file, 0, f"the input is longer than {MAX_CHARACTERS} characters", "split it into several files"
+        )
     if _BOM in text:
         text = _LEADING_BOM.sub("", text)
     if _FENCE in text:
@@ -112,13 +115,13 @@ def load(text: str, file: str) -> tuple[list[Located], list[Problem]]:
         mark = error.problem_mark or error.context_mark
         line, column = (mark.line + 1, mark.column + 1) if mark else (0, 0)
         what = ", ".join(part for part in (error.context, error.problem) if part)
-        raise _malformed(file, line, f"not YAML: {what} at column {column}", _hint(text, line)) from error
+        raise _malformed(file, line, f"invalid YAML: {what} at column {column}", _hint(text, line)) from error
     except yaml.reader.ReaderError as error:
         line = text.count("\n", 0, error.position) + 1
-        raise _malformed(file, line, "not YAML: a control character is not allowed here", "remove it") from error
+        raise _malformed(file, line, "invalid YAML: a control character is not allowed here", "remove it") from error
     except UnicodeEncodeError as error:
         line = text.count("\n", 0, error.start) + 1
-        raise _malformed(file, line, "not YAML: half a surrogate pair is not a character", "remove it") from error
+        raise _malformed(file, line, "invalid YAML: a lone Unicode surrogate is not allowed", "remove it") from error
     except _TooDeep as error:
         raise _malformed(file, int(str(error)), f"nested deeper than {MAX_DEPTH} levels", "") from error
 
@@ -129,7 +132,7 @@ def _build_documents(text: str, file: str) -> tuple[list[Located], list[Problem]
 
 
 def _split_json_values(text: str) -> str:
-    """Return JSON values that follow each other, as in JSON Lines, as documents; "" when there is no JSON."""
+    """Turn consecutive JSON values, as in JSON Lines, into YAML documents. Return "" if the text is not JSON."""
     return _JSON_VALUE.sub("--- ", text) if text.lstrip().startswith(("{", "[")) else ""
 
 
@@ -142,11 +145,11 @@ def _hint(text: str, line: int) -> str:
     lines = text.splitlines()
     shown = lines[line - 1] if 0 < line <= len(lines) else ""
     if "\t" in shown:
-        return "YAML indents with spaces, not tabs"
-    for at in range(min(line, len(lines)), 0, -1):  # the parser may notice it only lines later
+        return "indent with spaces, not tabs"
+    for at in range(min(line, len(lines)), 0, -1):  # the parser may report the error several lines later
         if odd := lookalike_hint(lines[at - 1].partition("#")[0]):
             return odd if at == line else f"line {at}: {odd}"
-    return "look at this line and the one before it"
+    return "check this line and the previous one"
 
 
 class _Builder:
@@ -175,10 +178,12 @@ class _Builder:
 
     def _value(self, event: Any, path: Path) -> Any:
         if event.__class__ is AliasEvent:
-            self._problem(event, f"aliases (*{event.anchor}) are not supported", "write the value out")
+            self._problem(event, f"aliases (*{event.anchor}) are not supported", "write the value in full")
             return None
         if event.anchor is not None:
-            self._problem(event, f"anchors (&{event.anchor}) are not supported", "write the value out where it is used")
+            self._problem(
+                event, f"anchors (&{event.anchor}) are not supported", "write the value in full wherever it is used"
+            )
         if event.tag is not None:
             self._problem(event, f"tags ({event.tag}) are not supported", "remove the tag")
         if event.__class__ is ScalarEvent:
@@ -192,14 +197,14 @@ class _Builder:
         while (event := self._next()).__class__ is not MappingEndEvent:
             line = event.start_mark.line + 1
             if event.__class__ is not ScalarEvent:
-                self._problem(event, "a field's name must be text", "")
+                self._problem(event, "a field name must be a string", "")
                 self._value(event, (*path, ""))
                 self._value(self._next(), (*path, ""))
                 continue
             key = event.value.strip("\r\n")
             at = (*path, key)
             if key in found:
-                self._problem(event, f"{key!r} is given twice; first on line {self._lines[at]}", "keep one of them")
+                self._problem(event, f"{key!r} is given twice; first on line {self._lines[at]}", "remove the duplicate")
                 self._value(self._next(), (*path, ""))
                 continue
             self._lines[at] = line

@@ -1,4 +1,4 @@
-"""Logs that hosts are told to send, for `ovenbird bundle`, and the form in which they do."""
+"""The request for hosts' logs that `ovenbird bundle` makes, and the encoding of the response."""
 
 from __future__ import annotations
 
@@ -11,39 +11,39 @@ from dataclasses import dataclass
 from ovenbird.model.host_requests import HostRequest
 
 MARK = ":logs"
-"""No host has such a name: the other marks are by host."""
+"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
 MAX_UNPACKED_BYTES = 16 * 1024 * 1024
-"""That is unpacked of one host's answer: a few bytes can be packed that give more than there is memory."""
+"""Limit on the decompressed size of one host's response, which guards against a decompression bomb."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogRequest(HostRequest):
-    """Whose logs are wanted."""
+    """A request for the logs of some hosts."""
 
     hosts: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogReport:
-    """The ends of a host's logs, when it was told to send them last."""
+    """The tails of a host's logs, in response to the latest `LogRequest`."""
 
     id: str
     packed: str = ""
     trouble: str = ""
-    """Why there are none."""
+    """Why the logs could not be collected."""
 
 
 def pack(logs: Mapping[str, str]) -> str:
-    """Return logs as a host's facts have them."""
+    """Compress and encode logs for a host report."""
     return b85encode(zlib.compress(json.dumps(logs, ensure_ascii=False).encode(errors="replace"), 9)).decode()
 
 
 def unpack(packed: str) -> dict[str, str]:
-    """Return the logs that a host has sent, by name. Raises ValueError for what are none."""
+    """Decode the logs that a host has sent, keyed by name. Raises ValueError for invalid data."""
     try:
         found = json.loads(zlib.decompressobj().decompress(b85decode(packed), MAX_UNPACKED_BYTES))
     except (zlib.error, RecursionError) as error:
         raise ValueError(str(error)) from None
     if not isinstance(found, dict):
-        raise ValueError("no logs")
+        raise ValueError("the data does not contain logs")
     return {str(name): str(each) for name, each in found.items()}

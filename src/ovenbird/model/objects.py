@@ -1,9 +1,9 @@
-"""The kinds of object that people declare, as frozen typed specs, and the envelope that holds one.
+"""The declarable kinds as frozen, typed specs, and the record that stores a declared object.
 
-Specs are pydantic models because they are parsed from people's YAML: unknown fields are refused, every problem
-of a document is reported at once, and the JSON Schema for editors is exported from the same definition
-(docs/adr/0002-specs-and-yaml.md). Everything behind the parser treats them as frozen values.
-Cross-object rules (references, overlaps, pools) are not here: see `ovenbird.plan.admission.admit`.
+Specs are pydantic models because they are parsed from users' YAML: unknown fields are rejected, all problems of a
+document are reported at once, and the JSON Schema for editors is exported from the same definition
+(docs/adr/0002-specs-and-yaml.md). After parsing, they are immutable values. Rules that involve several objects
+(references, overlaps, pools) are in `ovenbird.plan.admission.admit`.
 """
 
 from __future__ import annotations
@@ -68,135 +68,160 @@ class Key(NamedTuple):
 
 
 class ExternalNetwork(Spec):
-    """A provider network: a physical network (optionally a VLAN of it) with its upstream router."""
+    """A provider network: a physical network, or one VLAN of it, with its upstream router."""
 
     physnet: Name
-    """Physical network, as hosts' `uplinks` in cluster.yaml name it."""
+    """Name of the physical network, as used in the `uplinks` of the hosts."""
     vlan: Annotated[int, Field(ge=1, le=4094)] | None = None
-    """VLAN of the physical network; untagged when not given."""
+    """VLAN ID on the physical network. Untagged by default."""
     cidr: Cidr
-    """The network's addresses."""
+    """IPv4 subnet of the network, in CIDR notation."""
     gateway: Address | None = None
-    """Address of the upstream router; routers on this network send their default route there."""
+    """IPv4 address of the upstream router. Routers on this network use it as their default gateway."""
     pool: tuple[PoolRange, ...] = ()
-    """Addresses given out to routers, floating IPs and load balancers, each "first-last" or one address; empty: the
-    whole network. A router may ask for another address of the network; the others' addresses are always of the pool."""
+    """Addresses available to routers, floating IPs and load balancers, each "first-last" or a single address.
+
+    Defaults to the whole subnet. A router may request an address outside the pool. Floating IPs and load balancers may
+    not, except that a load balancer may share its router's address.
+    """
     mtu: Annotated[int, Field(ge=576, le=9216)] = 1500
     """MTU of the physical network."""
     cidr6: Cidr6 | None = None
-    """The network's IPv6 addresses, beside its IPv4 ones; a prefix of 64 bits."""
+    """IPv6 prefix of the network, for dual stack. Must be a /64."""
     gateway6: NextHop6 | None = None
-    """IPv6 address of the upstream router, link-local or one of `cidr6`."""
+    """IPv6 address of the upstream router: a link-local address, or an address in `cidr6`."""
 
     @model_validator(mode="after")
     def _check_gateway6(self) -> Self:
         if self.gateway6 is None:
             return self
         if self.cidr6 is None:
-            raise ValueError("gateway6 has no meaning without cidr6: routers have no IPv6 address there")
+            raise ValueError("gateway6 requires cidr6; without it, routers have no IPv6 address on this network")
         if not is_link_local(self.gateway6) and not is_within(self.gateway6, self.cidr6):
-            raise ValueError(f"gateway6 {self.gateway6} is outside {self.cidr6}, and is not link-local")
+            raise ValueError(f"gateway6 {self.gateway6} is outside {self.cidr6} and is not link-local")
         return self
 
 
 class SecurityGroup(GroupRules, Spec):
-    """Rules for the ports that name it: who may reach them, and whom they may reach."""
+    """Stateful firewall rules for the inbound and outbound traffic of the ports in the group."""
 
 
 class Network(Spec):
-    """A virtual layer-2 network with one subnet."""
+    """A virtual layer 2 network with one subnet."""
 
     cidr: Cidr
-    """The network's addresses."""
+    """IPv4 subnet of the network, in CIDR notation."""
     router: Name | None = None
-    """Router that this network is attached to; the router takes `gateway`."""
+    """Name of the Router that this network is attached to. The router gets the address `gateway`."""
     gateway: Address | None = None
-    """The router's address in this network; the first usable address when not given."""
+    """IPv4 address of the router in this network. Defaults to the first usable address."""
     dhcp: bool = True
-    """Whether workloads get their address by DHCP."""
+    """Whether DHCP assigns workloads their IPv4 addresses."""
     dns: tuple[Address, ...] = ()
-    """DNS servers told to workloads by DHCP."""
+    """DNS servers that DHCP advertises to workloads."""
     domain: Domain | None = None
-    """Domain of the workloads' names: they resolve each other as PORT.DOMAIN, and addresses to names. What OVN cannot
-    answer so goes on to the servers of `dns`, which must be given."""
+    """Domain for internal DNS. OVN answers queries for PORT.DOMAIN and the matching reverse queries.
+
+    All other queries go to the servers in `dns` or `dns6`, one of which is required.
+    """
     mtu: Annotated[int, Field(ge=576, le=9216)] | None = None
-    """MTU told to workloads; by default what fits through Geneve on this cluster's underlay, or 1500 where nothing of
-    the network goes through Geneve."""
+    """MTU that is advertised to workloads.
+
+    Defaults to the underlay MTU minus the Geneve overhead, or to 1500 if the network's traffic is never tunneled.
+    """
     physnet: Name | None = None
-    """Physical network that carries this network between hosts, in VLAN `vlan`; when not given, tunnels do."""
+    """Physical network for a VLAN network; requires `vlan`. By default, traffic between hosts uses Geneve tunnels."""
     vlan: Annotated[int, Field(ge=1, le=4094)] | None = None
-    """VLAN of `physnet` that is this network's alone."""
+    """VLAN ID on `physnet`. No other network may use this VLAN."""
     cidr6: Cidr6 | None = None
-    """The network's IPv6 addresses, beside its IPv4 ones; a prefix of 64 bits. Its router has the first one, and tells
-    workloads the prefix, of which they make their own."""
+    """IPv6 prefix of the network, for dual stack. Must be a /64.
+
+    The router gets the first address and advertises the prefix, from which workloads configure their addresses by
+    SLAAC.
+    """
     dhcp6: bool = False
-    """Whether workloads get their IPv6 address by DHCPv6 instead of making it; it is the same one."""
+    """Whether workloads get their IPv6 address by DHCPv6 instead of SLAAC. The address is the same either way."""
     dns6: tuple[Address6, ...] = ()
-    """DNS servers told to workloads by DHCPv6, and the first of them by router advertisements."""
+    """IPv6 DNS servers that DHCPv6 advertises to workloads. Router advertisements include only the first."""
     security_groups: tuple[Name, ...] = ()
-    """SecurityGroups of the ports that name none themselves; empty: everything passes."""
+    """Default SecurityGroups, for ports that do not set their own. If empty, all traffic is allowed."""
 
     @model_validator(mode="after")
     def _require_cidr6(self) -> Self:
         if self.cidr6 is None and (self.dhcp6 or self.dns6):
-            raise ValueError(f"{'dhcp6' if self.dhcp6 else 'dns6'} has no meaning without cidr6")
+            raise ValueError(f"{'dhcp6' if self.dhcp6 else 'dns6'} requires cidr6")
         return self
 
     @model_validator(mode="after")
     def _require_dns_for_domain(self) -> Self:
         if self.domain is not None and not self.dns and not self.dns6:
-            raise ValueError("domain needs dns: OVN answers on the way to a server, so workloads must know one")
+            raise ValueError(
+                "domain requires dns or dns6: OVN intercepts queries to a DNS server, so workloads must be given one"
+            )
         return self
 
     @model_validator(mode="after")
     def _require_physnet_with_vlan(self) -> Self:
         if (self.physnet is None) != (self.vlan is None):
-            given, lacking = ("vlan", "physnet") if self.physnet is None else ("physnet", "vlan")
-            raise ValueError(f"{given} has no meaning without {lacking}: a network has a VLAN of a physical network")
+            given, missing = ("vlan", "physnet") if self.physnet is None else ("physnet", "vlan")
+            raise ValueError(f"{given} requires {missing}: a VLAN network needs both a physical network and a VLAN ID")
         return self
 
 
 def _also_accept_list(schema: dict[str, Any]) -> None:
-    """Let a JSON Schema accept a list of what it accepts one of."""
+    """Extend a JSON Schema so that it also accepts a list of its values."""
     one = schema["anyOf"][0]
     schema["anyOf"].insert(1, {"type": "array", "items": one})
 
 
 class RouterGateways(Spec):
-    """How a router's gateways are chosen."""
+    """Gateway selection and failover settings of a router."""
 
     mode: Literal["active-standby", "shared", "gateway-router", "active-active"] = "active-standby"
-    """How gateways carry the router. "active-standby": one carries it, the others stand by, in an order of its own;
-    "shared": so, in one order for all shared routers of the physical network; "gateway-router": it has a router of its
-    own on one gateway, which the controller moves when that dies; "active-active": it has several of those, each with
-    an address of its own, and flows are spread over them. docs/gateways.md says what each survives and costs."""
+    """Gateway mode. docs/gateways.md compares the modes.
+
+    "active-standby": one gateway is active and the others are standbys, in a priority order specific to this router.
+    "shared": like active-standby, but all shared routers on a physical network use the same order.
+    "gateway-router": an OVN gateway router is pinned to one gateway, and the controller moves it on failure.
+    "active-active": several gateway routers are active, each with its own address, and ECMP spreads flows over them.
+    """
     active: Annotated[int, Field(ge=2, le=5)] | None = None
-    """Gateways that carry the router at the same time; only with mode "active-active", where it is 2 when not given."""
+    """Number of gateways that are active at the same time. Only for mode "active-active"; defaults to 2."""
     count: Annotated[int, Field(ge=1, le=5)] = 5
-    """At most this many gateways carry the router (active and standbys)."""
+    """Maximum number of gateways for the router, including standbys."""
     zones: tuple[Name, ...] = ()
-    """Only gateways of these availability zones carry the router, as hosts' `zone` in cluster.yaml says; empty: any."""
+    """Availability zones that the router's gateways must be in (the `zone` of a host).
+
+    If empty, any zone is allowed.
+    """
     failback: Literal["preempt", "delayed", "manual"] = "delayed"
-    """What happens when the router's home gateway is back after a failover or a drain. "preempt": it takes the router
-    at once, as OVN does by itself; "delayed": once it has been good for `failback_delay_s`; "manual": it waits."""
+    """When the router returns to its preferred gateway after a failover or a drain.
+
+    "preempt": as soon as the gateway is back, which is OVN's own behavior.
+    "delayed": after the gateway has been healthy for `failback_delay_s`.
+    "manual": only when an operator moves it.
+    """
     failback_delay_s: Annotated[int, Field(ge=1, le=86400)] | None = None
-    """Seconds that the home gateway must have been good; only with "delayed", where it is 60 when not given."""
+    """Seconds that the preferred gateway must be healthy before failback. Only for "delayed"; defaults to 60."""
 
     redirect: Literal["overlay", "bridged"] = "overlay"
-    """How other hosts hand the active gateway what leaves. "overlay": through Geneve; "bridged": over the external
-    network itself, at its full MTU, which takes an uplink to it on every host with a workload of the router, and
-    networks that are VLANs of a physical network."""
+    """How other hosts send outbound traffic to the active gateway.
+
+    "overlay": through Geneve tunnels.
+    "bridged": over the external network itself, at its full MTU. This requires that the router's networks are VLAN
+    networks, and that every host with a workload behind the router has an uplink to the external network.
+    """
 
     @model_validator(mode="after")
     def _delay_only_when_delayed(self) -> Self:
         if self.failback_delay_s is not None and self.failback != "delayed":
-            raise ValueError(f'failback_delay_s has no meaning with failback "{self.failback}"')
+            raise ValueError(f'failback_delay_s applies only to failback "delayed", not "{self.failback}"')
         return self
 
     @model_validator(mode="after")
     def _active_only_when_active_active(self) -> Self:
         if self.active is not None and self.mode != "active-active":
-            raise ValueError(f'active has no meaning with mode "{self.mode}": only "active-active" has several')
+            raise ValueError(f'active applies only to mode "active-active", not "{self.mode}"')
         return self
 
 
@@ -204,33 +229,36 @@ class Route(Spec):
     """A static route."""
 
     to: Destination
-    """Destination network, of IPv4 or IPv6."""
+    """Destination prefix, IPv4 or IPv6."""
     via: Hop
-    """Next hop of the same kind, in a network of the router; of IPv6 not by its link-local address."""
+    """Next hop, in the same address family as `to` and in one of the router's networks. Must not be IPv6 link-local."""
 
     @model_validator(mode="after")
     def _require_same_family(self) -> Self:
         if self.is_ipv6 != (":" in self.via):
-            raise ValueError(f"the route to {self.to} leads via {self.via}: one is IPv4, the other IPv6")
+            raise ValueError(f"the route to {self.to} via {self.via} mixes IPv4 and IPv6")
         return self
 
     @property
     def is_ipv6(self) -> bool:
-        """Whether it is a route of IPv6."""
+        """Whether this is an IPv6 route."""
         return ":" in self.to
 
 
 class Router(Spec):
-    """A distributed router; with `external`, it has a distributed gateway port with an HA chassis group."""
+    """A distributed router. With `external`, it has a gateway port that fails over between gateway hosts."""
 
     external: Annotated[RouterExternal | None, Field(json_schema_extra=_also_accept_list)] = None
-    """Leg into an external network; none when not given. A list is short for this, the first, and `further`."""
+    """Gateway port on an external network; none by default. In a list, items after the first go to `further`."""
     further: tuple[RouterExternal, ...] = ()
-    """Legs into more external networks, each with gateways of its own; not with modes that have gateway routers."""
+    """Gateway ports on additional external networks, each with its own gateways.
+
+    Not supported in the modes "gateway-router" and "active-active".
+    """
     gateways: RouterGateways = RouterGateways()
-    """How the hosts that carry the external leg are chosen."""
+    """Gateway selection and failover settings."""
     routes: tuple[Route, ...] = ()
-    """Static routes; the default route through the external network's gateway needs none."""
+    """Static routes. The default route through the external network's gateway is added automatically."""
 
     @model_validator(mode="before")
     @classmethod
@@ -243,114 +271,137 @@ class Router(Spec):
     @model_validator(mode="after")
     def _check_externals(self) -> Self:
         if self.further and self.external is None:
-            raise ValueError("further has no meaning without external, which is the first of them")
+            raise ValueError("further requires external, which is the router's first external network")
         names = [each.network for each in self.externals]
         if repeated := sorted({name for name in names if names.count(name) > 1}):
-            raise ValueError(f"ExternalNetwork/{repeated[0]} is given twice; a router has one leg into each")
+            raise ValueError(
+                f"ExternalNetwork/{repeated[0]} is given twice; a router can have only one gateway port on each "
+                "external network"
+            )
         if self.further and self.gateways.redirect == "bridged":
             raise ValueError(
-                'further has no meaning with redirect "bridged": OVN does so for one external network only'
+                'further cannot be combined with redirect "bridged", which OVN supports for only one external network'
             )
         if self.gateways.redirect == "bridged" and self.gateways.mode in ("gateway-router", "active-active"):
-            raise ValueError(f'redirect has no meaning with mode "{self.gateways.mode}": its gateways have own routers')
-        if self.gateways.mode in ("gateway-router", "active-active") and any(leg.outgoing for leg in self.externals):
             raise ValueError(
-                f'outgoing has no meaning with mode "{self.gateways.mode}": its gateways have own addresses'
+                f'redirect "bridged" cannot be combined with mode "{self.gateways.mode}", which uses gateway routers'
+            )
+        if self.gateways.mode in ("gateway-router", "active-active") and any(
+            external.outgoing for external in self.externals
+        ):
+            raise ValueError(
+                f'outgoing cannot be combined with mode "{self.gateways.mode}", in which each gateway router has '
+                "its own SNAT address"
             )
         if self.further and self.gateways.mode in ("gateway-router", "active-active"):
             raise ValueError(
-                f'further has no meaning with mode "{self.gateways.mode}": its gateways lead to one network'
+                f'further cannot be combined with mode "{self.gateways.mode}", which supports only one external network'
             )
         return self
 
     @property
     def externals(self) -> tuple[RouterExternal, ...]:
-        """Every leg, the main one first."""
+        """The settings of every gateway port, starting with `external`."""
         return (self.external, *self.further) if self.external is not None else ()
 
 
 class Port(Spec):
-    """A workload's port in a network."""
+    """A logical switch port that connects a workload to a network."""
 
     network: Name
-    """Network of the port."""
+    """Name of the Network that the port is in."""
     address: Address | None = None
-    """Allocated from the network when not given."""
+    """IPv4 address of the port. Allocated from the network by default."""
     mac: Mac | None = None
-    """Derived from the port's name when not given."""
+    """MAC address of the port. Derived from the port's name by default."""
     port_security: bool = True
-    """Whether the workload may only use its own address and MAC."""
+    """Whether the workload is restricted to its own IP and MAC addresses (anti-spoofing)."""
     security_groups: tuple[Name, ...] | None = None
-    """SecurityGroups of the port; those of its network when not given. Empty: everything passes."""
+    """SecurityGroups of the port. Defaults to those of the network. An empty list allows all traffic."""
     qos: Qos | None = None
-    """Limits and mark of all that the workload sends and receives."""
+    """Rate limits and DSCP marking for all traffic of the workload."""
     holders: tuple[Name, ...] = ()
-    """Ports of the same network whose workloads may have this port's address, one at a time, and hand it on (VRRP,
-    keepalived). It has no workload of its own then, and a MAC only if one is given."""
+    """Makes this port a virtual IP (VRRP, keepalived): the Ports in the same network that may hold its address.
+
+    One of them holds the address at a time. A virtual IP has no workload of its own, and has its own MAC address only
+    if `mac` is set.
+    """
 
     hosts: Annotated[tuple[Name, ...], Field(max_length=2)] = ()
-    """The hosts that the workload may be on; empty: any. Two while a virtual machine moves: the one that it is on, and
-    the one that it goes to, which lets it speak once it is there."""
+    """Hosts that the workload may run on. If empty, any host is allowed.
+
+    During a live migration, list the source and then the destination. The destination activates the port when the
+    virtual machine has arrived.
+    """
 
     @model_validator(mode="after")
     def _check_holders(self) -> Self:
         if self.holders and self.qos is not None:
-            raise ValueError("qos has no meaning with holders: the limits of the port that has the address count")
+            raise ValueError(
+                "qos cannot be combined with holders: a virtual IP uses the QoS settings of the port that holds it"
+            )
         if repeated := sorted({name for name in self.holders if self.holders.count(name) > 1}):
             raise ValueError(f"Port/{repeated[0]} is given twice as a holder")
         return self
 
 
 class FloatingIP(Spec):
-    """An external address that leads to one port (1:1 NAT)."""
+    """An external address that is mapped to one port (1:1 NAT)."""
 
     network: Name
-    """External network that the address is taken from."""
+    """Name of the ExternalNetwork of the address."""
     port: Name
-    """Port that the address leads to."""
+    """Name of the Port that the address is mapped to."""
     address: Address | None = None
-    """Allocated from the network's pool when not given."""
+    """External IPv4 address. Allocated from the network's pool by default."""
     distributed: bool = False
-    """Translate on the workload's own chassis, so that the loss of every gateway does not matter."""
+    """Whether NAT runs on the workload's own host, so that the address works even if all gateways are down."""
     stateless: bool = False
-    """Translate without connection tracking, packet by packet, so that no gateway has state to lose."""
+    """Whether NAT works without connection tracking, so that a gateway failover loses no state."""
     address6: Address6 | None = None
-    """An address of the network's `cidr6` that leads to the port's IPv6 address, in the same way."""
+    """External IPv6 address, in the network's `cidr6`. It is mapped to the port's IPv6 address."""
     qos: Qos | None = None
-    """Limits and mark of what passes by these addresses; it does not count for the router's."""
+    """Rate limits and DSCP marking for the traffic of this floating IP, which does not count toward the router's
+    limits.
+    """
 
 
 class Host(HostSettings, Spec):
-    """A host of the cluster. It comes by `ovenbird join` and goes by `ovenbird host remove`; settings may change."""
+    """The settings of a host. Hosts are added with `ovenbird join` and removed with `ovenbird host remove`."""
 
 
 class Cluster(ClusterSettings, Spec):
-    """What all hosts of the cluster share; there is one, with the cluster's name."""
+    """Cluster-wide settings. There is exactly one such object, which has the name of the cluster."""
 
 
 CLUSTER_KINDS = (Host, Cluster)
-"""Kinds that describe the cluster itself: nothing of them is in NB."""
+"""The kinds that configure the cluster itself. They have no rows in NB."""
 
 KINDS: dict[str, type[Spec]] = {
     cls.__name__: cls
     for cls in (ExternalNetwork, SecurityGroup, Network, Router, Port, FloatingIP, LoadBalancer, *CLUSTER_KINDS)
 }
-"""Every kind, in an order in which each only refers to kinds before it, or to its own network's router."""
+"""All kinds in dependency order: a kind refers only to earlier kinds, except that a Network refers to its Router."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Assigned:
-    """What admission chose for an object and must stay the same for its whole life."""
+    """The values that admission assigned to an object. They must stay the same for the object's lifetime."""
 
     address: str = ""
-    """Port: its address. Router: its external address. FloatingIP and LoadBalancer: the address.
-    Network: its gateway."""
+    """The address of a Port, FloatingIP or LoadBalancer, a Router's external address, or a Network's gateway address.
+    """
     mac: str = ""
-    """Port: its MAC. Router: MAC of its external leg. FloatingIP: MAC used when distributed.
-    Network: MAC of the gateway, the router's leg in it."""
+    """The MAC address of a Port, of a Router's gateway port, or of the router's port in a Network.
+
+    For a FloatingIP, the MAC address that is used if it is distributed.
+    """
     others: tuple[str, ...] = ()
-    """Router with several legs (active-active, or `further`): the external addresses of the second and further ones.
-    LoadBalancer with health checks: "NETWORK ADDRESS", by which its targets in each network are asked."""
+    """Additional addresses.
+
+    For a Router with several gateway ports (active-active, or `further`): the addresses of all but the first. For a
+    LoadBalancer with a health check: "NETWORK ADDRESS", the probe source address in each network of its targets.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -362,9 +413,9 @@ class Declared:
     spec: Spec
     assigned: Assigned = Assigned()
     revision: int = 0
-    """Revision of the declared state in which this object last changed."""
+    """The revision of the desired state in which this object last changed."""
 
     @property
     def key(self) -> Key:
-        """Identity of the object."""
+        """The kind and name of the object."""
         return Key(self.kind, self.name)

@@ -1,4 +1,4 @@
-"""A pause of the cluster: for so long, controller and agents leave everything as it is. A mark in the row `Cluster`."""
+"""The pause (maintenance mode), during which the controller and agents change nothing. Stored in `Cluster.marks`."""
 
 from __future__ import annotations
 
@@ -10,25 +10,25 @@ from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.untrusted_json import read_object
 
 MARK = ":pause"
-"""No host has such a name: the other marks are by host."""
+"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pause:
-    """Who wanted it, why, and until when."""
+    """A pause: who requested it, why, and until when."""
 
     by: str = ""
     reason: str
     since_s: int
-    """Unix seconds."""
+    """Unix time in seconds."""
     until_s: int
 
     def to_text(self) -> str:
-        """Return it as the mark has it."""
+        """Serialize the pause for `Cluster.marks`."""
         return json.dumps(to_json(self))
 
 
 def current_pause(marks: Mapping[str, str] | None, now_s: float) -> Pause | None:
-    """Return the pause that there is now."""
+    """Return the pause that is in effect, if any."""
     pause = from_json(Pause, read_object((marks or {}).get(MARK, "")))
     return pause if pause is not None and now_s < pause.until_s else None

@@ -1,6 +1,7 @@
-"""The problems of an input as a person can read them: in order, and like ones counted instead of listed.
+"""Sorts input problems and collapses similar ones into a count.
 
-A wrong export has the same mistake on each of 100,000 lines. It must never drop the only problem of its sort.
+A bad export can have the same mistake on each of 100,000 lines. A problem that is the only one of its type is never
+dropped.
 """
 
 from __future__ import annotations
@@ -12,22 +13,22 @@ from collections.abc import Iterable, Sequence
 from ovenbird.model.errors import Problem
 
 MAX_SIMILAR = 10
-"""So many of the same sort are shown."""
+"""Number of similar problems that are listed individually."""
 _MAX_NAMES = 5
-"""So many names are in one sentence."""
+"""Number of names that are listed in one message."""
 _VALUES = re.compile(r"""'[^']*'|"[^"]*"|[A-Z]\w+/[\w.-]+|[\w.:/-]*\d[\w.:/-]*""")
-"""What differs between problems of the same sort."""
+"""Matches the parts in which similar messages differ."""
 _MORE = re.compile(r"and ([0-9]+) more like it")
 
 
 def count_text(problems: Iterable[Problem]) -> str:
-    """Return how many problems there are, those included that are only counted."""
+    """Return the number of problems as text, including the collapsed ones."""
     total = sum(int(more[1]) if (more := _MORE.fullmatch(each.message)) else 1 for each in problems)
     return "1 problem" if total == 1 else f"{total} problems"
 
 
 def collapse_similar(problems: Iterable[Problem]) -> list[Problem]:
-    """Return problems in the order of their lines; of each sort the first few, and how many more there are."""
+    """Return problems in line order, keeping the first few of each type and a count of the rest."""
     sorts: dict[tuple[str, str], list[Problem]] = defaultdict(list)
     for problem in sorted(problems, key=_place):
         sort = "" if _MORE.fullmatch(problem.message) else _VALUES.sub("", problem.message)
@@ -40,7 +41,7 @@ def collapse_similar(problems: Iterable[Problem]) -> list[Problem]:
 
 
 def first_few(names: Sequence[object]) -> str:
-    """Return names as a part of a sentence; of many, the first few and how many more there are."""
+    """Format names as a list for a message: the first few, and a count of the rest."""
     more = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
     return ", ".join(map(str, names[:_MAX_NAMES])) + more
 

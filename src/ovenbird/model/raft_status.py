@@ -1,7 +1,7 @@
-"""What one member of a RAFT database says about itself: the text of ovsdb-server's `cluster/status` as a value.
+"""Parses the output of ovsdb-server's `cluster/status` command.
 
-The text is meant for people (ovsdb-server(8), "Cluster Commands"); its lines are those of OVS 2.9 to 3.x. A line that
-is missing leaves its field empty: absent is not an error, and a joining member knows little.
+The output is meant for humans (ovsdb-server(8), "Cluster Commands"); this parser knows the lines of OVS 2.9 to 3.x. A
+missing line is not an error and leaves its field empty, because a joining member reports little.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _LAST_MESSAGE = re.compile(r"last msg (\d+) ms ago")
 _TIMER = re.compile(r"^(\d+)")
 _LOG = re.compile(r"\[(\d+), (\d+)\]")
 _CONNECTED = re.compile(r"(?<!\()(?:<-|->)(\S+)")
-"""In `Connections:`, a member to or from which there is a connection; of a lost one it says "(->9518)"."""
+"""Matches a live inbound or outbound connection in `Connections:`. A lost one is in parentheses: "(->9518)"."""
 _CHANGE = re.compile(r"^(Adding|Removing) server ")
 
 
@@ -24,15 +24,15 @@ class Member:
     """One line of `Servers:`."""
 
     nickname: str
-    """What other lines call it: with an address of TCP, the first four digits of the server id."""
+    """The name that other lines use. With a TCP address, it is the first four digits of the server ID."""
     sid: str = ""
-    """First four digits of the server id; enough to name it to `cluster/kick` as long as no other member has them."""
+    """The first four digits of the server ID, which `cluster/kick` accepts if they are unique."""
     address: str
     is_self: bool = False
     last_message_ms: int | None = None
-    """How long ago the member was heard; told only while it matters to the teller."""
+    """Time since the last message from the member. The server reports it only for members that it tracks."""
     is_connected: bool = True
-    """Whether there is a connection to the member; the kernel ends those of a server that has died."""
+    """Whether there is a connection to the member. The kernel closes the connections of a server that has died."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,35 +53,35 @@ class RaftStatus:
     log_begin: int = 0
     log_end: int = 0
     members: tuple[Member, ...] = ()
-    """Members by the list that is in the database itself, those that are gone for good included."""
+    """The members according to the database's own list, including permanently lost ones."""
     is_changing: bool = False
-    """Whether a member is being added or removed; only the leader tells."""
+    """Whether a member is being added or removed. Only the leader reports this."""
 
     @property
     def log_entries(self) -> int:
-        """Changes that its file holds one by one, since it was last compacted."""
+        """The number of log entries since the last compaction."""
         return self.log_end - self.log_begin
 
     @property
     def is_leader(self) -> bool:
-        """Whether this member leads."""
+        """Whether this member is the leader."""
         return self.role == "leader"
 
     @property
     def is_serving(self) -> bool:
-        """Whether this member takes part in a cluster that has a leader."""
+        """Whether this member participates in a cluster that has a leader."""
         return self.status == "cluster member" and self.leader not in ("", "unknown")
 
     @property
     def leader_address(self) -> str:
-        """RAFT address of the leader, or "" when none is known."""
+        """The Raft address of the leader, or "" if no leader is known."""
         if self.leader == "self":
             return self.address
         return next((member.address for member in self.members if member.nickname == self.leader), "")
 
 
 def parse_raft_status(text: str) -> RaftStatus:
-    """Read the text of `cluster/status`."""
+    """Parse the output of `cluster/status`."""
     head: dict[str, str] = {}
     members: list[Member] = []
     connected: list[str] | None = None
@@ -89,14 +89,14 @@ def parse_raft_status(text: str) -> RaftStatus:
     for line in text.splitlines():
         is_changing = is_changing or _CHANGE.match(line) is not None
         if in_servers and (match := _SERVER.match(line)):
-            heard = _LAST_MESSAGE.search(match[5])
+            last_message = _LAST_MESSAGE.search(match[5])
             members.append(
                 Member(
                     nickname=match[1],
                     sid=match[2],
                     address=match[3],
                     is_self=bool(match[4]),
-                    last_message_ms=int(heard[1]) if heard else None,
+                    last_message_ms=int(last_message[1]) if last_message else None,
                     is_connected=connected is None or match[1] in connected,
                 )
             )

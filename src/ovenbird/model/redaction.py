@@ -1,6 +1,6 @@
-"""Takes passwords, keys and tokens out of texts that leave the cluster. Pure: whoever reads files says what is secret.
+"""Redacts passwords, keys and tokens from text that leaves the cluster. Pure: the caller supplies the known secrets.
 
-What looks like a secret goes by its form; what is known to be one goes wherever it stands, also where no form tells.
+Text that looks like a secret is found by pattern. A known secret is redacted wherever it occurs.
 """
 
 from __future__ import annotations
@@ -13,21 +13,21 @@ from typing import Any
 HIDDEN = "(hidden)"
 SECRET_FIELDS = frozenset({"password", "secret", "token", "psk", "authkey"})
 MIN_SECRET_LENGTH = 4
-"""A shorter word is hidden only after the name of a secret field: it may be part of anything."""
+"""A shorter secret could be part of any word, so it is redacted only after the name of a secret field."""
 _KEY = re.compile(r"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?(?:-----END \1-----|\Z)", re.DOTALL)
 _END_OF_KEY = re.compile(r"\A.*?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)
-"""Where a text begins within a key."""
+"""Matches text that starts in the middle of a key."""
 _TOKEN = re.compile(r"\bov[a-z]1-[\w-]+")
-"""Of hosts and of people, as `ovenbird.pki.token` marks them."""
+"""Join tokens and login tokens, by the prefix that `ovenbird.pki.token` gives them."""
 _BEARER = re.compile(r"(?i)\bbearer\s+(?P<value>[^\s\"',]+)")
 _WORDS = "|".join(sorted(SECRET_FIELDS))
 _LINE = re.compile(rf"(?im)^([ \t]*)(- )?[\w-]{{0,40}}(?:{_WORDS})[ \t]*:[ \t]+(?P<value>\S.*(?:\n+\1(?(2)  ) +\S.*)*)")
-"""A field of YAML that begins a line: the rest of it is the value, with the lines that are indented deeper."""
+"""A YAML field at the start of a line. Its value is the rest of the line plus any lines that are indented further."""
 _STRING = r'"[^"\\]*(?:\\.[^"\\]*)*"'
 _FIELD = re.compile(rf"""(?i)(?:{_WORDS})["']?\s*[:=]\s*(?P<value>{_STRING}|'(?:[^']|'')*'|[^\s,}}\]\[{{"']+)""")
 _SECRET_KEY = re.compile(rf'(?i)(?:{_WORDS})"$')
 _JSON_STRING = re.compile(rf"(?P<string>{_STRING})(?:(?P<colon>\s*:\s*)(?P<value>{_STRING}|[\w.+-]+)?)?")
-"""A string of JSON; if it is a key, with its value unless that is an array or an object."""
+"""A JSON string. If it is a key, the match includes its value, unless that is an array or an object."""
 _JSON_LINE = re.compile(r"(?m)^(\{.*\})$")
 
 
@@ -45,10 +45,10 @@ def secrets_in(data: Any) -> Iterator[str]:
 
 
 def redacted(text: str, known: Iterable[str] = ()) -> str:
-    """Return a text without what is secret.
+    """Return the text with all secrets redacted.
 
-    JSON, also one object per line, stays valid. Its keys, and numbers and booleans outside secret fields, are kept
-    even if a password is spelled the same: the gap would give that password away.
+    JSON, including JSON Lines, stays valid. Keys, and numbers and booleans outside secret fields, are kept even if they
+    equal a password, because redacting them would reveal that password.
     """
     return _Redactor(known).text(text)
 
@@ -99,7 +99,7 @@ class _Redactor:
         return self._strings[string]
 
     def _plain(self, text: str) -> str:
-        """All patterns search the original: hiding one secret must not keep an overlapping one from being found."""
+        """Redact plain text. All patterns search the original, so that overlapping secrets are all found."""
         spans = (found.span(found.lastgroup or 0) for pattern in self._patterns for found in pattern.finditer(text))
         parts, done = list[str](), 0
         for start, end in sorted(spans, key=lambda span: (span[0], -span[1])):
@@ -117,7 +117,7 @@ def _pattern_of(secret: str) -> re.Pattern[str]:
 
 
 def _escaped_forms(secret: str) -> set[str]:
-    """Return a secret in each way in which JSON, JSON within JSON, YAML and Python write it."""
+    """Return a secret in every form in which JSON, nested JSON, YAML and Python escape it."""
     forms = {secret, secret.strip(), secret.replace("'", "''"), repr(secret)[1:-1]}
     for _ in range(2):
         forms |= {json.dumps(form, ensure_ascii=ascii)[1:-1] for form in forms for ascii in (True, False)}

@@ -1,4 +1,4 @@
-"""Removed hosts, whose certificates still count: central hosts shut out their addresses. A mark in `Cluster`."""
+"""The record of removed hosts in `Cluster.marks`. Their certificates stay valid, so their addresses are blocked."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from collections.abc import Mapping
 from ovenbird.model.untrusted_json import as_timestamp, read_object
 
 MARK = ":removed"
-"""No host has such a name: the other marks are by host."""
+"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
 REMOVAL_GRACE_S = 10.0
-"""For so long a host may hear that it was removed, and take back what it has in the databases."""
+"""Time that a host has to learn of its removal and delete its rows from the databases."""
 RETENTION_S = 366 * 86400
-"""No certificate lasts longer."""
+"""The longest lifetime of a certificate."""
 
 
 def blocked_addresses(marks: Mapping[str, str], now_s: float) -> frozenset[str]:
-    """Return the addresses that get no answer any more; without a farewell where a clock is wrong."""
+    """Return the addresses to block. A removal time in the future, from a wrong clock, gets no grace period."""
     ages_s = {address: now_s - removed_s for address, removed_s in _removed(marks).items()}
     return frozenset(
         address for address, age_s in ages_s.items() if not 0 <= age_s < REMOVAL_GRACE_S and age_s < RETENTION_S
@@ -24,11 +24,11 @@ def blocked_addresses(marks: Mapping[str, str], now_s: float) -> frozenset[str]:
 
 
 def with_removed(marks: Mapping[str, str], address: str, now_s: float) -> str:
-    """Return the mark with one more address, and without those that need not be known any more."""
+    """Return the record with an address added and with expired entries removed."""
     there = {one: removed_s for one, removed_s in _removed(marks).items() if now_s - removed_s < RETENTION_S}
     return json.dumps({**there, address: int(now_s)})
 
 
 def _removed(marks: Mapping[str, str]) -> dict[str, float]:
-    told = {address: as_timestamp(removed_s) for address, removed_s in read_object(marks.get(MARK, "")).items()}
-    return {address: removed_s for address, removed_s in told.items() if removed_s is not None}
+    times = {address: as_timestamp(removed_s) for address, removed_s in read_object(marks.get(MARK, "")).items()}
+    return {address: removed_s for address, removed_s in times.items() if removed_s is not None}

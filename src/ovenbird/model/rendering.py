@@ -1,6 +1,6 @@
-"""Declared objects back to the YAML that people write: what `get -o yaml` prints can be applied again.
+"""Renders declared objects as a manifest, so that the output of `get -o yaml` can be applied again.
 
-It must never print what admission assigned: an object that asked for nothing still asks for nothing.
+Values that admission assigned are never printed: an object that did not request an address must not start to.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from ovenbird.model.yaml_text import yaml_documents
 
 
 def spec_to_json(spec: Spec) -> dict[str, Any]:
-    """Return a spec as JSON values, without fields at their default."""
+    """Return a spec as JSON values, omitting fields that have their default."""
     return spec.model_dump(mode="json", exclude_defaults=True)
 
 
 class Named(Protocol):
-    """What documents and declared objects have in common."""
+    """The attributes that documents and declared objects have in common."""
 
     @property
     def kind(self) -> str: ...  # noqa: D102
@@ -29,7 +29,7 @@ class Named(Protocol):
 
 
 def render_documents(objects: Iterable[Named]) -> str:
-    """Return multi-document YAML that `parse_documents` reads back to the same specs."""
+    """Return multi-document YAML that `parse_documents` parses into the same specs."""
     documents: list[dict[str, Any]] = [
         {"kind": each.kind, "name": each.name, "spec": spec_to_json(each.spec)} for each in objects
     ]

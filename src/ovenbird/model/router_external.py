@@ -1,4 +1,4 @@
-"""What people declare of a router's leg into an external network."""
+"""The spec of a router's gateway port on an external network."""
 
 from __future__ import annotations
 
@@ -13,42 +13,47 @@ from ovenbird.model.spec import Spec
 
 
 class Outgoing(Spec):
-    """An address by which the outside sees some of a router's workloads."""
+    """An additional SNAT (egress) address for some of a router's workloads."""
 
     address: Address
-    """An address of the external network that nothing else has."""
+    """An otherwise unused IPv4 address in the external network."""
     networks: tuple[Name, ...] = ()
-    """Networks of the router whose workloads have it."""
+    """Networks of the router whose workloads use this address."""
     ports: tuple[Name, ...] = ()
-    """Ports that have it, whatever their network has."""
+    """Ports that use this address. This takes precedence over the address for their network."""
 
     @model_validator(mode="after")
     def _require_networks_or_ports(self) -> Self:
         if not self.networks and not self.ports:
-            raise ValueError(f"nobody has {self.address}: give networks or ports")
+            raise ValueError(f"nothing uses the outgoing address {self.address}; set networks or ports")
         return self
 
 
 class RouterExternal(Spec):
-    """A router's leg into an external network."""
+    """A router's gateway port on an external network."""
 
     network: Name
-    """ExternalNetwork that the router leads to."""
+    """Name of the ExternalNetwork that the router is connected to."""
     address: Address | None = None
-    """Allocated from the network's pool when not given."""
+    """IPv4 address of the gateway port. Allocated from the network's pool by default."""
     snat: bool = True
-    """Whether workloads without a floating IP reach the external network from the router's address."""
+    """Whether the traffic of workloads without a floating IP is translated to the router's address (SNAT)."""
     address6: Address6 | None = None
-    """The router's address in the network's `cidr6`; follows from the router's MAC when not given."""
+    """IPv6 address of the gateway port, in the network's `cidr6`. Derived from its MAC address by default."""
     snat6: bool = False
-    """Whether workloads reach the external network from the router's IPv6 address: only for networks whose prefixes
-    nobody outside routes to this router."""
+    """Whether workloads' IPv6 traffic is translated to the router's IPv6 address (SNAT).
+
+    Needed only if the upstream router does not route the networks' prefixes to this router.
+    """
     qos: Qos | None = None
-    """Limits and mark of what passes between the router and this network, on each gateway for itself."""
+    """Rate limits and DSCP marking for traffic through the gateway port.
+
+    The limits apply on each gateway separately.
+    """
     outgoing: tuple[Outgoing, ...] = ()
-    """Other addresses than the router's own for what some of its networks and ports send."""
+    """Additional SNAT (egress) addresses for specific networks and ports, used instead of the router's address."""
 
     def outgoing_address(self, kind: str, name: str) -> str:
-        """Return the address that a Network or a Port is to have outside, "" if none was chosen."""
+        """Return the SNAT address that is configured for a Network or Port, or "" if there is none."""
         chosen = (each for each in self.outgoing if name in (each.networks if kind == "Network" else each.ports))
         return next((each.address for each in chosen), "")

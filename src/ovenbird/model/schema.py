@@ -1,7 +1,8 @@
-"""JSON Schema of the documents that people write, for editors and other tools; from the same definition as the parser.
+"""The JSON Schema of manifests, for editors and other tools. It is generated from the parser's models.
 
-It describes one YAML document; a file may hold several. It must never say less or more than `documents.py` accepts
-of one document alone: rules that JSON Schema cannot express (host bits, ranges) are only in the descriptions.
+The schema describes one YAML document; a file may hold several. It must accept exactly what `documents.py` accepts for
+a single document, except for rules that JSON Schema cannot express (host bits, ranges), which appear only in the
+descriptions.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ DIALECT = "https://json-schema.org/draft/2020-12/schema"
 
 
 def json_schema() -> dict[str, Any]:
-    """Return the schema (JSON Schema 2020-12), one alternative per kind, told apart by `kind`."""
+    """Return the schema (JSON Schema 2020-12), with one alternative per kind and `kind` as the discriminator."""
     definitions: dict[str, Any] = {}
     for kind, model in KINDS.items():
         definitions[kind] = _document(kind, model, definitions)
@@ -45,14 +46,18 @@ def _document(kind: str, model: type[Spec], definitions: dict[str, Any]) -> dict
         "required": ["kind", "name", *(["spec"] if spec.get("required") else [])],
         "properties": {
             "kind": {"const": kind, "description": text},
-            "name": {"type": "string", "pattern": NAME_PATTERN, "description": f"Name, unique among {kind} objects."},
+            "name": {
+                "type": "string",
+                "pattern": NAME_PATTERN,
+                "description": f"Name of the object, unique among {kind} objects.",
+            },
             "spec": _untitled(spec),
         },
     }
 
 
 def _untitled(schema: dict[str, Any]) -> dict[str, Any]:
-    """Return an object's schema without the titles that only repeat its fields' names."""
+    """Remove the titles from an object's schema; they only repeat the field names."""
     fields = schema.get("properties", {})
     for each in fields.values():
         each.pop("title", None)

@@ -1,7 +1,7 @@
-"""What a security group lets through: its rules, as people write them.
+"""The rules of the SecurityGroup kind.
 
-Nothing is refused by a rule: what no rule of a port's groups allows is dropped. Which groups exist is for admission,
-and what OVN makes of the rules is in `ovenbird.plan.northbound.security_group`.
+Rules only allow traffic; traffic that no rule of a port's groups allows is dropped. Admission checks references to
+other groups, and `ovenbird.plan.northbound.security_group` compiles the rules into ACLs.
 """
 
 from __future__ import annotations
@@ -23,51 +23,51 @@ ICMP_TYPES: Mapping[IcmpType, tuple[int, int]] = {
     "time-exceeded": (11, 3),
     "parameter-problem": (12, 4),
 }
-"""Their numbers in ICMP and in ICMPv6 (RFC 792, RFC 4443)."""
+"""The type numbers in ICMP and ICMPv6 (RFC 792, RFC 4443)."""
 
 
 class Rule(Spec):
-    """What one rule allows, whoever is on the other side."""
+    """The fields that inbound and outbound rules have in common."""
 
-    # `in` and `from` are words of Python, so these fields have other names here.
+    # `in` and `from` are Python keywords, so these fields use aliases.
     model_config = ConfigDict(serialize_by_alias=True)
 
     protocol: Literal["any", "tcp", "udp", "icmp"] = "any"
-    """Protocol; "icmp" is that of IPv4 and of IPv6."""
+    """Protocol to allow. "icmp" includes ICMPv6."""
     ports: tuple[L4Ports, ...] = ()
-    """TCP or UDP ports that connections are made to, each one port or "first-last"; empty: all."""
+    """TCP or UDP destination ports, each a number or "first-last". If empty, all ports are allowed."""
     types: tuple[IcmpType, ...] = ()
-    """Sorts of ICMP messages; empty: all. Answers, and errors about what is allowed, pass anyway."""
+    """ICMP message types. If empty, all are allowed. Replies and errors for allowed traffic always pass."""
     peers: tuple[Peers, ...] = ()
     groups: tuple[Name, ...] = ()
     log: bool = False
-    """Whether the host of the port writes down what the rule lets pass, in the log of ovn-controller."""
+    """Whether packets that this rule allows are logged, in the ovn-controller log of the port's host."""
 
     @model_validator(mode="after")
     def _fits_its_protocol(self) -> Self:
         if self.ports and self.protocol not in ("tcp", "udp"):
-            raise ValueError(f'ports has no meaning with protocol "{self.protocol}": only "tcp" and "udp" have ports')
+            raise ValueError(f'ports applies only to protocol "tcp" or "udp", not "{self.protocol}"')
         if self.types and self.protocol != "icmp":
-            raise ValueError(f'types has no meaning with protocol "{self.protocol}": only "icmp" has types')
+            raise ValueError(f'types applies only to protocol "icmp", not "{self.protocol}"')
         return self
 
 
 class InRule(Rule):
-    """What may reach a port."""
+    """An ingress rule, which allows traffic to the group's ports."""
 
     peers: tuple[Peers, ...] = Field((), alias="from")
-    """Networks and addresses that may; with `from_groups` also empty: everybody."""
+    """Allowed source networks, in CIDR notation. If `from_groups` is also empty, any source is allowed."""
     groups: tuple[Name, ...] = Field((), alias="from_groups")
-    """SecurityGroups whose ports may, beside `from`."""
+    """SecurityGroups whose ports are allowed as sources, in addition to `from`."""
 
 
 class OutRule(Rule):
-    """What a port may reach."""
+    """An egress rule, which allows traffic from the group's ports."""
 
     peers: tuple[Peers, ...] = Field((), alias="to")
-    """Networks and addresses that are reached; with `to_groups` also empty: everybody."""
+    """Allowed destination networks, in CIDR notation. If `to_groups` is also empty, any destination is allowed."""
     groups: tuple[Name, ...] = Field((), alias="to_groups")
-    """SecurityGroups whose ports are reached, beside `to`."""
+    """SecurityGroups whose ports are allowed as destinations, in addition to `to`."""
 
 
 class GroupRules(BaseModel):
@@ -76,19 +76,19 @@ class GroupRules(BaseModel):
     model_config = ConfigDict(serialize_by_alias=True)
 
     inward: tuple[InRule, ...] = Field((), alias="in")
-    """What the group's ports receive beside answers; nothing else reaches them."""
+    """Ingress rules. Replies to allowed connections also pass; all other inbound traffic is dropped."""
     outward: tuple[OutRule, ...] = Field((), alias="out")
-    """What the group's ports may send beside answers; empty: everything."""
+    """Egress rules. Replies to allowed connections also pass. If empty, all outbound traffic is allowed."""
 
     log_dropped: bool = False
-    """Whether the host of the port writes down what no rule lets pass."""
+    """Whether packets that no rule allows are logged, in the ovn-controller log of the port's host."""
 
     @property
     def logs(self) -> bool:
-        """Whether anything of the group is written down."""
+        """Whether the group logs any packets."""
         return self.log_dropped or any(rule.log for rule in (*self.inward, *self.outward))
 
     @property
     def referenced_groups(self) -> tuple[str, ...]:
-        """The groups that rules name, each once."""
+        """The groups that the rules refer to, without duplicates."""
         return tuple(dict.fromkeys(name for rule in (*self.inward, *self.outward) for name in rule.groups))

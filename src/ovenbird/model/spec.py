@@ -1,4 +1,4 @@
-"""What all specs have in common."""
+"""The base class of all specs."""
 
 from __future__ import annotations
 
@@ -6,6 +6,6 @@ from pydantic import BaseModel, ConfigDict
 
 
 class Spec(BaseModel):
-    """Base of every spec: frozen, and unknown fields are errors."""
+    """Base class of every spec. It is immutable and rejects unknown fields."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", use_attribute_docstrings=True)

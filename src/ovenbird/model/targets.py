@@ -1,4 +1,4 @@
-"""The targets of load balancers, and what OVN's health checks report of them. Values only."""
+"""Value types for the targets of load balancers and the results of OVN's health checks."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from ovenbird.model.cluster import bracketed
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServiceMonitor:
-    """The health check of one target in SB; load balancers with the same target share it."""
+    """The health check of one target in SB. Load balancers with the same target share it."""
 
     port: str
     address: str
     number: int
     protocol: str
     is_online: bool | None
-    """None until there is a first result; OVN sends connections there meanwhile."""
+    """None until the first result. OVN sends connections to the target in the meantime."""
     pending_s: float = 0.0
-    """How long it has been without one."""
+    """How long the first result has been pending."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,7 +34,7 @@ class TargetView:
 
     @property
     def socket(self) -> str:
-        """Address and port as OVN writes them."""
+        """The address and port in OVN's notation."""
         return f"{bracketed(self.address)}:{self.number}"
 
 

@@ -1,4 +1,4 @@
-"""What an agent reports about its host's tunnels and underlay."""
+"""An agent's report about its host's tunnels and underlay."""
 
 from __future__ import annotations
 
@@ -27,4 +27,4 @@ class TunnelsReport:
     unmeasured: str = ""
     """Why tunnels have not been probed for longer than the grace period."""
     faults: tuple[TunnelFault, ...] = field(default_factory=tuple)
-    """A bounded number of them."""
+    """Limited to a fixed number of faults."""

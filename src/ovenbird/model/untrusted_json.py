@@ -1,7 +1,7 @@
-"""JSON that another process has written, read so that nothing in it can stop its reader, nor mislead it.
+"""Parses JSON from another process so that no content can crash or mislead the reader.
 
-A host's facts come from its agent, which may be of another version, or ill. Whatever nobody could work with is left
-out, as if it had not been written, and the rest counts. This module must never know what the values mean.
+A host report may come from an agent of another version or from a faulty one. Unusable values are dropped as if they
+were absent, and the rest is kept. This module does not know what the values mean.
 """
 
 from __future__ import annotations
@@ -11,16 +11,16 @@ import re
 from typing import Any
 
 MAX_DEPTH = 16
-"""Levels of objects and lists; what lies deeper is left out."""
+"""Maximum nesting of objects and lists. Anything deeper is dropped."""
 MAX_NUMBER = 2**53
-"""Greater numbers are not exact to other readers of JSON."""
+"""Other JSON parsers cannot represent larger numbers exactly."""
 _SURROGATE = re.compile("[\ud800-\udfff]")
-"""JSON can write halves of a character, which no file, terminal or database takes."""
+"""JSON can encode lone surrogates, which no file, terminal or database accepts."""
 _DROPPED = object()
 
 
 def read_object(text: str) -> dict[str, Any]:
-    """Return the JSON object in a text; empty if there is none."""
+    """Parse a JSON object. Return an empty dict if the text is not one."""
     try:
         value = json.loads(text)
     except (ValueError, RecursionError):
@@ -29,17 +29,17 @@ def read_object(text: str) -> dict[str, Any]:
 
 
 def as_natural(value: object) -> int | None:
-    """Return a whole number from 0 on; None for anything else."""
+    """Return the value if it is a non-negative integer, otherwise None."""
     return value if isinstance(value, int) and not isinstance(value, bool) and value >= 0 else None
 
 
 def as_timestamp(value: object) -> float | None:
-    """Return a time, whole or not; None for anything else."""
+    """Return the value as a float if it is a non-negative number, otherwise None."""
     return float(value) if isinstance(value, int | float) and not isinstance(value, bool) and value >= 0 else None
 
 
 def _sanitize(value: Any, levels: int) -> Any:
-    """Return a value without what is of no use in it; `_NOTHING` if it is of no use itself."""
+    """Return a value without its unusable parts, or `_DROPPED` if the value itself is unusable."""
     if isinstance(value, str):
         return _SURROGATE.sub("\ufffd", value)
     if isinstance(value, dict):
@@ -49,5 +49,5 @@ def _sanitize(value: Any, levels: int) -> Any:
         items = (_sanitize(each, levels - 1) for each in value)
         return [each for each in items if each is not _DROPPED] if levels else _DROPPED
     if isinstance(value, int | float):
-        return value if -MAX_NUMBER <= value <= MAX_NUMBER else _DROPPED  # NaN is on neither side
+        return value if -MAX_NUMBER <= value <= MAX_NUMBER else _DROPPED  # NaN fails both comparisons
     return value

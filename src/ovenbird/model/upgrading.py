@@ -1,4 +1,4 @@
-"""The host that is being upgraded: a mark in the row `Cluster`, so that whoever asks anywhere can go on with it."""
+"""The record of a host upgrade in `Cluster.marks`, which lets the upgrade be resumed through any central host."""
 
 from __future__ import annotations
 
@@ -10,28 +10,28 @@ from ovenbird.model.lenient_json import from_json, to_json
 from ovenbird.model.untrusted_json import read_object
 
 MARK = ":upgrade"
-"""No host has such a name: the other marks are by host."""
+"""Key in `Cluster.marks`. The colon keeps it distinct from the keys that are host names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Upgrading:
-    """One host at a time."""
+    """The upgrade of one host. Only one host is upgraded at a time."""
 
     host: str
     boot_id: str
-    """Of the boot in which it began (random(4)): with another one, the newer daemons run."""
+    """The boot ID (random(4)) when the upgrade began. A different ID means that the new daemons are running."""
     since_s: int
-    """Unix seconds."""
+    """Unix time in seconds."""
     was_drained: bool = False
-    """Whether somebody wanted it to carry no routers before: it stays so."""
+    """Whether the host was already drained before the upgrade, in which case it stays drained."""
     ended_s: int = 0
-    """When it was back in service; 0 until then."""
+    """When the host returned to service; 0 until then."""
 
     def to_text(self) -> str:
-        """Return it as the mark has it."""
+        """Serialize the record for `Cluster.marks`."""
         return json.dumps(to_json(self))
 
 
 def read_upgrading(marks: Mapping[str, str] | None) -> Upgrading | None:
-    """Return the host that is being upgraded, or was last."""
+    """Return the record of the current or most recent host upgrade."""
     return from_json(Upgrading, read_object((marks or {}).get(MARK, "")))

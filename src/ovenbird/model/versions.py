@@ -1,10 +1,10 @@
-"""Versions of packages and schemas, compared."""
+"""Compares package and schema versions."""
 
 from __future__ import annotations
 
 
 def as_numbers(version: str) -> tuple[int, ...]:
-    """Return a version so that versions can be compared; () for none."""
+    """Return a version as a comparable tuple, or () if it is not numeric."""
     parts = version.split(".")
     return tuple(int(part) for part in parts) if all(part.isascii() and part.isdigit() for part in parts) else ()
 

@@ -1,4 +1,4 @@
-"""What an agent reports about the workloads in its host's Open vSwitch."""
+"""An agent's report about the workloads in its host's Open vSwitch."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ class WorkloadsReport:
     """The workloads of one chassis. SB lists those that are bound, and `HostFacts.stray_guests` those that are not."""
 
     plugged: int = 0
-    """Live interfaces in br-int that name a port."""
+    """The number of live interfaces in br-int that name a logical port."""
     flapping: tuple[str, ...] = field(default_factory=tuple)
-    """Stray guests that keep losing their port."""
+    """Ports in `stray_guests` that keep losing their binding."""
     once_bound: tuple[str, ...] = field(default_factory=tuple)
-    """Stray guests that have had their port since they were plugged in."""
+    """Ports in `stray_guests` that have been bound at some time since the guest was plugged in."""
     stopped: tuple[str, ...] = field(default_factory=tuple)
     """Ports that are still bound to an interface whose device is gone."""
     unattached: tuple[str, ...] = field(default_factory=tuple)
-    """Attachments that the agent has long been unable to set up, other than because their machine is off."""
+    """Attachments that the agent has failed to set up for a long time, unless the cause is a stopped machine."""

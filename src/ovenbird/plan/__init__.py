@@ -1,1 +1,1 @@
-"""Every decision: compile, diff, schedule, membership, health rules. Pure: values in, values out."""
+"""All decision logic: compilation, diffing, scheduling, membership and health rules. Pure functions, without I/O."""

@@ -1,7 +1,8 @@
-"""What the OVN and Open vSwitch that run can do, and who does it where that is too little. Pure.
+"""The features of the running OVN and Open vSwitch versions, and what Ovenbird provides in their place. Pure.
 
-Only this module knows in which of their versions something came: whoever decides by that gets `Capabilities`. OVN's
-come from the schema of NB, which is converted after every host has got the newer OVN: what it promises, all hosts keep.
+Only this module knows which version introduced a feature; other code uses `Capabilities`. OVN's capabilities are
+derived from the NB schema version. The schema is converted only after every host has the newer OVN, so all hosts
+support what it implies.
 """
 
 from __future__ import annotations
@@ -13,23 +14,23 @@ from enum import Enum
 from ovenbird.model.versions import is_older
 
 NB_SCHEMAS = {"23.09": "7.1.0", "25.03": "7.11.0", "26.03": "7.18.0"}
-"""Release of OVN -> the schema of NB that it brings (ovn-nb.ovsschema)."""
+"""OVN release -> its NB schema version (ovn-nb.ovsschema)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Capabilities:
-    """What the OVN can do that all hosts run."""
+    """The OVN features that all hosts support."""
 
     nb_schema: str = ""
-    """Version of the schema that NB has; "" if NB was never heard: then nothing newer is taken for granted."""
+    """The schema version of NB. "" if NB has not been read yet, in which case no newer feature is assumed."""
 
     def is_at_least(self, release: str) -> bool:
-        """Whether it is that release of OVN or a newer one."""
+        """Whether OVN is the given release or newer."""
         return bool(self.nb_schema) and not is_older(self.nb_schema, NB_SCHEMAS[release])
 
     @property
     def supports_ipv6_affinity(self) -> bool:
-        """Whether load balancers can choose a target by a client's IPv6 address."""
+        """Whether load balancers can select a target by the client's IPv6 address."""
         return self.is_at_least("25.03")
 
     @property
@@ -42,12 +43,12 @@ BASELINE = Capabilities()
 
 
 def listener_dscp(openvswitch: str) -> int:
-    """Return the DSCP that a database server of that version gives to listeners of its command line."""
+    """Return the DSCP that this version of ovsdb-server sets on listeners given on its command line."""
     return 0 if is_older(openvswitch, "3.3") else 48
 
 
 class Provider(Enum):
-    """Who does a task."""
+    """The component that provides a feature."""
 
     OVN = "ovn"
     OVENBIRD = "ovenbird"
@@ -56,42 +57,48 @@ class Provider(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Feature:
-    """Something that older versions of OVN cannot do."""
+    """A feature that older OVN versions lack."""
 
     what: str
     since: str
-    """The first release of OVN that can."""
+    """The first OVN release that has the feature."""
     left_over: str = ""
-    """What is missing even then, so that Ovenbird goes on doing it."""
+    """What that release still lacks, so that Ovenbird continues to provide the feature."""
     instead: Provider = Provider.OVENBIRD
-    """Who does it where OVN cannot."""
+    """The provider if OVN does not have the feature."""
 
 
 FEATURES = (
-    Feature(what="keep IPv6 clients at one target of a load balancer", since="25.03", instead=Provider.NOBODY),
-    Feature(what="remember machines outside", since="23.09", left_over="OVN forgets those that are silent for a while"),
+    Feature(what="load balancer affinity for IPv6 clients", since="25.03", instead=Provider.NOBODY),
     Feature(
-        what="repeat what gateways announce", since="23.09", left_over="OVN begins a second late, and only for IPv4"
+        what="refresh MAC bindings of external neighbors",
+        since="23.09",
+        left_over="OVN expires the bindings of idle neighbors",
     ),
-    Feature(what="tell routers outside by BGP", since="25.03", left_over="OVN needs a BGP daemon for it as well"),
+    Feature(
+        what="repeat gateway announcements (GARP, NA)",
+        since="23.09",
+        left_over="OVN starts a second late and covers only IPv4",
+    ),
+    Feature(what="advertise routes by BGP", since="25.03", left_over="OVN also needs a BGP daemon for this"),
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FeatureSupport:
-    """Who does a task here, and why not OVN."""
+    """The provider of a feature in this cluster, and the reason if it is not OVN."""
 
     what: str
     by: Provider
     why: str = ""
 
 
-def feature_support(here: Capabilities) -> Iterator[FeatureSupport]:
-    """Yield who does what; nothing while NB was never heard."""
-    for task in FEATURES if here.nb_schema else ():
-        if not here.is_at_least(task.since):
-            yield FeatureSupport(what=task.what, by=task.instead, why=f"OVN does it from {task.since} on")
-        elif task.left_over:
-            yield FeatureSupport(what=task.what, by=Provider.OVENBIRD, why=task.left_over)
+def feature_support(capabilities: Capabilities) -> Iterator[FeatureSupport]:
+    """Yield the provider of each feature. Yield nothing if NB has not been read yet."""
+    for feature in FEATURES if capabilities.nb_schema else ():
+        if not capabilities.is_at_least(feature.since):
+            yield FeatureSupport(what=feature.what, by=feature.instead, why=f"requires OVN {feature.since} or later")
+        elif feature.left_over:
+            yield FeatureSupport(what=feature.what, by=Provider.OVENBIRD, why=feature.left_over)
         else:
-            yield FeatureSupport(what=task.what, by=Provider.OVN)
+            yield FeatureSupport(what=feature.what, by=Provider.OVN)

@@ -1,1 +1,1 @@
-"""May this be declared? And the addresses that it gets."""
+"""Admission: validates changes to the desired state and allocates addresses."""

@@ -1,6 +1,6 @@
-"""What admission asks of addresses and MACs: inside their network, usable, and nobody else's.
+"""Admission checks for IP and MAC addresses: inside their subnet, usable, and unique.
 
-Each check records what is wrong in `Findings` and changes nothing.
+Each check records its problems in `Findings` and changes nothing.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ovenbird.plan.declared.inventory import InventoryView
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AddressChecks:
-    """The rules of addresses and MACs."""
+    """Checks IP and MAC addresses."""
 
     view: InventoryView
     found: Findings
@@ -31,9 +31,9 @@ class AddressChecks:
         beside: frozenset[str] = frozenset(),
         address: str | None = None,
     ) -> None:
-        """Check the address that an object has in a network; others of the kinds `beside` may have it too.
+        """Check an object's address in a network. Objects of the kinds in `beside` may share the address.
 
-        `address`: another than the one that was assigned to the object first.
+        `address` defaults to the object's first assigned address.
         """
         address = declared.assigned.address if address is None else address
         if not address:
@@ -43,7 +43,7 @@ class AddressChecks:
             self.check_unused(declared.key, parse_address(address), place, space, beside=beside)
 
     def check_usable(self, address: str, subnet: Subnet, owner: str, *places: FieldRef) -> bool:
-        """Check that a host may have an address of the network, and return whether it may."""
+        """Check that an address is a usable host address of the subnet, and return whether it is."""
         number = parse_address(address)
         if subnet.first <= number <= subnet.last:
             return True
@@ -53,13 +53,13 @@ class AddressChecks:
             what = "network" if number == subnet.base else "broadcast"
             message = f"{address} is the {what} address of {subnet}"
         usable = f"{format_address(subnet.first)}-{format_address(subnet.last)}"
-        self.found.problem(message, *places, hint=f"choose one of {usable}")
+        self.found.problem(message, *places, hint=f"choose an address in {usable}")
         return False
 
     def check_unused(
         self, key: Key, number: int, place: FieldRef, space: Key | None = None, *, beside: frozenset[str] = frozenset()
     ) -> None:
-        """Check that nobody had an address before; without `space`, it is a network's own gateway."""
+        """Check that no earlier object uses an address. Without `space`, it is the gateway of the network `key`."""
         claimants = self.view.address_owners(space or key, number)
         owners = {owner for owner in claimants if owner == key or owner.kind not in beside}
         if len(owners) < 2 or (first := self.found.earliest(owners)) == key:
@@ -68,25 +68,28 @@ class AddressChecks:
         if space is None:
             message = f"gateway {address} is already used by {first}{self.found.line_note(first)}"
         elif first == space:
-            message = f"{address} is the gateway of {first}"
+            message = f"{address} is the gateway address of {first}"
         else:
             message = f"{address} is already used by {first}{self.found.line_note(first)}"
-        hint = "choose another address, or leave it out to get a free one"
+        hint = "choose another address, or omit it to have a free one allocated"
         self.found.problem(message, place, FieldRef(space or key), hint=hint)
 
     def check_mac(self, declared: Declared) -> None:
-        """Check that nobody had the object's MAC before."""
+        """Check that no earlier object uses the object's MAC address."""
         mac = claimed_mac(declared)
         owners = (
             frozenset(each for each in self.view.mac_owners(mac) if self._would_collide(declared, each)) if mac else ()
         )
         if len(owners) > 1 and (first := self.found.earliest(owners)) != declared.key:
-            message = f"MAC {mac} is already used by {first}{self.found.line_note(first)}"
-            hint = "a MAC is unique in the cluster; leave it out to get one"
+            message = f"MAC address {mac} is already used by {first}{self.found.line_note(first)}"
+            hint = "MAC addresses must be unique in the cluster; omit it to have one generated"
             self.found.problem(message, FieldRef(declared.key, ("mac",)), hint=hint)
 
     def _would_collide(self, declared: Declared, other: Key) -> bool:
-        """Whether two would meet; VRRP gives addresses in several networks the same MAC (RFC 5798 section 7.3)."""
+        """Whether two objects would conflict if they had the same MAC address.
+
+        Virtual IPs in different networks do not, because VRRP reuses MAC addresses (RFC 5798 section 7.3).
+        """
         mine, its = declared.spec, self.view.spec(Port, other.name) if other.kind == "Port" else None
         if not isinstance(mine, Port) or its is None or not mine.holders or not its.holders:
             return True

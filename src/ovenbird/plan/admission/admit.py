@@ -1,9 +1,10 @@
-"""Whether what somebody asks for may become what is declared: all of it or none, with every reason against it.
+"""Accepts or rejects a change to the desired state as a whole.
 
-`admit` and `admit_delete` take the declared state and a request, and return every change, or raise with all problems.
-They judge the state as it would be afterwards, so the order of documents does not matter, two ports may swap their
-addresses in one file, and an object may be deleted together with what uses it.
-They must never change the inventory that they are given: the caller stores the changes, then applies them.
+`admit` and `admit_delete` take the desired state and a request, and either return all changes or raise an error with
+all problems. They validate the resulting state, so the order of documents does not matter, two ports can swap addresses
+in one file, and an object can be deleted together with the objects that use it.
+
+They never modify the inventory that they are given. The caller stores the changes and then applies them.
 """
 
 from __future__ import annotations
@@ -40,16 +41,16 @@ from ovenbird.plan.declared.index_terms import probe_sources
 from ovenbird.plan.declared.inventory import Draft, Inventory
 
 _SUGGESTIONS = 5
-"""Objects that are gone for which a similar name is looked for: whoever deletes many has not mistyped them."""
+"""Number of missing objects for which a similar name is suggested. A long list of names is unlikely to be typos."""
 _LINK_LOCAL = parse_subnet("169.254.0.0/16")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdmissionContext:
-    """What there is to realise what is declared. None: not known, and then not looked at."""
+    """The cluster resources that admission checks against. A field that is None is unknown and is not checked."""
 
     gateways: Mapping[str, int] | None = None
-    """Physical network -> how many gateways have an uplink to it."""
+    """Physical network -> number of gateways with an uplink to it."""
     zones: frozenset[str] | None = None
     """Availability zones that have a gateway."""
     routed: RoutedPhysnets | None = None
@@ -70,26 +71,29 @@ def admit(
     revision: int,
     around: AdmissionContext = UNKNOWN,
 ) -> Admission:
-    """Return what applying the documents changes; changed objects carry `revision`.
+    """Return the changes that applying the documents would make. Changed objects get `revision`.
 
-    Objects whose spec is as it was are unchanged and keep their revision. Raises UserError (`bad_input`) with every
-    problem, each at the line of the field that brought it about.
+    Objects with an unchanged spec keep their revision. Raises UserError (`bad_input`) with all problems, each at the
+    line of the field that caused it.
     """
     files = {document.file for document in documents}
     file = files.pop() if len(files) == 1 else ""
-    asked = {document.key: document for document in documents}
-    if len(asked) < len(documents):
+    requested = {document.key: document for document in documents}
+    if len(requested) < len(documents):
         raise bad_input(file, _duplicate_problems(documents))
     draft = Draft(base)
     changing = {
-        key: document for key, document in asked.items() if (old := base.get(key)) is None or old.spec != document.spec
+        key: document
+        for key, document in requested.items()
+        if (old := base.get(key)) is None or old.spec != document.spec
     }
-    # Networks come before what takes addresses from them, so that an address is kept only if it still fits.
+    # Process networks before the objects that take addresses from them, so that an address is kept only if it still
+    # fits.
     for key in sorted(changing, key=kind_order):
         spec, old = changing[key].spec, changing[key].was or base.get(key)
         assigned = retained_assignment(old, spec, draft)
         draft.put(Declared(kind=key.kind, name=key.name, spec=spec, assigned=assigned, revision=revision))
-    followers = _release_stale_assignments(base, draft, changing, revision)
+    reassigned = _release_stale_assignments(base, draft, changing, revision)
     found = Findings(draft, changing)
     objects = ObjectChecks(
         view=draft, found=found, physnets=physnets, underlay_mtu=underlay_mtu, capabilities=around.capabilities
@@ -102,15 +106,15 @@ def admit(
         RoutedChecks(view=draft, found=found, routed=around.routed).check_all(changing)
     if found.problems:
         raise bad_input(file, found.problems)
-    allocated = _allocate(draft, (*changing, *followers), found, around.probed)
+    allocated = _allocate(draft, (*changing, *reassigned), found, around.probed)
     if found.problems:
         raise bad_input(file, found.problems)
-    changes = tuple(change_of(key, base.get(key), draft.get(key)) for key in (*asked, *followers))
+    changes = tuple(change_of(key, base.get(key), draft.get(key)) for key in (*requested, *reassigned))
     return Admission(changes=changes, warnings=(*found.warnings, *allocated), view=draft)
 
 
 def _allocate(draft: Draft, keys: Sequence[Key], found: Findings, probed: ProbeResults | None) -> list[Problem]:
-    """Give the objects their addresses and return warnings. Raises `Unprobed`."""
+    """Allocate addresses to the objects and return warnings. Raises `ProbeRequired`."""
     lacking = prepare(draft, keys, probed) if probed else ()
     for key in allocate(draft, keys):
         found.problem(_exhaustion_message(key, draft, probed or ProbeResults()), FieldRef(key))
@@ -118,24 +122,24 @@ def _allocate(draft: Draft, keys: Sequence[Key], found: Findings, probed: ProbeR
 
 
 def admit_delete(base: Inventory, keys: Iterable[Key]) -> Admission:
-    """Return what deleting the objects changes, users before what they use.
+    """Return the changes that delete the objects, with dependent objects first.
 
-    Raises UserError (`not_found`) if one does not exist, and Refused (`in_use`) if something that stays uses one.
+    Raises UserError (`not_found`) if an object does not exist, and Refused (`in_use`) if a remaining object uses one.
     """
-    going = set(keys)
-    unknown = sorted(key for key in going if base.get(key) is None)
+    deleted = set(keys)
+    unknown = sorted(key for key in deleted if base.get(key) is None)
     if unknown:
         problems = [_not_found(key, base if at < _SUGGESTIONS else None) for at, key in enumerate(unknown)]
         raise UserError(f"{first_few(unknown)} does not exist", code="not_found", problems=problems)
-    if problems := deletion_problems(going):
-        raise Refused("hosts are not deleted as other objects are", code="host", problems=problems)
-    problems = [problem for key in sorted(going) if (problem := _in_use(key, going, base))]
-    problems += _broken_routes(base, going)
+    if problems := deletion_problems(deleted):
+        raise Refused("Host and Cluster objects cannot be deleted with this command", code="host", problems=problems)
+    problems = [problem for key in sorted(deleted) if (problem := _in_use(key, deleted, base))]
+    problems += _broken_routes(base, deleted)
     if problems:
         names = first_few(list(dict.fromkeys(f"{problem.kind}/{problem.name}" for problem in problems)))
-        hint = "change what uses it, or delete that as well"
+        hint = "change or delete the dependent objects first"
         raise Refused(f"{names} cannot be deleted: in use", code="in_use", hint=hint, problems=problems)
-    ordered = sorted(going, key=natural_order, reverse=True)
+    ordered = sorted(deleted, key=natural_order, reverse=True)
     ordered.sort(key=lambda key: _DELETE_ORDER.index(key.kind))
     return Admission(changes=tuple(change_of(key, base.get(key), None) for key in ordered))
 
@@ -143,7 +147,7 @@ def admit_delete(base: Inventory, keys: Iterable[Key]) -> Admission:
 def _release_stale_assignments(
     base: Inventory, draft: Draft, changing: Mapping[Key, Document], revision: int
 ) -> tuple[Key, ...]:
-    """Take away what other objects were assigned and cannot keep after this change; return those objects."""
+    """Release the assignments of other objects that this change invalidates, and return those objects."""
     found = []
     for key in dict.fromkeys(balancers_to_reassign(base, draft, changing)):
         old = draft.get(key)
@@ -164,25 +168,25 @@ def _duplicate_problems(documents: Sequence[Document]) -> list[Problem]:
         before = first.setdefault(document.key, document)
         if before is not document:
             where = f"{before.file or 'the input'}:{before.line}"
-            problems.append(document.problem(f"declared twice; first at {where}", hint="keep one of them"))
+            problems.append(document.problem(f"declared twice; first at {where}", hint="remove the duplicate"))
     return problems
 
 
 def _check_link_local(base: Inventory, changing: Mapping[Key, Document], found: Findings) -> None:
-    """Refuse new networks of link-local addresses (RFC 3927); one that an older version accepted stays as it is."""
+    """Reject new networks in the link-local range (RFC 3927). One that an older version accepted is left alone."""
     for key, document in changing.items():
         spec, old = document.spec, base.get(key)
         before = old.spec.cidr if old is not None and isinstance(old.spec, Network) else ""
         if isinstance(spec, Network) and spec.cidr != before and parse_subnet(spec.cidr).overlaps(_LINK_LOCAL):
-            message = f"{spec.cidr} overlaps {_LINK_LOCAL}, addresses that hosts give themselves and no router leads to"
-            hint = "use a part of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16"
+            message = f"{spec.cidr} overlaps the link-local range {_LINK_LOCAL}, which is not routable"
+            hint = "use a subnet of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16"
             found.problem(message, FieldRef(key, ("cidr",)), hint=hint)
 
 
 def _check(
     base: Inventory, draft: Draft, changing: Iterable[Key], objects: ObjectChecks, topology: TopologyChecks
 ) -> None:
-    """Check everything that changes, and everything that a change may break."""
+    """Check every object that changes, and every object that a change could invalidate."""
     touched = dict.fromkeys(changing)
     routers, segments = _affected_topology(base, draft, touched)
     for key in tuple(touched):
@@ -200,11 +204,11 @@ def _check(
 def _affected_topology(
     base: Inventory, draft: Draft, changing: Iterable[Key]
 ) -> tuple[dict[str, None], dict[tuple[str, int | None], None]]:
-    """Return the routers, and the physical networks with their VLANs, that changed objects are or were on."""
+    """Return the routers and the (physical network, VLAN) pairs that the changed objects are or were on."""
     routers, segments = dict[str, None](), dict[tuple[str, int | None], None]()
     for key in changing:
         if key.kind == "Port":
-            continue  # on none of itself
+            continue  # a port is not directly on either
         for declared in (base.get(key), draft.get(key)):
             if declared:
                 routers.update(dict.fromkeys(_affected_routers(draft, declared)))
@@ -214,7 +218,7 @@ def _affected_topology(
 
 
 def _dependants(base: Inventory, draft: Draft, key: Key) -> set[Key]:
-    """Return unchanged objects whose correctness depends on an object that existed and changes."""
+    """Return the objects whose validity depends on an existing object that changes."""
     old, new = base.get(key), draft.get(key)
     if old is None or new is None:
         return set()
@@ -236,7 +240,7 @@ def _dependants(base: Inventory, draft: Draft, key: Key) -> set[Key]:
 
 
 def _external_settings(spec: Router) -> tuple[object, ...]:
-    """Return what leads inward depends on of a router."""
+    """Return the router settings that its floating IPs and load balancers depend on."""
     return spec.externals, is_pinned(spec)
 
 
@@ -255,49 +259,53 @@ def _exhaustion_message(key: Key, draft: Draft, probed: ProbeResults) -> str:
     declared = draft.get(key)
     space, ranges = allocation_ranges(declared.spec, draft) if declared else (key, ())
     if declared and isinstance(declared.spec, Router) and declared.assigned.address:
-        # The main leg has its address: it is a further one that found none.
+        # The first gateway port has an address, so allocation failed for an additional one.
         network = gateway_port_networks(declared.spec)[1 + declared.assigned.others.index("")]
         external = draft.spec(ExternalNetwork, network)
         space, ranges = Key("ExternalNetwork", network), pool_of(external) if external else ()
     if (
         declared
         and declared.assigned.address
-        and (lacking := [n for n, at in probe_sources(declared).items() if not at])
+        and (unallocated := [n for n, at in probe_sources(declared).items() if not at])
     ):
-        # It has its own address: there is none to ask its targets from.
-        space = Key("Network", lacking[0])
-        ranges = allocation_ranges(Port(network=lacking[0]), draft)[1]
+        # The load balancer has its own address, so allocation failed for a health check source address.
+        space = Key("Network", unallocated[0])
+        ranges = allocation_ranges(Port(network=unallocated[0]), draft)[1]
     count = sum(last - first + 1 for first, last in ranges)
     taken = probed.taken(space.name) if space.kind == "ExternalNetwork" else ()
     foreign = f", {len(taken)} of them by other machines" if taken else ""
-    return f"no address is free in {space}: all {count} of {', '.join(map(str, ranges))} are used{foreign}"
+    return f"{space} has no free address: all {count} in {', '.join(map(str, ranges))} are in use{foreign}"
 
 
 def _not_found(key: Key, base: Inventory | None) -> Problem:
-    """Return the problem, with a similar name from `base` if one is to be looked for there."""
+    """Return the problem for a missing object. If `base` is given, suggest a similar name from it."""
     if base is None:
         return Problem(message="does not exist", kind=key.kind, name=key.name)
     hint = did_you_mean(key.name, base.of_kind(key.kind)) or f"no {key.kind} is declared"
     return Problem(message="does not exist", kind=key.kind, name=key.name, hint=hint)
 
 
-def _in_use(key: Key, going: set[Key], base: Inventory) -> Problem | None:
-    users = sorted(base.users(key) - going, key=natural_order)
+def _in_use(key: Key, deleted: set[Key], base: Inventory) -> Problem | None:
+    users = sorted(base.users(key) - deleted, key=natural_order)
     if not users:
         return None
-    hint = "delete that as well, or first" if len(users) == 1 else "delete those as well, or first"
+    hint = (
+        "delete that object first, or together with this one"
+        if len(users) == 1
+        else "delete those objects first, or together with this one"
+    )
     if key.kind == "SecurityGroup":
-        hint = f"take the group out of {'that' if len(users) == 1 else 'those'} first"
+        hint = f"remove the group from {'that object' if len(users) == 1 else 'those objects'} first"
     return Problem(message=f"is used by {first_few(users)}", kind=key.kind, name=key.name, hint=hint)
 
 
-def _broken_routes(base: Inventory, going: set[Key]) -> list[Problem]:
-    """Return the networks that routers' static routes lead through."""
+def _broken_routes(base: Inventory, deleted: set[Key]) -> list[Problem]:
+    """Return a problem for each deleted network that contains the next hop of a static route."""
     draft = Draft(base)
-    for key in going:
+    for key in deleted:
         draft.remove(key)
     problems = []
-    for key in sorted(going):
+    for key in sorted(deleted):
         network = base.spec(Network, key.name) if key.kind == "Network" else None
         if not network or not network.router or not draft.get(Key("Router", network.router)):
             continue

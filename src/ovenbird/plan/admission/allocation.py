@@ -1,9 +1,11 @@
-"""Addresses and MACs that objects get when they do not ask for one: deterministic, and kept for an object's life.
+"""Allocates IP and MAC addresses to objects that do not request one. The result is deterministic and stable.
 
-The lowest free address wins, in the order of the objects' names ("vm2" before "vm10"), so that the order of a file does
-not matter. MACs follow from what an object is, salted until nobody has them; those that are seen on a physical network
-follow from their address too, so that two clusters on one physical network do not make the same.
-It must never look at what a document says wrong: only accepted objects come here.
+Objects get the lowest free address in the natural order of their names ("vm2" before "vm10"), so the order in a file
+does not matter. A MAC address is derived from the object's identity and salted until it is unique. A MAC address that
+is visible on a physical network also depends on the IP address, so that two clusters on one physical network do not
+generate the same one.
+
+This module does not validate anything; it receives only objects that have passed the checks.
 """
 
 from __future__ import annotations
@@ -47,12 +49,12 @@ _UNASSIGNED = Assigned()
 
 
 def kind_order(key: Key) -> int:
-    """Return a sort key that puts what addresses are taken from before what takes them."""
+    """Return a sort key that puts networks before the objects that take addresses from them."""
     return _KIND_ORDER[key.kind]
 
 
 def natural_order(key: Key) -> tuple[int, list[str | int]]:
-    """Return a sort key: kinds in their order, names with their numbers as numbers."""
+    """Return a sort key that orders by kind and then by name, comparing numbers numerically."""
     parts: list[str | int] = list(_DIGITS.split(key.name))  # text, digits, text, ...
     parts[1::2] = map(int, parts[1::2])
     return _KIND_ORDER[key.kind], parts
@@ -65,9 +67,9 @@ def pool_of(external: ExternalNetwork) -> tuple[Range, ...]:
 
 
 def retained_assignment(old: Declared | None, spec: Spec, view: InventoryView) -> Assigned:
-    """Return what an object is assigned from its spec and from what it had, before anything is allocated.
+    """Return an object's assignment before allocation: what its spec requests, plus what it already had.
 
-    An address that no longer fits (another network, another cidr) is dropped, to be allocated anew.
+    An address that no longer fits, because the network or its cidr has changed, is dropped and will be reallocated.
     """
     had = old.assigned if old else _UNASSIGNED
     match spec:
@@ -90,18 +92,18 @@ def retained_assignment(old: Declared | None, spec: Spec, view: InventoryView) -
 
 
 def _retained_router_addresses(old: Declared | None, spec: Router, view: InventoryView) -> tuple[str, ...]:
-    """Return the address of each leg: asked for, else what the router had in that network; "" is to be allocated."""
+    """Return each gateway port's address: the requested one, else its previous one, else "" for allocation."""
     had: dict[str, list[str]] = {}
     if old and isinstance(old.spec, Router):
         for network, address in zip(
             gateway_port_networks(old.spec), (old.assigned.address, *old.assigned.others), strict=False
         ):
             had.setdefault(network, []).append(address)
-    asked = [leg.address or "" for leg in spec.externals]
+    requested = [external.address or "" for external in spec.externals]
     found: list[str] = []
     for at, network in enumerate(gateway_port_networks(spec)):
-        wanted = asked[at] if at < len(asked) else ""
-        left = [each for each in had.get(network, ()) if each not in asked and each not in found]
+        wanted = requested[at] if at < len(requested) else ""
+        left = [each for each in had.get(network, ()) if each not in requested and each not in found]
         found.append(wanted or next((each for each in left if _is_in(each, network, view)), ""))
     return tuple(found)
 
@@ -112,7 +114,7 @@ def _is_in(address: str, external: str, view: InventoryView) -> bool:
 
 
 def _fits(address: str, spec: Spec, view: InventoryView) -> bool:
-    """Whether an address is still in its network. That a pool was made smaller takes nobody's address away."""
+    """Whether an address is still in its network's subnet. Shrinking a pool does not revoke addresses."""
     space = allocation_ranges(spec, view)[0]
     network = view.spec(Network, space.name) if space.kind == "Network" else view.spec(ExternalNetwork, space.name)
     if not address or network is None:
@@ -121,7 +123,7 @@ def _fits(address: str, spec: Spec, view: InventoryView) -> bool:
 
 
 def allocation_ranges(spec: Spec, view: InventoryView) -> tuple[Key, tuple[Range, ...]]:
-    """Return the network that an object takes its address from, and the addresses it may be given."""
+    """Return the network that an object takes its address from, and the ranges to allocate from."""
     match spec:
         case Port(network=name):
             network = view.spec(Network, name)
@@ -133,14 +135,14 @@ def allocation_ranges(spec: Spec, view: InventoryView) -> tuple[Key, tuple[Range
             name = external.network
         case _:
             return Key("", ""), ()
-    leads_to = view.spec(ExternalNetwork, name)
-    return Key("ExternalNetwork", name), pool_of(leads_to) if leads_to else ()
+    external_network = view.spec(ExternalNetwork, name)
+    return Key("ExternalNetwork", name), pool_of(external_network) if external_network else ()
 
 
 def allocate(draft: Draft, keys: Iterable[Key]) -> list[Key]:
-    """Give every object of the keys the address and MAC that it needs; return those that found no free address."""
+    """Allocate the IP and MAC addresses that the objects need. Return the objects for which no address was free."""
     without: list[Key] = []
-    rooms: dict[tuple[type[Spec], str], tuple[Key, tuple[Range, ...]]] = {}
+    cache: dict[tuple[type[Spec], str], tuple[Key, tuple[Range, ...]]] = {}
     for key in sorted(keys, key=natural_order):
         declared = draft.get(key)
         if declared is None or isinstance(declared.spec, (ExternalNetwork, SecurityGroup, *CLUSTER_KINDS)):
@@ -153,16 +155,16 @@ def allocate(draft: Draft, keys: Iterable[Key]) -> list[Key]:
             continue
         space, free = key, 0
         if not address:
-            space, ranges = _cached_ranges(rooms, spec, draft)
+            space, ranges = _cached_ranges(cache, spec, draft)
             lowest = draft.lowest_free(space, ranges)
             if lowest is None:
                 without.append(key)
                 continue
             free, address = lowest, format_address(lowest)
-        # A load balancer is only ever seen behind its router's MAC.
+        # A load balancer uses its router's MAC address.
         if not mac and not isinstance(spec, LoadBalancer):
             mac = _free_mac(draft, key, spec, address)
-        # Not dataclasses.replace: a file may have 10,000 objects, and it takes three times as long.
+        # dataclasses.replace would take three times as long, and a file may have 10,000 objects.
         declared = Declared(
             kind=key.kind,
             name=key.name,
@@ -180,7 +182,7 @@ def allocate(draft: Draft, keys: Iterable[Key]) -> list[Key]:
 def _cached_ranges(
     known: dict[tuple[type[Spec], str], tuple[Key, tuple[Range, ...]]], spec: Spec, view: InventoryView
 ) -> tuple[Key, tuple[Range, ...]]:
-    """Return `room_for`, worked out once per network: thousands of ports share one."""
+    """Return `allocation_ranges`, cached per network, because thousands of ports share one."""
     if not isinstance(spec, Port | FloatingIP | LoadBalancer):
         return allocation_ranges(spec, view)
     identity = (type(spec), spec.network)
@@ -191,12 +193,15 @@ def _cached_ranges(
 
 
 def _allocate_additional(draft: Draft, declared: Declared) -> bool:
-    """Give a router the addresses of its further legs, a load balancer those to ask from; return whether it has all."""
+    """Allocate a router's additional gateway port addresses, or a load balancer's probe source addresses.
+
+    Return whether all of them could be allocated.
+    """
     spec, others = declared.spec, list(declared.assigned.others)
     if isinstance(spec, LoadBalancer):
-        asking = allocate_probe_sources(declared, draft)
-        draft.put(replace(declared, assigned=replace(declared.assigned, others=asking)))
-        return not lacks_addresses(asking)
+        sources = allocate_probe_sources(declared, draft)
+        draft.put(replace(declared, assigned=replace(declared.assigned, others=sources)))
+        return not lacks_addresses(sources)
     for at, network in enumerate(gateway_port_networks(spec)[1:] if isinstance(spec, Router) else ()):
         external = draft.spec(ExternalNetwork, network)
         if others[at] or external is None:

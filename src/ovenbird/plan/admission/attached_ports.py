@@ -1,7 +1,7 @@
-"""What a change of what is declared means for workloads that are attached: where it cannot work, what people must do.
+"""Checks how a change affects attached workloads: whether they still work, and what the user must do. Pure.
 
-In namespaces the host's agent sets the interface anew. A machine behind an interface keeps what it has until somebody
-changes it there, so that must be said. Pure.
+The agent reconfigures the interface of a namespace workload. A machine behind a host interface keeps its old settings
+until the user changes them, so the user gets a warning.
 """
 
 from __future__ import annotations
@@ -27,44 +27,44 @@ class PortLocation:
     """Where a port is attached."""
 
     host: Host | None
-    """None when the cluster's description knows the host no longer."""
+    """None if the host is no longer in the cluster configuration."""
     node: str
     interface: str
-    """"" when the workload is a namespace."""
+    """"" if the workload is a namespace."""
 
 
 LocatePort = Callable[[str], PortLocation | None]
-"""Tells where a port is attached; None: nowhere."""
+"""Returns where a port is attached, or None if it is not attached."""
 
 
 def misplaced_ports(
     changes: Iterable[Change], documents: Iterable[Document], where: LocatePort, new: InventoryView
 ) -> Iterator[Problem]:
-    """Yield the ports that move to a network which does not reach the host that they are attached to."""
-    asked: dict[Key, Document] = {}
+    """Yield a problem for each changed port that would no longer work on the host that it is attached to."""
+    by_key: dict[Key, Document] = {}
     for change in changes:
         there = where(change.key.name) if _moves(change) else None
         if there and there.host and (reason := attachment_blocker(there.host, change.key.name, new)):
-            asked = asked or {document.key: document for document in documents}
-            message = f"is attached to {there.node} and cannot be there any more: {reason[0]}; {reason[1]}"
-            hint = f"`ovenbird port detach {change.key.name}` first, and attach it where that network is"
-            yield asked[change.key].problem(message, "network", hint=hint)
+            by_key = by_key or {document.key: document for document in documents}
+            message = f"is attached to {there.node}, where it would no longer work: {reason[0]}; {reason[1]}"
+            hint = f"run `ovenbird port detach {change.key.name}` first, then attach the port to a suitable host"
+            yield by_key[change.key].problem(message, "network", hint=hint)
 
 
 def unknown_hosts(changes: Iterable[Change], documents: Iterable[Document], hosts: frozenset[str]) -> Iterator[Problem]:
-    """Yield the ports that may be on hosts which run no workloads."""
-    asked: dict[Key, Document] = {}
+    """Yield a problem for each entry in a port's `hosts` that is not a host that runs workloads."""
+    by_key: dict[Key, Document] = {}
     for change in changes:
         spec = change.new.spec if change.new else None
         for name in spec.hosts if isinstance(spec, Port) else ():
             if name not in hosts:
-                asked = asked or {document.key: document for document in documents}
-                hint = did_you_mean(name, hosts) or f"there are: {', '.join(sorted(hosts))}"
-                yield asked[change.key].problem(f"{name} is not a host that runs workloads", "hosts", hint=hint)
+                by_key = by_key or {document.key: document for document in documents}
+                hint = did_you_mean(name, hosts) or f"known: {', '.join(sorted(hosts))}"
+                yield by_key[change.key].problem(f"{name} is not a host that runs workloads", "hosts", hint=hint)
 
 
 def _moves(change: Change) -> bool:
-    """Whether a port goes to another network, to other hosts, or to be an address of others."""
+    """Whether a port changes its network or its allowed hosts, or becomes or ceases to be a virtual IP."""
     before, after = change.old and change.old.spec, change.new and change.new.spec
     if not isinstance(before, Port) or not isinstance(after, Port):
         return False
@@ -74,25 +74,25 @@ def _moves(change: Change) -> bool:
 def manual_change_warnings(
     changes: Iterable[Change], where: LocatePort, old: InventoryView, new: InventoryView, underlay_mtu: int
 ) -> Iterator[Problem]:
-    """Yield, per changed object, what machines behind interfaces must take over themselves."""
+    """Yield a warning for each changed object whose attached machines must be reconfigured by the user."""
     for change in changes:
         if change.old is None or change.new is None:
             continue
-        told = []
+        messages = []
         for port in _ports_of(change.key, new):
             if (there := where(port)) is None or not there.interface:
                 continue
             has, wanted = declared_settings(port, old, underlay_mtu), declared_settings(port, new, underlay_mtu)
             if has is not None and wanted is not None and (what := describe_differences(has, wanted)):
                 whose = "" if change.key.kind == "Port" else f" (Port/{port})"
-                told.append(f"the machine behind {there.interface} on {there.node}{whose} must take {what}")
-        if told:
-            more = f"; and {len(told) - _SHOWN} machines more" if len(told) > _SHOWN else ""
+                messages.append(f"the machine behind {there.interface} on {there.node}{whose} needs {what}")
+        if messages:
+            more = f"; and {len(messages) - _SHOWN} more machines" if len(messages) > _SHOWN else ""
             yield Problem(
-                message="; ".join(sorted(told)[:_SHOWN]) + more,
+                message="; ".join(sorted(messages)[:_SHOWN]) + more,
                 kind=change.key.kind,
                 name=change.key.name,
-                hint="renew its DHCP lease or set it there; nobody else can",
+                hint="renew the DHCP lease or reconfigure the machine; Ovenbird cannot change its settings",
             )
 
 

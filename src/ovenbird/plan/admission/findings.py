@@ -1,7 +1,7 @@
-"""The problems that admission finds, each laid at the door of the document that brought it about.
+"""Collects admission problems and attributes each to the document that caused it.
 
-A rule names the objects that together break it, the most likely culprit first; the problem goes to the first of them
-that this call changes, at the line of the field. It must never decide what is a problem: see `admission_objects.py`.
+A rule lists the objects that together violate it, most likely cause first. The problem is reported at the field of the
+first of these objects that the request changes. The rules themselves are in the other modules of this package.
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ from ovenbird.model.objects import Key
 from ovenbird.plan.declared.inventory import InventoryView
 
 _SUGGESTIONS = 20
-"""Missing references that get a suggestion; a search through all names for each of thousands helps nobody."""
+"""Number of missing references that get a suggestion. Searching all names for each of thousands would be too slow."""
 
 
 class FieldRef(NamedTuple):
-    """A field of an object's spec; an empty path is the object itself."""
+    """A reference to a field of an object's spec. An empty path refers to the object itself."""
 
     key: Key
     path: tuple[str | int, ...] = ()
 
 
 class Findings:
-    """Problems and warnings of one call."""
+    """The problems and warnings of one request."""
 
     def __init__(self, view: InventoryView, changing: Mapping[Key, Document]) -> None:
         self.problems: list[Problem] = []
@@ -41,11 +41,11 @@ class Findings:
         self._suggest: Callable[[Key], str] = lru_cache(maxsize=None)(self._nearest)
 
     def problem(self, message: str, *places: FieldRef, hint: str = "") -> None:
-        """Record a problem; its subject is the first place's object."""
+        """Record a problem about the object of the first field."""
         self.problems.append(self._at(message, places, hint))
 
     def warn(self, message: str, *places: FieldRef, hint: str = "") -> None:
-        """Record something that is accepted, but probably not meant."""
+        """Record a warning about something that is accepted but probably unintended."""
         self.warnings.append(self._at(message, places, hint))
 
     def _at(self, message: str, places: tuple[FieldRef, ...], hint: str) -> Problem:
@@ -56,7 +56,7 @@ class Findings:
         return Problem(message=message, kind=subject.kind, name=subject.name, hint=hint)
 
     def missing(self, wanted: Key, place: FieldRef) -> None:
-        """Record a reference to an object that neither exists nor is declared in the same call."""
+        """Record a reference to an object that neither exists nor is declared in the same request."""
         self._suggestions += 1
         hint = self._suggest(wanted) if self._suggestions <= _SUGGESTIONS else ""
         self.problem(f"{wanted} does not exist", place, hint=hint)
@@ -65,11 +65,11 @@ class Findings:
         return did_you_mean(wanted.name, self._view.of_kind(wanted.kind)) or f"no {wanted.kind} is declared"
 
     def earliest(self, keys: Iterable[Key]) -> Key:
-        """Return which of several claimants was there first: what exists, then networks, then the file's order."""
+        """Return the object with the earliest claim: unchanged objects first, then networks, then document order."""
         return min(keys, key=self._rank)
 
     def latest_first(self, *places: FieldRef) -> tuple[FieldRef, ...]:
-        """Return places with the one that came last first."""
+        """Sort fields so that the object with the latest claim comes first."""
         return tuple(sorted(places, key=lambda place: self._rank(place.key), reverse=True))
 
     def _rank(self, key: Key) -> tuple[int, int, Key]:
@@ -79,13 +79,13 @@ class Findings:
         return (1 if key.kind in ("Network", "ExternalNetwork") else 2), at, key
 
     def once(self, *identity: object) -> bool:
-        """Whether this is the first call with that identity: for rules that are met from both sides."""
+        """Whether this is the first call with this identity. Used by rules that are checked from both objects."""
         if identity in self._seen:
             return False
         self._seen.add(identity)
         return True
 
     def line_note(self, key: Key) -> str:
-        """Return " (line 12)" for an object that this call changes, else ""."""
+        """Return " (line 12)" for an object that this request changes, otherwise ""."""
         document = self._changing.get(key)
         return f" (line {document.line})" if document and document.line else ""

@@ -1,6 +1,6 @@
-"""What admission asks of the modes in which gateways carry routers: what a mode cannot do, and what it needs.
+"""Admission checks for gateway modes: what each mode requires and what it does not support.
 
-Each check records what is wrong in `Findings` and changes nothing.
+Each check records its problems in `Findings` and changes nothing.
 """
 
 from __future__ import annotations
@@ -31,22 +31,22 @@ from ovenbird.plan.declared.transit import TRANSIT
 _MODE = ("gateways", "mode")
 _REDIRECT = ("gateways", "redirect")
 _SHARED_FIELDS = ("count", "zones", "failback", "failback_delay_s")
-"""Fields of `gateways` that routers with one common list must have in common."""
+"""The fields of `gateways` that must be equal among routers that share a gateway list."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayChecks:
-    """The rules of `gateways`."""
+    """Checks the `gateways` settings of routers."""
 
     view: InventoryView
     found: Findings
     zones: frozenset[str] | None = None
-    """Availability zones that have a gateway; None: not known."""
+    """The availability zones that have a gateway, or None if unknown."""
     gateways: Mapping[str, int] | None = None
-    """Physical network -> hosts with role gateway and an uplink to it; None: not known."""
+    """Physical network -> number of gateways with an uplink to it, or None if unknown."""
 
     def check_all(self, base: InventoryView, changing: Iterable[Key]) -> None:
-        """Record what is wrong with modes, and because of them, when these objects change."""
+        """Record the problems with gateway modes that changing these objects causes."""
         for bound in sorted({bound for key in changing for bound in _affected_objects(base, self.view, key)}):
             if declared := self.view.get(bound):
                 self._check(declared)
@@ -64,15 +64,13 @@ class GatewayChecks:
             self._bridged(key, spec)
         if spec.external is None:
             if mode != RouterGateways().mode:
-                hint = "give it 'external', or leave 'gateways' out"
-                self.found.problem(
-                    f'mode "{mode}" has no meaning without an external leg', FieldRef(key, _MODE), hint=hint
-                )
+                hint = "add 'external', or remove 'gateways'"
+                self.found.problem(f'mode "{mode}" requires an external network', FieldRef(key, _MODE), hint=hint)
             return
         for at, zone in enumerate(spec.gateways.zones):
             if self.zones is not None and zone not in self.zones:
                 there = f"gateways are in: {', '.join(sorted(self.zones))}" if self.zones else "no gateway has a zone"
-                hint = did_you_mean(zone, self.zones) or "give hosts a 'zone' in cluster.yaml"
+                hint = did_you_mean(zone, self.zones) or "set 'zone' on the gateway hosts"
                 self.found.problem(
                     f"no gateway is in zone {zone!r}; {there}", FieldRef(key, ("gateways", "zones", at)), hint=hint
                 )
@@ -83,8 +81,10 @@ class GatewayChecks:
             self._transit(key)
             self._check_gateway_count(key, spec, external.physnet)
         else:
-            for at, leg in enumerate(spec.externals):
-                self._check_redundancy(key, spec, leg.network, ("external",) if at == 0 else ("further", at - 1))
+            for at, external_port in enumerate(spec.externals):
+                self._check_redundancy(
+                    key, spec, external_port.network, ("external",) if at == 0 else ("further", at - 1)
+                )
         if mode == SHARED:
             self._check_shared_settings(key, spec, external.physnet)
 
@@ -96,43 +96,43 @@ class GatewayChecks:
         mode, place = router.gateways.mode, FieldRef(Key("Router", name or ""), _MODE)
         if spec.distributed:
             self.found.problem(
-                f'cannot be distributed: Router/{name} is in mode "{mode}", and OVN translates on the workload\'s own '
-                "host only behind a distributed gateway port",
+                f'cannot be distributed: Router/{name} is in mode "{mode}", and OVN supports distributed NAT only '
+                "with a distributed gateway port",
                 FieldRef(key, ("distributed",)),
                 place,
-                hint='leave "distributed" out, or use mode "active-standby" or "shared"',
+                hint='remove "distributed", or use mode "active-standby" or "shared"',
             )
         balancers = sorted(user for user in self.view.users(Key("Port", spec.port)) if user.kind == "LoadBalancer")
         if mode == ACTIVE_ACTIVE and balancers:
             self.found.problem(
-                f'Port/{spec.port} is a target of {balancers[0]} as well: in mode "{mode}" its replies can leave '
-                "through one gateway only",
+                f'Port/{spec.port} is also a target of {balancers[0]}, but in mode "{mode}" its replies can leave '
+                "through only one gateway",
                 FieldRef(key, ("port",)),
                 FieldRef(balancers[0]),
                 place,
-                hint='remove one of both, or use mode "active-standby"',
+                hint='remove the floating IP or the target, or use mode "active-standby"',
             )
 
     def _bridged(self, key: Key, spec: Router) -> None:
-        """Refuse what cannot do without a tunnel."""
+        """Check the requirements of redirect "bridged": an external network, and only VLAN networks."""
         if spec.external is None:
-            hint = "give it 'external', or leave 'redirect' out"
-            self.found.problem(
-                'redirect "bridged" has no meaning without an external leg', FieldRef(key, _REDIRECT), hint=hint
-            )
+            hint = "add 'external', or remove 'redirect'"
+            self.found.problem('redirect "bridged" requires an external network', FieldRef(key, _REDIRECT), hint=hint)
         for each in self.view.networks_of(key.name):
             if isinstance(each.spec, Network) and each.spec.vlan is None:
-                message = f'{key} has redirect "bridged", and what comes back to this network needs a tunnel'
-                hint = "give the network a 'physnet' and a 'vlan', or leave 'redirect' out"
+                message = (
+                    f'{key} has redirect "bridged", which supports only VLAN networks, but this network uses tunnels'
+                )
+                hint = "set 'physnet' and 'vlan' on the network, or remove 'redirect' from the router"
                 self.found.problem(message, FieldRef(each.key, ("vlan",)), FieldRef(key, _REDIRECT), hint=hint)
 
     def _transit(self, key: Key) -> None:
-        """Refuse networks that have the addresses between the router and its gateway routers."""
+        """Reject networks that overlap the transit subnet between the router and its gateway routers."""
         transit = _reserved_range(parse_subnet(TRANSIT))
         for each in self.view.networks_of(key.name):
             subnet = parse_subnet(each.spec.cidr) if isinstance(each.spec, Network) else None
             if subnet is not None and subnet.base <= transit[1] and subnet.broadcast >= transit[0]:
-                message = f"{subnet} overlaps {TRANSIT}, which {key} needs between itself and its gateway routers"
+                message = f"{subnet} overlaps {TRANSIT}, the transit subnet between {key} and its gateway routers"
                 self.found.problem(
                     message, FieldRef(each.key, ("cidr",)), FieldRef(key, _MODE), hint="choose another 'cidr'"
                 )
@@ -142,33 +142,31 @@ class GatewayChecks:
             return
         there, wanted = self.gateways.get(physnet, 0), gateway_port_count(spec)
         if spec.gateways.mode == ACTIVE_ACTIVE and there < wanted:
-            message = (
-                f"{wanted} gateways are to carry it at the same time, but only {there} with an uplink to {physnet}"
-            )
+            message = f"needs {wanted} active gateways, but only {there} with an uplink to {physnet}"
             message += " exist" if there != 1 else " exists"
-            hint = f"at most {there}" if there > 1 else 'use mode "active-standby"'
+            hint = f"set 'active' to at most {there}" if there > 1 else 'use mode "active-standby"'
             self.found.problem(message, FieldRef(key, ("gateways", "active")), FieldRef(key, _MODE), hint=hint)
         elif there == 1:
-            message = f"only one gateway has an uplink to {physnet}: nobody can take the router over"
+            message = f"only one gateway has an uplink to {physnet}, so the router cannot fail over"
             self.found.warn(message, FieldRef(key, _MODE))
 
     def _check_redundancy(self, key: Key, spec: Router, network: str, path: tuple[str | int, ...]) -> None:
-        """Warn of a leg that nobody can carry, or that nobody can take over."""
+        """Warn if a gateway port has no gateway, or no standby gateway."""
         external = self.view.spec(ExternalNetwork, network)
         if self.gateways is None or external is None:
             return
         physnet = external.physnet
         there = self.gateways.get(physnet, 0)
-        hint = "give two hosts or more the role gateway and an uplink to it"
+        hint = "give at least two hosts the role gateway and an uplink to this physical network"
         if there == 0:
-            message = f"no gateway has an uplink to {physnet}: nothing of {key} gets to ExternalNetwork/{network}"
+            message = f"no gateway has an uplink to {physnet}, so {key} cannot reach ExternalNetwork/{network}"
             self.found.warn(message, FieldRef(key, (*path, "network")), hint=hint)
         elif there == 1 and spec.gateways.count > 1:
-            message = f"only one gateway has an uplink to {physnet}: nobody can take {key} over"
+            message = f"only one gateway has an uplink to {physnet}, so {key} cannot fail over"
             self.found.warn(message, FieldRef(key, (*path, "network")), hint=hint)
 
     def _check_shared_settings(self, key: Key, spec: Router, physnet: str) -> None:
-        """Refuse shared routers of one physical network that want different things of their common list."""
+        """Reject shared routers on one physical network whose gateway settings differ."""
         others = {
             each.key
             for each in self.view.of_kind("Router").values()
@@ -182,10 +180,11 @@ class GatewayChecks:
             mine, theirs = getattr(spec.gateways, field), getattr(leader.gateways, field)
             if mine != theirs:
                 message = (
-                    f"{field} {_shown(mine)} differs from {_shown(theirs)} of {first}{self.found.line_note(first)}: "
-                    f"shared routers on physnet {physnet!r} have one list of gateways"
+                    f"{field} {_shown(mine)} differs from {_shown(theirs)} of "
+                    f"{first}{self.found.line_note(first)}: shared routers on physnet {physnet!r} use one list of "
+                    "gateways"
                 )
-                hint = "give all of them the same, or one of them a mode of its own"
+                hint = "use the same value for all shared routers, or use another mode for this router"
                 self.found.problem(message, FieldRef(key, ("gateways", field)), FieldRef(key, _MODE), hint=hint)
 
     def _is_shared_on(self, spec: Router, physnet: str) -> bool:
@@ -196,7 +195,7 @@ class GatewayChecks:
 
 
 def _affected_objects(base: InventoryView, view: InventoryView, key: Key) -> Iterator[Key]:
-    """Yield the routers and floating IPs that a changed object may bring into conflict with a mode."""
+    """Yield the routers and floating IPs that a changed object could bring into conflict with a gateway mode."""
     declared, existed = view.get(key), base.get(key) is not None
     match declared.spec if declared else None:
         case Router():
@@ -212,9 +211,9 @@ def _affected_objects(base: InventoryView, view: InventoryView, key: Key) -> Ite
 
 
 def _reserved_range(transit: Subnet) -> tuple[int, int]:
-    """Return the first and last of the addresses that are used beside a transit network as well."""
+    """Return the first and last reserved address: the transit subnet plus the watch port addresses after it."""
     return transit.base, transit.broadcast + 16
 
 
 def _shown(value: object) -> str:
-    return "(not given)" if value is None else str(value)
+    return "(not set)" if value is None else str(value)

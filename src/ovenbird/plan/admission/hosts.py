@@ -1,6 +1,6 @@
-"""Rules of the objects that describe the cluster itself: which may come, change and go, and that they fit together.
+"""Admission checks for Host and Cluster objects: which may be created, changed or deleted.
 
-What fits together is what a cluster file may say. It must never judge networks.
+The resulting configuration must also be valid as a cluster file. This module does not check networks.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ def check_hosts(
     joining: Collection[str],
     interfaces: Mapping[str, Collection[str] | None] | None = None,
 ) -> tuple[Problem, ...]:
-    """Return the warnings of a call's hosts and settings; `joining`: hosts that may be new.
+    """Check the Host and Cluster objects of a request and return warnings. Raises UserError with all problems.
 
-    `interfaces`: by host, those that could be uplinks; None for a host that does not report, or to check none.
-    Raises UserError with all that is wrong.
+    `joining` names the hosts that may be new. `interfaces` maps each host to the interfaces that could be uplinks, or
+    to None if the host does not report them. Uplinks are not checked if `interfaces` is None.
     """
     ours = {each.key: each for each in documents if each.kind in HOST_KINDS}
     if not ours:
@@ -68,10 +68,10 @@ def _check_cluster(view: InventoryView, found: Findings, cluster: Cluster) -> No
 
 
 def deletion_problems(keys: Iterable[Key]) -> list[Problem]:
-    """Return why hosts and settings are not deleted as other objects are."""
+    """Return a problem for each Host or Cluster object, because these cannot be deleted like other objects."""
     hints = {
-        "Host": "`ovenbird host remove {}` takes a host out of the cluster",
-        "Cluster": "it lives as long as its hosts",
+        "Host": "run `ovenbird host remove {}` to remove the host from the cluster",
+        "Cluster": "the Cluster object exists for as long as the cluster has hosts",
     }
     return [
         Problem(message="cannot be deleted", kind=key.kind, name=key.name, hint=hints[key.kind].format(key.name))
@@ -81,7 +81,7 @@ def deletion_problems(keys: Iterable[Key]) -> list[Problem]:
 
 
 def check_remote(changes: Iterable[Change]) -> None:
-    """Raise Refused for changes that only a user of a central host may make: each can lead a machine to the CA key."""
+    """Raise Refused for changes that must be made locally on a central host, because they could expose the CA key."""
     problems = [
         Problem(message=what, kind=change.key.kind, name=change.key.name)
         for change in changes
@@ -89,18 +89,18 @@ def check_remote(changes: Iterable[Change]) -> None:
         if (what := _privilege_reason(change.old.spec, change.new.spec))
     ]
     if problems:
-        message = "only a user of a central host may make this change; nothing was changed"
+        message = "this change can only be made locally on a central host; nothing was changed"
         raise Refused(message, code="central_only", problems=problems, hint="run the command on a central host as root")
 
 
 def _privilege_reason(before: object, after: object) -> str:
     match before, after:
         case (Host() as old, Host() as new) if CENTRAL in new.roles and CENTRAL not in old.roles:
-            return "would get the role central, and with it the CA key"
+            return "would get the role central, which includes access to the CA key"
         case (Host() as old, Host() as new) if CENTRAL in new.roles and new.address != old.address:
             return f"{new.address} would get a central host's access to the databases"
         case (Settings() as old, Settings() as new) if new.databases != old.databases:
-            return "the database model decides what every host may write"
+            return "the database mode determines the write permissions of every host"
     return ""
 
 
@@ -109,12 +109,12 @@ def _check_change(
 ) -> None:
     before, after = base.get(key), view.get(key)
     if not cluster.declared:
-        hint = "change that file on every host, then restart the agents"
-        found.problem("this cluster is described in the file /etc/ovenbird/cluster.yaml", FieldRef(key), hint=hint)
+        hint = "edit that file on every host, then restart the agents"
+        found.problem("this cluster is configured by the file /etc/ovenbird/cluster.yaml", FieldRef(key), hint=hint)
     elif key.kind == "Cluster" and key.name != cluster.name:
-        found.problem("is not this cluster's name", FieldRef(key), hint=f"it is {cluster.name}")
+        found.problem("is not the name of this cluster", FieldRef(key), hint=f"the cluster is named {cluster.name}")
     elif key.kind == "Host" and before is None and key.name not in joining:
-        hint = f"`ovenbird host add {key.name}` prints what to type on it"
+        hint = f"`ovenbird host add {key.name}` prints the command to run on the host"
         found.problem("has not joined the cluster", FieldRef(key), hint=hint)
     if before is None or after is None:
         return
@@ -122,8 +122,12 @@ def _check_change(
         case (Host(address=old) as host, Host(address=new)) if old != new and CENTRAL in host.roles:
             _check_address_change(key, old, base, view, found)
         case (Host(address=old), Host(address=new)) if old != new:
-            hint = f"`ovenbird host remove {key.name}`, then have it join again with its new address"
-            found.problem(f"the address of a host cannot change; it is {old}", FieldRef(key, ("address",)), hint=hint)
+            hint = f"run `ovenbird host remove {key.name}`, then join the host again with its new address"
+            found.problem(
+                f"the address of a host that is not central cannot be changed; it is {old}",
+                FieldRef(key, ("address",)),
+                hint=hint,
+            )
         case (Settings() as old, Settings() as new):
             _check_settings(key, old, new, found, len(_centrals(base)))
 
@@ -131,7 +135,7 @@ def _check_change(
 def _check_uplinks(
     key: Key, before: Host | None, after: Host | None, present: Collection[str] | None, found: Findings
 ) -> None:
-    """Refuse a new uplink that the host does not have. One that has disappeared must not block other changes."""
+    """Reject a new uplink whose interface the host does not have. Existing uplinks never block other changes."""
     if before is None or after is None:
         return
     for physnet, interface in after.uplinks.items():
@@ -139,7 +143,7 @@ def _check_uplinks(
             continue
         place = FieldRef(key, ("uplinks", physnet))
         if present is None:
-            hint = "if the interface does not exist, `ovenbird status` names it once the host reports"
+            hint = "if the interface does not exist, `ovenbird status` will show it once the host reports"
             found.warn(f"{key.name} does not report its interfaces, so {interface} was not checked", place, hint=hint)
         elif interface not in present:
             message = f"{key.name} has no interface {interface}, or it is a member of a bond or bridge"
@@ -148,29 +152,40 @@ def _check_uplinks(
 
 
 def _check_settings(key: Key, old: Settings, new: Settings, found: Findings, centrals: int) -> None:
-    """Admit changes of what concerns all hosts only where these can follow."""
+    """Reject changes to cluster-wide settings that running hosts cannot follow."""
     if old.tls != new.tls:
-        found.problem("encryption cannot change while the cluster lives", FieldRef(key, ("tls",)))
+        found.problem("'tls' cannot be changed on a running cluster", FieldRef(key, ("tls",)))
     if old.databases != new.databases and centrals > 1:
-        hint = f"`ovenbird databases {new.databases}` does it step by step"
-        found.problem("databases cannot change their model on several hosts", FieldRef(key, ("databases",)), hint=hint)
+        hint = f"run `ovenbird db convert {new.databases}` to convert them step by step"
+        found.problem(
+            "the database mode cannot be changed directly while there are several central hosts",
+            FieldRef(key, ("databases",)),
+            hint=hint,
+        )
     if set(new.unencrypted) - set(old.unencrypted) or len(old.unencrypted) - len(new.unencrypted) > 1:
-        hint = "`ovenbird cert encrypt` takes one off when the one before is done"
-        found.problem("only one host at a time is encrypted", FieldRef(key, ("unencrypted",)), hint=hint)
+        hint = "`ovenbird cert encrypt` converts the hosts one after another"
+        found.problem(
+            "hosts can only be removed from 'unencrypted', and only one at a time",
+            FieldRef(key, ("unencrypted",)),
+            hint=hint,
+        )
 
 
 def _check_address_change(key: Key, old: str, base: Inventory, view: InventoryView, found: Findings) -> None:
-    """Admit a new address of a central host only where it can leave the databases and join them anew."""
+    """Allow a central host to change its address only if it can leave the databases and rejoin them."""
     place = FieldRef(key, ("address",))
     before, centrals = base.of_kind("Host"), _centrals(base)
     after = {name: view.spec(Host, name) for name in centrals}
     moved = [name for name, spec in after.items() if spec is not None and spec.address != _address(before[name].spec)]
     if len(centrals) == 1:
-        hint = "`ovenbird host add NAME` for another central host first"
-        found.problem(f"the only central host keeps its address, {old}", place, hint=hint)
+        hint = "first add another central host with `ovenbird host add NAME`"
+        found.problem(f"the only central host cannot change its address, which is {old}", place, hint=hint)
     elif len(moved) > 1:
-        hint = "the databases would lose their quorum: change the next one when `ovenbird host list` shows this one"
-        found.problem(f"{', '.join(sorted(moved))} cannot change their addresses at once", place, hint=hint)
+        hint = (
+            "the databases would lose quorum; change one host, and wait until `ovenbird db members` shows it "
+            "before the next"
+        )
+        found.problem(f"{', '.join(sorted(moved))} cannot change their addresses at the same time", place, hint=hint)
 
 
 def _centrals(base: Inventory) -> list[str]:
@@ -183,5 +198,5 @@ def _address(spec: object) -> str:
 
 
 def _place(problem: Problem, hosts: Mapping[str, object], cluster: Cluster) -> FieldRef:
-    """Return which object a problem is about: `cluster_of` numbers the hosts."""
+    """Return the object that a problem refers to. `cluster_from_objects` uses the line to number the hosts."""
     return FieldRef(Key("Host", sorted(hosts)[problem.line - 1]) if problem.line else Key("Cluster", cluster.name))

@@ -1,6 +1,6 @@
-"""What admission asks of addresses that lead from an external network inward to ports: floating IPs, load balancers.
+"""Admission checks for floating IPs and load balancers, which forward inbound traffic to ports.
 
-Each check records what is wrong in `Findings` and changes nothing.
+Each check records its problems in `Findings` and changes nothing.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ Path = tuple[str | int, ...]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InboundChecks:
-    """The rules of floating IPs and load balancers."""
+    """Checks floating IPs and load balancers."""
 
     view: InventoryView
     found: Findings
     addresses: AddressChecks
 
     def check_floating_ip(self, declared: Declared, spec: FloatingIP) -> None:
-        """Record everything that is wrong with a floating IP."""
+        """Record all problems of a floating IP."""
         key = declared.key
         self._own_address(declared, spec)
         port = self.view.spec(Port, spec.port)
@@ -42,21 +42,21 @@ class InboundChecks:
         first = self.found.earliest(user for user in users if user.kind == "FloatingIP")
         if first != key:
             message = f"Port/{spec.port} already has {first}{self.found.line_note(first)}"
-            self.found.problem(message, FieldRef(key, ("port",)), hint="a port has at most one floating IP")
+            self.found.problem(message, FieldRef(key, ("port",)), hint="a port can have only one floating IP")
         self._check_reachable(key, ("port",), spec.network, spec.port, port)
         for user in sorted(users):
             if user.kind == "LoadBalancer":
                 self._check_gateway_bypass(user, (), spec.port)
 
     def check_load_balancer(self, declared: Declared, spec: LoadBalancer) -> None:
-        """Record everything that is wrong with a load balancer."""
+        """Record all problems of a load balancer."""
         key = declared.key
         self._own_address(declared, spec)
         listening: dict[int, int] = {}
         for at, listener in enumerate(spec.ports):
             if listening.setdefault(listener.port, at) != at:
                 message = f"{spec.protocol} port {listener.port} is given twice"
-                hint = "give all its targets in one place"
+                hint = "list all targets of the port in one entry"
                 self.found.problem(message, FieldRef(key, ("ports", at, "port")), hint=hint)
         self._targets(key, spec)
         self._sharing(declared, spec)
@@ -68,7 +68,7 @@ class InboundChecks:
         if not external:
             self.found.missing(space, FieldRef(key, ("network",)))
             return
-        # Whether it may share the address with these very ones is judged by `_sharing`.
+        # `_sharing` checks whether the address may be shared with these particular objects.
         beside = frozenset(("LoadBalancer", "Router") if isinstance(spec, LoadBalancer) else ())
         self.addresses.check(declared, space, parse_subnet(external.cidr), ("address",), beside=beside)
         if (
@@ -77,11 +77,11 @@ class InboundChecks:
             and is_outside_ranges(pool_of(external), parse_address(spec.address))
         ):
             message = f"{spec.address} is outside the pool of {space}"
-            hint = f"choose one of {', '.join(map(str, pool_of(external)))}, or widen the pool"
+            hint = f"choose an address in {', '.join(map(str, pool_of(external)))}, or extend the pool"
             self.found.problem(message, FieldRef(key, ("address",)), hint=hint)
 
     def _is_router_address(self, declared: Declared, spec: FloatingIP | LoadBalancer) -> bool:
-        """Whether an address is its router's own, which need not be of the pool."""
+        """Whether a load balancer uses a router's address, which may be outside the pool."""
         if not isinstance(spec, LoadBalancer) or not declared.assigned.address:
             return False
         owners = self.view.address_owners(
@@ -92,7 +92,7 @@ class InboundChecks:
     # Load balancers.
 
     def _targets(self, key: Key, spec: LoadBalancer) -> None:
-        """Check that every target is there once, behind one and the same router, and answers through its gateway."""
+        """Check that the targets are unique, are behind the same router, and reply through its gateway."""
         first: tuple[str, str] | None = None
         for path, name, is_repeated in _targets_of(spec):
             port = self.view.spec(Port, name)
@@ -101,13 +101,13 @@ class InboundChecks:
                 continue
             if is_repeated:
                 self.found.problem(
-                    f"Port/{name} is given twice as a target", FieldRef(key, path), hint="keep one of them"
+                    f"Port/{name} is given twice as a target", FieldRef(key, path), hint="remove the duplicate"
                 )
             router = self._check_reachable(key, path, spec.network, name, port)
             first = first or ((router, name) if router else None)
             if router and first and first[0] != router:
                 message = f"Port/{name} is behind Router/{router}, but Port/{first[1]} is behind Router/{first[0]}"
-                hint = "one router carries the address: make a load balancer for each"
+                hint = "all targets must be behind the same router; create one load balancer per router"
                 moved = FieldRef(Key("Port", name), ("network",))
                 self.found.problem(
                     message, FieldRef(key, path), moved, FieldRef(_network_of(port), ("router",)), hint=hint
@@ -115,12 +115,15 @@ class InboundChecks:
             self._check_gateway_bypass(key, path, name)
 
     def _check_single_gateway_port(self, key: Key, spec: LoadBalancer) -> None:
-        """Refuse routers with several distributed gateway ports: OVN 23.03 has no load balancers there (ovn-nb(5))."""
+        """Reject a router with several distributed gateway ports, where OVN 23.03 cannot load balance (ovn-nb(5))."""
         name = self._router_of(spec)
         router = self.view.spec(Router, name)
         if name and router and router.further:
-            message = f"Router/{name} leads to {len(router.externals)} external networks: OVN cannot balance there"
-            hint = f"remove 'further' of Router/{name}, or put the targets behind a router with one external network"
+            message = (
+                f"Router/{name} has {len(router.externals)} external networks, and OVN does not support load "
+                "balancers on such a router"
+            )
+            hint = f"remove 'further' from Router/{name}, or move the targets behind a router with one external network"
             self.found.problem(
                 message,
                 FieldRef(key),
@@ -130,21 +133,22 @@ class InboundChecks:
             )
 
     def _check_gateway_bypass(self, balancer: Key, path: Path, port: str) -> None:
-        """Refuse distributed floating IPs of targets: replies would go past the gateway that has to translate them."""
+        """Reject a target with a distributed floating IP. Its replies would bypass the gateway that translates them."""
         for user in sorted(self.view.users(Key("Port", port))):
             floating = self.view.spec(FloatingIP, user.name) if user.kind == "FloatingIP" else None
-            if floating and floating.distributed and self.found.once("past gateway", balancer, user):
+            if floating and floating.distributed and self.found.once("gateway bypass", balancer, user):
                 message = (
-                    f"Port/{port} has the distributed {user}{self.found.line_note(user)}: what it answers to clients of"
-                    f" {balancer} would leave from its own host, past the gateway that translates it"
+                    f"Port/{port} has the distributed {user}{self.found.line_note(user)}, so its replies to "
+                    f"clients of {balancer} would leave from its own host and bypass the gateway that must "
+                    "translate them"
                 )
-                hint = f"set 'distributed: false' in {user}, or take another target"
+                hint = f"set 'distributed: false' in {user}, or choose another target"
                 at_floating = FieldRef(user, ("distributed",))
                 places = (FieldRef(balancer, path), at_floating) if path else (at_floating, FieldRef(balancer))
                 self.found.problem(message, *places, FieldRef(user, ("port",)), hint=hint)
 
     def _sharing(self, declared: Declared, spec: LoadBalancer) -> None:
-        """Check that load balancers of one address are of one router, and of different protocols or ports."""
+        """Check that load balancers that share an address are on one router and differ in protocol or port."""
         key, space, address = declared.key, Key("ExternalNetwork", spec.network), declared.assigned.address
         if address:
             owners = self.view.address_owners(space, parse_address(address))
@@ -166,7 +170,7 @@ class InboundChecks:
             mine, its = self._router_of(spec), self._router_of(theirs)
             if mine and its and mine != its:
                 message = f"{address} is already used by {other}{note} on Router/{its}, not on Router/{mine}"
-                hint = "only load balancers of one router can share an address"
+                hint = "only load balancers on the same router can share an address"
                 self.found.problem(message, FieldRef(key, path), *self._placement_fields(spec), hint=hint)
             elif spec.protocol == theirs.protocol:
                 taken = {listener.port for listener in theirs.ports}
@@ -176,7 +180,7 @@ class InboundChecks:
                         self.found.problem(message, FieldRef(key, ("ports", at, "port")), hint="choose another port")
 
     def check_router_address(self, router: Key, external: str, address: str) -> None:
-        """Record load balancers that have a router's address and are not on that router."""
+        """Record load balancers that use a router's address but are not on that router."""
         for owner in sorted(self.view.address_owners(Key("ExternalNetwork", external), parse_address(address))):
             if owner.kind == "LoadBalancer" and (spec := self.view.spec(LoadBalancer, owner.name)):
                 self._sharing_with_router(owner, spec, router, address)
@@ -185,13 +189,13 @@ class InboundChecks:
         mine = self._router_of(spec)
         if mine in (None, router.name) or not self.found.once("router's address", key, router):
             return
-        hint = f"take the address of Router/{mine}, or one that nobody has"
+        hint = f"use the address of Router/{mine}, or an unused address"
         at_balancer, at_router = FieldRef(key, ("address",)), FieldRef(router, ("external", "address"))
         if self.found.earliest((key, router)) == key:
             message = f"{address} is already used by {key}{self.found.line_note(key)}, which is on Router/{mine}"
             self.found.problem(message, at_router, at_balancer, hint="choose another address")
         else:
-            message = f"{address} is the address of {router}, but its targets are behind Router/{mine}"
+            message = f"{address} is the address of {router}, but the targets are behind Router/{mine}"
             self.found.problem(message, at_balancer, *self._placement_fields(spec), at_router, hint=hint)
 
     def _router_of(self, spec: LoadBalancer) -> str | None:
@@ -199,33 +203,33 @@ class InboundChecks:
         return next(filter(None, routers), None)
 
     def _placement_fields(self, spec: LoadBalancer) -> Iterator[FieldRef]:
-        """Yield the places besides the load balancer that decide which router it is on."""
+        """Yield the fields of other objects that determine which router a load balancer is on."""
         for name in target_ports(spec):
             if port := self.view.spec(Port, name):
                 yield FieldRef(Key("Port", name), ("network",))
                 yield FieldRef(_network_of(port), ("router",))
 
-    # Both.
+    # Floating IPs and load balancers.
 
     def _check_reachable(self, key: Key, path: Path, external: str, name: str, port: Port) -> str | None:
-        """Check that the port's router leads to the external network, and return that router."""
+        """Check that the port's router is connected to the external network, and return the router's name."""
         network = self.view.spec(Network, port.network)
         router = self.view.spec(Router, network.router) if network else None
         if not self.view.spec(ExternalNetwork, external) or not network or (network.router and not router):
-            return None  # said already where the reference is
+            return None  # already reported at the broken reference
         at_port, at_network = FieldRef(key, path), FieldRef(_network_of(port), ("router",))
         moved = FieldRef(Key("Port", name), ("network",))
         if not router:
-            message = f"Port/{name} is in {_network_of(port)}, which is attached to no router"
-            hint = f"set 'router' of {_network_of(port)} to one that leads to ExternalNetwork/{external}"
+            message = f"Port/{name} is in {_network_of(port)}, which is not attached to a router"
+            hint = f"set 'router' of {_network_of(port)} to a router that is connected to ExternalNetwork/{external}"
             self.found.problem(message, at_port, moved, at_network, hint=hint)
             return None
-        leads_to = [leg.network for leg in router.externals]
-        if external not in leads_to:
-            told = " and ".join(map(repr, leads_to))
-            where = f"leads to {told}, not to {external!r}" if leads_to else "has no external network"
+        connected = [each.network for each in router.externals]
+        if external not in connected:
+            listed = " and ".join(map(repr, connected))
+            where = f"is connected to {listed}, not to {external!r}" if connected else "has no external network"
             message = f"Port/{name} is behind Router/{network.router}, which {where}"
-            hint = f"take the address from {told}" if leads_to else f"give Router/{network.router} 'external'"
+            hint = f"use an address from {listed}" if connected else f"add 'external' to Router/{network.router}"
             at_router = FieldRef(Key("Router", network.router or ""), ("external", "network"))
             self.found.problem(message, at_port, moved, at_network, at_router, hint=hint)
             return None

@@ -1,6 +1,6 @@
-"""What admission asks of IPv6: addresses inside their prefixes and nobody else's, and routes that lead somewhere.
+"""Admission checks for IPv6: addresses are unique and inside their prefixes, and next hops are reachable.
 
-Each check records what is wrong in `Findings` and changes nothing.
+Each check records its problems in `Findings` and changes nothing.
 """
 
 from __future__ import annotations
@@ -36,32 +36,38 @@ Path = tuple[str | int, ...]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ipv6Checks:
-    """The rules of IPv6."""
+    """Checks IPv6 settings."""
 
     view: InventoryView
     found: Findings
     capabilities: Capabilities = BASELINE
 
-    def check_gateway_port(self, key: Key, spec: Router, leg: RouterExternal, path: Path) -> None:
-        """Record what is wrong with what a router's leg into an external network asks for."""
-        asked = [(*path, name) for name in ("address6", "snat6") if getattr(leg, name)]
-        external = self.view.spec(ExternalNetwork, leg.network)
-        if not asked or external is None:
+    def check_gateway_port(self, key: Key, spec: Router, gateway_port: RouterExternal, path: Path) -> None:
+        """Record the problems in the IPv6 settings of a router's gateway port."""
+        requested = [(*path, name) for name in ("address6", "snat6") if getattr(gateway_port, name)]
+        external = self.view.spec(ExternalNetwork, gateway_port.network)
+        if not requested or external is None:
             return
         if external.cidr6 is None:
-            self._lacks_prefix(key, asked[0], Key("ExternalNetwork", leg.network))
-        elif leg.address6:
-            self._address(key, leg.address6, external.cidr6, Key("ExternalNetwork", leg.network), (*path, "address6"))
+            self._lacks_prefix(key, requested[0], Key("ExternalNetwork", gateway_port.network))
+        elif gateway_port.address6:
+            self._address(
+                key,
+                gateway_port.address6,
+                external.cidr6,
+                Key("ExternalNetwork", gateway_port.network),
+                (*path, "address6"),
+            )
 
     def check_network(self, key: Key, spec: Network) -> None:
-        """Warn of what workloads of a network would be told, but have nobody to tell them to ask for."""
+        """Warn about DHCPv6 settings on a network without a router, which has no router advertisements."""
         if (spec.dhcp6 or spec.dns6) and spec.router is None:
             path = ("dhcp6",) if spec.dhcp6 else ("dns6",)
-            message = "without a router nobody tells workloads to ask by DHCPv6"
-            self.found.warn(message, FieldRef(key, path), hint="give it 'router', or have workloads ask by themselves")
+            message = "without a router, no router advertisements tell workloads to use DHCPv6"
+            self.found.warn(message, FieldRef(key, path), hint="set 'router', or configure the workloads to use DHCPv6")
 
     def check_floating_ip(self, key: Key, spec: FloatingIP) -> None:
-        """Record what is wrong with a floating IP's IPv6 address."""
+        """Record the problems of a floating IP's IPv6 address."""
         external, port = self.view.spec(ExternalNetwork, spec.network), self.view.spec(Port, spec.port)
         if spec.address6 is None or external is None or port is None:
             return
@@ -76,15 +82,18 @@ class Ipv6Checks:
         name = router_between(spec.network, spec.port, self.view)
         router = self.view.spec(Router, name) if name else None
         if router is None:
-            return  # which is told by the rules of floating IPs
+            return  # reported by `InboundChecks`
         there = FieldRef(Key("Router", str(name)), ("gateways", "mode"))
         if router.further and default_network(router, self.view, ipv6=True) != spec.network:
-            message = f"answers would leave another way: Router/{name} has its IPv6 default route elsewhere"
-            hint = "take address6 from the first of the router's external networks that has a gateway6"
+            message = (
+                f"replies would take another path: the IPv6 default route of Router/{name} is on another external "
+                "network"
+            )
+            hint = "use an address6 from the router's first external network that has a gateway6"
             self.found.problem(message, FieldRef(key, path), there, hint=hint)
 
     def check_load_balancer(self, key: Key, spec: LoadBalancer) -> None:
-        """Record what is wrong with a load balancer's IPv6 address; who may share one is for `InwardChecks`."""
+        """Record the problems of a load balancer's IPv6 address. `InboundChecks` checks address sharing."""
         external, space = self.view.spec(ExternalNetwork, spec.network), Key("ExternalNetwork", spec.network)
         if spec.address6 is None or external is None:
             return
@@ -94,9 +103,9 @@ class Ipv6Checks:
             return
         self._address(key, spec.address6, external.cidr6, space, path, beside=frozenset(("LoadBalancer",)))
         if spec.affinity == "client" and not self.capabilities.supports_ipv6_affinity:
-            # Its OpenFlow groups choose by the IPv4 fields, which an IPv6 packet does not have (ovs-ofctl dump-groups).
-            message = 'affinity "client" does not work by IPv6: OVN before 25.03 leads all clients to one target'
-            hint = "leave affinity out, or make a load balancer without it for address6"
+            # The OpenFlow groups of older OVN hash the IPv4 fields, which IPv6 packets lack (ovs-ofctl dump-groups).
+            message = 'affinity "client" does not work with IPv6: OVN before 25.03 sends all clients to one target'
+            hint = "remove affinity, or use a separate load balancer without affinity for address6"
             self.found.problem(message, FieldRef(key, ("affinity",)), FieldRef(key, path), hint=hint)
         for name in target_ports(spec):
             port = self.view.spec(Port, name)
@@ -105,29 +114,31 @@ class Ipv6Checks:
                 self._target_lacks_ipv6(key, name, port)
 
     def _target_lacks_ipv6(self, key: Key, name: str, port: Port) -> None:
-        message = f"address6 leads nowhere: Port/{name} has no IPv6 address"
+        message = f"address6 cannot be forwarded: Port/{name} has no IPv6 address"
         places = FieldRef(key, ("address6",)), FieldRef(Key("Network", port.network), ("cidr6",))
-        self.found.problem(message, *places, hint=f"give Network/{port.network} a cidr6")
+        self.found.problem(message, *places, hint=f"set cidr6 on Network/{port.network}")
 
     def check_router(self, name: str) -> None:
-        """Record what is wrong among the prefixes of a router's networks."""
+        """Record the conflicts among the prefixes of a router's networks, and the problems of its IPv6 routes."""
         router, key = self.view.spec(Router, name), Key("Router", name)
         if router is None:
             return
         networks = [(each.key, each.spec) for each in self.view.networks_of(name) if isinstance(each.spec, Network)]
-        legs = [(Key("ExternalNetwork", leg.network), leg.network) for leg in router.externals]
-        external = [(there, spec) for there, of in legs if (spec := self.view.spec(ExternalNetwork, of))]
+        connected = [
+            (Key("ExternalNetwork", gateway_port.network), gateway_port.network) for gateway_port in router.externals
+        ]
+        external = [(there, spec) for there, of in connected if (spec := self.view.spec(ExternalNetwork, of))]
         prefixes = [(there, spec.cidr6) for there, spec in networks] + [(there, spec.cidr6) for there, spec in external]
         self._same_prefix(prefixes, f"both are on {key}", key)
         for there, prefix in prefixes if is_pinned(router) else ():
             if prefix == TRANSIT6:
-                message = f"{prefix} is what {key} needs between itself and its gateway routers"
+                message = f"{prefix} is the transit prefix between {key} and its gateway routers"
                 places = FieldRef(there, ("cidr6",)), FieldRef(key, ("gateways", "mode"))
                 self.found.problem(message, *places, hint="choose another 'cidr6'")
         self._routes(key, router, [(there, prefix) for there, prefix in prefixes if prefix])
 
     def _routes(self, key: Key, router: Router, prefixes: list[tuple[Key, str]]) -> None:
-        """Record what is wrong with a router's static routes; `prefixes`: of the networks that it is on."""
+        """Record the problems of a router's IPv6 static routes. `prefixes` are those of its connected networks."""
         seen: dict[tuple[str, str], int] = {}
         default = self.view.spec(ExternalNetwork, default_network(router, self.view, ipv6=True))
         for at, route in enumerate(router.routes):
@@ -138,31 +149,35 @@ class Ipv6Checks:
             if not prefix:
                 shown = ", ".join(f"{each} {of}" for each, of in prefixes[:_SHOWN])
                 more = f" and {len(prefixes) - _SHOWN} more" if len(prefixes) > _SHOWN else ""
-                hint = f"it is on {shown}{more}" if shown else "give a network of the router a cidr6"
-                message = f"route via {route.via} leads nowhere: no network of the router has that address"
+                hint = (
+                    f"the router is attached to {shown}{more}" if shown else "set cidr6 on one of the router's networks"
+                )
+                message = f"next hop {route.via} is unreachable: it is not in any of the router's networks"
                 self.found.problem(message, via, *(FieldRef(each, ("cidr6",)) for each, _ in prefixes), hint=hint)
             elif self._is_own(key, router, there, prefix, route.via):
-                self.found.problem(f"route via {route.via} is {key}'s own address", via, FieldRef(there, ("cidr6",)))
+                self.found.problem(f"next hop {route.via} is {key}'s own address", via, FieldRef(there, ("cidr6",)))
             if route.to == ANYWHERE6 and default is not None:
-                message = f"a default route already leads to the external network's gateway6 {default.gateway6}"
-                self.found.problem(message, to, hint="remove this route, or the gateway6 of the ExternalNetwork")
+                message = (
+                    f"the router already has a default route via the external network's gateway6 {default.gateway6}"
+                )
+                self.found.problem(message, to, hint="remove this route, or remove gateway6 from the ExternalNetwork")
             if seen.setdefault((route.to, route.via), at) != at:
                 message = f"the route to {route.to} via {route.via} is given twice"
-                self.found.problem(message, to, hint="keep one of them")
+                self.found.problem(message, to, hint="remove the duplicate")
 
     def _is_own(self, key: Key, router: Router, there: Key, prefix: str, address: str) -> bool:
-        """Whether a router has an address in a network that it is on."""
+        """Whether an address is the router's own address in one of its networks."""
         if there.kind == "Network":
             return address == router_address6(prefix)
         external, declared = self.view.spec(ExternalNetwork, there.name), self.view.get(key)
-        legs = gateway_ports_of(declared) if declared and external else ()
+        ports = gateway_ports_of(declared) if declared and external else ()
         return any(
-            external and leg.network == there.name and gateway_port_address6(leg, router, external) == address
-            for leg in legs
+            external and port.network == there.name and gateway_port_address6(port, router, external) == address
+            for port in ports
         )
 
     def check_segment(self, there: frozenset[Key], where: str) -> None:
-        """Record external networks of one VLAN that have the same prefix."""
+        """Record external networks on one VLAN that have the same prefix."""
         found = [(key, self.view.spec(ExternalNetwork, key.name)) for key in sorted(there)]
         self._same_prefix([(key, spec.cidr6) for key, spec in found if spec], f"both are on {where}")
 
@@ -177,10 +192,8 @@ class Ipv6Checks:
                 self.found.problem(message, *places, *map(FieldRef, more))
 
     def _lacks_prefix(self, key: Key, path: Path, space: Key) -> None:
-        hint = f"give {space} a cidr6, or leave {path[-1]} out"
-        self.found.problem(
-            f"{space} has no IPv6 addresses", FieldRef(key, path), FieldRef(space, ("cidr6",)), hint=hint
-        )
+        hint = f"set cidr6 on {space}, or remove {path[-1]}"
+        self.found.problem(f"{space} has no IPv6 prefix", FieldRef(key, path), FieldRef(space, ("cidr6",)), hint=hint)
 
     def _address(
         self, key: Key, address: str, prefix: str, space: Key, path: Path, *, beside: frozenset[str] = frozenset()
@@ -191,8 +204,11 @@ class Ipv6Checks:
             return
         if not is_assignable6(address):
             derived = derived_address6(prefix, _EXAMPLE_MAC)
-            hint = f"nor the prefix itself, nor one with ff:fe in the middle, such as {derived}: those follow from MACs"
-            self.found.problem(f"{address} may not be chosen", place, hint=hint)
+            hint = (
+                "the lowest address of the prefix is reserved, and so are EUI-64 addresses with ff:fe in the "
+                f"middle, such as {derived}"
+            )
+            self.found.problem(f"{address} is reserved", place, hint=hint)
             return
         claimants = self.view.address_owners(space, address6_to_int(address))
         owners = {owner for owner in claimants if owner == key or owner.kind not in beside}

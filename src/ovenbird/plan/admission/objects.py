@@ -1,8 +1,7 @@
-"""What admission asks of each object, given everything else as it would be.
+"""Admission checks for single objects, against the state that would result from the request.
 
-Rules of what leads inward are in `admission_inward.py`, those among the networks of one router or one physical network
-in `admission_topology.py`.
-Each check records what is wrong in `Findings` and changes nothing.
+Floating IPs and load balancers are checked in `inbound.py`. Rules among the networks of one router or one physical
+network are in `topology.py`. Each check records its problems in `Findings` and changes nothing.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ from ovenbird.plan.declared.mtu import is_tunnelled
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ObjectChecks:
-    """The rules of single objects."""
+    """Checks single objects."""
 
     view: InventoryView
     found: Findings
@@ -53,7 +52,7 @@ class ObjectChecks:
     capabilities: Capabilities
 
     def check(self, declared: Declared) -> None:
-        """Record everything that is wrong with one object."""
+        """Record all problems of one object."""
         match declared.spec:
             case ExternalNetwork() as external:
                 self._external(declared.key, external)
@@ -76,24 +75,24 @@ class ObjectChecks:
 
     @property
     def addresses(self) -> AddressChecks:
-        """The rules of addresses."""
+        """The checks for addresses."""
         return AddressChecks(view=self.view, found=self.found)
 
     @property
     def ipv6(self) -> Ipv6Checks:
-        """The rules of IPv6."""
+        """The checks for IPv6."""
         return Ipv6Checks(view=self.view, found=self.found, capabilities=self.capabilities)
 
     @property
     def inbound(self) -> InboundChecks:
-        """The rules of what leads inward."""
+        """The checks for floating IPs and load balancers."""
         return InboundChecks(view=self.view, found=self.found, addresses=self.addresses)
 
     def _check_name_clash(self, key: Key, other: str) -> None:
-        """Refuse one name for both kinds of network: their ports on a router would have the same name in OVN."""
+        """Reject a Network and an ExternalNetwork with the same name. Their router ports would collide in OVN."""
         if self.view.get(Key(other, key.name)):
-            hint = "networks and external networks share their names"
-            self.found.problem(f"there is {Key(other, key.name)} already", FieldRef(key), hint=hint)
+            hint = "a Network and an ExternalNetwork cannot have the same name"
+            self.found.problem(f"{Key(other, key.name)} already exists", FieldRef(key), hint=hint)
 
     def _external(self, key: Key, spec: ExternalNetwork) -> None:
         self._check_name_clash(key, "Network")
@@ -105,8 +104,8 @@ class ObjectChecks:
             first, last = parse_range(text)
             if first < subnet.first or last > subnet.last:
                 usable = f"{format_address(subnet.first)}-{format_address(subnet.last)}"
-                hint = f"hosts in {subnet} may have {usable}"
-                self.found.problem(f"pool {text} reaches outside {subnet}", FieldRef(key, ("pool", at)), hint=hint)
+                hint = f"the usable addresses of {subnet} are {usable}"
+                self.found.problem(f"pool {text} extends outside {subnet}", FieldRef(key, ("pool", at)), hint=hint)
 
     def _network(self, key: Key, spec: Network) -> None:
         self._check_name_clash(key, "ExternalNetwork")
@@ -120,21 +119,22 @@ class ObjectChecks:
         if spec.physnet is not None:
             self._physnet(key, spec.physnet)
         self._groups(key, spec.security_groups, key)
-        greatest = geneve_mtu(self.underlay_mtu)
+        max_mtu = geneve_mtu(self.underlay_mtu)
         router = self.view.spec(Router, spec.router) if spec.router else None
-        if spec.mtu and spec.mtu > greatest and is_tunnelled(spec, router):
+        if spec.mtu and spec.mtu > max_mtu and is_tunnelled(spec, router):
             message = (
-                f"mtu {spec.mtu} plus Geneve's {GENEVE_OVERHEAD_BYTES} does not fit the underlay's {self.underlay_mtu}"
+                f"mtu {spec.mtu} plus {GENEVE_OVERHEAD_BYTES} bytes of Geneve overhead exceeds the underlay MTU "
+                f"{self.underlay_mtu}"
             )
-            self.found.problem(message, FieldRef(key, ("mtu",)), hint=f"at most {greatest}; leave mtu out to get that")
+            self.found.problem(message, FieldRef(key, ("mtu",)), hint=f"use at most {max_mtu}, which is the default")
 
     def _groups(self, key: Key, groups: Sequence[str], network: Key) -> None:
         for at, name in enumerate(groups):
             self._group(key, name, ("security_groups", at))
         there = self.view.spec(Network, network.name)
-        if groups and there and there.domain and self.found.once("names and rules", network):
-            message = "with a domain, UDP packets from port 53 reach its workloads whatever security groups say"
-            hint = "OVN lets them in as answers to questions for names; leave out 'domain' where that matters"
+        if groups and there and there.domain and self.found.once("domain with security groups", network):
+            message = "with a domain, UDP packets from port 53 reach the workloads regardless of security groups"
+            hint = "OVN allows them as DNS responses; remove 'domain' if that is not acceptable"
             self.found.warn(message, FieldRef(network, ("domain",)), FieldRef(key, ("security_groups",)), hint=hint)
 
     def _group(self, key: Key, name: str, path: tuple[str | int, ...]) -> None:
@@ -143,7 +143,7 @@ class ObjectChecks:
 
     def _physnet(self, key: Key, physnet: str) -> None:
         if physnet not in self.physnets:
-            hint = did_you_mean(physnet, self.physnets) or "no host has an uplink in cluster.yaml"
+            hint = did_you_mean(physnet, self.physnets) or "no host has an uplink configured"
             known = f"; hosts have uplinks to: {', '.join(sorted(self.physnets))}" if self.physnets else ""
             self.found.problem(f"unknown physnet {physnet!r}{known}", FieldRef(key, ("physnet",)), hint=hint)
 
@@ -154,30 +154,32 @@ class ObjectChecks:
 
     def _router(self, declared: Declared, spec: Router) -> None:
         addresses = (declared.assigned.address, *declared.assigned.others)
-        for at, leg in enumerate(spec.externals):
+        for at, gateway_port in enumerate(spec.externals):
             path = ("external",) if at == 0 else ("further", at - 1)
-            self._gateway_port(declared, leg, path, addresses[at] if at < len(addresses) else "")
-            self.ipv6.check_gateway_port(declared.key, spec, leg, path)
+            self._gateway_port(declared, gateway_port, path, addresses[at] if at < len(addresses) else "")
+            self.ipv6.check_gateway_port(declared.key, spec, gateway_port, path)
         if spec.externals:
             self.addresses.check_mac(declared)
 
-    def _gateway_port(self, declared: Declared, leg: RouterExternal, path: tuple[str | int, ...], address: str) -> None:
-        key, space = declared.key, Key("ExternalNetwork", leg.network)
-        leads_to = self.view.spec(ExternalNetwork, leg.network)
-        if not leads_to:
+    def _gateway_port(
+        self, declared: Declared, gateway_port: RouterExternal, path: tuple[str | int, ...], address: str
+    ) -> None:
+        key, space = declared.key, Key("ExternalNetwork", gateway_port.network)
+        external = self.view.spec(ExternalNetwork, gateway_port.network)
+        if not external:
             self.found.missing(space, FieldRef(key, (*path, "network")))
             return
-        subnet, beside = parse_subnet(leads_to.cidr), frozenset(("LoadBalancer",))
+        subnet, beside = parse_subnet(external.cidr), frozenset(("LoadBalancer",))
         self.addresses.check(declared, space, subnet, (*path, "address"), beside=beside, address=address)
         if address:
-            self.inbound.check_router_address(key, leg.network, address)
-        for at, chosen in enumerate(leg.outgoing):
+            self.inbound.check_router_address(key, gateway_port.network, address)
+        for at, chosen in enumerate(gateway_port.outgoing):
             place = (*path, "outgoing", at)
             self.addresses.check(declared, space, subnet, (*place, "address"), address=chosen.address)
             self._check_outgoing(key, chosen, place)
 
     def _check_outgoing(self, key: Key, chosen: Outgoing, path: tuple[str | int, ...]) -> None:
-        """Check that those for whom an address outside is chosen are behind the router."""
+        """Check that the networks and ports of an outgoing address are behind the router."""
         for field, kind, names in (("networks", "Network", chosen.networks), ("ports", "Port", chosen.ports)):
             for at, name in enumerate(names):
                 port = self.view.spec(Port, name) if kind == "Port" else None
@@ -188,7 +190,9 @@ class ObjectChecks:
                 elif network and network.router != key.name:
                     behind = f"behind Router/{network.router}" if network.router else "attached to no router"
                     self.found.problem(
-                        f"{kind}/{name} is {behind}, not behind {key}", place, hint="name its own router's"
+                        f"{kind}/{name} is {behind}, not behind {key}",
+                        place,
+                        hint="list only networks and ports that are behind this router",
                     )
 
     def _port(self, declared: Declared, spec: Port) -> None:
@@ -205,22 +209,27 @@ class ObjectChecks:
             self._holder(declared.key, spec, name, FieldRef(declared.key, ("holders", at)))
 
     def _holder(self, key: Key, spec: Port, name: str, place: FieldRef) -> None:
-        """Check that a port can hold the address of another."""
+        """Check that a port can hold a virtual IP."""
         holder, there = self.view.spec(Port, name), Key("Port", name)
         if holder is None:
             self.found.missing(there, place)
         elif holder.holders:
-            message = f"{there} has no workload of its own that could hold {key.name}'s address"
-            self.found.problem(message, place, FieldRef(there, ("holders",)), hint="name ports with workloads")
+            message = f"{there} is itself a virtual IP, so it cannot hold the address of {key.name}"
+            self.found.problem(
+                message, place, FieldRef(there, ("holders",)), hint="list only ports that have a workload"
+            )
         elif holder.network != spec.network:
             message = f"{there} is in Network/{holder.network}, not in Network/{spec.network}"
-            hint = "an address wanders between ports of its own network"
+            hint = "the holders of a virtual IP must be in the same network as the virtual IP"
             self.found.problem(message, place, FieldRef(there, ("network",)), hint=hint)
 
 
 def _reference_path(spec: SecurityGroup, group: str) -> tuple[str | int, ...]:
-    """Return where a security group's rules name another first."""
+    """Return the path of the first rule of a security group that refers to another group."""
     sides = (("in", "from_groups", spec.inward), ("out", "to_groups", spec.outward))
     return next(
-        (way, at, field) for way, field, rules in sides for at, rule in enumerate(rules) if group in rule.groups
+        (direction, at, field)
+        for direction, field, rules in sides
+        for at, rule in enumerate(rules)
+        if group in rule.groups
     )

@@ -1,7 +1,8 @@
-"""Keeps allocation away from external addresses that other machines use. Pure.
+"""Prevents the allocation of external addresses that other machines use. Pure.
 
-Admission cannot probe. Where it has chosen an address that nobody has probed, it raises `Unprobed`; the caller has
-gateways probe (`api/free_addresses.py`) and asks again with the results. An address that a user wrote is never probed.
+Admission cannot send probes. If it selects an address that has not been probed, it raises `ProbeRequired`. The caller
+then has gateways probe the address (`api/free_addresses.py`) and retries with the results. An address that the user
+specified is never probed.
 """
 
 from __future__ import annotations
@@ -18,31 +19,31 @@ from ovenbird.plan.declared.gateway_ports import gateway_ports_of
 from ovenbird.plan.declared.inventory import Draft
 
 SPARES = 16
-"""Further addresses to probe, in case that the chosen ones are taken; more where many were."""
+"""Extra addresses to probe in case the selected ones are taken. More are probed if many have been taken."""
 _KINDS = frozenset(("Router", "FloatingIP", "LoadBalancer"))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProbeResults:
-    """What is known of external networks' addresses; everything is by the network's name."""
+    """The results of probing the addresses of external networks, keyed by network name."""
 
     is_free: Mapping[str, Mapping[int, bool]] = field(default_factory=dict)
     given_up: Mapping[str, str] = field(default_factory=dict)
-    """Why no more can be probed; "" where there is nothing to probe on."""
+    """Why probing has stopped; "" if there is no link to probe on."""
 
     def taken(self, network: str) -> list[int]:
         """Return the addresses that other machines answer for."""
         return sorted(address for address, is_free in self.is_free.get(network, {}).items() if not is_free)
 
     def merged(self, newer: ProbeResults) -> ProbeResults:
-        """Return what both know."""
+        """Return these results combined with newer ones."""
         is_free = {name: {**self.is_free.get(name, {}), **known} for name, known in newer.is_free.items()}
         return ProbeResults(is_free={**self.is_free, **is_free}, given_up={**self.given_up, **newer.given_up})
 
 
 @dataclass(frozen=True, slots=True)
 class Candidates:
-    """Addresses of one external network that should be probed, the most wanted first."""
+    """The addresses of one external network to probe, in order of preference."""
 
     name: str
     network: ExternalNetwork
@@ -58,7 +59,7 @@ class ProbeRequired(Refused):
 
 
 def prepare(draft: Draft, keys: Iterable[Key], probed: ProbeResults) -> list[Declared]:
-    """Reserve the taken addresses before allocation; return the objects that lack an external address."""
+    """Reserve the taken addresses before allocation, and return the objects that need an external address."""
     for name in probed.is_free:
         for address in probed.taken(name):
             draft.reserve(Key("ExternalNetwork", name), address)
@@ -66,10 +67,13 @@ def prepare(draft: Draft, keys: Iterable[Key], probed: ProbeResults) -> list[Dec
     return [each for each in objects if not all(address for _, address in _external_addresses(each))]
 
 
-def check(draft: Draft, lacking: Iterable[Declared], probed: ProbeResults) -> list[Problem]:
-    """Return warnings about what was allocated to the objects of `prepare`. Raises `Unprobed`, and spoils the draft."""
+def check(draft: Draft, pending: Iterable[Declared], probed: ProbeResults) -> list[Problem]:
+    """Return warnings about the addresses allocated to the objects from `prepare`.
+
+    Raises `ProbeRequired`, after which the draft is no longer usable.
+    """
     chosen: dict[str, list[int]] = {}
-    for before in lacking:
+    for before in pending:
         after = _external_addresses(draft.get(before.key) or before)
         for (name, had), (_, address) in zip(_external_addresses(before), after, strict=True):
             if address and not had:
@@ -88,7 +92,7 @@ def check(draft: Draft, lacking: Iterable[Declared], probed: ProbeResults) -> li
 def _external_addresses(declared: Declared) -> list[tuple[str, str]]:
     if isinstance(declared.spec, FloatingIP | LoadBalancer):
         return [(declared.spec.network, declared.assigned.address)]
-    return [(leg.network, leg.address) for leg in gateway_ports_of(declared)]
+    return [(port.network, port.address) for port in gateway_ports_of(declared)]
 
 
 def _spares(draft: Draft, name: str, network: ExternalNetwork, probed: ProbeResults) -> Iterator[int]:
@@ -102,12 +106,12 @@ def _spares(draft: Draft, name: str, network: ExternalNetwork, probed: ProbeResu
 
 def _warnings(name: str, unprobed: list[int], probed: ProbeResults) -> Iterator[Problem]:
     if taken := probed.taken(name):
-        message = f"not allocated, because other machines answer there: {_listed(taken)}"
-        hint = "declare a `pool` without the addresses of other machines"
+        message = f"skipped addresses that other machines answer for: {_listed(taken)}"
+        hint = "set a `pool` that excludes the addresses of other machines"
         yield Problem(message=message, kind="ExternalNetwork", name=name, hint=hint)
     if unprobed and (why := probed.given_up.get(name)):
-        message = f"allocated without a check for other machines ({why}): {_listed(unprobed)}"
-        hint = "`ovenbird status` reports a conflict once a gateway probes"
+        message = f"allocated without checking for address conflicts ({why}): {_listed(unprobed)}"
+        hint = "`ovenbird status` will report any conflict once a gateway can probe"
         yield Problem(message=message, kind="ExternalNetwork", name=name, hint=hint)
 
 

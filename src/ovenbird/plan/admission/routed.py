@@ -1,6 +1,6 @@
-"""What admission asks of networks on physical networks that gateways route to, where hosts share no layer 2.
+"""Admission checks for routed physical networks, which gateways reach by BGP instead of over a shared layer 2.
 
-Each check records what is wrong in `Findings` and changes nothing.
+Each check records its problems in `Findings` and changes nothing.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ from ovenbird.plan.declared.mtu import is_bridged
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoutedPhysnets:
-    """What the cluster's description says of them."""
+    """The routed physical networks of the cluster configuration."""
 
     names: frozenset[str] = frozenset()
     taken: Mapping[str, str] = field(default_factory=dict)
-    """Address of a host or a neighbor -> whose it is."""
+    """Address of a host or BGP neighbor -> a description of its owner."""
 
 
 def routed_physnets(cluster: Cluster) -> RoutedPhysnets:
-    """Return what admission needs of a cluster's description."""
+    """Extract the routed physical networks and the addresses in use from the cluster configuration."""
     taken = {host.address: f"host {host.name}" for host in cluster.hosts}
     for host in cluster.hosts:
         for neighbor in host.bgp.neighbors if host.bgp is not None else ():
@@ -36,14 +36,14 @@ def routed_physnets(cluster: Cluster) -> RoutedPhysnets:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoutedChecks:
-    """The rules of routed physical networks."""
+    """Checks objects on routed physical networks."""
 
     view: InventoryView
     found: Findings
     routed: RoutedPhysnets
 
     def check_all(self, changing: Iterable[Key]) -> None:
-        """Record what is wrong with these objects, and with what leads to networks among them."""
+        """Record the problems of the changed objects, and of the objects that use a changed external network."""
         if not self.routed.names:
             return
         for key in sorted({each for one in changing for each in (one, *self._users(one))}):
@@ -52,8 +52,8 @@ class RoutedChecks:
                 case ExternalNetwork() as external if external.physnet in self.routed.names:
                     self._external(key, external)
                 case Network(physnet=str() as physnet) if physnet in self.routed.names:
-                    message = f"{physnet} is routed: its hosts share no VLAN of it"
-                    self._problem(message, FieldRef(key, ("physnet",)), "leave physnet and vlan out: tunnels carry it")
+                    message = f"{physnet} is routed, so it cannot have VLAN networks"
+                    self._problem(message, FieldRef(key, ("physnet",)), "remove physnet and vlan to use tunnels")
                 case Router() as router if is_bridged(router):
                     self._bridged(key, router)
                 case FloatingIP(distributed=True) as floating:
@@ -67,32 +67,37 @@ class RoutedChecks:
 
     def _external(self, key: Key, spec: ExternalNetwork) -> None:
         if spec.vlan is not None:
-            message = f"{spec.physnet} is routed: there is no wire that a VLAN could be on"
-            self._problem(message, FieldRef(key, ("vlan",)), "leave vlan out")
+            message = f"{spec.physnet} is routed, so it has no VLANs"
+            self._problem(message, FieldRef(key, ("vlan",)), "remove vlan")
         if spec.gateway is None:
-            message = f"{spec.physnet} is routed: it needs a 'gateway', an address of its own on every gateway host"
-            self._problem(message, FieldRef(key), "give it an address of the network that nothing else has")
+            message = (
+                f"{spec.physnet} is routed, so the network needs a 'gateway' address, which every gateway host "
+                "configures locally"
+            )
+            self._problem(message, FieldRef(key), "set 'gateway' to an otherwise unused address in the network")
         if spec.cidr6 is not None:
-            message = f"{spec.physnet} is routed, and gateways tell IPv4 routes only"
-            self._problem(message, FieldRef(key, ("cidr6",)), "leave cidr6 out, or use a physical network with uplinks")
+            message = f"{spec.physnet} is routed, and gateways advertise only IPv4 routes"
+            self._problem(message, FieldRef(key, ("cidr6",)), "remove cidr6, or use a physical network with uplinks")
         subnet = parse_subnet(spec.cidr)
         for address, owner in sorted(self.routed.taken.items()):
             if parse_address(address) in subnet:
-                message = f"{spec.cidr} holds {address}, the address of {owner}: gateways could not reach it any more"
-                self._problem(message, FieldRef(key, ("cidr",)), "a network of its own, which nothing else is part of")
+                message = (
+                    f"{spec.cidr} contains {address}, the address of {owner}, which gateways could then no longer reach"
+                )
+                self._problem(message, FieldRef(key, ("cidr",)), "use a subnet that is not used for anything else")
 
     def _bridged(self, key: Key, spec: Router) -> None:
-        for leg in spec.externals:
-            if (physnet := self._physnet(leg.network)) is not None:
-                message = f'redirect "bridged" needs a layer 2 that hosts share, and {physnet} is routed'
-                self._problem(message, FieldRef(key, ("gateways", "redirect")), "leave 'redirect' out")
+        for gateway_port in spec.externals:
+            if (physnet := self._physnet(gateway_port.network)) is not None:
+                message = f'redirect "bridged" requires a shared layer 2 network, but {physnet} is routed'
+                self._problem(message, FieldRef(key, ("gateways", "redirect")), "remove 'redirect'")
 
     def _distributed(self, key: Key, spec: FloatingIP) -> None:
         if (physnet := self._physnet(spec.network)) is not None:
-            message = f"cannot be distributed: {physnet} is routed, and only gateways tell routes"
-            self._problem(message, FieldRef(key, ("distributed",)), "leave 'distributed' out")
+            message = f"cannot be distributed: {physnet} is routed, and only gateways advertise routes"
+            self._problem(message, FieldRef(key, ("distributed",)), "remove 'distributed'")
 
     def _physnet(self, network: str) -> str | None:
-        """Return the routed physical network that an ExternalNetwork is on."""
+        """Return the physical network of an ExternalNetwork if it is routed, otherwise None."""
         spec = self.view.spec(ExternalNetwork, network)
         return spec.physnet if spec is not None and spec.physnet in self.routed.names else None

@@ -1,6 +1,6 @@
-"""What admission asks of the networks that meet: on one router, or on one physical network.
+"""Admission checks among the networks that share a router or a physical network.
 
-Each check records what is wrong in `Findings` and changes nothing.
+Each check records its problems in `Findings` and changes nothing.
 """
 
 from __future__ import annotations
@@ -22,48 +22,48 @@ AttachedSubnet = tuple[Subnet, Key]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TopologyChecks:
-    """The rules of networks that meet."""
+    """Checks networks that share a router or a physical network."""
 
     view: InventoryView
     found: Findings
     underlay_mtu: int
 
     def check_router(self, name: str) -> None:
-        """Record what is wrong among a router's networks, its external network and its routes."""
+        """Record the conflicts among a router's networks, external networks and routes."""
         router = self.view.spec(Router, name)
         if not router:
             return
         key = Key("Router", name)
-        legs: list[AttachedSubnet] = [
+        subnets: list[AttachedSubnet] = [
             (parse_subnet(each.spec.cidr), each.key)
             for each in self.view.networks_of(name)
             if isinstance(each.spec, Network)
         ]
-        for leg in router.externals:
-            if external := self.view.spec(ExternalNetwork, leg.network):
-                legs.append((parse_subnet(external.cidr), Key("ExternalNetwork", leg.network)))
+        for gateway_port in router.externals:
+            if external := self.view.spec(ExternalNetwork, gateway_port.network):
+                subnets.append((parse_subnet(external.cidr), Key("ExternalNetwork", gateway_port.network)))
                 self._mtu(key, router, external)
         Ipv6Checks(view=self.view, found=self.found).check_router(name)
         default = default_network(router, self.view)
         external = self.view.spec(ExternalNetwork, default)
-        for one, other in _overlapping(legs):
+        for one, other in _overlapping(subnets):
             attached = (FieldRef(key, ("external", "network")), FieldRef(key, ("further",)))
             self._overlap(one, other, f"both are on {key}", *attached)
-        self._routes(key, router, legs, external)
+        self._routes(key, router, subnets, external)
 
     def check_segment(self, physnet: str, vlan: int | None) -> None:
-        """Record what is wrong among the networks of one VLAN of a physical network."""
+        """Record the conflicts among the networks on one VLAN of a physical network."""
         there = self.view.networks_on(physnet, vlan)
         where = f"physnet {physnet!r}" + (f" VLAN {vlan}" if vlan else " untagged")
         if len(there) > 1 and any(key.kind == "Network" for key in there):
             places = self.found.latest_first(*(FieldRef(key, ("vlan",)) for key in sorted(there)))
             first = places[1].key
-            message = f"{where} carries {first}{self.found.line_note(first)} already, and nothing may share it"
-            self.found.problem(message, *places, hint="a Network needs a VLAN of its own")
+            message = f"{where} is already used by {first}{self.found.line_note(first)} and cannot be shared"
+            self.found.problem(message, *places, hint="a Network needs its own VLAN")
             return
         found = ((key, self.view.spec(ExternalNetwork, key.name)) for key in there)
-        legs: list[AttachedSubnet] = [(parse_subnet(spec.cidr), key) for key, spec in found if spec]
-        for one, other in _overlapping(legs):
+        subnets: list[AttachedSubnet] = [(parse_subnet(spec.cidr), key) for key, spec in found if spec]
+        for one, other in _overlapping(subnets):
             self._overlap(one, other, f"both are on {where}")
         Ipv6Checks(view=self.view, found=self.found).check_segment(frozenset(there), where)
 
@@ -80,46 +80,55 @@ class TopologyChecks:
         for each in self.view.networks_of(key.name):
             mtu = network_mtu(each.spec, router, context) if isinstance(each.spec, Network) else 0
             if mtu > external.mtu:
-                message = f"its mtu {mtu} is more than the {external.mtu} of {key}'s external network"
-                hint = "large packets to the outside will not get through; set a smaller 'mtu'"
+                message = f"mtu {mtu} exceeds the MTU {external.mtu} of {key}'s external network"
+                hint = "large packets to the external network will not get through; set a smaller 'mtu'"
                 self.found.warn(message, FieldRef(each.key, ("mtu",)), FieldRef(key), hint=hint)
 
-    def _routes(self, key: Key, router: Router, legs: list[AttachedSubnet], external: ExternalNetwork | None) -> None:
+    def _routes(
+        self, key: Key, router: Router, subnets: list[AttachedSubnet], external: ExternalNetwork | None
+    ) -> None:
         seen: dict[tuple[str, str], int] = {}
         for at, route in enumerate(router.routes):
             if route.is_ipv6:
-                continue  # judged by `Ipv6Checks`
+                continue  # checked by `Ipv6Checks`
             place = FieldRef(key, ("routes", at, "via"))
             number = parse_address(route.via)
-            leg = next((network for subnet, network in legs if number in subnet), None)
-            if leg is None:
-                self._unreachable(route.via, place, key, legs)
-            elif key in self.view.address_owners(leg, number) or self._is_router_address(leg, number):
-                self.found.problem(f"route via {route.via} is {key}'s own address", place, FieldRef(leg, ("gateway",)))
+            hop_network = next((network for subnet, network in subnets if number in subnet), None)
+            if hop_network is None:
+                self._unreachable(route.via, place, key, subnets)
+            elif key in self.view.address_owners(hop_network, number) or self._is_router_address(hop_network, number):
+                self.found.problem(
+                    f"next hop {route.via} is {key}'s own address", place, FieldRef(hop_network, ("gateway",))
+                )
             if route.to == _DEFAULT_ROUTE and external and external.gateway:
-                message = f"a default route already leads to the external network's gateway {external.gateway}"
-                hint = "remove this route, or the gateway of the ExternalNetwork"
+                message = (
+                    f"the router already has a default route via the external network's gateway {external.gateway}"
+                )
+                hint = "remove this route, or remove gateway from the ExternalNetwork"
                 self.found.problem(message, FieldRef(key, ("routes", at, "to")), hint=hint)
             if seen.setdefault((route.to, route.via), at) != at:
                 message = f"the route to {route.to} via {route.via} is given twice"
-                self.found.problem(message, FieldRef(key, ("routes", at, "to")), hint="keep one of them")
+                self.found.problem(message, FieldRef(key, ("routes", at, "to")), hint="remove the duplicate")
 
-    def _is_router_address(self, leg: Key, number: int) -> bool:
-        return leg.kind == "Network" and leg in self.view.address_owners(leg, number)
+    def _is_router_address(self, network: Key, number: int) -> bool:
+        return network.kind == "Network" and network in self.view.address_owners(network, number)
 
-    def _unreachable(self, via: str, place: FieldRef, key: Key, legs: list[AttachedSubnet]) -> None:
-        shown = ", ".join(f"{network} {subnet}" for subnet, network in legs[:5])
-        more = f" and {len(legs) - 5} more" if len(legs) > 5 else ""
-        hint = f"it is attached to {shown}{more}" if legs else "it is attached to no network"
-        message = f"route via {via} leads nowhere: no network of the router has that address"
-        self.found.problem(message, place, *(FieldRef(leg, ("cidr",)) for _, leg in legs), hint=hint)
+    def _unreachable(self, via: str, place: FieldRef, key: Key, subnets: list[AttachedSubnet]) -> None:
+        shown = ", ".join(f"{network} {subnet}" for subnet, network in subnets[:5])
+        more = f" and {len(subnets) - 5} more" if len(subnets) > 5 else ""
+        hint = f"the router is attached to {shown}{more}" if subnets else "the router is not attached to any network"
+        message = f"next hop {via} is unreachable: it is not in any of the router's networks"
+        self.found.problem(message, place, *(FieldRef(owner, ("cidr",)) for _, owner in subnets), hint=hint)
 
 
-def _overlapping(legs: Iterable[AttachedSubnet]) -> Iterable[tuple[AttachedSubnet, AttachedSubnet]]:
-    """Yield pairs that overlap: each network with the widest before it, so n networks give at most n-1 pairs."""
+def _overlapping(subnets: Iterable[AttachedSubnet]) -> Iterable[tuple[AttachedSubnet, AttachedSubnet]]:
+    """Yield overlapping pairs.
+
+    Each subnet is paired with the widest earlier one, so n subnets give at most n-1 pairs.
+    """
     widest: AttachedSubnet | None = None
-    for leg in sorted(legs):
-        if widest and leg[0].base <= widest[0].broadcast:
-            yield widest, leg
-        if widest is None or leg[0].broadcast > widest[0].broadcast:
-            widest = leg
+    for current in sorted(subnets):
+        if widest and current[0].base <= widest[0].broadcast:
+            yield widest, current
+        if widest is None or current[0].broadcast > widest[0].broadcast:
+            widest = current

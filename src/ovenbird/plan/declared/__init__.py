@@ -1,1 +1,1 @@
-"""What is declared, looked at from several sides: inventory, legs, names, rows."""
+"""The desired state and what is derived from it: the inventory, gateway ports, NB names and row types."""

@@ -1,4 +1,4 @@
-"""Which declared objects have the external addresses that gateways report conflicts for. Pure."""
+"""Maps the address conflicts that gateways report to the declared objects that own the addresses. Pure."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ovenbird.plan.declared.names import localnet_port
 
 
 def address_owners(view: InventoryView, reports: Iterable[HostFacts]) -> dict[tuple[str, str], str]:
-    """Return Kind/name by localnet port and IP address, or a router's MAC address; nothing without a conflict."""
+    """Map (localnet port, IP address or router MAC address) to Kind/name for each reported conflict."""
     conflicts = [each for facts in reports if facts.addresses for each in facts.addresses.conflicts]
     if not conflicts:
         return {}
@@ -32,5 +32,5 @@ def address_owners(view: InventoryView, reports: Iterable[HostFacts]) -> dict[tu
 def _addresses(declared: Declared, network: str, view: InventoryView) -> list[str]:
     if isinstance(declared.spec, FloatingIP | LoadBalancer):
         return [declared.assigned.address, declared.spec.address6 or ""]
-    legs = [leg for leg in gateway_ports_of(declared) if leg.network == network]
-    return [*(leg.address for leg in legs), *(leg.mac for leg in legs), *addresses6_of(declared, view)]
+    ports = [port for port in gateway_ports_of(declared) if port.network == network]
+    return [*(port.address for port in ports), *(port.mac for port in ports), *addresses6_of(declared, view)]

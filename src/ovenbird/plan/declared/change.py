@@ -1,6 +1,6 @@
-"""What an accepted apply or delete changes, object by object: shown to people by `plan`, stored by the API.
+"""The per-object changes of an accepted apply or delete, which `ovenbird plan` shows and the API stores.
 
-It must never decide anything: see `ovenbird.plan.admission.admit`.
+This module makes no decisions; see `ovenbird.plan.admission.admit`.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from ovenbird.plan.declared.inventory import InventoryView
 
 Action = Literal["create", "update", "unchanged", "delete"]
 Fields = Mapping[str, tuple[Any, Any]]
-"""Field ("cidr", "external.address", "assigned.mac") -> its value before and after; None where there is none."""
+"""Field ("cidr", "external.address", "assigned.mac") -> its old and new value, with None for an absent value."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Change:
-    """What happens to one object."""
+    """The change to one object."""
 
     action: Action
     key: Key
@@ -29,7 +29,7 @@ class Change:
 
     @property
     def fields(self) -> Fields:
-        """What differs, field by field; nothing for an object that goes. Worked out when it is asked for."""
+        """The fields that differ, computed on demand. Empty for a deleted object."""
         if self.action in ("unchanged", "delete"):
             return {}
         before, after = _flat(self.old), _flat(self.new)
@@ -44,18 +44,18 @@ class Change:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Admission:
-    """Everything that one accepted call changes."""
+    """The result of an accepted request."""
 
     changes: tuple[Change, ...] = ()
-    """In the order of the documents; unchanged objects are listed too."""
+    """In document order, including unchanged objects."""
     warnings: tuple[Problem, ...] = ()
-    """Accepted, but probably not what was meant."""
+    """Settings that are accepted but probably unintended."""
     view: InventoryView | None = field(default=None, compare=False, repr=False)
-    """The declared state as it would be; None when nobody worked it out."""
+    """The resulting desired state, or None if it was not computed."""
 
     @property
     def effective(self) -> tuple[Change, ...]:
-        """The changes without those that change nothing."""
+        """The changes, excluding unchanged objects."""
         return tuple(change for change in self.changes if change.action != "unchanged")
 
     def __bool__(self) -> bool:
@@ -63,7 +63,7 @@ class Admission:
 
 
 def change_of(key: Key, old: Declared | None, new: Declared | None) -> Change:
-    """Return the change that leads from one state of an object to another."""
+    """Return the change between two states of an object."""
     action: Action
     if old is None or new is None:
         action = "unchanged" if old is new else "create" if old is None else "delete"
@@ -73,7 +73,7 @@ def change_of(key: Key, old: Declared | None, new: Declared | None) -> Change:
 
 
 def _flat(declared: Declared | None) -> dict[str, Any]:
-    """Return an object's fields that are not at their default, nested ones with dotted names."""
+    """Return an object's non-default fields, with dotted names for nested fields."""
     if declared is None:
         return {}
     found: dict[str, Any] = {}

@@ -1,9 +1,13 @@
-"""A router's legs: what is placed on gateways. Most have one; active-active ones, and those with `further`, several.
+"""The gateway ports of a router, which are the unit that is placed on gateways.
 
-Each leg has gateways in an order, a home, and one gateway that carries it. A leg is named like its router; the legs of
-an active-active router are "ROUTER_1", "ROUTER_2", ..., those into further networks "ROUTER_NETWORK" (declared names
-hold no underscore). In NB a leg is a distributed gateway port, which OVN moves by itself when BFD sees its gateway
-dead, or a gateway router of its own, pinned to one chassis, which only the controller moves.
+Most routers have one gateway port. Active-active routers and routers with `further` have several. Each gateway port has
+an ordered list of gateways, a preferred gateway, and one active gateway.
+
+A gateway port has the name of its router. Those of an active-active router are named "ROUTER_1", "ROUTER_2" and so on,
+and those on additional networks "ROUTER_NETWORK" (declared names contain no underscore).
+
+In NB, it is either a distributed gateway port, which OVN moves automatically when BFD detects a gateway failure, or a
+separate gateway router that is pinned to one chassis and that only the controller moves.
 """
 
 from __future__ import annotations
@@ -17,88 +21,88 @@ from ovenbird.plan.declared import names
 from ovenbird.plan.declared.rows import row_uuid
 
 PINNED_MODES = frozenset({"gateway-router", "active-active"})
-"""Modes whose legs are gateway routers."""
+"""The modes that use gateway routers."""
 SHARED = "shared"
 ACTIVE_ACTIVE = "active-active"
 DEFAULT_ACTIVE = 2
-"""Legs of an active-active router when `gateways.active` is not given."""
+"""Number of gateway ports of an active-active router if `gateways.active` is not set."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayPort:
-    """One leg of a router."""
+    """One gateway port of a router."""
 
     name: str
     router: str
     number: int
-    """1, 2, ..."""
+    """The 1-based position among the router's gateway ports."""
     network: str
-    """ExternalNetwork that it leads to."""
+    """The name of its ExternalNetwork."""
     address: str
-    """In that network; "" before admission assigned one."""
+    """Its address in that network; "" until admission has assigned one."""
     mac: str
     pinned: bool
-    """Whether it is a gateway router."""
+    """Whether it is implemented as a gateway router."""
 
     @property
     def port(self) -> str:
-        """Name of the router's port in the external network."""
+        """The name of the logical router port on the external network."""
         if self.pinned:
             return names.pinned_port(self.name, self.network)
         return names.router_port(self.router, self.network)
 
     @property
     def peer(self) -> str:
-        """Name of the external network's port that leads to the leg."""
+        """The name of the peer port on the external network's switch."""
         return names.peer_port(self.network, names.gateway_router_name(self.name) if self.pinned else self.router)
 
     @property
     def binding(self) -> str:
-        """SB's logical port whose chassis is the gateway that carries the leg."""
+        """The SB logical port that is bound to the active gateway."""
         if self.pinned:
             return self.port
         return names.chassisredirect_port(self.router, self.network)
 
     @property
     def group_binding(self) -> str:
-        """SB's logical port that refers to the HA_Chassis_Group of the leg's gateways."""
+        """The SB logical port that refers to the HA_Chassis_Group of this gateway port."""
         return f"cr-{names.watch_port(self.name)}" if self.pinned else self.binding
 
 
 def is_pinned(spec: Router) -> bool:
-    """Whether a router's legs are gateway routers."""
+    """Whether a router uses gateway routers."""
     return spec.external is not None and spec.gateways.mode in PINNED_MODES
 
 
 def gateway_port_count(spec: Router) -> int:
-    """Return how many legs, and so how many external addresses, a router has."""
+    """Return the number of a router's gateway ports, each of which has one external address."""
     if spec.external is None:
         return 0
     return (spec.gateways.active or DEFAULT_ACTIVE) if spec.gateways.mode == ACTIVE_ACTIVE else len(spec.externals)
 
 
 def gateway_port_networks(spec: Router) -> tuple[str, ...]:
-    """Return the ExternalNetwork of each of a router's legs."""
+    """Return the ExternalNetwork of each of a router's gateway ports."""
     if spec.gateways.mode != ACTIVE_ACTIVE:
         return tuple(external.network for external in spec.externals)
     return (spec.external.network,) * gateway_port_count(spec) if spec.external else ()
 
 
 def gateway_port_names(router: str, spec: Router) -> tuple[str, ...]:
-    """Return the names of a router's legs."""
+    """Return the names of a router's gateway ports."""
     wanted = gateway_port_count(spec)
     if spec.gateways.mode != ACTIVE_ACTIVE:
         return (router,)[:wanted] + tuple(f"{router}_{each.network}" for each in spec.further)
     return tuple(f"{router}_{number}" for number in range(1, wanted + 1))
 
 
-def router_of(leg: str) -> str:
-    """Return the name of a leg's router."""
-    return leg.partition("_")[0]
+def router_of(gateway_port: str) -> str:
+    """Return the router name for the name of a gateway port."""
+    return gateway_port.partition("_")[0]
 
 
 def gateway_ports_of(declared: Declared) -> Iterator[GatewayPort]:
-    """Yield the legs of a declared router, in their order."""
+    """Yield the gateway ports of a declared router, in order."""
     spec, assigned = declared.spec, declared.assigned
     if not isinstance(spec, Router) or spec.external is None:
         return
@@ -119,6 +123,6 @@ def gateway_ports_of(declared: Declared) -> Iterator[GatewayPort]:
 
 
 def floating_ip_gateway_port(router: Declared, port: str) -> GatewayPort | None:
-    """Return the leg that a port's floating IP is on; the same as long as the router has as many legs."""
-    legs = tuple(gateway_ports_of(router))
-    return legs[int(row_uuid("Leg", port)[:8], 16) % len(legs)] if legs else None
+    """Return the gateway port for a port's floating IP. It is stable while the number of gateway ports is unchanged."""
+    gateway_ports = tuple(gateway_ports_of(router))
+    return gateway_ports[int(row_uuid("Leg", port)[:8], 16) % len(gateway_ports)] if gateway_ports else None

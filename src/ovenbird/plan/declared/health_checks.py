@@ -1,7 +1,7 @@
-"""The addresses from which load balancers ask their targets whether they answer: one in each network of the targets.
+"""Allocates the source addresses of load balancer health checks, one in each network that has targets. Pure.
 
-ovn-controller sends the questions itself and takes the answers, so the address must be in the target's own network and
-nobody else's (ovn-nb(5), Load_Balancer.ip_port_mappings). All load balancers share it. Pure.
+ovn-controller sends the probes and receives the responses itself, so the address must be in the target's network and
+must be otherwise unused (ovn-nb(5), Load_Balancer.ip_port_mappings). All load balancers share this address.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from ovenbird.plan.declared.inventory import Draft, InventoryView
 
 
 def retained_probe_sources(old: Declared | None, spec: LoadBalancer, view: InventoryView) -> tuple[str, ...]:
-    """Return what a load balancer is assigned for each network of its targets: what it had, if that is still good."""
+    """Return a load balancer's assignment for each network of its targets, keeping addresses that are still valid."""
     had = probe_sources(old) if old is not None else {}
     return tuple(f"{name} {_if_still_valid(had.get(name, ''), name, view)}" for name in _probed_networks(spec, view))
 
 
 def lacks_addresses(others: tuple[str, ...]) -> bool:
-    """Whether some of an object's further addresses are to be allocated."""
+    """Whether any of an object's additional addresses still has to be allocated."""
     return any(not each or each.endswith(" ") for each in others)
 
 
 def allocate_probe_sources(declared: Declared, draft: Draft) -> tuple[str, ...]:
-    """Return the assignments of a load balancer, with an address for each network that has a free one."""
+    """Return a load balancer's assignments, with a source address for each network that has one available."""
     found = []
     for name, address in probe_sources(declared).items():
         others = (draft.get(key) for key in draft.probing_balancers(Key("Network", name)))
@@ -36,7 +36,7 @@ def allocate_probe_sources(declared: Declared, draft: Draft) -> tuple[str, ...]:
 
 
 def balancers_to_reassign(base: InventoryView, draft: Draft, changing: Iterable[Key]) -> Iterator[Key]:
-    """Yield load balancers with targets that moved to another network, or whose network has other addresses now."""
+    """Yield the load balancers with a target that moved to another network or whose network changed its subnet."""
     for key in changing:
         old, new = base.get(key), draft.get(key)
         match (old.spec if old else None, new.spec if new else None):

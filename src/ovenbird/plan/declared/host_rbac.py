@@ -1,6 +1,6 @@
-"""What a host that is not central may write to the Ovenbird database (ovsdb-server(1), "RBAC_Role"). Pure.
+"""OVSDB RBAC for the Ovenbird database: what a host that is not central may write (ovsdb-server(1)). Pure.
 
-Everything else it may only read. A host is known by the name in its certificate.
+Everything else is read-only for such a host. A host is identified by the name in its certificate.
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ RBAC_TABLES = ("RBAC_Role", "RBAC_Permission")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TablePermission:
-    """What may be done to the rows of a table that are a host's own."""
+    """A host's permissions on its own rows of one table."""
 
     owner: str
-    """Column with the host's name."""
+    """The column that holds the host's name."""
     update: frozenset[str]
-    """Columns that it may change."""
+    """The columns that the host may update."""
     insert_delete: bool = False
-    """Whether it also makes and deletes such rows."""
+    """Whether the host may also insert and delete its rows."""
 
 
 PERMISSIONS: Mapping[str, TablePermission] = {
-    # Agents of older versions write the name at each heartbeat; `impostors` are taken away.
+    # Older agents write the name with each heartbeat, so it must be writable. `spoofed_nodes` finds misuse.
     "Node": TablePermission(
         owner="name",
         update=frozenset({"name", "address", "roles", "physnets", "boot_id", "heartbeat_s", "facts"}),
@@ -40,13 +40,13 @@ PERMISSIONS: Mapping[str, TablePermission] = {
 
 
 def rbac_rows() -> Iterator[tuple[str, str, dict[str, Any]]]:
-    """Yield table, UUID and columns of the rows by which database servers know all this."""
-    for table, right in PERMISSIONS.items():
+    """Yield the table, UUID and columns of the RBAC rows that configure these permissions."""
+    for table, permission in PERMISSIONS.items():
         columns = {
             "table": table,
-            "authorization": frozenset({right.owner}),
-            "insert_delete": right.insert_delete,
-            "update": right.update,
+            "authorization": frozenset({permission.owner}),
+            "insert_delete": permission.insert_delete,
+            "update": permission.update,
         }
         yield "RBAC_Permission", row_uuid("RBAC_Permission", table), columns
     permissions = {table: row_uuid("RBAC_Permission", table) for table in PERMISSIONS}
@@ -54,5 +54,8 @@ def rbac_rows() -> Iterator[tuple[str, str, dict[str, Any]]]:
 
 
 def spoofed_nodes(nodes: Mapping[str, str]) -> frozenset[str]:
-    """Return the rows of Node, from UUID to name, that stand in the way of another host's: see `plan.declared.rows`."""
+    """Return the UUIDs of the Node rows that claim another host's name.
+
+    `nodes` maps UUIDs to names. A genuine row has the UUID derived from its name (`plan.declared.rows`).
+    """
     return frozenset(uuid for uuid, name in nodes.items() if uuid != row_uuid("Node", name))

@@ -1,6 +1,6 @@
-"""What an inventory is asked for, and which of it an object brings about: the entries of its indexes. Pure.
+"""Computes the entries that an object contributes to the indexes of an inventory. Pure.
 
-It must never hold anything: see `ovenbird.plan.declared.inventory`.
+This module holds no state; see `ovenbird.plan.declared.inventory`.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from ovenbird.model.objects import (
 from ovenbird.plan.declared.gateway_ports import gateway_port_networks
 
 Term = tuple[object, ...]
-"""What an index is asked for: a tuple whose first item names the index."""
+"""An index key: a tuple whose first item names the index."""
 
 USER, MAC, ADDRESS, SEGMENT, VLAN_BACKED, TRANSLATED = "user", "mac", "address", "segment", "backed", "translated"
 PROBING = "asking"
-"""The indexes."""
+"""The names of the indexes."""
 NAT_KINDS = frozenset({"FloatingIP", "LoadBalancer"})
-"""Kinds that lead to ports."""
+"""The kinds that translate an external address to ports."""
 
 
 def references(declared: Declared) -> tuple[Key, ...]:
@@ -38,7 +38,7 @@ def references(declared: Declared) -> tuple[Key, ...]:
         case Network(router=router, security_groups=groups):
             return (*((Key("Router", router),) if router else ()), *_groups(groups))
         case Router() as router:
-            return tuple(Key("ExternalNetwork", leg.network) for leg in router.externals)
+            return tuple(Key("ExternalNetwork", gateway_port.network) for gateway_port in router.externals)
         case Port(network=network, security_groups=groups, holders=holders):
             return (Key("Network", network), *_groups(groups or ()), *(Key("Port", holder) for holder in holders))
         case SecurityGroup() as spec:
@@ -55,12 +55,12 @@ def _groups(names: Iterable[str]) -> tuple[Key, ...]:
 
 
 def target_ports(spec: LoadBalancer) -> tuple[str, ...]:
-    """Return the names of the ports that a load balancer leads to, each once, in their order."""
+    """Return the names of a load balancer's target ports in order, without duplicates."""
     return tuple(dict.fromkeys(target.port for listener in spec.ports for target in listener.targets))
 
 
 def claimed_address(declared: Declared) -> tuple[Key, str] | None:
-    """Return the network and the address in it that an object occupies: assigned, else asked for."""
+    """Return the network and address that an object occupies: the assigned address, otherwise the requested one."""
     spec, address = declared.spec, declared.assigned.address
     match spec:
         case Port():
@@ -79,9 +79,9 @@ def claimed_address(declared: Declared) -> tuple[Key, str] | None:
 
 
 def claimed_mac(declared: Declared) -> str:
-    """Return the MAC that an object occupies: assigned, else asked for, else ""."""
-    asked = declared.spec.mac if isinstance(declared.spec, Port) else None
-    return declared.assigned.mac or (asked or "").lower()
+    """Return the MAC address that an object occupies: the assigned one, otherwise the requested one, otherwise ""."""
+    requested = declared.spec.mac if isinstance(declared.spec, Port) else None
+    return declared.assigned.mac or (requested or "").lower()
 
 
 def terms_of(declared: Declared | None) -> list[Term]:
@@ -89,7 +89,7 @@ def terms_of(declared: Declared | None) -> list[Term]:
     if declared is None:
         return []
     spec = declared.spec
-    if type(spec) is Port:  # nearly all objects are ports: the short way to the same
+    if type(spec) is Port:  # fast path, because nearly all objects are ports
         space = Key("Network", spec.network)
         short: list[Term] = [(USER, space)]
         if spec.security_groups:
@@ -111,26 +111,33 @@ def terms_of(declared: Declared | None) -> list[Term]:
 
 
 def claims_of(declared: Declared) -> list[Term]:
-    """Return the index entries of the address and the MAC that an object occupies."""
+    """Return the index entries for the IP and MAC addresses that an object occupies."""
     terms: list[Term] = []
     if mac := claimed_mac(declared):
         terms.append((MAC, mac))
     if claim := claimed_address(declared):
         terms.append((ADDRESS, claim[0], parse_address(claim[1])))
     if declared.assigned.others and isinstance(declared.spec, Router):
-        legs = zip(gateway_port_networks(declared.spec)[1:], declared.assigned.others, strict=False)
-        terms += [(ADDRESS, Key("ExternalNetwork", network), parse_address(other)) for network, other in legs if other]
+        gateway_ports = zip(gateway_port_networks(declared.spec)[1:], declared.assigned.others, strict=False)
+        terms += [
+            (ADDRESS, Key("ExternalNetwork", network), parse_address(other))
+            for network, other in gateway_ports
+            if other
+        ]
     for network, address in probe_sources(declared).items():
         space = Key("Network", network)
         terms += [(PROBING, space), (ADDRESS, space, parse_address(address))] if address else []
-    for leg in declared.spec.externals if isinstance(declared.spec, Router) else ():
-        terms += [(ADDRESS, Key("ExternalNetwork", leg.network), parse_address(one.address)) for one in leg.outgoing]
+    for gateway_port in declared.spec.externals if isinstance(declared.spec, Router) else ():
+        terms += [
+            (ADDRESS, Key("ExternalNetwork", gateway_port.network), parse_address(one.address))
+            for one in gateway_port.outgoing
+        ]
     terms += [(ADDRESS, space, address6_to_int(address)) for space, address in claimed_addresses6(declared)]
     return terms
 
 
 def probe_sources(declared: Declared) -> dict[str, str]:
-    """Return, per network, the address that a load balancer asks its targets from; "" is to be allocated."""
+    """Return a load balancer's health check source address per network; "" if it is not allocated yet."""
     if not isinstance(declared.spec, LoadBalancer):
         return {}
     parts = (each.partition(" ") for each in declared.assigned.others)
@@ -138,7 +145,7 @@ def probe_sources(declared: Declared) -> dict[str, str]:
 
 
 def claimed_addresses6(declared: Declared) -> list[tuple[Key, str]]:
-    """Return the IPv6 addresses that an object was declared to occupy, with their networks; others follow from MACs."""
+    """Return an object's explicitly declared IPv6 addresses with their networks. Derived addresses are not included."""
     match declared.spec:
         case ExternalNetwork(gateway6=str() as address):
             return [(declared.key, address)]
@@ -148,12 +155,16 @@ def claimed_addresses6(declared: Declared) -> list[tuple[Key, str]]:
         ):
             return [(Key("ExternalNetwork", network), address)]
         case Router() as spec:
-            return [(Key("ExternalNetwork", leg.network), leg.address6) for leg in spec.externals if leg.address6]
+            return [
+                (Key("ExternalNetwork", gateway_port.network), gateway_port.address6)
+                for gateway_port in spec.externals
+                if gateway_port.address6
+            ]
     return []
 
 
 def translated_candidates(key: Key, old: Declared | None, new: Declared | None) -> set[Key]:
-    """Return the ports whose place among their network's translated ports a change may alter."""
+    """Return the ports that a change may add to or remove from the TRANSLATED index."""
     if key.kind in NAT_KINDS:
         return {target for each in (old, new) if each for target in references(each) if target.kind == "Port"}
     if key.kind != "Port":

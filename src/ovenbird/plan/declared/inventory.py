@@ -1,10 +1,12 @@
-"""The declared state with its indexes, kept by deltas, and a cheap draft of a changed one.
+"""The desired state with incrementally updated indexes, and a cheap draft of a modified state.
 
-`Inventory` is what is declared; `Draft` is an inventory plus changes that nobody has accepted yet. A draft holds only
-its differences, so trying one changed port among 10,000 costs microseconds, and a rejected file leaves nothing behind.
-Both answer the same questions (`InventoryView`), each in the time of its answer: no question scans the objects.
-An index holds every claimant of an address or a MAC, so that conflicts can be seen and any order of puts ends the same.
-It must never judge what it holds: see `ovenbird.plan.admission.admit`.
+`Inventory` is the desired state. `Draft` is an inventory plus changes that have not been accepted yet. A draft holds
+only the differences, so trying one changed port among 10,000 takes microseconds, and a rejected file leaves nothing
+behind.
+
+Both implement `InventoryView`. The cost of a query is proportional to its result; no query scans all objects. An index
+holds every claimant of an IP or MAC address, so conflicts are visible and the order of updates does not matter. This
+module validates nothing; see `ovenbird.plan.admission.admit`.
 """
 
 from __future__ import annotations
@@ -35,11 +37,11 @@ from ovenbird.plan.declared.index_terms import (
 S = TypeVar("S", bound=Spec)
 _BLOCK_BITS = 12
 _BLOCK = 1 << _BLOCK_BITS
-"""Addresses per bitmap of the search for a free address: one Python int of 512 bytes."""
+"""Number of addresses in each bitmap used to find a free address: one Python int of 512 bytes."""
 
 
 class InventoryView(Protocol):
-    """Read access to declared state. No answer may be changed by its reader."""
+    """Read access to the desired state. Callers must not modify the results."""
 
     def get(self, key: Key) -> Declared | None:
         """Return the object, or None."""
@@ -57,38 +59,38 @@ class InventoryView(Protocol):
         """Return every claimant of an address of a Network or ExternalNetwork, its gateway included."""
 
     def address_owner(self, network: Key, address: str) -> Key | None:
-        """Return who has an address of a Network or ExternalNetwork; the network itself has its gateway."""
+        """Return the owner of an address in a Network or ExternalNetwork. The network owns its gateway address."""
 
     def mac_owners(self, mac: str) -> AbstractSet[Key]:
-        """Return every claimant of a MAC (lower case)."""
+        """Return every claimant of a MAC address (lower case)."""
 
     def mac_owner(self, mac: str) -> Key | None:
-        """Return who has a MAC (lower case)."""
+        """Return the owner of a MAC address (lower case)."""
 
     def probing_balancers(self, network: Key) -> AbstractSet[Key]:
-        """Return the LoadBalancers that ask targets in a Network whether they answer."""
+        """Return the LoadBalancers that health check targets in a Network."""
 
     def lowest_free(self, network: Key, ranges: Iterable[Range]) -> int | None:
-        """Return the first address of the ranges, taken in their order, that nobody claims."""
+        """Return the first unclaimed address, searching the ranges in order."""
 
     def networks_of(self, router: str) -> list[Declared]:
-        """Return the Networks attached to a router, by name."""
+        """Return the Networks attached to a router, sorted by name."""
 
     def floating_ips_of(self, router: str) -> list[Declared]:
-        """Return the FloatingIPs whose port's network is attached to a router, by name."""
+        """Return the FloatingIPs of the ports behind a router, sorted by name."""
 
     def load_balancers_of(self, router: str) -> list[Declared]:
-        """Return the LoadBalancers with a target in a network attached to a router, by name."""
+        """Return the LoadBalancers with a target behind a router, sorted by name."""
 
     def networks_on(self, physnet: str, vlan: int | None) -> AbstractSet[Key]:
-        """Return the ExternalNetworks and Networks that a VLAN of a physical network carries (None: untagged)."""
+        """Return the ExternalNetworks and Networks on a VLAN of a physical network (None for untagged)."""
 
     def physnets_of(self, router: str) -> frozenset[str]:
-        """Return the physical networks that carry Networks attached to a router."""
+        """Return the physical networks of the VLAN networks that are attached to a router."""
 
 
 class _Indexed(ABC):
-    """The questions and the upkeep of indexes, over a store of objects, of index members and of bitmaps."""
+    """Implements the queries and index maintenance on top of abstract storage for objects, indexes and bitmaps."""
 
     @abstractmethod
     def get(self, key: Key) -> Declared | None: ...
@@ -114,10 +116,10 @@ class _Indexed(ABC):
     @abstractmethod
     def _set_bitmap(self, block: tuple[Key, int], bits: int) -> None: ...
 
-    # Upkeep.
+    # Index maintenance.
 
     def put(self, declared: Declared) -> None:
-        """Add an object or replace the one of that key."""
+        """Add an object, or replace the object with the same key."""
         self._replace(declared.key, declared)
 
     def remove(self, key: Key) -> None:
@@ -132,7 +134,7 @@ class _Indexed(ABC):
             self._insert(key, new)
             return
         if old and new and old.spec is new.spec:
-            # Only what is assigned differs: who refers to whom stays, and so does what floating IPs lead to.
+            # Only the assignment differs, so the references and the translated ports stay the same.
             ports, before, after = set[Key](), claims_of(old), claims_of(new)
         else:
             ports, before, after = translated_candidates(key, old, new), terms_of(old), terms_of(new)
@@ -151,7 +153,7 @@ class _Indexed(ABC):
             self._index_translated(port, present=True)
 
     def _insert(self, key: Key, new: Declared) -> None:
-        """Add an object of a new key: nothing of it is to be taken back first."""
+        """Add an object with a new key, which has no old index entries to remove."""
         self._store(key, new)
         for term in terms_of(new):
             self._add(term, key)
@@ -163,7 +165,7 @@ class _Indexed(ABC):
     def assign(
         self, key: Key, declared: Declared, space: Key, address: int, *, took_address: bool, took_mac: bool
     ) -> None:
-        """Put an object that was given an address of a network, a MAC, or both, and is as it was otherwise."""
+        """Store an object whose only change is a newly allocated IP address, MAC address, or both."""
         self._store(key, declared)
         if took_mac:
             self._add((MAC, declared.assigned.mac), key)
@@ -173,7 +175,7 @@ class _Indexed(ABC):
             self._mark_used(term)
 
     def reserve(self, space: Key, address: int) -> None:
-        """Keep `lowest_free` from returning an address that no object has."""
+        """Prevent `lowest_free` from returning an address, although no object has it."""
         self._mark_used((ADDRESS, space, address))
 
     def _mark_used(self, term: Term) -> None:
@@ -183,7 +185,7 @@ class _Indexed(ABC):
         self._set_bitmap(block, self._bitmap(block) | 1 << (number & (_BLOCK - 1)))
 
     def _index_translated(self, port: Key, *, present: bool) -> None:
-        """Keep, per network, which of its ports have a floating IP or are a load balancer's target."""
+        """Update the per-network index of the ports that have a floating IP or are load balancer targets."""
         declared = self.get(port)
         if declared is None or not isinstance(declared.spec, Port):
             return
@@ -192,7 +194,7 @@ class _Indexed(ABC):
             change((TRANSLATED, Key("Network", declared.spec.network)), port)
 
     def _sync_bitmap(self, term: Term) -> None:
-        """Keep the bitmap of used addresses in step with the members of an address."""
+        """Update the bitmap of used addresses after the claimants of an address have changed."""
         if term[0] != ADDRESS:
             return
         _, space, number = cast("tuple[str, Key, int]", term)
@@ -200,7 +202,7 @@ class _Indexed(ABC):
         bits = self._bitmap(block)
         self._set_bitmap(block, bits | bit if self._members(term) else bits & ~bit)
 
-    # Questions.
+    # Queries.
 
     def spec(self, kind: type[S], name: str | None) -> S | None:
         declared = self.get(Key(kind.__name__, name)) if name else None
@@ -265,7 +267,7 @@ def _bits(low: int, high: int) -> int:
 
 _EMPTY: frozenset[Key] = frozenset()
 _Members = dict[Term, Key | set[Key]]
-"""Who stands under a term. Most addresses and MACs have one owner: a set is made only for the second."""
+"""The objects under each index key. Most addresses have one owner, so a set is created only for the second."""
 
 
 def _add_member(members: _Members, term: Term, key: Key) -> None:
@@ -287,14 +289,14 @@ def _discard_member(members: _Members, term: Term, key: Key) -> None:
 
 
 class Inventory(_Indexed):
-    """Declared state. One writer; readers must not keep answers across a change."""
+    """The desired state. It has one writer, and readers must not keep results across a change."""
 
     def __init__(self, objects: Iterable[Declared] = ()) -> None:
         self._kinds: dict[str, dict[str, Declared]] = {}
         self._terms: _Members = {}
         self._bitmaps: dict[tuple[Key, int], int] = {}
         self.version = 0
-        """Grows by one with each object that is put or removed."""
+        """Incremented for each object that is stored or removed."""
         for declared in objects:
             self.put(declared)
 
@@ -344,7 +346,7 @@ class Inventory(_Indexed):
 
 
 class Draft(_Indexed):
-    """A base inventory plus changes. The base is only read; it must not change while the draft is used."""
+    """A base inventory plus changes. The draft only reads the base, which must not change while the draft is in use."""
 
     def __init__(self, base: Inventory) -> None:
         self._base = base
@@ -354,11 +356,14 @@ class Draft(_Indexed):
         self._bitmaps: dict[tuple[Key, int], int] = {}
 
     def get(self, key: Key) -> Declared | None:
-        """Return the object as the draft has it, or None."""
+        """Return the draft's version of the object, or None."""
         return self._changed[key] if key in self._changed else self._base.get(key)
 
     def of_kind(self, kind: str) -> Mapping[str, Declared]:
-        """Return every object of a kind by name: a copy, so costs the time of the whole kind."""
+        """Return every object of a kind by name.
+
+        The result is a copy, so the cost is linear in the number of objects.
+        """
         objects = dict(self._base.of_kind(kind))
         for key, declared in self._changed.items():
             if key.kind == kind:

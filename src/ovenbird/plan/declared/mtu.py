@@ -1,7 +1,8 @@
-"""What compiling needs besides the declared state, and the arithmetic of MTUs that follows from it.
+"""MTU calculations, and the context that compilation needs in addition to the desired state.
 
-Workloads' packets cross the underlay in Geneve. What does not fit is dropped in silence, so the smaller MTU is told by
-DHCP, and routers answer "fragmentation needed" for what still comes too big (`options:gateway_mtu`, ovn-nb(5)).
+Workloads' packets cross the underlay in Geneve, where oversized packets are dropped silently. DHCP therefore advertises
+the smaller MTU, and routers answer packets that are still too large with ICMP "fragmentation needed"
+(`options:gateway_mtu`, ovn-nb(5)).
 """
 
 from __future__ import annotations
@@ -13,45 +14,45 @@ from ovenbird.model.objects import ExternalNetwork, Network, Router
 from ovenbird.plan.declared.rows import Placement
 
 IPV6_MIN_MTU = 1280
-"""RFC 8200 section 5: a router cannot report less."""
+"""The minimum IPv6 MTU (RFC 8200 section 5). A router cannot report less."""
 VLAN_TAG_BYTES = 4
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CompileContext:
-    """Where routers' gateways are and what fits through the underlay."""
+    """The placement of routers on gateways, and the underlay MTU."""
 
     placement: Placement = field(default_factory=Placement)
     underlay_mtu: int = 1500
 
     @property
     def tunnel_mtu(self) -> int:
-        """Biggest IP packet that passes between chassis."""
+        """The largest IP packet that fits through a tunnel."""
         return geneve_mtu(self.underlay_mtu)
 
 
 def is_bridged(router: Router | None) -> bool:
-    """Whether hosts hand a router's gateway what leaves without a tunnel."""
+    """Whether hosts send a router's outbound traffic to its gateway without a tunnel."""
     return router is not None and router.gateways.redirect == "bridged"
 
 
 def is_tunnelled(spec: Network, router: Router | None) -> bool:
-    """Whether anything of a network that is attached to this router may go through Geneve."""
+    """Whether any traffic of a network that is attached to this router may pass through a Geneve tunnel."""
     return spec.vlan is None or not (router is None or is_bridged(router))
 
 
 def network_mtu(spec: Network, router: Router | None, context: CompileContext) -> int:
-    """Return the MTU that workloads of the network are told."""
+    """Return the MTU that is advertised to the network's workloads."""
     if not is_tunnelled(spec, router):
         return spec.mtu or PHYSICAL_MTU
     return context.tunnel_mtu if spec.mtu is None else min(spec.mtu, context.tunnel_mtu)
 
 
 def internal_gateway_mtu(spec: Network, router: Router | None, context: CompileContext) -> int | None:
-    """Return `gateway_mtu` for a router's port in a network, or None when nothing bigger can arrive there.
+    """Return `gateway_mtu` for a router's port in a network, or None if no larger packet can arrive there.
 
-    Only a network whose MTU was declared smaller than the others' needs it. The check costs a flow per packet, and
-    northd applies it to both directions of the port.
+    Only a network with a smaller declared MTU than the others needs it. The check costs a flow lookup per packet, and
+    ovn-northd applies it in both directions.
     """
     if not is_tunnelled(spec, router):
         return _gateway_mtu(spec.mtu, spec.vlan) if spec.mtu else None
@@ -60,11 +61,12 @@ def internal_gateway_mtu(spec: Network, router: Router | None, context: CompileC
 
 
 def external_gateway_mtu(spec: ExternalNetwork, router: Router | None, context: CompileContext) -> int | None:
-    """Return `gateway_mtu` for a router's port in an external network, or None when both sides carry the same size.
+    """Return `gateway_mtu` for a router's gateway port, or None if the MTU is the same on both sides.
 
-    From outside, packets up to the external MTU come in and must pass a tunnel; from inside, packets up to the tunnel's
-    MTU go out (jumbo underlay, or a small provider link). The smaller of both is what passes either way. Where there is
-    no tunnel on the way, networks with an MTU of their own see to it at their own ports.
+    Inbound packets can be as large as the external MTU and must fit a tunnel. Outbound packets can be as large as the
+    tunnel MTU, which exceeds the external MTU with a jumbo underlay or a small provider link. The smaller of the two
+    works in both directions. Without a tunnel on the path, networks that declare an MTU enforce it at their own router
+    ports.
     """
     if is_bridged(router):
         return _gateway_mtu(spec.mtu, spec.vlan) if spec.mtu != PHYSICAL_MTU else None
@@ -72,7 +74,7 @@ def external_gateway_mtu(spec: ExternalNetwork, router: Router | None, context: 
 
 
 def _gateway_mtu(mtu: int, vlan: int | None) -> int:
-    """Return the `gateway_mtu` that passes packets of `mtu` bytes and answers all larger ones.
+    """Return the `gateway_mtu` that passes packets of `mtu` bytes and answers larger ones with an ICMP error.
 
     Next to a localnet port with `tag_request`, ovn-northd allows for a VLAN tag that the packet does not have when it
     is measured. Packets up to 4 bytes too large would pass the check and then be dropped without an ICMP error.

@@ -1,8 +1,8 @@
-"""What our rows are called in NB, and which UUIDs they have: one place, so that all parts agree.
+"""The names and UUIDs of Ovenbird's rows in NB, defined in one place so that all components agree.
 
-Declared names hold no underscore, so "_" parts names without doubt. A router's port and its peer in the switch must
-differ also when a router is called like its network: northd keeps the ports of routers and of switches in one name
-space (ovn-nb(5), Logical_Router_Port.name).
+Declared names contain no underscore, so "_" is an unambiguous separator. A router port and its peer switch port must
+have different names even if the router and the network have the same name, because ovn-northd keeps router ports and
+switch ports in one namespace (ovn-nb(5), Logical_Router_Port.name).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from functools import lru_cache
 from ovenbird.plan.declared.rows import row_uuid
 
 _CACHE_SIZE = 4096
-"""Networks whose UUIDs are kept: each of its ports asks for them."""
+"""Number of networks whose UUIDs are cached. Every port of a network needs them."""
 
 
 def router_port(router: str, network: str) -> str:
@@ -21,52 +21,53 @@ def router_port(router: str, network: str) -> str:
 
 
 def peer_port(network: str, router: str) -> str:
-    """Return the name of the switch port that leads to a router."""
+    """Return the name of the switch port that connects to a router."""
     return f"{network}_to_{router}"
 
 
 def localnet_port(network: str) -> str:
-    """Return the name of the switch port that leads an ExternalNetwork, or a Network with a VLAN, to its physnet."""
+    """Return the name of the localnet port of an ExternalNetwork or a VLAN network."""
     return f"{network}_localnet"
 
 
 def vlan_physnet(physnet: str) -> str:
-    """Return the name that OVN knows a physical network by where Networks have VLANs of it.
+    """Return the name under which OVN knows a physical network for VLAN networks.
 
-    `ovn-chassis-mac-mappings` is set per name. A gateway needs a chassis MAC on these VLANs, and must not have one on
-    external networks: ovn-controller 23.03.1 keeps replacing the router's MAC with it after a failover.
+    `ovn-chassis-mac-mappings` is set per name. A gateway needs a chassis MAC address on these VLANs but must not have
+    one on external networks, because ovn-controller 23.03.1 keeps replacing the router's MAC address with it after a
+    failover.
     """
     return f"{physnet}_vlans"
 
 
 def watch(external: str) -> str:
-    """Return the name of the port, and of its group, by which an ExternalNetwork's gateways watch each other."""
+    """Return the name of the port and HA chassis group that keep BFD running among an ExternalNetwork's gateways."""
     return f"{external}_watch"
 
 
 def chassisredirect_port(router: str, external: str) -> str:
-    """Return the SB logical port whose chassis is the router's active gateway (made by northd)."""
+    """Return the chassisredirect port that ovn-northd creates in SB, which is bound to the active gateway."""
     return f"cr-{router_port(router, external)}"
 
 
-def pinned_port(leg: str, external: str) -> str:
-    """Return the external port of a leg's gateway router; SB's binding of it is on the chassis that carries it."""
-    return f"{leg}_gw_{external}"
+def pinned_port(gateway_port: str, external: str) -> str:
+    """Return the name of a gateway router's external port, which SB binds to the active gateway."""
+    return f"{gateway_port}_gw_{external}"
 
 
-def watch_port(leg: str) -> str:
-    """Return the port that has the gateways of a leg watched, which itself carries nothing."""
-    return f"{leg}__watch"
+def watch_port(gateway_port: str) -> str:
+    """Return the name of the port that enables BFD for the gateways of a gateway router. It forwards no traffic."""
+    return f"{gateway_port}__watch"
 
 
-def gateway_router_name(leg: str) -> str:
-    """Return the name of a leg's gateway router."""
-    return f"{leg}_gw"
+def gateway_router_name(gateway_port: str) -> str:
+    """Return the name of the gateway router for a gateway port."""
+    return f"{gateway_port}_gw"
 
 
-def gateway_router(leg: str) -> str:
-    """Return the UUID of a leg's gateway router."""
-    return row_uuid("Logical_Router", gateway_router_name(leg))
+def gateway_router(gateway_port: str) -> str:
+    """Return the UUID of the gateway router for a gateway port."""
+    return row_uuid("Logical_Router", gateway_router_name(gateway_port))
 
 
 @lru_cache(_CACHE_SIZE)
@@ -85,20 +86,20 @@ def logical_router(router: str) -> str:
     return row_uuid("Logical_Router", router)
 
 
-def gateway_group(leg: str) -> str:
-    """Return the UUID of the HA_Chassis_Group of a router's leg, which is named like the leg."""
-    return row_uuid("HA_Chassis_Group", leg)
+def gateway_group(gateway_port: str) -> str:
+    """Return the UUID of a gateway port's HA_Chassis_Group, which has the name of the gateway port."""
+    return row_uuid("HA_Chassis_Group", gateway_port)
 
 
 def load_balancer_group(router: str) -> str:
-    """Return the UUID of a Router's Load_Balancer_Group, which is named like the router."""
+    """Return the UUID of a Router's Load_Balancer_Group, which has the name of the router."""
     return row_uuid("Load_Balancer_Group", router)
 
 
 def port_group_name(group: str) -> str:
-    """Return what matches call a SecurityGroup's ports; northd calls their addresses so with "_ip4" and "_ip6" behind.
+    """Return the name of a SecurityGroup's port group. Its address sets have the suffixes "_ip4" and "_ip6".
 
-    Matches know no "-" in names (ovn-sb(5)), and declared names no "_".
+    Names in match expressions cannot contain "-" (ovn-sb(5)), and declared names cannot contain "_".
     """
     return f"sg_{group.replace('-', '_')}"
 

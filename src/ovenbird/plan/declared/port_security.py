@@ -1,7 +1,7 @@
-"""What port security lets a workload send from and receive for: its own addresses, and what is routed through it. Pure.
+"""The prefixes that port security must allow for a workload that is the next hop of a static route. Pure.
 
-A router's static route whose next hop is a workload leads to addresses that this workload forwards for. OVN's port
-security drops packets from them, and packets to them, unless they are listed (ovn-nb(5), `port_security`).
+Such a workload forwards traffic for the route's destination. OVN's port security drops packets from and to these
+addresses unless they are listed (ovn-nb(5), `port_security`).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _LINK_LOCAL = IPv6Network("fe80::/10")
 
 
 def routed_prefixes(network: Network, own: Iterable[str], inventory: InventoryView) -> list[str]:
-    """Return the prefixes that a network's router sends to a port in it, which has these addresses."""
+    """Return the prefixes that a network's router routes to the port with the addresses `own`."""
     router = inventory.spec(Router, network.router)
     if router is None or not router.routes:
         return []
@@ -28,9 +28,9 @@ def routed_prefixes(network: Network, own: Iterable[str], inventory: InventoryVi
 
 
 def _without_local_subnet(to: str, network: Network) -> list[str]:
-    """Return a prefix without the next hop's own network, which no router sends there.
+    """Return a prefix minus the next hop's own subnet, which a router never sends to that next hop.
 
-    A workload that a default route leads to must neither answer for its neighbours nor speak as their router.
+    Otherwise the next hop of a default route could impersonate its neighbors or their router.
     """
     if ":" in to:
         whole6 = IPv6Network(to)
@@ -61,6 +61,6 @@ def next_hop_ports(routes: Iterable[Route], networks: Iterable[Key], view: Inven
 
 
 def _mac_from_eui64(address: str) -> str:
-    """Return the MAC that an IPv6 address follows from (RFC 4291 appendix A)."""
+    """Return the MAC address from which an EUI-64 IPv6 address is derived (RFC 4291 appendix A)."""
     octets = (address6_to_int(address) & 0xFFFFFFFFFFFFFFFF).to_bytes(8)
     return (bytes((octets[0] ^ 0x02,)) + octets[1:3] + octets[5:]).hex(":")

@@ -1,6 +1,6 @@
-"""What a workload must have on its interface to be a declared port, worked out from what is declared. Pure.
+"""Computes the interface settings that a workload needs for a declared port. Pure.
 
-A host's agent sets it, and controllers compare with it what an agent says that it has set.
+The agent applies these settings, and controllers compare them with the settings that the agent reports.
 """
 
 from __future__ import annotations
@@ -17,25 +17,25 @@ from ovenbird.plan.declared.mtu import CompileContext, network_mtu
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PortSettings:
-    """What the interface of a declared port has."""
+    """The interface settings of a declared port."""
 
     network: str
     mac: str
     address: str
-    """With the length of its prefix."""
+    """The IPv4 address with its prefix length."""
     gateway: str
-    """"" when the network has no router."""
+    """"" if the network has no router."""
     mtu: int
     prefix6: str
-    """Prefix of which the workload makes its IPv6 address; "" for none."""
+    """The prefix for the workload's SLAAC address, or ""."""
 
     def to_json(self) -> dict[str, Any]:
-        """Return it as agents tell and remember it."""
+        """Return the settings in the form that agents report and store."""
         return asdict(self)
 
     @classmethod
     def from_json(cls, stored: object) -> Self | None:
-        """Return what was told or remembered; None when it is not there, or not whole."""
+        """Parse reported or stored settings. Return None if they are absent or incomplete."""
         if not isinstance(stored, Mapping):
             return None
         known = {field.name: stored.get(field.name) for field in fields(cls)}
@@ -46,7 +46,7 @@ class PortSettings:
 
 
 def describe_differences(has: PortSettings, wanted: PortSettings) -> str:
-    """Return what an interface must take over to be as declared, in words; "" when there is nothing."""
+    """Describe the settings that an interface must change to match the desired state, or return ""."""
     pairs = [
         ("the MAC address", has.mac, wanted.mac),
         ("the address", has.address, wanted.address),
@@ -54,11 +54,11 @@ def describe_differences(has: PortSettings, wanted: PortSettings) -> str:
         ("the MTU", has.mtu, wanted.mtu),
         ("the IPv6 prefix", has.prefix6 or "none", wanted.prefix6 or "none"),
     ]
-    return ", ".join(f"{what} {new} (it has {old})" for what, old, new in pairs if old != new)
+    return ", ".join(f"{what} {new} (currently {old})" for what, old, new in pairs if old != new)
 
 
 def settings_for(port: Declared, network: Declared, router: Router | None, underlay_mtu: int) -> PortSettings:
-    """Return the settings of a port; `network` is its Network, `router` that network's router as far as it is known."""
+    """Return the settings of a port, given its Network and, if known, that network's Router."""
     spec = network.spec
     assert isinstance(spec, Network)
     return PortSettings(
@@ -72,7 +72,7 @@ def settings_for(port: Declared, network: Declared, router: Router | None, under
 
 
 def declared_settings(port: str, view: InventoryView, underlay_mtu: int) -> PortSettings | None:
-    """Return the settings of a declared port; None when there is none, or no network for it."""
+    """Return the settings of a declared port, or None if the port or its network does not exist."""
     declared = view.get(Key("Port", port))
     if declared is None or not isinstance(declared.spec, Port) or not declared.assigned.address:
         return None

@@ -1,6 +1,6 @@
-"""What leads to a port: the router from an external network, what its host must have, and the rules that count for it.
+"""How traffic reaches a port: its router, the uplinks that its host needs, and its security groups.
 
-Floating IPs and load balancers stand on the first. It must never say why there is none: that is for admission.
+Floating IPs and load balancers depend on `router_between`. If there is no such router, admission explains why.
 """
 
 from __future__ import annotations
@@ -12,28 +12,28 @@ from ovenbird.plan.declared.mtu import is_bridged
 
 
 def router_between(external: str, port: str, inventory: InventoryView) -> str | None:
-    """Return the router of the port's network if it has a leg into that ExternalNetwork, else None."""
+    """Return the router of a port's network if it has a gateway port on the ExternalNetwork, otherwise None."""
     spec = inventory.spec(Port, port)
     network = inventory.spec(Network, spec.network) if spec else None
     router = inventory.spec(Router, network.router) if network else None
-    if network is None or router is None or all(leg.network != external for leg in router.externals):
+    if network is None or router is None or all(gateway_port.network != external for gateway_port in router.externals):
         return None
     return network.router
 
 
 def groups_of(port: Port, network: Network) -> tuple[str, ...]:
-    """Return the SecurityGroups whose rules count for a port of a network."""
+    """Return the SecurityGroups that apply to a port in a network."""
     return network.security_groups if port.security_groups is None else port.security_groups
 
 
 def attachment_blocker(host: Host, port: str, inventory: InventoryView) -> tuple[str, str] | None:
-    """Return what keeps a port from working on a host, and why it matters; None when nothing does."""
+    """Return (problem, explanation) if a port cannot work on a host, otherwise None."""
     spec = inventory.spec(Port, port)
     if spec and spec.holders:
         named = ", ".join(f"Port/{holder}" for holder in spec.holders)
-        return f"Port/{port} has no workload of its own", f"its address is held by that of {named}"
+        return f"Port/{port} is a virtual IP without a workload of its own", f"its address is held by {named}"
     if spec and spec.hosts and host.name not in spec.hosts:
-        return f"Port/{port} may not be on {host.name}", f"its 'hosts' are {', '.join(spec.hosts)}"
+        return f"Port/{port} is not allowed on {host.name}", f"its 'hosts' are {', '.join(spec.hosts)}"
     network = inventory.spec(Network, spec.network) if spec else None
     if spec is None or network is None or network.physnet is None:
         return None
@@ -46,21 +46,27 @@ def attachment_blocker(host: Host, port: str, inventory: InventoryView) -> tuple
     external = inventory.spec(ExternalNetwork, router.external.network)
     why = f'Router/{network.router} has redirect "bridged"'
     if external is not None and external.physnet not in host.uplinks:
-        return f"{host.name} has no uplink to {external.physnet}", f"{why}: what leaves goes to its gateway there"
+        return (
+            f"{host.name} has no uplink to {external.physnet}",
+            f"{why}, so outbound traffic reaches the gateway over that physical network",
+        )
     if Role.GATEWAY in host.roles:
-        return f"{host.name} is a gateway", f"{why}: a standby gateway would send with the active one's MAC address"
+        return (
+            f"{host.name} is a gateway",
+            f"{why}, so a standby gateway would send with the MAC address of the active one",
+        )
     return None
 
 
 def uplinks_needed(inventory: InventoryView) -> dict[str, frozenset[str]]:
-    """Return the ports that need uplinks on their own host, each with the physical networks."""
+    """Map each port that needs uplinks on its own host to the physical networks that it needs."""
     needs: dict[str, frozenset[str]] = {}
     for declared in inventory.of_kind("Network").values():
         network = declared.spec
         if isinstance(network, Network) and network.physnet is not None:
             router = inventory.spec(Router, network.router)
-            leg = router.external if router is not None and is_bridged(router) else None
-            external = inventory.spec(ExternalNetwork, leg.network) if leg else None
+            gateway_port = router.external if router is not None and is_bridged(router) else None
+            external = inventory.spec(ExternalNetwork, gateway_port.network) if gateway_port else None
             physnets = frozenset((network.physnet, external.physnet) if external else (network.physnet,))
             needs.update((user.name, physnets) for user in inventory.users(declared.key) if user.kind == "Port")
     for declared in inventory.of_kind("FloatingIP").values():

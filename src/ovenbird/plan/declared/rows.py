@@ -1,9 +1,10 @@
-"""The language between compile, diff and the executor: rows that should exist in NB, and the steps to get there.
+"""The types that compilation, diffing and execution share: desired NB rows, and the steps that produce them.
 
-Every row that Ovenbird makes has a UUID that follows from its identity (`row_uuid`), so that references need no
-look-up, a transaction that is sent twice is harmless, and who owns a row can be told without asking.
-Values are plain Python: str, int, bool, float; a UUID is a str; a set is a frozenset; a map is a dict; an optional
-value is the value or None. The executor encodes them by the server's own schema.
+The UUID of every row that Ovenbird creates is derived from the row's identity (`row_uuid`). References therefore need
+no lookup, a repeated transaction is harmless, and ownership can be determined without a query.
+
+Values are plain Python: str, int, bool or float. A UUID is a str, a set is a frozenset, a map is a dict, and an
+optional value may be None. The executor encodes them according to the server's schema.
 """
 
 from __future__ import annotations
@@ -20,21 +21,26 @@ from ovenbird.model.objects import Key
 Columns = Mapping[str, Any]
 
 OWNER = "ovenbird-owner"
-"""external_ids key on every row of ours: "Kind/name" of the declared object that the row exists for."""
+"""The ownership tag in the external_ids of every Ovenbird row: "Kind/name" of the declared object."""
 PREFERRED_KEY = "ovenbird-home"
-"""external_ids key of a router's HA_Chassis_Group: the gateway that should carry it when all are good."""
+"""external_ids key of a router's HA_Chassis_Group: the preferred gateway, which is active when all are healthy."""
 PREFERRED_REQUEST_KEY = "ovenbird-home-request"
-"""external_ids key beside it: number of the operator's request that was carried out last."""
+"""external_ids key of the same group: the number of the last operator request that was carried out."""
 ANNOUNCED6 = "ovenbird-announced6"
-"""external_ids key of a switch's port to a router, copied to SB: "MAC ADDRESS...", the IPv6 addresses that the router's
-active gateway answers for. OVN names only the IPv4 ones there (ovn-sb(5), Port_Binding.nat_addresses)."""
+"""external_ids key of a gateway port's peer: "MAC ADDRESS...", the IPv6 addresses that the gateway answers for.
+
+ovn-northd copies it to SB, where OVN itself lists only the IPv4 addresses (ovn-sb(5), Port_Binding.nat_addresses).
+"""
 PARTITIONED_KEY = "ovenbird-apart"
-"""external_ids key of the group of a watch port: which pairs of gateways are apart, and why; "; " between them."""
+"""external_ids key of a watch port's group: the partitioned gateway pairs with their reasons, separated by "; "."""
 UNREACHABLE_HOPS_KEY = "ovenbird-silent"
-"""external_ids key of a router's HA_Chassis_Group: next hops of static routes that were taken out, a space between."""
+"""external_ids key of a router's HA_Chassis_Group: the withdrawn next hops of static routes, separated by spaces."""
 VACANT = "ovenbird-vacant"
-"""Chassis name of a member that is nobody and stands for a gateway which was taken out. A group of one would have no
-BFD at all, and its sessions would have to come up anew, with an outage, when the second member is back."""
+"""Chassis name of a placeholder for a gateway that was removed from a group.
+
+A group with one member has no BFD at all. Its sessions would have to come up again, causing an outage, when the second
+member returns.
+"""
 NAMESPACE = uuid.UUID("6f76656e-6269-7264-8000-4e4220726f77")
 
 
@@ -42,9 +48,10 @@ _NAMESPACE_HASH = hashlib.sha1(NAMESPACE.bytes, usedforsecurity=False)
 
 
 def row_uuid(table: str, identity: str) -> str:
-    """Return the UUID of our row of that identity; the same on every node and every time.
+    """Return the deterministic UUID of the row with this identity.
 
-    It is `uuid.uuid5(NAMESPACE, "table:identity")` (RFC 4122 section 4.3), put together by hand: four times as fast.
+    This is `uuid.uuid5(NAMESPACE, "table:identity")` (RFC 4122 section 4.3), computed by hand because that is four
+    times as fast.
     """
     digest = _NAMESPACE_HASH.copy()
     digest.update(f"{table}:{identity}".encode())
@@ -64,23 +71,23 @@ class Parent:
 
 @dataclass(frozen=True, slots=True)
 class NbRow:
-    """A NB row that should exist. `columns` are the only columns that we own in it."""
+    """A desired NB row. Ovenbird owns only the columns in `columns`."""
 
     table: str
     uuid: str
     columns: Columns
     owner: Key
     parent: Parent | None = None
-    """None for rows that stand by themselves."""
+    """None for a root row."""
     members: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """Set columns in which only these members are ours: others may put theirs beside them."""
+    """Set columns in which Ovenbird owns only these members. Other clients may add their own."""
     listed: frozenset[Parent] = frozenset()
-    """Where this row is listed without being held: a port in its groups, a name in its network."""
+    """The sets that refer to this row weakly: the port groups of a port, or the switch of a DNS row."""
 
 
 @dataclass(frozen=True, slots=True)
 class Insert:
-    """Insert a row with its own UUID; `columns` already holds its children's sets where they are new as well."""
+    """Insert a row with its derived UUID. `columns` already includes the children that are inserted with it."""
 
     table: str
     uuid: str
@@ -97,7 +104,7 @@ class Update:
     columns: Columns
     reason: str = ""
     maps_read: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False)
-    """Map columns as they were read. Only keys that differ are written: others may have changed the rest since."""
+    """The map columns as they were read. Only differing keys are written, because other clients may change the rest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +121,7 @@ class Mutate:
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """Delete a root row of ours."""
+    """Delete a root row that Ovenbird owns."""
 
     table: str
     uuid: str
@@ -125,33 +132,33 @@ Step = Insert | Update | Mutate | Delete
 
 
 class ConflictKind(Enum):
-    """Why a row cannot be made, changed or removed as it should."""
+    """The reason why a row cannot be created, updated or removed."""
 
     NAME_TAKEN = "name_taken"
-    """Another row has the name, and NB or northd wants it unique."""
+    """Another row has the name, which NB or ovn-northd requires to be unique."""
     MISSING_ROW = "missing_row"
-    """The parent, or a row that this row refers to, is neither there nor made by this plan."""
+    """The parent or a referenced row does not exist and is not created by this plan."""
     FOREIGN_CHILDREN = "foreign_children"
-    """The row should go, but holds rows that are not ours and would go with it."""
+    """The row should be deleted, but that would also delete foreign rows that it contains."""
     FOREIGN_HOLDER = "foreign_holder"
-    """Our row hangs under, or is referred to by, a row that is not ours."""
+    """A foreign row contains or refers to the row."""
 
 
 @dataclass(frozen=True, slots=True)
 class Conflict:
-    """A difference that a plan leaves alone, because mending it would touch rows that are not ours or fail."""
+    """A difference that the plan skips, because correcting it would fail or would modify foreign rows."""
 
     kind: ConflictKind
     owner: Key
     table: str
     uuid: str
     detail: str
-    """For people: the row, and the rows in its way."""
+    """A message for the user that names the row and the conflicting rows."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Steps of one transaction, in order, and what had to be left alone. A plan without steps has nothing to do."""
+    """The ordered steps of one transaction, and the conflicts that were skipped. A plan without steps is false."""
 
     steps: tuple[Step, ...] = ()
     conflicts: tuple[Conflict, ...] = ()
@@ -162,41 +169,41 @@ class Plan:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gateway:
-    """A host that may carry routers' external legs."""
+    """A host on which gateway ports can be active."""
 
     name: str
     physnets: frozenset[str]
     zone: str = ""
-    """Gateways of one zone may fail together; "" is none."""
+    """The availability zone, or "". Gateways in one zone may fail together."""
     weight: int = 1
-    """How many routers it should carry, compared with the others."""
+    """Its share of the active routers, relative to the other gateways."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Placement:
-    """Which gateways carry which router, most wanted first, with OVN priorities (greater wins)."""
+    """The gateways of each router with their OVN priorities, highest priority first."""
 
     routers: Mapping[str, tuple[tuple[str, int], ...]] = field(default_factory=dict)
     """router -> ((gateway, priority), ...)"""
     preferred: Mapping[str, str] = field(default_factory=dict)
-    """router -> the gateway that should carry it when all are good; one that is not here has its first gateway."""
+    """router -> preferred gateway, which is active when all are healthy. Defaults to the router's first gateway."""
 
     requests: Mapping[str, int] = field(default_factory=dict)
-    """router -> number of the latest operator's request for a home that was carried out; 0 when there was none."""
+    """router -> number of the last operator request for a preferred gateway that was carried out, or 0."""
 
     vacant: frozenset[str] = frozenset()
-    """Routers with a single gateway left because the others were taken out: the group has a member `VACANT` beside."""
+    """Routers with one gateway left because the others were removed. Their group also has the member `VACANT`."""
     watched: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """Physical network -> all of its gateways, while some of them are apart."""
+    """Physical network -> all its gateways, while some of them are partitioned."""
     partitioned: frozenset[str] = frozenset()
-    """Pairs of gateways that are in no group together, as `ovenbird.plan.gateways.partition` writes them."""
+    """Pairs of gateways that must not share a group, in the format of `ovenbird.plan.gateways.partition`."""
     unreachable_hops: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """router -> next hops of its static routes that do not answer its gateway (`plan.gateways.dead_hops`)."""
+    """router -> next hops of its static routes that do not answer the gateway (`plan.gateways.dead_hops`)."""
 
     def preferred_gateway(self, router: str) -> str:
-        """Return a router's home gateway; "" when it has none."""
+        """Return a router's preferred gateway, or "" if it has none."""
         return self.preferred.get(router) or self.first(router)
 
     def first(self, router: str) -> str:
-        """Return the gateway that is most wanted for a router; "" when it has none."""
+        """Return a router's highest-priority gateway, or "" if it has none."""
         return next((name for name, _ in self.routers.get(router, ())), "")

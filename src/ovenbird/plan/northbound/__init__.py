@@ -1,1 +1,1 @@
-"""The rows that NB should have, and what differs."""
+"""Compiles the desired state into NB rows, and computes the difference from the actual rows."""

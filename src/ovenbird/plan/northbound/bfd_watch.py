@@ -1,9 +1,9 @@
-"""Rows that keep BFD running among gateways that were taken out of each other's groups.
+"""Rows that keep BFD running between gateways that were removed from each other's HA chassis groups.
 
-BFD runs between members of a group only, and whether two gateways see each other again cannot be told without it.
-While a pair is apart (`plan.gateways.partition`), a port of type "external" in each external network of that physical
-network refers to a group of all its gateways. northd passes the group on for the port's sake, and no chassis claims a
-port that has no address. These rows carry nothing, and go when the pair is together again.
+BFD runs only between members of a group, and without it the end of a partition cannot be detected. While a pair is
+partitioned (`plan.gateways.partition`), each external network of the physical network gets a port of type "external"
+that refers to a group of all its gateways. ovn-northd copies the group to SB because of the port, and no chassis claims
+a port that has no address. These rows forward no traffic and are deleted when the partition ends.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from ovenbird.plan.declared.rows import OWNER, PARTITIONED_KEY, NbRow, Parent, r
 
 
 def watch_rows(declared: Declared, spec: ExternalNetwork, context: CompileContext) -> tuple[NbRow, ...]:
-    """Return the rows that let all gateways of an external network see each other, while some are apart."""
+    """Return the rows that keep BFD running among an external network's gateways while some are partitioned."""
     watched = context.placement.watched.get(spec.physnet, ())
     if not watched:
         return ()
@@ -23,9 +23,9 @@ def watch_rows(declared: Declared, spec: ExternalNetwork, context: CompileContex
     name = names.watch(declared.name)
     group = row_uuid("HA_Chassis_Group", name)
     parent = Parent("HA_Chassis_Group", group, "ha_chassis")
-    apart = {PARTITIONED_KEY: "; ".join(sorted(context.placement.partitioned))}
+    partitioned = {PARTITIONED_KEY: "; ".join(sorted(context.placement.partitioned))}
     return (
-        NbRow("HA_Chassis_Group", group, {"name": name, "external_ids": {**owner, **apart}}, declared.key),
+        NbRow("HA_Chassis_Group", group, {"name": name, "external_ids": {**owner, **partitioned}}, declared.key),
         *(
             NbRow(
                 "HA_Chassis",

@@ -1,18 +1,19 @@
-"""Compile: the NB rows that should exist for one declared object, whatever is in NB now.
+"""Compiles one declared object into the NB rows that should exist for it, regardless of the current NB contents.
 
-    ExternalNetwork  Logical_Switch, localnet port; while gateways are apart: HA_Chassis_Group, HA_Chassis, watch port
+    ExternalNetwork  Logical_Switch, localnet port; during a partition: HA_Chassis_Group, HA_Chassis, watch port
     SecurityGroup    Port_Group, ACLs
     Network          Logical_Switch, DHCP_Options; on its router: router port, peer port, SNAT
-    Router           Logical_Router, static routes, Load_Balancer_Group; its external leg: HA_Chassis_Group, HA_Chassis,
-                     router port, peer port, default route; or the gateway routers in its place
+    Router           Logical_Router, static routes, Load_Balancer_Group; per gateway port: HA_Chassis_Group,
+                     HA_Chassis, router port, peer port, default route; or gateway routers instead
     Port             Logical_Switch_Port; in a network with a domain: DNS
-                     QoS, of ports, floating IPs and routers' legs that have limits
     FloatingIP       NAT
     LoadBalancer     Load_Balancer
 
-A row belongs to the object whose change most often changes it, so that few objects are compiled again after a change
-(`plan.northbound.dirty` says which). Compile never looks at NB and never fails: an object whose references are missing
-has only the rows that can be made without them; refusing such objects is admission's work.
+Ports, floating IPs and gateway ports with QoS settings also have QoS rows.
+
+A row belongs to the object that most often causes it to change, so that few objects are recompiled after a change (see
+`plan.northbound.dirty`). Compilation never reads NB and never fails. An object with missing references gets only the
+rows that do not need them; rejecting such objects is the task of admission.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ __all__ = ["CompileContext", "compile_object"]
 
 
 def compile_object(key: Key, inventory: InventoryView, context: CompileContext) -> tuple[NbRow, ...]:
-    """Return the rows of an object, parents first; none when it is not declared."""
+    """Return the rows of an object, parents first. An undeclared object has no rows."""
     declared = inventory.get(key)
     if declared is None:
         return ()
@@ -91,8 +92,8 @@ def _port_rows(declared: Declared, spec: Port, inventory: InventoryView) -> tupl
         security = {" ".join((mac, *own, *held, *routed_prefixes(network, (*own, *held), inventory))), *with_own_mac}
         addresses.update(("unknown",) if with_own_mac else ())
     else:
-        # What has another MAC address behind the port is answered only if OVN sends there what nobody else has, and
-        # learns who is where (ovn-nb(5), "unknown"). It does not answer ARP for such a port then: the workload does.
+        # Other MAC addresses behind the port are reachable only if OVN sends unknown destinations to the port and
+        # learns their location (ovn-nb(5), "unknown"). The workload then answers ARP itself instead of OVN.
         addresses.add("unknown")
         security = set()
     return (
@@ -122,7 +123,7 @@ def _port_rows(declared: Declared, spec: Port, inventory: InventoryView) -> tupl
 
 
 def _outgoing_rows(declared: Declared, inside: str, network: Network, inventory: InventoryView) -> Iterator[NbRow]:
-    """Yield the translations to addresses outside that were chosen for a port; they count before its network's."""
+    """Yield the SNAT rows for a port's outgoing addresses, which take precedence over those of its network."""
     router = inventory.get(Key("Router", network.router)) if network.router else None
     for external in router.spec.externals if router and isinstance(router.spec, Router) else ():
         if router and (address := external.outgoing_address("Port", declared.name)):
@@ -130,17 +131,17 @@ def _outgoing_rows(declared: Declared, inside: str, network: Network, inventory:
 
 
 def _chassis_options(spec: Port) -> dict[str, str]:
-    """Return on which chassis a port may be, in the words of ovn-nb(5), Logical_Switch_Port.options."""
+    """Return the options that restrict a port to its allowed chassis (ovn-nb(5), Logical_Switch_Port.options)."""
     hosts = dict.fromkeys(spec.hosts)
     if not hosts:
         return {}
-    # Open flows on both sides would have the guest's address in two places while its memory is copied.
+    # Without this, the guest's address would be active on both hosts while its memory is being copied.
     moving = {"activation-strategy": "rarp"} if len(hosts) > 1 else {}
     return {"requested-chassis": ",".join(hosts), **moving}
 
 
 def _dns_rows(declared: Declared, spec: Port, domain: str | None, addresses: list[str]) -> Iterator[NbRow]:
-    """Yield what answers for a workload's name and addresses: a row for each, so that one more changes no other."""
+    """Yield the DNS row of a workload. Each port has its own row, so that adding a port changes no other row."""
     if domain is None:
         return
     name = f"{declared.name}.{domain}"
@@ -164,9 +165,13 @@ def _floating_ip_rows(declared: Declared, spec: FloatingIP, inventory: Inventory
     router = inventory.get(Key("Router", name)) if name else None
     if router is None or port is None or not port.assigned.address or not declared.assigned.address:
         return ()
-    leg = floating_ip_gateway_port(router, spec.port)
-    where = names.gateway_router(leg.name) if leg and leg.pinned else names.logical_router(router.name)
-    # northd translates on the workload's chassis only when both are set (ovn-nb(5), NAT.external_mac).
+    gateway_port = floating_ip_gateway_port(router, spec.port)
+    where = (
+        names.gateway_router(gateway_port.name)
+        if gateway_port and gateway_port.pinned
+        else names.logical_router(router.name)
+    )
+    # ovn-northd distributes NAT only if both external_mac and logical_port are set (ovn-nb(5), NAT.external_mac).
     distributed = spec.distributed and bool(declared.assigned.mac)
     translations = [(f"FloatingIP/{declared.name}", declared.assigned.address, port.assigned.address)]
     inside6 = target_address(port, inventory, ipv6=True)
@@ -193,8 +198,8 @@ def _floating_ip_rows(declared: Declared, spec: FloatingIP, inventory: Inventory
     rows += floating_ip_pin(declared, router, spec.port, (inside for _, _, inside in translations))
     rows += reroute_policy(declared, spec, router, port.assigned.address, inventory)
     if (
-        at := leg
-        if leg and leg.pinned
+        at := gateway_port
+        if gateway_port and gateway_port.pinned
         else next((one for one in gateway_ports_of(router) if one.network == spec.network), None)
     ):
         outside = [address for _, address, _ in translations]

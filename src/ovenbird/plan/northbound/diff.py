@@ -1,12 +1,13 @@
-"""Diff: the steps of one transaction that turn the rows that are into the rows that should be, and nothing else.
+"""Computes the minimal transaction that turns the actual NB rows into the desired rows.
 
-What it must never do: touch a row that is not ours (`ActualRow.owner`, and not a UUID that we want), remove a
-foreign member of a set, or plan a step that would make the server refuse the whole transaction. Where it would have
-to, it leaves that one difference alone, says so in a `Conflict`, and goes on with the rest.
+A plan never modifies a foreign row (one without `ActualRow.owner` whose UUID is not desired), never removes a foreign
+member from a set, and never contains a step that would make the server reject the whole transaction. A difference that
+would require any of these is reported as a `Conflict` and skipped.
 
-A row that is not in a root table lives only as long as a parent's set holds it: it is made with its parent's set and
-removed from it; the server collects it (RFC 7047 section 3.2, isRoot). Load balancers live in a group's set, but stay
-without it (STANDING): they are deleted. Their groups are members of sets that others may use too (MEMBER_SETS).
+A row of a non-root table exists only while a parent's set contains it. It is inserted together with that reference, and
+the server garbage-collects it when the reference is removed (RFC 7047 section 3.2, isRoot). Load balancers are in a
+group's set but are root rows (ROOT_CHILD_TABLES), so they are deleted explicitly. Their groups are members of sets that
+other clients may also use (MEMBER_SETS).
 """
 
 from __future__ import annotations
@@ -37,18 +38,18 @@ _TABLE_ORDER = {table: at for at, table in enumerate(TABLES)}
 
 
 def diff(owners: Iterable[Key], desired: Mapping[Key, Sequence[NbRow]], actual: NbView) -> Plan:
-    """Return the plan for these owners' rows; other owners' rows stay as they are.
+    """Return the plan for the rows of these owners, leaving the rows of other owners unchanged.
 
-    An owner without desired rows loses all its rows. The same arguments give the same plan, step by step.
+    All rows of an owner without desired rows are removed. The result is deterministic.
     """
     keys = sorted(set(owners))
     return _Differ([row for key in keys for row in desired.get(key, ())], keys, actual).plan()
 
 
 def audit(inventory: InventoryView, context: CompileContext, actual: NbView) -> Plan:
-    """Compare everything in both directions: rows missing or wrong, and rows of ours whose object is gone.
+    """Compare all rows, to find missing or wrong rows and rows whose object no longer exists.
 
-    The work is that of the whole network: not for every change.
+    The cost is proportional to the whole network, so this is not run for every change.
     """
     declared = {Key(kind, name) for kind in KINDS for name in inventory.of_kind(kind)}
     desired = {key: compile_object(key, inventory, context) for key in declared}
@@ -56,7 +57,7 @@ def audit(inventory: InventoryView, context: CompileContext, actual: NbView) -> 
 
 
 class _Differ:
-    """One run of `diff`: collects inserts, updates, mutations and deletes, then puts them in order."""
+    """One run of `diff`. Collects inserts, updates, mutations and deletes, and then orders them."""
 
     def __init__(self, wanted: list[NbRow], keys: Sequence[Key], actual: NbView) -> None:
         self._actual = actual
@@ -80,13 +81,13 @@ class _Differ:
             tuple(self._conflicts),
         )
 
-    # Rows that should go.
+    # Obsolete rows.
 
     def _find_obsolete(self) -> None:
         marked = (row for key in self._keys for row in self._actual.rows_of(key) if row.uuid not in self._wanted)
-        # Children first: whether a root row may go depends on which rows that refer to it go.
-        leaving = sorted(marked, key=lambda row: (row.table in CHILD_SETS, _TABLE_ORDER[row.table], row.uuid))
-        for row in leaving:
+        # Children first: whether a root row can be deleted depends on whether the rows that refer to it are deleted.
+        obsolete = sorted(marked, key=lambda row: (row.table in CHILD_SETS, _TABLE_ORDER[row.table], row.uuid))
+        for row in obsolete:
             if self._may_remove(row):
                 self._obsolete[row.uuid] = row
 
@@ -96,21 +97,29 @@ class _Differ:
         if row.table not in CHILD_SETS:
             foreign = [holder for holder in self._actual.holders(row.uuid) if not self._ours(holder)]
             if foreign:
-                self._conflict(ConflictKind.FOREIGN_HOLDER, row, f"is held by {_describe_rows(foreign)}, not ours")
+                self._conflict(
+                    ConflictKind.FOREIGN_HOLDER,
+                    row,
+                    f"is contained in {_describe_rows(foreign)}, which Ovenbird does not manage",
+                )
             return not foreign
         children = [child for child in self._children(row) if child.owner is None and child.uuid not in self._wanted]
         if children:
             self._conflict(
-                ConflictKind.FOREIGN_CHILDREN, row, f"should go but holds {_describe_rows(children)}, not ours"
+                ConflictKind.FOREIGN_CHILDREN,
+                row,
+                f"cannot be deleted: it contains {_describe_rows(children)}, which Ovenbird does not manage",
             )
             return False
         users = [user for user in self._actual.referrers(row.uuid) if self._still_references(user, row)]
         if users:
-            self._conflict(ConflictKind.FOREIGN_HOLDER, row, f"should go but is used by {_describe_rows(users)}")
+            self._conflict(
+                ConflictKind.FOREIGN_HOLDER, row, f"cannot be deleted: it is used by {_describe_rows(users)}"
+            )
         return not users
 
     def _still_references(self, user: Holder, row: ActualRow) -> bool:
-        """Whether a row will go on holding another after this plan."""
+        """Whether `user` will still have a reference that prevents deleting `row` after this plan."""
         if user.column in MEMBER_SETS.get(user.table, ()):
             return not self._ours(user)
         if user.column not in STRONG:
@@ -129,7 +138,8 @@ class _Differ:
             if user.column in MEMBER_SETS.get(user.table, ()) and user.uuid not in self._obsolete:
                 self._mutation(user)[1].add(row.uuid)
         for place in self._actual.lists(row.uuid) if row.table == "DNS" else ():
-            # ovn-northd 25.03 overlooks a name that the server takes out of the list while a port goes, and keeps it.
+            # Remove the reference explicitly. If the server drops it while a port is deleted, ovn-northd 25.03 misses
+            # the change and keeps the DNS record.
             if place.uuid not in self._obsolete and self._ours(place):
                 self._mutation(place)[1].add(row.uuid)
         if row.table in CHILD_SETS or row.table in ROOT_CHILD_TABLES:
@@ -137,20 +147,22 @@ class _Differ:
         for holder in self._actual.holders(row.uuid):
             if holder.uuid not in self._obsolete:
                 self._mutation(holder)[1].add(row.uuid)
-        # The server counts references before it collects rows: those of a row that will be collected still count.
+        # The server counts references before garbage collection, so those of a row that will be collected still count.
         held = [column for column in REFERENCES.get(row.table, ()) if row.columns.get(column) in self._obsolete]
         if dropped := {column: None for column in held if column in STRONG}:
             self._updates.append(Update(row.table, row.uuid, dropped, f"{row.owner} no longer needs it"))
         return None
 
-    # Rows that should be.
+    # Desired rows.
 
     def _ensure_row(self, row: NbRow) -> None:
         current = self._actual.row(row.table, row.uuid)
         if not self._name_is_free(row, current) or not self._references_exist(row):
             return
         if row.parent and not self._exists(row.parent.table, row.parent.uuid):
-            self._conflict(ConflictKind.MISSING_ROW, row, f"needs {row.parent.table} {row.parent.uuid}, not there")
+            self._conflict(
+                ConflictKind.MISSING_ROW, row, f"needs {row.parent.table} {row.parent.uuid}, which does not exist"
+            )
             return
         if current is None:
             self._inserts[row.uuid] = row
@@ -165,7 +177,7 @@ class _Differ:
             self._ensure_members(row, column, members)
 
     def _ensure_listed(self, row: NbRow) -> None:
-        """See to it that these sets list the row, and no others of ours do."""
+        """Ensure that the row is in the sets of `row.listed` and in no other such set that Ovenbird owns."""
         wanted = {Holder(place.table, place.uuid, place.column) for place in row.listed}
         have = set() if row.uuid in self._inserts else set(self._actual.lists(row.uuid))
         for place in sorted(wanted - have):
@@ -178,10 +190,10 @@ class _Differ:
                 self._mutation(place)[1].add(row.uuid)
 
     def _ensure_members(self, row: NbRow, column: str, members: frozenset[str]) -> None:
-        """See to it that a shared set holds these members, and no others that are ours."""
+        """Ensure that a shared set contains these members and no other rows that Ovenbird owns."""
         table = MEMBER_SETS[row.table][column]
         for missing in sorted(uuid for uuid in members if not self._exists(table, uuid)):
-            self._conflict(ConflictKind.MISSING_ROW, row, f"needs {table} {missing} for {column}, not there")
+            self._conflict(ConflictKind.MISSING_ROW, row, f"needs {table} {missing} for {column}, which does not exist")
         there = {uuid for uuid in members if self._exists(table, uuid)}
         current = self._actual.row(row.table, row.uuid)
         if current is None:
@@ -192,9 +204,9 @@ class _Differ:
         others = (self._actual.row(table, uuid) for uuid in have - members)
         surplus = {other.uuid for other in others if other and other.owner}
         if there - have or surplus:
-            come, gone = self._mutation(Holder(row.table, row.uuid, column))
-            come |= there - have
-            gone |= surplus
+            added, removed = self._mutation(Holder(row.table, row.uuid, column))
+            added |= there - have
+            removed |= surplus
 
     def _name_is_free(self, row: NbRow, current: ActualRow | None) -> bool:
         space = NAME_SPACES.get(row.table)
@@ -210,8 +222,8 @@ class _Differ:
         if rival is None:
             return True
         is_foreign = isinstance(rival, ActualRow) and rival.owner is None
-        cure = "; others made it: remove it there, or declare another name" if is_foreign else ""
-        taken = f"cannot be called {name!r}: {_describe_rows([rival])} has that name{cure}"
+        hint = "; Ovenbird does not manage that row, so delete it or declare another name" if is_foreign else ""
+        taken = f"cannot be named {name!r}: {_describe_rows([rival])} already has that name{hint}"
         self._conflict(ConflictKind.NAME_TAKEN, row, taken)
         return False
 
@@ -223,24 +235,26 @@ class _Differ:
         for column, table in REFERENCES.get(row.table, {}).items():
             target = row.columns.get(column)
             if target and not self._exists(table, target):
-                self._conflict(ConflictKind.MISSING_ROW, row, f"needs {table} {target} for {column}, not there")
+                self._conflict(
+                    ConflictKind.MISSING_ROW, row, f"needs {table} {target} for {column}, which does not exist"
+                )
                 return False
-        # Without the rules of its groups a port would be open.
+        # A port that is created without its security groups would be unprotected.
         if missing := sorted(
             f"{place.table} {place.uuid}" for place in row.listed if not self._exists(place.table, place.uuid)
         ):
-            self._conflict(ConflictKind.MISSING_ROW, row, f"needs {missing[0]}, not there")
+            self._conflict(ConflictKind.MISSING_ROW, row, f"needs {missing[0]}, which does not exist")
             return False
         return True
 
     def _exists(self, table: str, uuid: str) -> bool:
-        """Whether a row will be there after this plan."""
+        """Whether a row will exist after this plan."""
         if uuid in self._inserts:
             return True
         return uuid not in self._obsolete and self._actual.row(table, uuid) is not None
 
     def _ensure_parent(self, row: NbRow, place: Holder) -> None:
-        """See to it that the parent's set holds the row, and no other set of ours does."""
+        """Ensure that the row is in its parent's set and in no other set that Ovenbird owns."""
         holders = [] if row.uuid in self._inserts else list(self._actual.holders(row.uuid))
         if place.uuid in self._inserts:
             self._folded.setdefault(place.uuid, {}).setdefault(place.column, []).append(row.uuid)
@@ -253,7 +267,9 @@ class _Differ:
                 self._mutation(holder)[1].add(row.uuid)
             else:
                 self._conflict(
-                    ConflictKind.FOREIGN_HOLDER, row, f"is also held by {_describe_rows([holder])}, not ours"
+                    ConflictKind.FOREIGN_HOLDER,
+                    row,
+                    f"is also contained in {_describe_rows([holder])}, which Ovenbird does not manage",
                 )
 
     def _ours(self, holder: Holder) -> bool:
@@ -276,14 +292,14 @@ class _Differ:
 
     def _mutate_steps(self) -> Iterator[Mutate]:
         for holder in sorted(self._mutations, key=lambda holder: (_TABLE_ORDER[holder.table], *holder)):
-            come, gone = self._mutations[holder]
+            added, removed = self._mutations[holder]
             yield Mutate(
                 holder.table,
                 holder.uuid,
                 holder.column,
-                frozenset(come),
-                frozenset(gone),
-                f"{len(come)} to hold, {len(gone)} to let go",
+                frozenset(added),
+                frozenset(removed),
+                f"add {len(added)}, remove {len(removed)}",
             )
 
     def _conflict(self, kind: ConflictKind, row: NbRow | ActualRow, detail: str) -> None:
@@ -293,7 +309,7 @@ class _Differ:
 
 
 def _changed(row: NbRow, current: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the columns to write. Other people's keys in maps stay (`ovenbird.plan.northbound.map_keys`)."""
+    """Return the columns to write, preserving foreign keys in maps (`ovenbird.plan.northbound.map_keys`)."""
     changed = {}
     for column, wanted in row.columns.items():
         have = current.get(column)
@@ -306,7 +322,7 @@ def _changed(row: NbRow, current: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _describe_rows(rows: Sequence[NbRow | ActualRow | Holder]) -> str:
-    """Return rows as people look them up, at most three of them."""
+    """Format up to three rows for a message, by table and UUID."""
     texts = [f"{row.table} {_label(row)}" for row in rows[:3]]
     return ", ".join(texts) + (f" and {len(rows) - 3} more" if len(rows) > 3 else "")
 

@@ -1,7 +1,7 @@
-"""Which objects must be compiled again after a change: those whose rows may differ, and no others.
+"""Determines which objects must be recompiled after a change: exactly those whose rows may differ.
 
-It mirrors what `compile` reads. Whoever makes a row of one kind depend on another kind must say so here;
-`tests/core/northbound/test_dirty.py` compares with compiling everything and finds what was forgotten.
+This module mirrors the inputs of `compile`. If you make the rows of one kind depend on another kind, add the dependency
+here. `tests/core/northbound/test_dirty.py` compares the result with a full compilation to find omissions.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ from ovenbird.plan.northbound.virtual import holder_keys
 
 
 def dirty(changed: Iterable[Key], old: InventoryView, new: InventoryView) -> frozenset[Key]:
-    """Return the objects whose rows may change when `changed` went from one inventory to the other.
+    """Return the objects whose rows may differ because the objects in `changed` differ between two inventories.
 
-    Objects that were declared in either are returned, removed ones included. The work is that of the change: a port
-    costs its floating IPs and load balancers, a network's DHCP its ports, a router's external address its networks.
+    The result includes deleted objects. The cost is proportional to the change: a port affects its floating IPs and
+    load balancers, a network's DHCP settings affect its ports, and a router's external address affects its networks.
     """
     found: set[Key] = set()
     for key in changed:
@@ -43,13 +43,13 @@ def dirty(changed: Iterable[Key], old: InventoryView, new: InventoryView) -> fro
         found.add(key)
         for view, state in ((old, before), (new, after)):
             if state:
-                followers = set(_dependents(key, before, after, view))
-                found.update(followers, _announcing_routers(followers | {key}, view))
+                dependents = set(_dependents(key, before, after, view))
+                found.update(dependents, _announcing_routers(dependents | {key}, view))
     return frozenset(found)
 
 
 def _announcing_routers(keys: Iterable[Key], view: InventoryView) -> Iterator[Key]:
-    """Yield the routers that name others' IPv6 addresses, of floating IPs and load balancers, in rows of their own."""
+    """Yield the routers whose rows list the IPv6 addresses of these floating IPs and load balancers."""
     for key in keys:
         declared = view.get(key)
         match declared.spec if declared else None:
@@ -82,21 +82,21 @@ def _placed(placement: Placement, router: str) -> tuple[object, ...]:
 
 
 def _dependents(key: Key, before: Declared | None, after: Declared | None, view: InventoryView) -> Iterator[Key]:
-    """Yield, from one of both inventories, the users of a changed object whose rows depend on what changed."""
+    """Yield the objects in one of the two inventories whose rows depend on the changed fields of an object."""
     match (after or before, before, after):
         case (Declared(spec=ExternalNetwork()), _, _):
-            # Address prefix, default route and MTU of the routers' legs. Floating IPs read which of several legs has
-            # the default route.
+            # Gateway ports depend on the prefix, default route and MTU. Floating IPs depend on which of several gateway
+            # ports has the default route.
             for user in view.users(key):
                 router = view.spec(Router, user.name) if user.kind == "Router" else None
                 if router is not None:
                     yield user
-                    if is_pinned(router) or any(leg.snat6 for leg in router.externals):
+                    if is_pinned(router) or any(gateway_port.snat6 for gateway_port in router.externals):
                         behind = view.networks_of(user.name)
                         yield from (each.key for each in behind if isinstance(each.spec, Network) and each.spec.cidr6)
                     yield from (fip.key for fip in view.floating_ips_of(user.name)) if router.further else ()
         case (Declared(spec=Router()), _, _):
-            # Port security lets through what is routed there.
+            # The port security of a next hop includes the prefixes that are routed to it.
             networks = [user for user in view.users(key) if user.kind == "Network"]
             yield from next_hop_ports(_routes(before) ^ _routes(after), networks, view)
             yield from (Key("Port", name) for name, _ in _outgoing(before).items() ^ _outgoing(after).items())
@@ -106,7 +106,7 @@ def _dependents(key: Key, before: Declared | None, after: Declared | None, view:
                     yield from (fip.key for fip in view.floating_ips_of(key.name))
                     yield from (balancer.key for balancer in view.load_balancers_of(key.name))
         case (Declared(spec=Port()), _, _):
-            # Port security lets those that hold its address have it.
+            # The port security of a virtual IP's holders includes its address.
             yield from (*view.users(key), *holder_keys(before), *holder_keys(after))
         case (Declared(spec=Network()), _, _):
             yield from _network_dependents(key, before, after, view)
@@ -135,29 +135,39 @@ def _network_dependents(
 
 
 def _router_inputs(declared: Declared | None) -> tuple[object, ...]:
-    """Return what networks and what leads inward read of a router.
+    """Return the router settings that its networks, floating IPs and load balancers depend on.
 
-    Its existence, external network and legs come first: what leads inward reads no more. Then SNAT, addresses, and
-    whether tunnels lead to its gateway.
+    Floating IPs and load balancers depend only on the first three: existence, external networks and number of gateway
+    routers. The others are SNAT, addresses and the redirect type.
     """
     if declared is None or not isinstance(declared.spec, Router):
         return (False,)
     externals = declared.spec.externals
     if not externals:
         return (True,)
-    legs = gateway_port_count(declared.spec) if is_pinned(declared.spec) else 0
-    networks, snat = tuple(leg.network for leg in externals), tuple(leg.snat for leg in externals)
-    # The MAC brings the IPv6 address about.
-    snat6 = tuple((leg.address6, declared.assigned.mac) if leg.snat6 else None for leg in externals)
+    gateway_routers = gateway_port_count(declared.spec) if is_pinned(declared.spec) else 0
+    networks, snat = (
+        tuple(gateway_port.network for gateway_port in externals),
+        tuple(gateway_port.snat for gateway_port in externals),
+    )
+    # The IPv6 address is derived from the MAC address.
+    snat6 = tuple(
+        (gateway_port.address6, declared.assigned.mac) if gateway_port.snat6 else None for gateway_port in externals
+    )
     assigned = declared.assigned.address, declared.assigned.others
-    outgoing = tuple(leg.outgoing for leg in externals)
-    return (True, networks, legs, snat, snat6, assigned, outgoing, is_bridged(declared.spec))
+    outgoing = tuple(gateway_port.outgoing for gateway_port in externals)
+    return (True, networks, gateway_routers, snat, snat6, assigned, outgoing, is_bridged(declared.spec))
 
 
 def _outgoing(declared: Declared | None) -> dict[str, tuple[str, str]]:
-    """Return the ports for which an address outside was chosen, each with its network and that address."""
-    legs = declared.spec.externals if declared is not None and isinstance(declared.spec, Router) else ()
-    return {name: (leg.network, each.address) for leg in legs for each in leg.outgoing for name in each.ports}
+    """Map each port that has an outgoing address to the external network and that address."""
+    gateway_routers = declared.spec.externals if declared is not None and isinstance(declared.spec, Router) else ()
+    return {
+        name: (gateway_port.network, each.address)
+        for gateway_port in gateway_routers
+        for each in gateway_port.outgoing
+        for name in each.ports
+    }
 
 
 def _routes(declared: Declared | None) -> frozenset[Route]:
@@ -167,7 +177,7 @@ def _routes(declared: Declared | None) -> frozenset[Route]:
 
 
 def _port_inputs(network: Network) -> tuple[object, ...]:
-    """Return what ports read of their network."""
+    """Return the network settings that its ports depend on."""
     return network.dhcp, network.cidr6, network.dhcp6, bool(network.dns6), network.security_groups, network.domain
 
 

@@ -1,16 +1,18 @@
-"""Rows of a router whose legs are gateway routers: a transit switch between it and them, and routes both ways.
+"""Rows of a router that uses gateway routers: the gateway routers, a transit switch, and routes in both directions.
 
     networks - distributed router "r1" - switch "r1_transit" - gateway router "r1_gw" - external network
                                                              - router "r1_watch"
 
-A gateway router lives on one chassis (`options:chassis`), alive or not: only the controller moves it. It must never
-have a distributed gateway port: northd would skip that with no more than a log line. But without any HA_Chassis_Group
-in use, no chassis watches another by BFD, and nobody would know of its death. So each leg has a group, which holds its
-gateways' order as other routers' do, used by a port of a router that carries nothing, "r1_watch": BFD then runs between
-the gateways, and from all chassis with workloads behind the transit switch (ref_chassis, ovn-sb(5)).
+A gateway router stays on its chassis (`options:chassis`) even if that fails; only the controller moves it. It must not
+have a distributed gateway port, which ovn-northd would skip with only a log message.
 
-Several legs are one ECMP route each. Their number never changes while gateways come and go: OVN would spread flows anew
-with each change, and move connections that nothing had happened to (docs/adr/0008-gateway-routers.md).
+Without an HA_Chassis_Group in use, however, no BFD runs and a failure would go unnoticed. Each gateway router therefore
+has a group, which holds the order of its gateways as for other routers. The group is used by a port of the router
+"r1_watch", which forwards no traffic. BFD then runs between the gateways, and from all chassis with workloads behind
+the transit switch (ref_chassis, ovn-sb(5)).
+
+Each gateway router is one ECMP route. Their number stays constant when gateways fail or return, because OVN would
+rehash the flows on each change and move unaffected connections (docs/adr/0008-gateway-routers.md).
 """
 
 from __future__ import annotations
@@ -44,47 +46,50 @@ from ovenbird.plan.northbound.qos import qos_rows
 
 ANYWHERE, ANYWHERE6 = "0.0.0.0/0", "::/0"
 SHARED_SWITCH_OPTIONS = {"always_learn_from_arp_request": "false", "dynamic_neigh_routers": "true"}
-"""Routers with an external leg share its switch, perhaps with a thousand others that they never talk to. By default
-northd makes flows for every pair of them and each learns every ARP it overhears (ovn-nb(5)): quadratic, for nothing.
-A changed MAC of a known neighbour, such as an upstream router's failover, is still learnt."""
+"""Options for routers that share an external switch, possibly with a thousand routers that they never talk to.
+
+By default, ovn-northd creates flows for every pair of routers, and each router learns from every ARP request that it
+sees (ovn-nb(5)). That cost is quadratic and has no benefit. A changed MAC address of a known neighbor, as after a
+failover of the upstream router, is still learned.
+"""
 
 MAC_BINDING_AGING = {"mac_binding_age_threshold": str(MAC_BINDING_AGE_S)}
-"""Machines outside may be replaced behind their addresses: no router remembers them for ever (ovn-nb(5))."""
+"""An external address can move to another machine, so MAC bindings must expire (ovn-nb(5))."""
 
 
 def pinned_rows(
     declared: Declared, spec: Router, external: ExternalNetwork, inventory: InventoryView, context: CompileContext
 ) -> Iterator[NbRow]:
-    """Yield what such a router has beside its Logical_Router, without what its networks and floating IPs own.
+    """Yield the router's rows other than its Logical_Router and the rows that its networks and floating IPs own.
 
-    Gateway routers are there before they have a gateway: what others hang under them must not wait.
+    Gateway routers are created even before they have a gateway, because rows of other objects need them as parents.
     """
-    legs = tuple(gateway_ports_of(declared))
+    gateway_ports = tuple(gateway_ports_of(declared))
     yield from _transit_rows(declared, external)
-    for leg in legs:
-        gateways = context.placement.routers.get(leg.name, ()) if leg.address else ()
+    for gateway_port in gateway_ports:
+        gateways = context.placement.routers.get(gateway_port.name, ()) if gateway_port.address else ()
         chassis = gateways[0][0] if gateways else ""
-        yield _gateway_router_row(declared, leg, chassis)
+        yield _gateway_router_row(declared, gateway_port, chassis)
         if chassis:
-            yield from _gateway_port_rows(declared, spec, leg, external, inventory, context)
+            yield from _gateway_port_rows(declared, spec, gateway_port, external, inventory, context)
     for family in _families(spec, external):
-        yield from _route_rows(declared, family, legs, context.placement.unreachable_hops)
+        yield from _route_rows(declared, family, gateway_ports, context.placement.unreachable_hops)
 
 
-def watch_rows(declared: Declared, legs: Sequence[GatewayPort]) -> Iterator[NbRow]:
-    """Yield the router that makes chassis watch the legs' gateways; `legs` are those that have a group."""
+def watch_rows(declared: Declared, gateway_ports: Sequence[GatewayPort]) -> Iterator[NbRow]:
+    """Yield the router that enables BFD for the gateways of these gateway ports, each of which must have a group."""
     router = row_uuid("Logical_Router", f"{declared.name}_watch")
     yield _row(declared, "Logical_Router", router, {"name": f"{declared.name}_watch", "options": {}})
     yield from _transit_port(
         declared, f"{declared.name}_watch", router, frozenset((f"{WATCH_ADDRESS}/{TRANSIT_PREFIX}",))
     )
-    for leg in legs:
-        port = names.watch_port(leg.name)
+    for gateway_port in gateway_ports:
+        port = names.watch_port(gateway_port.name)
         columns = {
             "name": port,
-            "mac": derived_mac("watch", leg.name),
-            "networks": frozenset((f"{watch_address(leg.number)}/32",)),
-            "ha_chassis_group": names.gateway_group(leg.name),
+            "mac": derived_mac("watch", gateway_port.name),
+            "networks": frozenset((f"{watch_address(gateway_port.number)}/32",)),
+            "ha_chassis_group": names.gateway_group(gateway_port.name),
             "options": {},
         }
         yield _row(declared, "Logical_Router_Port", row_uuid("Logical_Router_Port", port), columns, _ports(router))
@@ -93,23 +98,25 @@ def watch_rows(declared: Declared, legs: Sequence[GatewayPort]) -> Iterator[NbRo
 def network_gateway_rows(
     declared: Declared, spec: Network, router: Declared, router_spec: Router, inventory: InventoryView
 ) -> Iterator[NbRow]:
-    """Yield what makes a network reachable from each gateway router of its router, and SNAT there."""
+    """Yield the routes to a network, and its SNAT rows, on each gateway router of its router."""
     outward = router_spec.external
     external = inventory.spec(ExternalNetwork, outward.network) if outward else None
     prefix6 = spec.cidr6 if external and external.cidr6 else None
     yield from internal_traffic_policy(declared, router, spec.cidr)
     if prefix6:
         yield from internal_traffic_policy(declared, router, prefix6)
-    for leg in gateway_ports_of(router):
-        parent, who = names.gateway_router(leg.name), f"{leg.name} {declared.name}"
-        yield _route(declared, parent, who, spec.cidr, DISTRIBUTED_ADDRESS, None)
-        if outward and outward.snat and leg.address:
-            yield _snat(declared, parent, f"Network/{declared.name} {leg.name}", spec.cidr, leg.address)
+    for gateway_port in gateway_ports_of(router):
+        parent, identity = names.gateway_router(gateway_port.name), f"{gateway_port.name} {declared.name}"
+        yield _route(declared, parent, identity, spec.cidr, DISTRIBUTED_ADDRESS, None)
+        if outward and outward.snat and gateway_port.address:
+            yield _snat(
+                declared, parent, f"Network/{declared.name} {gateway_port.name}", spec.cidr, gateway_port.address
+            )
         if prefix6 and external:
-            yield _route(declared, parent, f"{who} IPv6", prefix6, DISTRIBUTED_ADDRESS6, None)
-            if outward and outward.snat6 and leg.address:
-                address6 = gateway_port_address6(leg, router_spec, external)
-                yield _snat(declared, parent, f"Network/{declared.name} {leg.name} IPv6", prefix6, address6)
+            yield _route(declared, parent, f"{identity} IPv6", prefix6, DISTRIBUTED_ADDRESS6, None)
+            if outward and outward.snat6 and gateway_port.address:
+                address6 = gateway_port_address6(gateway_port, router_spec, external)
+                yield _snat(declared, parent, f"Network/{declared.name} {gateway_port.name} IPv6", prefix6, address6)
 
 
 def _snat(declared: Declared, router: str, identity: str, inside: str, outside: str) -> NbRow:
@@ -131,24 +138,26 @@ def _transit_rows(declared: Declared, external: ExternalNetwork) -> Iterator[NbR
 
 
 def _transit_networks(external: ExternalNetwork, address: str, address6: str) -> frozenset[str]:
-    """Return the networks of a port in the transit switch; IPv6 is there where it leads somewhere."""
+    """Return the networks of a transit port, including IPv6 only if the external network has it."""
     found = {f"{address}/{TRANSIT_PREFIX}"}
     return frozenset(found | {f"{address6}/{PREFIX_LEN}"} if external.cidr6 else found)
 
 
-def _gateway_router_row(declared: Declared, leg: GatewayPort, chassis: str) -> NbRow:
+def _gateway_router_row(declared: Declared, gateway_port: GatewayPort, chassis: str) -> NbRow:
     return NbRow(
         "Logical_Router",
-        names.gateway_router(leg.name),
+        names.gateway_router(gateway_port.name),
         {
-            "name": names.gateway_router_name(leg.name),
+            "name": names.gateway_router_name(gateway_port.name),
             "options": {**SHARED_SWITCH_OPTIONS, **MAC_BINDING_AGING, "chassis": chassis} if chassis else {},
             "external_ids": {OWNER: str(declared.key)},
         },
         declared.key,
-        # Load balancers answer at one address: the first leg's gateway router has it, their targets reply that way.
+        # A load balancer has one address, which is on the first gateway router. Its targets reply through that router.
         members={
-            "load_balancer_group": frozenset((names.load_balancer_group(declared.name),) if leg.number == 1 else ())
+            "load_balancer_group": frozenset(
+                (names.load_balancer_group(declared.name),) if gateway_port.number == 1 else ()
+            )
         },
     )
 
@@ -156,50 +165,50 @@ def _gateway_router_row(declared: Declared, leg: GatewayPort, chassis: str) -> N
 def _gateway_port_rows(
     declared: Declared,
     spec: Router,
-    leg: GatewayPort,
+    gateway_port: GatewayPort,
     external: ExternalNetwork,
     inventory: InventoryView,
     context: CompileContext,
 ) -> Iterator[NbRow]:
-    router = names.gateway_router(leg.name)
-    networks = _transit_networks(external, transit_address(leg.number), transit_address6(leg.number))
-    yield from _transit_port(declared, names.gateway_router_name(leg.name), router, networks)
-    addresses, announced = [f"{leg.address}/{external.cidr.partition('/')[2]}"], {}
-    if address6 := gateway_port_address6(leg, spec, external):
+    router = names.gateway_router(gateway_port.name)
+    networks = _transit_networks(external, transit_address(gateway_port.number), transit_address6(gateway_port.number))
+    yield from _transit_port(declared, names.gateway_router_name(gateway_port.name), router, networks)
+    addresses, announced = [f"{gateway_port.address}/{external.cidr.partition('/')[2]}"], {}
+    if address6 := gateway_port_address6(gateway_port, spec, external):
         addresses.append(f"{address6}/{PREFIX_LEN}")
-        announced[ANNOUNCED6] = announced_addresses6(declared, leg, address6, inventory)
-    port = names.pinned_port(leg.name, leg.network)
+        announced[ANNOUNCED6] = announced_addresses6(declared, gateway_port, address6, inventory)
+    port = names.pinned_port(gateway_port.name, gateway_port.network)
     mtu = external_gateway_mtu(external, None, context)
     columns = {
         "name": port,
-        "mac": leg.mac,
+        "mac": gateway_port.mac,
         "networks": frozenset(addresses),
         "ha_chassis_group": None,
         "options": {"gateway_mtu": str(mtu)} if mtu else {},
     }
     yield _row(declared, "Logical_Router_Port", row_uuid("Logical_Router_Port", port), columns, _ports(router))
-    switch = names.external_switch(leg.network)
-    yield _peer(declared, leg.peer, port, switch, {"nat-addresses": "router"}, announced)
-    yield from qos_rows(declared, spec.external.qos if spec.external else None, switch, leg.peer)
+    switch = names.external_switch(gateway_port.network)
+    yield _peer(declared, gateway_port.peer, port, switch, {"nat-addresses": "router"}, announced)
+    yield from qos_rows(declared, spec.external.qos if spec.external else None, switch, gateway_port.peer)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Family:
-    """Routes of a router by IPv4 or by IPv6."""
+    """A router's routes for one address family."""
 
     routes: tuple[tuple[str, str], ...]
-    """Destination and next hop, the default route included."""
+    """(destination, next hop) pairs, including the default route."""
     outside: str
-    """The external network's prefix, "" if it has none of this family."""
+    """The external network's prefix, or "" if it has none in this family."""
     hops_outside: frozenset[str]
-    """Those of the next hops that are in the external network."""
+    """The next hops that are in the external network."""
     distributed: str
     """The distributed router's address in the transit switch."""
     gateway_router_address: Callable[[int], str]
 
     @property
     def outward(self) -> list[str]:
-        """Destinations that lie outside."""
+        """The destinations that are reached through the external network."""
         return sorted({self.outside, *(to for to, via in self.routes if via in self.hops_outside)} - {""})
 
 
@@ -225,29 +234,38 @@ def _families(spec: Router, external: ExternalNetwork) -> Iterator[_Family]:
 
 
 def _with_default(spec: Router, anywhere: str, gateway: str | None) -> tuple[tuple[str, str], ...]:
-    """Return the routes of the family of `anywhere`; a declared default route takes the place of the implied one."""
+    """Return the routes in the address family of `anywhere`. A declared default route replaces the implicit one."""
     routes = [(route.to, route.via) for route in spec.routes if route.is_ipv6 == (":" in anywhere)]
-    if gateway and all(to != anywhere for to, _ in routes):  # two would be an ECMP pair
+    if gateway and all(to != anywhere for to, _ in routes):  # two default routes would form an ECMP pair
         routes.append((anywhere, gateway))
     return tuple(routes)
 
 
 def _route_rows(
-    declared: Declared, family: _Family, legs: Sequence[GatewayPort], silent: Mapping[str, frozenset[str]]
+    declared: Declared, family: _Family, gateway_ports: Sequence[GatewayPort], unreachable: Mapping[str, frozenset[str]]
 ) -> Iterator[NbRow]:
-    """Yield static routes: what lies outside is behind the gateway routers, what lies inside behind the router."""
+    """Yield the static routes: external destinations via the gateway routers, internal ones via the main router."""
     distributed, port, outward = names.logical_router(declared.name), _transit_name(declared.name), family.outward
-    for leg in legs:
-        own = names.gateway_router(leg.name)
-        for to, via in installed(family.routes, silent.get(leg.name, frozenset())) if family.outside else ():
+    for gateway_port in gateway_ports:
+        own = names.gateway_router(gateway_port.name)
+        for to, via in (
+            installed(family.routes, unreachable.get(gateway_port.name, frozenset())) if family.outside else ()
+        ):
             is_outside = via in family.hops_outside
-            # A link-local next hop does not say by itself where it is.
-            leaves_by = names.pinned_port(leg.name, leg.network) if is_outside and ":" in via else None
+            # A link-local next hop needs an explicit output port.
+            leaves_by = (
+                names.pinned_port(gateway_port.name, gateway_port.network) if is_outside and ":" in via else None
+            )
             hop = via if is_outside else family.distributed
-            yield _route(declared, own, f"{leg.name} {to} via {via}", to, hop, leaves_by)
+            yield _route(declared, own, f"{gateway_port.name} {to} via {via}", to, hop, leaves_by)
         for to in outward:
             yield _route(
-                declared, distributed, f"{leg.name} {to} outward", to, family.gateway_router_address(leg.number), port
+                declared,
+                distributed,
+                f"{gateway_port.name} {to} outward",
+                to,
+                family.gateway_router_address(gateway_port.number),
+                port,
             )
     for to, via in family.routes:
         if to not in outward:
@@ -260,22 +278,22 @@ def _transit_switch(router: str) -> str:
     return row_uuid("Logical_Switch", f"{router}_transit")
 
 
-def _transit_name(who: str) -> str:
-    """Return the name of a router's port in the transit switch; two underscores are in no other port's name."""
-    return f"{who}__transit"
+def _transit_name(router_name: str) -> str:
+    """Return the name of a router's transit port. The double underscore prevents collisions with other ports."""
+    return f"{router_name}__transit"
 
 
-def _transit_port(declared: Declared, who: str, router: str, networks: frozenset[str]) -> Iterator[NbRow]:
-    port = _transit_name(who)
+def _transit_port(declared: Declared, router_name: str, router: str, networks: frozenset[str]) -> Iterator[NbRow]:
+    port = _transit_name(router_name)
     columns: dict[str, Any] = {
         "name": port,
-        "mac": derived_mac("transit", who),
+        "mac": derived_mac("transit", router_name),
         "networks": networks,
         "ha_chassis_group": None,
         "options": {},
     }
     yield _row(declared, "Logical_Router_Port", row_uuid("Logical_Router_Port", port), columns, _ports(router))
-    yield _peer(declared, f"transit__{who}", port, _transit_switch(declared.name), {}, {})
+    yield _peer(declared, f"transit__{router_name}", port, _transit_switch(declared.name), {}, {})
 
 
 def _peer(declared: Declared, name: str, port: str, switch: str, more: dict[str, str], noted: dict[str, str]) -> NbRow:

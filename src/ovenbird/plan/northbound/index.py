@@ -1,7 +1,7 @@
-"""An NbView kept by deltas: whoever watches NB feeds it each row's change, and `diff` asks it.
+"""An incrementally updated `NbView`. The NB monitor feeds it row changes, and `diff` queries it.
 
-It keeps references to the columns that it is given and never copies or changes them.
-It must never be asked in the middle of a transaction's changes: apply all of them first.
+The index keeps references to the columns that it is given and never copies or modifies them. Apply all changes of a
+transaction before querying it.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _NONE: frozenset[str] = frozenset()
 
 
 class NbIndex:
-    """The rows of our tables in NB, ours and foreign, by everything that `NbView` may be asked."""
+    """Indexes all NB rows in the tables that Ovenbird uses, including foreign rows, for the queries of `NbView`."""
 
     def __init__(self) -> None:
         self._rows: dict[str, dict[str, ActualRow]] = {table: {} for table in TABLES}
@@ -39,13 +39,13 @@ class NbIndex:
         self._referrers: dict[str, set[Holder]] = {}
         self._names: dict[tuple[str, str], tuple[ActualRow, ...]] = {}
         self.version = 0
-        """Grows by one with each row that is taken."""
+        """Incremented for each row change."""
 
     def apply(self, table: str, uuid: str, new: Columns | None) -> frozenset[Key]:
-        """Take one row as it is after a change, None when it is gone. Returns the owners to look at.
+        """Apply the new state of one row (None if deleted), and return the objects to reconcile.
 
-        The owners are those whose rows may now differ from what compile wants: the row's own owner before and after,
-        and the owners of rows that left or entered its set.
+        These are the objects whose rows may now differ from the desired rows: the row's old and new owner, and the
+        owners of rows that were added to or removed from its sets.
         """
         rows = self._rows.get(table)
         if rows is None:
@@ -98,15 +98,15 @@ class NbIndex:
         return self._rows[table]
 
     def rows_of(self, owner: Key) -> Iterable[ActualRow]:
-        """Return the rows marked as an object's."""
+        """Return the rows that are tagged as owned by an object."""
         return self._owned.get(owner, {}).values()
 
     def owners(self) -> Iterable[Key]:
-        """Return every object that some row is marked for."""
+        """Return every object that some row is tagged with."""
         return self._owned.keys()
 
     def holders(self, uuid: str) -> Iterable[Holder]:
-        """Return the rows whose child set holds this row."""
+        """Return the rows whose child set contains this row."""
         return self._holders.get(uuid, ())
 
     def lists(self, uuid: str) -> Iterable[Holder]:
@@ -118,12 +118,12 @@ class NbIndex:
         return self._referrers.get(uuid, ())
 
     def named(self, table: str, name: str) -> Iterable[ActualRow]:
-        """Return the rows that have a name in the table's name space."""
+        """Return the rows with this name in the table's namespace."""
         return self._names.get((NAME_SPACES[table], name), ())
 
 
 def _targets(row: ActualRow) -> Iterator[tuple[str, str]]:
-    """Yield the rows that a row refers to, and by which column."""
+    """Yield the UUID and column of each reference in a row."""
     for column in REFERENCES.get(row.table, ()):
         if target := row.columns.get(column):
             yield target, column
@@ -140,16 +140,16 @@ def _members(row: ActualRow | None, column: str) -> frozenset[str]:
 
 
 def _update_holders(
-    index: dict[str, tuple[Holder, ...]], holder: Holder, gone: Iterable[str], come: Iterable[str]
+    index: dict[str, tuple[Holder, ...]], holder: Holder, removed: Iterable[str], added: Iterable[str]
 ) -> None:
-    for child in gone:
+    for child in removed:
         _drop(index, child, holder)
-    for child in come:
+    for child in added:
         index[child] = (*index.get(child, ()), holder)
 
 
 def _drop(index: dict[K, tuple[V, ...]], key: K, value: V) -> None:
-    """Remove one value of a key; nearly every key has exactly one, so tuples cost less than sets."""
+    """Remove one value of a key. Nearly every key has exactly one value, so tuples are cheaper than sets."""
     left = tuple(other for other in index.get(key, ()) if other is not value and other != value)
     if left:
         index[key] = left

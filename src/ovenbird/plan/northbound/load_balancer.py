@@ -1,8 +1,8 @@
-"""Rows of a load balancer: one Load_Balancer in the group of its router.
+"""Rows of a load balancer: one Load_Balancer in its router's Load_Balancer_Group.
 
-The group hangs on the router, whose active gateway balances what comes from outside, and on the switches of all its
-networks, which balance for their own workloads where these run (`compile_router.py`, `compile_network.py`). So a new
-network needs no change of any load balancer, and a load balancer none of any network.
+The group is attached to the router, whose active gateway balances external traffic. It is also attached to the switches
+of all the router's networks, which balance their workloads' traffic on the client's host (`router.py`, `network.py`).
+Adding a network therefore changes no load balancer, and vice versa.
 """
 
 from __future__ import annotations
@@ -22,8 +22,11 @@ from ovenbird.plan.northbound.pinning import load_balancer_pins, target_address
 
 _AFFINITY_FIELDS = frozenset(("ip_src", "ip_dst"))
 _AFFINITY_FIELDS6 = frozenset(("ipv6_src", "ipv6_dst"))
-"""Fields to choose the target by. `options:affinity_timeout` keeps clients together too, but OVN 23.03 loses the first
-packet of each client for it (measured), and what it learnt is lost with the gateway."""
+"""The selection fields for client affinity.
+
+`options:affinity_timeout` also provides affinity, but with it OVN 23.03 loses the first packet of each client
+(measured), and the learned state is lost in a failover.
+"""
 
 
 def router_and_listeners(
@@ -60,8 +63,8 @@ def load_balancer_rows(declared: Declared, spec: LoadBalancer, inventory: Invent
                 "vips": vips,
                 "protocol": spec.protocol,
                 "selection_fields": _selection_fields(spec),
-                # A UDP client that goes on sending never notices that its target was taken away: its conntrack entry
-                # must be flushed. A TCP connection may come to its end on the target that it began with.
+                # A UDP client that keeps sending never notices that its target was removed, so its conntrack entry must
+                # be flushed. A TCP connection may finish on its original target.
                 "options": {"ct_flush": "true"} if spec.protocol == "udp" else {},
                 **({"ip_port_mappings": _ip_port_mappings(declared, spec, inventory)} if checks else {}),
                 "external_ids": {OWNER: str(declared.key)},
@@ -81,7 +84,7 @@ def _selection_fields(spec: LoadBalancer) -> frozenset[str]:
 
 
 def _health_checks(declared: Declared, spec: LoadBalancer, parent: str, vips: Iterable[str]) -> list[NbRow]:
-    """Return what has the targets of each outside address and port asked."""
+    """Return a health check row for each external address and port."""
     check = spec.health_check
     if check is None:
         return []
@@ -104,12 +107,12 @@ def _health_checks(declared: Declared, spec: LoadBalancer, parent: str, vips: It
 
 
 def _ip_port_mappings(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> dict[str, str]:
-    """Return, per address of a target, its port and the address that it is asked from."""
-    asking, found = probe_sources(declared), {}
+    """Map each target's address to its logical port and the health check source address."""
+    sources, found = probe_sources(declared), {}
     for name in target_ports(spec):
         port = inventory.get(Key("Port", name))
         name_of_network = port.spec.network if port and isinstance(port.spec, Port) else ""
-        network, source = inventory.spec(Network, name_of_network), asking.get(name_of_network)
+        network, source = inventory.spec(Network, name_of_network), sources.get(name_of_network)
         if port is None or network is None or not source:
             continue
         found[port.assigned.address] = f"{name}:{source}"
@@ -121,7 +124,7 @@ def _ip_port_mappings(declared: Declared, spec: LoadBalancer, inventory: Invento
 def _backends(
     listener: BalancedPort, external: str, router: str, inventory: InventoryView, *, ipv6: bool
 ) -> tuple[TargetView, ...]:
-    """Return the targets in the order in which they are declared."""
+    """Return the targets in declaration order."""
     found = []
     for target in listener.targets:
         port = inventory.get(Key("Port", target.port))

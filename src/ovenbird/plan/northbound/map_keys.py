@@ -1,8 +1,8 @@
-"""Which keys of NB's maps are ours. All others are other people's, in rows of ours too: they stay as they are.
+"""Defines which keys of NB map columns Ovenbird owns. All other keys are preserved, even in Ovenbird's own rows.
 
-A key of OURS says what is declared: it is kept so, and goes when it is no longer wanted. A key of DEFAULTS is written
-where nobody has set it; whoever sets another value wants that one.
-A map that is in neither table is ours as a whole: what it maps is itself declared (a load balancer's `vips`).
+A key in OWNED_KEYS reflects the desired state: it is reconciled, and removed when no longer needed. A key in DEFAULTS
+is written only if it is unset, so an operator can override it. A map that is in neither table is owned entirely,
+because its keys are themselves declared (such as a load balancer's `vips`).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from ovenbird.plan.northbound.network import DHCP_LEASE_S, RA_MAX_INTERVAL_S
 
 IDS = "external_ids"
 PREFIX = "ovenbird-"
-"""Of our keys in every row's external_ids."""
+"""The prefix of Ovenbird's keys in the external_ids of every row."""
 
 OWNED_KEYS: Mapping[tuple[str, str], frozenset[str]] = {
     ("Logical_Router", "options"): frozenset({"chassis"}),
@@ -46,7 +46,7 @@ DEFAULTS: Mapping[tuple[str, str], Mapping[str, str]] = {
 
 
 def merged(table: str, column: str, wanted: Mapping[str, str], have: Mapping[str, str]) -> Mapping[str, str]:
-    """Return what a map should hold: what is wanted, and what others have put there."""
+    """Return the desired keys of a map merged with the keys that other clients have set."""
     place = (table, column)
     if column != IDS and place not in OWNED_KEYS:
         return wanted

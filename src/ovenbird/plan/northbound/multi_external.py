@@ -1,11 +1,12 @@
-"""Routers with legs into several external networks: which leg the default route has, and how replies find theirs.
+"""Routers with several external networks: which one has the default route, and how replies use the right one.
 
-A floating IP of a further network is translated at that network's leg only. What its workload sends would follow the
-default route and leave at another leg, where nobody knows the connection. So a policy turns it, once it is routed to
-the default leg, to the upstream router of its own network. Traffic to anywhere else is not touched by it.
+A floating IP on an additional network is translated only at that network's gateway port. The workload's packets would
+follow the default route to another gateway port, which does not know the connection. A routing policy therefore
+reroutes packets that are headed for the default gateway port to the upstream router of the floating IP's network. Other
+traffic is not affected.
 
-No NAT row names its `gateway_port`: every external address is in its leg's subnet, by which ovn-northd finds the leg,
-so a router that gets a second leg keeps the rows of its first as they are.
+NAT rows do not set `gateway_port`, because ovn-northd finds the port by the subnet of the external address. Adding a
+second gateway port therefore leaves the rows of the first unchanged.
 """
 
 from __future__ import annotations
@@ -18,24 +19,24 @@ from ovenbird.plan.declared.inventory import InventoryView
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 
 _REROUTE_PRIORITY = 1000
-"""Priority."""
+"""Priority of the routing policy."""
 
 
 def default_network(spec: Router, inventory: InventoryView, *, ipv6: bool = False) -> str | None:
-    """Return the first of a router's external networks that has an upstream router: the default route leads there."""
-    for leg in spec.externals:
-        external = inventory.spec(ExternalNetwork, leg.network)
+    """Return the network of the default route: the router's first external network that has an upstream router."""
+    for gateway_port in spec.externals:
+        external = inventory.spec(ExternalNetwork, gateway_port.network)
         if external is not None and (external.gateway6 if ipv6 else external.gateway):
-            return leg.network
+            return gateway_port.network
     return None
 
 
 def reroute_policy(
     declared: Declared, spec: FloatingIP, router: Declared, inside: str, inventory: InventoryView
 ) -> Iterator[NbRow]:
-    """Yield the policy of a floating IP in a network that the default route does not lead to.
+    """Yield the routing policy for a floating IP whose network does not have the default route.
 
-    `inside` is its port's address.
+    `inside` is the address of its port.
     """
     external = inventory.spec(ExternalNetwork, spec.network)
     if not isinstance(router.spec, Router) or not router.spec.further or external is None or not external.gateway:

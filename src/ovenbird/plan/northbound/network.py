@@ -1,7 +1,7 @@
-"""Rows of networks: the switch, its DHCP, its way to a physical network and to its router, and its SNAT.
+"""Rows of networks: the switch, DHCP options, the localnet port, the router port, and SNAT.
 
-A network's router port and SNAT belong to the network, not to the router: networks come and go, and a router with a
-thousand networks must not be compiled anew for each.
+The router port and the SNAT rows belong to the network, not the router. Otherwise a router with a thousand networks
+would be recompiled whenever one is added or removed.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.northbound.gateway_router import network_gateway_rows
 
 RA_MAX_INTERVAL_S = "60"
-"""At most. Who starts asks; this is for workloads that were there before the network had its prefix."""
+"""A starting workload sends a solicitation. Periodic advertisements are for workloads older than the prefix."""
 DHCP_LEASE_S = 43200
-"""An address never changes while its port lives, so a long lease costs nothing and outlasts a controller's outage."""
+"""A port's address never changes, so a long lease costs nothing and outlasts a controller outage."""
 
 
 def external_network_rows(declared: Declared, spec: ExternalNetwork) -> tuple[NbRow, ...]:
@@ -45,7 +45,7 @@ def _localnet_row(declared: Declared, switch: str, physnet: str, vlan: int | Non
             "type": "localnet",
             "addresses": frozenset(("unknown",)),
             "options": {"network_name": physnet},
-            # Both: since 26.03.2 ovn-northd clears a tag that has no request, and before that it never clears one.
+            # Set both. Since 26.03.2, ovn-northd clears a tag without a request; older versions never clear a tag.
             "tag": vlan,
             "tag_request": vlan,
             "external_ids": {OWNER: str(declared.key)},
@@ -58,12 +58,12 @@ def _localnet_row(declared: Declared, switch: str, physnet: str, vlan: int | Non
 def network_rows(
     declared: Declared, spec: Network, inventory: InventoryView, context: CompileContext
 ) -> tuple[NbRow, ...]:
-    """Return the switch of a network, its DHCP options, and what connects it to its router."""
+    """Return the switch of a network, its DHCP options, and the rows that connect it to its router."""
     owner = {OWNER: str(declared.key)}
     switch = names.network_switch(declared.name)
     router = inventory.get(Key("Router", spec.router)) if spec.router else None
-    # Workloads reach their own router's load balancers only if the switch balances too (northd does it where the client
-    # is). While the router has none, its group is empty, and northd sends nothing through connection tracking for it.
+    # Workloads reach their own router's load balancers only if the switch also has them, because ovn-northd balances on
+    # the client's switch. An empty group does not send any traffic through connection tracking.
     groups = frozenset((names.load_balancer_group(router.name),) if router else ())
     rows = [
         NbRow(
@@ -106,7 +106,7 @@ def network_rows(
 
 
 def router_port_mac(network: Declared) -> str:
-    """Return the MAC of the router's leg: what admission assigned, since only admission knows of conflicts."""
+    """Return the MAC address of the router's port in a network. Admission assigns it, to avoid conflicts."""
     return network.assigned.mac or derived_mac("router-port", network.name)
 
 
@@ -121,14 +121,14 @@ def _dhcp_options(network: Declared, spec: Network, router: Router | None, conte
     if spec.router:
         options["router"] = gateway
     if spec.domain:
-        options["domain_name"] = f'"{spec.domain}"'  # northd wants the quotation marks
+        options["domain_name"] = f'"{spec.domain}"'  # ovn-northd requires the quotes
     if spec.dns:
         options["dns_server"] = f"{{{', '.join(spec.dns)}}}"
     return options
 
 
 def uses_dhcpv6(spec: Network) -> bool:
-    """Whether workloads of a network are told anything by DHCPv6."""
+    """Whether a network uses DHCPv6, stateful or stateless."""
     return spec.dhcp6 or bool(spec.dns6)
 
 
@@ -142,14 +142,14 @@ def _dhcpv6_options(network: Declared, spec: Network) -> dict[str, str]:
 
 
 def _router_advertisements(spec: Network, router: Router, context: CompileContext) -> dict[str, str]:
-    """Return what the router tells workloads (ovn-nb(5), Logical_Router_Port.ipv6_ra_configs)."""
-    told = {
+    """Return the router advertisement settings (ovn-nb(5), Logical_Router_Port.ipv6_ra_configs)."""
+    configs = {
         "address_mode": "dhcpv6_stateful" if spec.dhcp6 else "dhcpv6_stateless" if spec.dns6 else "slaac",
         "send_periodic": "true",
         "max_interval": RA_MAX_INTERVAL_S,
         "mtu": str(max(network_mtu(spec, router, context), IPV6_MIN_MTU)),
     }
-    return {**told, "rdnss": spec.dns6[0]} if spec.dns6 else told
+    return {**configs, "rdnss": spec.dns6[0]} if spec.dns6 else configs
 
 
 def _attachment_rows(
@@ -196,18 +196,27 @@ def _attachment_rows(
 def _snat_rows(
     declared: Declared, spec: Network, router: Declared, router_spec: Router, inventory: InventoryView
 ) -> Iterator[NbRow]:
-    """Yield the translations at each leg of the router that has some."""
-    for at, (leg, external) in enumerate(zip(gateway_ports_of(router), router_spec.externals, strict=True)):
-        identity = f"Network/{declared.name}" if at == 0 else f"Network/{declared.name}/{leg.network}"
-        if address := external.outgoing_address("Network", declared.name) or (leg.address if external.snat else ""):
+    """Yield the network's SNAT rows for each gateway port of its router that uses SNAT."""
+    for at, (gateway_port, external) in enumerate(zip(gateway_ports_of(router), router_spec.externals, strict=True)):
+        identity = f"Network/{declared.name}" if at == 0 else f"Network/{declared.name}/{gateway_port.network}"
+        if address := external.outgoing_address("Network", declared.name) or (
+            gateway_port.address if external.snat else ""
+        ):
             yield snat_row(declared, router, identity, spec.cidr, address)
-        leads_to = inventory.spec(ExternalNetwork, leg.network) if external.snat6 and spec.cidr6 else None
-        if leads_to and spec.cidr6 and leg.address and (address6 := gateway_port_address6(leg, router_spec, leads_to)):
+        external_network = (
+            inventory.spec(ExternalNetwork, gateway_port.network) if external.snat6 and spec.cidr6 else None
+        )
+        if (
+            external_network
+            and spec.cidr6
+            and gateway_port.address
+            and (address6 := gateway_port_address6(gateway_port, router_spec, external_network))
+        ):
             yield snat_row(declared, router, f"{identity} IPv6", spec.cidr6, address6)
 
 
 def snat_row(declared: Declared, router: Declared, identity: str, inside: str, outside: str) -> NbRow:
-    """Return the translation of what comes from an address or a network."""
+    """Return the SNAT row for a source address or network."""
     return NbRow(
         "NAT",
         row_uuid("NAT", identity),

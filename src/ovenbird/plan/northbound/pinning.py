@@ -1,9 +1,9 @@
-"""Through which leg of an active-active router something is answered: policies that keep replies on the way they came.
+"""Routing policies that make replies leave an active-active router through the gateway router that they arrived on.
 
-A floating IP is translated on one gateway router, where its connections are tracked; a reply that ECMP sent over
-another would leave with the wrong address. OVN 23.03 replies symmetrically only on gateway routers themselves
-(ovn-nb(5), ecmp_symmetric_reply), so the distributed router sends what comes from such a port over the leg that has its
-address. Traffic to the router's own networks stays inside: a policy of greater priority lets it pass for each of them.
+A floating IP is translated on one gateway router, which tracks its connections. A reply that ECMP sent through another
+one would leave with the wrong source address. OVN 23.03 supports symmetric replies only on gateway routers (ovn-nb(5),
+ecmp_symmetric_reply), so a policy on the distributed router sends the port's traffic to the gateway router that has its
+address. A higher-priority policy for each of the router's own networks exempts internal traffic.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 from ovenbird.plan.declared.transit import transit_address, transit_address6
 
 _INTERNAL_PRIORITY, _PIN_PRIORITY = 2000, 1000
-"""Priorities; the greater one is looked at first."""
+"""Policy priorities. The higher one is evaluated first."""
 
 
 def floating_ip_pin(declared: Declared, router: Declared, port: str, inside: Iterable[str]) -> Iterator[NbRow]:
-    """Yield the policies that send what comes from a port's addresses back over the leg of its floating IP."""
-    leg = floating_ip_gateway_port(router, port)
-    if leg is not None and _has_several_gateway_routers(router):
+    """Yield the policies that send a port's traffic through the gateway router of its floating IP."""
+    gateway_port = floating_ip_gateway_port(router, port)
+    if gateway_port is not None and _has_several_gateway_routers(router):
         for address in inside:
-            yield _pin(declared, router.name, port, address, leg)
+            yield _pin(declared, router.name, port, address, gateway_port)
 
 
 def load_balancer_pins(declared: Declared, spec: LoadBalancer, inventory: InventoryView) -> Iterator[NbRow]:
-    """Yield the policies that send the targets' replies over the first leg, which has load balancers' addresses."""
+    """Yield the policies that send the targets' replies through the first gateway router, which has the VIP."""
     for name in target_ports(spec):
         router_name = router_between(spec.network, name, inventory)
         router = inventory.get(Key("Router", router_name)) if router_name else None
@@ -52,7 +52,7 @@ def load_balancer_pins(declared: Declared, spec: LoadBalancer, inventory: Invent
 
 
 def target_address(port: Declared, inventory: InventoryView, *, ipv6: bool) -> str:
-    """Return a port's address of a family, "" if it has none."""
+    """Return a port's IPv4 or IPv6 address, or "" if it has none."""
     if not ipv6:
         return port.assigned.address
     network = inventory.spec(Network, port.spec.network) if isinstance(port.spec, Port) else None
@@ -60,7 +60,7 @@ def target_address(port: Declared, inventory: InventoryView, *, ipv6: bool) -> s
 
 
 def internal_traffic_policy(declared: Declared, router: Declared, cidr: str) -> Iterator[NbRow]:
-    """Yield the policy that keeps traffic to addresses behind the router inside."""
+    """Yield the policy that exempts traffic to a prefix behind the router from pinning."""
     if _has_several_gateway_routers(router):
         columns = {
             "priority": _INTERNAL_PRIORITY,
@@ -75,19 +75,21 @@ def _has_several_gateway_routers(router: Declared) -> bool:
     return isinstance(router.spec, Router) and is_pinned(router.spec) and gateway_port_count(router.spec) > 1
 
 
-def _pin(declared: Declared, router: str, port: str, address: str, leg: GatewayPort) -> NbRow:
+def _pin(declared: Declared, router: str, port: str, address: str, gateway_port: GatewayPort) -> NbRow:
     is_ipv6 = ":" in address
     columns = {
         "priority": _PIN_PRIORITY,
         "match": f"{_ip(address)}.src == {address}",
         "action": "reroute",
-        "nexthops": frozenset((transit_address6(leg.number) if is_ipv6 else transit_address(leg.number),)),
+        "nexthops": frozenset(
+            (transit_address6(gateway_port.number) if is_ipv6 else transit_address(gateway_port.number),)
+        ),
     }
     return _policy(declared, router, f"{declared.key} {port} IPv6" if is_ipv6 else f"{declared.key} {port}", columns)
 
 
 def _ip(text: str) -> str:
-    """Return how a match calls the family of an address or network (ovn-sb(5))."""
+    """Return the match field prefix for the family of an address or network (ovn-sb(5))."""
     return "ip6" if ":" in text else "ip4"
 
 

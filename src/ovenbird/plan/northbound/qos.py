@@ -1,7 +1,7 @@
-"""Rows that limit and mark traffic: QoS rules of the switch that it passes, which OVN enforces by meters.
+"""QoS rows for rate limits and DSCP marking. They are switch rules, which OVN enforces with meters.
 
-Meters work with the kernel's datapath and with the userspace one. `qos_max_rate` of a port does not: it sets queues of
-the host's network card, by the kernel alone. Of several rules for one packet only that of the greatest priority counts.
+Meters work with both the kernel and the userspace datapath. A port's `qos_max_rate` does not: it configures kernel
+queues on the host's NIC. If several rules match a packet, only the one with the highest priority applies.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from ovenbird.model.qos import Limit, Qos
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 
 ADDRESS_PRIORITY, PORT_PRIORITY = 2000, 1000
-"""Priorities: a floating IP's before its router's."""
+"""Rule priorities. A floating IP's rule takes precedence over its router's."""
 
 
 def qos_rows(
     declared: Declared, qos: Qos | None, switch: str, port: str, addresses: Sequence[str] = ()
 ) -> Iterator[NbRow]:
-    """Yield the rules for what passes a port of a switch, only that of these outside addresses if some are given."""
+    """Yield the QoS rules for a switch port, restricted to the given external addresses if there are any."""
     if qos is None:
         return
     if qos.outward is not None or qos.dscp is not None:
@@ -32,7 +32,7 @@ def qos_rows(
 
 
 def _ip(side: str, addresses: Sequence[str]) -> str:
-    """Return a match that leaves ARP alone."""
+    """Return a match for IP traffic, which excludes ARP."""
     parts = [f"{'ip6' if ':' in address else 'ip4'}.{side} == {address}" for address in addresses]
     return f"({' || '.join(parts)})" if len(parts) > 1 else "".join(parts) or "ip"
 

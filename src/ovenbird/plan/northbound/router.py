@@ -1,8 +1,8 @@
-"""Rows of a router: the Logical_Router, its static routes, its group of load balancers, and its external leg.
+"""Rows of a router: the Logical_Router, its static routes, its load balancer group, and its gateway ports.
 
-The leg is a distributed gateway port: a router port with an HA chassis group. `options:chassis` would turn the router
-into a gateway router and make northd skip such a port with no more than a log line, so the whole `options` column is
-ours. Without any gateway the leg is left out: a router port without a group would be claimed by every chassis at once.
+A distributed gateway port is a router port with an HA chassis group. `options:chassis` would turn the router into a
+gateway router, and ovn-northd would then skip the port with only a log message, so Ovenbird owns that key. A gateway
+port without any gateway is omitted, because every chassis would claim a router port that has no group.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from ovenbird.plan.northbound.qos import qos_rows
 def router_rows(
     declared: Declared, spec: Router, inventory: InventoryView, context: CompileContext
 ) -> tuple[NbRow, ...]:
-    """Return the rows of a router, without those that its networks and floating IPs own."""
+    """Return the rows of a router, excluding those that its networks and floating IPs own."""
     balancers = names.load_balancer_group(declared.name)
     pinned = is_pinned(spec)
     rows = [
@@ -59,50 +59,54 @@ def router_rows(
         ),
     ]
     external = inventory.spec(ExternalNetwork, spec.external.network) if spec.external else None
-    legs = [leg for leg in gateway_ports_of(declared) if leg.address and inventory.spec(ExternalNetwork, leg.network)]
-    placed = [leg for leg in legs if context.placement.routers.get(leg.name)]
-    for leg in placed:
-        rows += _group_rows(declared, leg.name, context)
+    gateway_ports = [
+        gateway_port
+        for gateway_port in gateway_ports_of(declared)
+        if gateway_port.address and inventory.spec(ExternalNetwork, gateway_port.network)
+    ]
+    placed = [gateway_port for gateway_port in gateway_ports if context.placement.routers.get(gateway_port.name)]
+    for gateway_port in placed:
+        rows += _group_rows(declared, gateway_port.name, context)
     if external and pinned:
         rows += pinned_rows(declared, spec, external, inventory, context)
         rows += watch_rows(declared, placed)
         return tuple(rows)
     declared_to = {route.to for route in spec.routes}
-    for leg in placed:
-        if leads_to := inventory.spec(ExternalNetwork, leg.network):
-            rows += _gateway_port_rows(declared, spec, leg, leads_to, inventory, context)
-            # A declared default route takes the place of the implied one: two would be an ECMP pair.
-            if leg.network == default_network(spec, inventory) and ANYWHERE not in declared_to:
-                port = names.router_port(declared.name, leg.network)
-                rows.append(_route_row(declared, "default", ANYWHERE, str(leads_to.gateway), port))
-            if leg.network == default_network(spec, inventory, ipv6=True) and ANYWHERE6 not in declared_to:
-                port = names.router_port(declared.name, leg.network)
-                rows.append(_route_row(declared, "default IPv6", ANYWHERE6, str(leads_to.gateway6), port))
-    silent = dead_hops_of(declared.name, spec, context.placement.unreachable_hops)
-    routes = installed(((route.to, route.via) for route in spec.routes), silent)
+    for gateway_port in placed:
+        if external_network := inventory.spec(ExternalNetwork, gateway_port.network):
+            rows += _gateway_port_rows(declared, spec, gateway_port, external_network, inventory, context)
+            # A declared default route replaces the implicit one. Two would form an ECMP pair.
+            if gateway_port.network == default_network(spec, inventory) and ANYWHERE not in declared_to:
+                port = names.router_port(declared.name, gateway_port.network)
+                rows.append(_route_row(declared, "default", ANYWHERE, str(external_network.gateway), port))
+            if gateway_port.network == default_network(spec, inventory, ipv6=True) and ANYWHERE6 not in declared_to:
+                port = names.router_port(declared.name, gateway_port.network)
+                rows.append(_route_row(declared, "default IPv6", ANYWHERE6, str(external_network.gateway6), port))
+    unreachable = dead_hops_of(declared.name, spec, context.placement.unreachable_hops)
+    routes = installed(((route.to, route.via) for route in spec.routes), unreachable)
     rows += [_route_row(declared, f"{to} via {via}", to, via) for to, via in routes]
     return tuple(rows)
 
 
-def _group_rows(declared: Declared, leg: str, context: CompileContext) -> list[NbRow]:
+def _group_rows(declared: Declared, gateway_port: str, context: CompileContext) -> list[NbRow]:
     owner = {OWNER: str(declared.key)}
-    group = names.gateway_group(leg)
+    group = names.gateway_group(gateway_port)
     parent = Parent("HA_Chassis_Group", group, "ha_chassis")
     placement = context.placement
-    gateways = placement.routers.get(leg, ())
-    if leg in placement.vacant:
+    gateways = placement.routers.get(gateway_port, ())
+    if gateway_port in placement.vacant:
         gateways = (*gateways, (VACANT, 0))
-    intent = {PREFERRED_KEY: placement.preferred_gateway(leg)}
-    if request := placement.requests.get(leg):
+    intent = {PREFERRED_KEY: placement.preferred_gateway(gateway_port)}
+    if request := placement.requests.get(gateway_port):
         intent[PREFERRED_REQUEST_KEY] = str(request)
-    if silent := placement.unreachable_hops.get(leg):
-        intent[UNREACHABLE_HOPS_KEY] = " ".join(sorted(silent))
+    if unreachable := placement.unreachable_hops.get(gateway_port):
+        intent[UNREACHABLE_HOPS_KEY] = " ".join(sorted(unreachable))
     return [
-        NbRow("HA_Chassis_Group", group, {"name": leg, "external_ids": {**owner, **intent}}, declared.key),
+        NbRow("HA_Chassis_Group", group, {"name": gateway_port, "external_ids": {**owner, **intent}}, declared.key),
         *(
             NbRow(
                 "HA_Chassis",
-                row_uuid("HA_Chassis", f"{leg}_{gateway}"),
+                row_uuid("HA_Chassis", f"{gateway_port}_{gateway}"),
                 {"chassis_name": gateway, "priority": priority, "external_ids": owner},
                 declared.key,
                 parent,
@@ -115,18 +119,18 @@ def _group_rows(declared: Declared, leg: str, context: CompileContext) -> list[N
 def _gateway_port_rows(
     declared: Declared,
     spec: Router,
-    leg: GatewayPort,
+    gateway_port: GatewayPort,
     external: ExternalNetwork,
     inventory: InventoryView,
     context: CompileContext,
 ) -> list[NbRow]:
-    owner, network = {OWNER: str(declared.key)}, leg.network
-    addresses = [f"{leg.address}/{external.cidr.partition('/')[2]}"]
-    told: dict[str, str] = {}
-    if address6 := gateway_port_address6(leg, spec, external):
+    owner, network = {OWNER: str(declared.key)}, gateway_port.network
+    addresses = [f"{gateway_port.address}/{external.cidr.partition('/')[2]}"]
+    announced: dict[str, str] = {}
+    if address6 := gateway_port_address6(gateway_port, spec, external):
         addresses.append(f"{address6}/{PREFIX_LEN}")
-        told[ANNOUNCED6] = announced_addresses6(declared, leg, address6, inventory)
-    port, peer, switch = names.router_port(declared.name, network), leg.peer, names.external_switch(network)
+        announced[ANNOUNCED6] = announced_addresses6(declared, gateway_port, address6, inventory)
+    port, peer, switch = names.router_port(declared.name, network), gateway_port.peer, names.external_switch(network)
     qos = next((each.qos for each in spec.externals if each.network == network), None)
     mtu = external_gateway_mtu(external, spec, context)
     options = {"gateway_mtu": str(mtu)} if mtu else {}
@@ -138,11 +142,11 @@ def _gateway_port_rows(
             row_uuid("Logical_Router_Port", f"ExternalNetwork/{port}"),
             {
                 "name": port,
-                "mac": leg.mac,
+                "mac": gateway_port.mac,
                 "networks": frozenset(addresses),
-                # A second list beside the group would be one that OVN ignores, and that people believe.
+                # OVN ignores gateway_chassis if there is a group, so a list here would only mislead operators.
                 "gateway_chassis": frozenset(),
-                "ha_chassis_group": names.gateway_group(leg.name),
+                "ha_chassis_group": names.gateway_group(gateway_port.name),
                 "options": options,
                 "external_ids": owner,
             },
@@ -156,9 +160,9 @@ def _gateway_port_rows(
                 "name": peer,
                 "type": "router",
                 "addresses": frozenset(("router",)),
-                # Without nat-addresses a new active gateway announces nothing but the port's own address.
+                # Without nat-addresses, a newly active gateway announces only the port's own address.
                 "options": {"router-port": port, "nat-addresses": "router"},
-                "external_ids": {**owner, **told},
+                "external_ids": {**owner, **announced},
             },
             declared.key,
             Parent("Logical_Switch", switch, "ports"),
@@ -168,7 +172,7 @@ def _gateway_port_rows(
 
 
 def _route_row(declared: Declared, identity: str, to: str, via: str, output_port: str | None = None) -> NbRow:
-    """Return a static route; `output_port` None lets northd find the port whose network holds `via`."""
+    """Return a static route. If `output_port` is None, ovn-northd selects the port whose network contains `via`."""
     return NbRow(
         "Logical_Router_Static_Route",
         row_uuid("Logical_Router_Static_Route", f"{declared.name} {identity}"),

@@ -1,8 +1,9 @@
-"""Rows of a security group: a Port_Group, which its ports are listed in, and what it lets through as ACLs.
+"""Rows of a security group: a Port_Group with its ports, and ACLs for its rules.
 
-Ports join by themselves (`NbRow.listed`), and rules name other groups by the address sets that northd makes of them. So
-a workload more or less is one row changed, however many rules and workloads there are. Of several groups of a port each
-one's rules allow, and what none allows is dropped: allowing has a greater priority than dropping, in all groups alike.
+Each port adds itself to its groups (`NbRow.listed`), and rules refer to other groups through the address sets that
+ovn-northd generates. Adding or removing a workload therefore changes one row, regardless of the number of rules and
+workloads. In all groups, allow rules have a higher priority than the drop rule, so a port in several groups gets the
+traffic that any of them allows.
 """
 
 from __future__ import annotations
@@ -16,16 +17,16 @@ from ovenbird.plan.declared import names
 from ovenbird.plan.declared.rows import OWNER, NbRow, Parent, row_uuid
 
 _ALLOWED, _DROPPED, _OTHERWISE = 1002, 1001, 1000
-"""Priorities; the greatest one that matches counts. The last is below what another group of the port drops."""
+"""ACL priorities; the highest match wins. The last one is below the drop rule of any other group of the port."""
 _MAX_ACL_NAME = 63
-"""Characters of an ACL's name."""
+"""Maximum length of an ACL name."""
 _ALLOW = "allow-related"
-"""With all that answers it, and ICMP errors about it."""
+"""Also allows replies and related ICMP errors."""
 _IN, _OUT = "to-lport", "from-lport"
 LOG_RATE_PPS = 10
-"""Packets of each rule and host: without a limit a flood of packets would be one of log lines."""
+"""Limit on logged packets per rule and host, so that a packet flood does not flood the log."""
 _DHCP = ("udp.src == 68 && udp.dst == 67", "ip6.dst == ff02::1:2 && udp.src == 546 && udp.dst == 547")
-"""What asks for an address. northd itself lets answers, ARP, neighbor discovery and router advertisements pass."""
+"""Matches DHCP requests. ovn-northd itself allows DHCP replies, ARP, neighbor discovery and router advertisements."""
 
 
 def security_group_rows(declared: Declared, spec: SecurityGroup) -> tuple[NbRow, ...]:
@@ -56,36 +57,36 @@ def security_group_rows(declared: Declared, spec: SecurityGroup) -> tuple[NbRow,
 
 
 def rules_by_acl(declared: Declared, spec: SecurityGroup) -> dict[str, str]:
-    """Return the rule that each ACL of a group is made of, by the UUID of the ACL: "in 1", "out dropped"."""
+    """Map the UUID of each ACL of a group to the label of its rule, e.g. "in 1" or "out dropped"."""
     acls = _acls(spec, names.port_group_name(declared.name))
     return {_uuid(declared.name, acl): acl.rule for acl in acls if acl.rule}
 
 
 class _Acl(NamedTuple):
-    """An ACL before it has a row."""
+    """An ACL before it is turned into a row."""
 
     direction: str
     priority: int
     match: str
     rule: str = ""
-    """The rule that it is made of, as people are told; "" for what always works."""
+    """The label of its rule as shown to users; "" for a built-in ACL."""
     is_logged: bool = False
 
 
 def _uuid(group: str, acl: _Acl) -> str:
-    # Another row when it is written down: in one that is not, people may have set the log by hand.
+    # A logged ACL gets a different UUID, because an operator may have enabled logging by hand on the unlogged row.
     log = acl.rule if acl.is_logged else ""
     return row_uuid("ACL", " ".join(filter(None, (group, acl.direction, str(acl.priority), acl.match, log))))
 
 
 def _log_columns(group: str, rule: str, meter: str) -> dict[str, Any]:
-    """Return what has the packets of a rule written down."""
+    """Return the columns that enable logging for a rule."""
     name = f"{group[: _MAX_ACL_NAME - len(rule) - 1]} {rule}"
     return {"log": True, "name": name, "severity": "info", "meter": meter}
 
 
 def _meter_rows(declared: Declared, name: str) -> tuple[NbRow, NbRow]:
-    """Return the meter that limits how much is written down."""
+    """Return the meter that limits the logging rate."""
     owner, meter = {OWNER: str(declared.key)}, row_uuid("Meter", declared.name)
     band = {"action": "drop", "rate": LOG_RATE_PPS, "burst_size": LOG_RATE_PPS, "external_ids": owner}
     return (
@@ -95,7 +96,7 @@ def _meter_rows(declared: Declared, name: str) -> tuple[NbRow, NbRow]:
 
 
 def _acls(spec: SecurityGroup, name: str) -> list[_Acl]:
-    """Return the ACLs of a group; of rules that match the same only the first has one."""
+    """Return the ACLs of a group. If several rules have the same match, only the first gets an ACL."""
     found = {acl[:3]: acl for acl in reversed(list(_each_acl(spec, name)))}
     return list(reversed(found.values()))
 
@@ -107,7 +108,7 @@ def _each_acl(spec: SecurityGroup, name: str) -> Iterator[_Acl]:
         for match in matches((rule,), "src"):
             yield _Acl(_IN, _ALLOWED, f"{to_ports} && {match}", f"in {number}", rule.log)
     if not spec.outward:
-        # Said in words, so that connection tracking knows the answers to what leaves.
+        # Allow explicitly, so that connection tracking recognizes the replies to outbound traffic.
         yield _Acl(_OUT, _OTHERWISE, f"{from_ports} && ip")
         return
     yield _Acl(_OUT, _DROPPED, f"{from_ports} && ip", "out dropped", spec.log_dropped)
@@ -118,7 +119,7 @@ def _each_acl(spec: SecurityGroup, name: str) -> Iterator[_Acl]:
 
 
 def matches(rules: Iterable[Rule], side: str) -> Iterator[str]:
-    """Yield what rules let through, one match for each sort of peer: ovn-controller updates simple ones in place."""
+    """Yield the matches of rules, one per type of peer, because ovn-controller updates simple matches in place."""
     for rule in rules:
         what = _protocol_match(rule)
         if not rule.peers and not rule.groups:
@@ -131,7 +132,7 @@ def matches(rules: Iterable[Rule], side: str) -> Iterator[str]:
 
 
 def _protocol_match(rule: Rule) -> str:
-    """Return the protocol with its ports or types."""
+    """Return the match for a rule's protocol and its ports or ICMP types."""
     if rule.types:
         old, new = (_set([str(ICMP_TYPES[each][at]) for each in rule.types]) for at in (0, 1))
         return f"(icmp4.type == {old} || icmp6.type == {new})"

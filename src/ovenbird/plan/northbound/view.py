@@ -1,6 +1,6 @@
-"""What `diff` must be able to ask about NB, as it is now. Each answer takes the time of its size, never of NB's.
+"""The queries that `diff` makes about the current NB. Their cost depends on the result, never on the size of NB.
 
-The tables, parents' sets and references that Ovenbird's rows live in are listed here, once.
+This module also defines the tables, child sets and references of Ovenbird's rows.
 """
 
 from __future__ import annotations
@@ -27,22 +27,22 @@ CHILD_SETS: dict[str, dict[str, str]] = {
     "DHCP_Options": {},
     "DNS": {},
 }
-"""Our root tables, parents before those that refer to them: column -> table of the rows in its set."""
+"""The root tables that Ovenbird uses, referenced tables first: column -> table of the rows in that set."""
 
 ROOT_CHILD_TABLES: frozenset[str] = frozenset({"Load_Balancer"})
-"""Tables of CHILD_SETS whose rows the server keeps when no set holds them: they must be deleted."""
+"""Tables in CHILD_SETS whose rows are in a parent's set but are not garbage-collected, so they must be deleted."""
 
 MEMBER_SETS: dict[str, dict[str, str]] = {
     "Logical_Switch": {"load_balancer_group": "Load_Balancer_Group"},
     "Logical_Router": {"load_balancer_group": "Load_Balancer_Group"},
 }
-"""Sets of root rows that we share with others (`NbRow.members`). The last to let go is the first that may delete."""
+"""Sets of root rows that are shared with other clients (`NbRow.members`). Only an unreferenced row can be deleted."""
 
 LISTS: dict[str, dict[str, str]] = {
     "Port_Group": {"ports": "Logical_Switch_Port"},
     "Logical_Switch": {"dns_records": "DNS"},
 }
-"""Sets of root rows that list rows without holding them (`NbRow.listed`). The server takes out what is no more."""
+"""Sets of weak references (`NbRow.listed`). The server removes a deleted row from them automatically."""
 
 REFERENCES: dict[str, dict[str, str]] = {
     "Logical_Router_Port": {"ha_chassis_group": "HA_Chassis_Group"},
@@ -52,10 +52,10 @@ REFERENCES: dict[str, dict[str, str]] = {
         "ha_chassis_group": "HA_Chassis_Group",
     },
 }
-"""Columns that refer to a root row of ours."""
+"""Columns that refer to one of Ovenbird's root rows."""
 
 STRONG = frozenset({"ha_chassis_group"})
-"""Columns of REFERENCES that forbid to delete the row they refer to; the others just lose it."""
+"""The columns of REFERENCES that prevent deleting the referenced row. The others are weak references."""
 
 NAME_SPACES: dict[str, str] = {
     "Logical_Switch_Port": "port",
@@ -65,12 +65,12 @@ NAME_SPACES: dict[str, str] = {
     "Port_Group": "Port_Group",
     "Meter": "Meter",
 }
-"""Tables whose rows' names must be unique, and with whose: northd has one name space for all logical ports."""
+"""Table -> the namespace in which its names must be unique. ovn-northd has one namespace for all logical ports."""
 
 TABLES: tuple[str, ...] = tuple(
     dict.fromkeys((*CHILD_SETS, *(child for sets in CHILD_SETS.values() for child in sets.values())))
 )
-"""Every table that we make rows in, root tables first."""
+"""Every table in which Ovenbird creates rows, root tables first."""
 
 WATCHED_COLUMNS: dict[str, tuple[str, ...]] = {
     "Load_Balancer_Group": ("name", "load_balancer"),
@@ -132,11 +132,11 @@ WATCHED_COLUMNS: dict[str, tuple[str, ...]] = {
     ),
     "Load_Balancer_Health_Check": ("vip", "options", "external_ids"),
 }
-"""All columns that compile writes or diff reads: what a replica of NB must hold."""
+"""All columns that compilation writes or `diff` reads. A replica of NB must monitor them."""
 
 
 class ActualRow(NamedTuple):
-    """A row as it is in NB."""
+    """A row as it currently is in NB."""
 
     table: str
     uuid: str
@@ -144,12 +144,12 @@ class ActualRow(NamedTuple):
 
     @property
     def owner(self) -> Key | None:
-        """The declared object that the row says it exists for; None when it is not ours."""
+        """The declared object that owns the row, or None for a foreign row."""
         return owner_of(self.columns) or _owner_by_name(self)
 
 
 class Holder(NamedTuple):
-    """A row and its column whose set holds another row, or which refers to it."""
+    """A row and the column in which it contains or refers to another row."""
 
     table: str
     uuid: str
@@ -157,28 +157,28 @@ class Holder(NamedTuple):
 
 
 class NbView(Protocol):
-    """Read access to NB as it is."""
+    """Read access to the current NB."""
 
     def row(self, table: str, uuid: str) -> ActualRow | None:
         """Return the row, or None."""
 
     def rows_of(self, owner: Key) -> Iterable[ActualRow]:
-        """Return the rows marked as an object's."""
+        """Return the rows that are tagged as owned by an object."""
 
     def owners(self) -> Iterable[Key]:
-        """Return every object that some row is marked for."""
+        """Return every object that some row is tagged with."""
 
     def holders(self, uuid: str) -> Iterable[Holder]:
-        """Return the rows whose child set holds this row."""
+        """Return the rows whose child set contains this row."""
 
     def lists(self, uuid: str) -> Iterable[Holder]:
-        """Return the rows that list this row by a column of LISTS."""
+        """Return the rows that list this row in a column of LISTS."""
 
     def referrers(self, uuid: str) -> Iterable[Holder]:
-        """Return the rows that refer to this row by a column of REFERENCES or MEMBER_SETS."""
+        """Return the rows that refer to this row in a column of REFERENCES or MEMBER_SETS."""
 
     def named(self, table: str, name: str) -> Iterable[ActualRow]:
-        """Return the rows that have a name in the table's name space (NAME_SPACES)."""
+        """Return the rows with this name in the table's namespace (NAME_SPACES)."""
 
 
 def owner_of(columns: Columns) -> Key | None:
@@ -191,7 +191,7 @@ def owner_of(columns: Columns) -> Key | None:
 
 
 def _owner_by_name(row: ActualRow) -> Key | None:
-    """Return the router whose Load_Balancer_Group this is: that table has no external_ids, but our UUIDs tell."""
+    """Return the router that owns a Load_Balancer_Group. That table has no external_ids, so the UUID is used."""
     if row.table != "Load_Balancer_Group":
         return None
     name = row.columns["name"]

@@ -1,1 +1,1 @@
-"""One packet and its way: between which ends, through what, and where it is dropped. Pure."""
+"""Packet tracing: a packet's endpoints, its path, and where it is dropped. Pure."""

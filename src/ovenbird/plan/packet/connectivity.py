@@ -1,4 +1,4 @@
-"""Which pings show whether workloads reach each other and the outside: few, over all networks, hosts and addresses."""
+"""Selects a small set of connectivity probes that covers all networks, hosts and types of address."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from ovenbird.plan.packet.endpoints import Endpoint
 from ovenbird.plan.packet.flow import DropReason, Flow, Protocol, flow_of
 
 MAX_WORKLOADS = 30
-"""That ping; of more, some of every network on every host."""
+"""Maximum number of workloads that send probes. Above that, each network on each host is sampled."""
 DEFAULT_PING_BYTES = 84
-"""Size of what ping(8) sends."""
+"""The packet size that ping(8) uses by default."""
 SYN_BYTES, SYN6_BYTES = 40, 60
-"""Size of what begins a connection of TCP."""
+"""The size of a TCP SYN packet over IPv4 and IPv6."""
 _LOCAL = IPv6Network("fc00::/7")
-"""Unique local addresses: nobody outside leads back to them."""
+"""Unique local addresses, to which external networks have no return route."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,20 +31,20 @@ class Ping:
     """One ping that should be answered."""
 
     about: str
-    """What it shows: network, router, outside, floating IP, or named."""
+    """What the ping tests: network, router, outside, floating IP, or named."""
     source: Endpoint
     target: Endpoint
     host: str
     """Host of the source."""
     mtu: int
-    """Size of the greatest packet that should pass; of datagrams, which are short, 0."""
+    """The largest packet size that should pass; 0 for UDP probes, which are short."""
     flow: Flow
     receiver: str = ""
-    """Port of the workload that gets it, if it is one."""
+    """The Port of the receiver, if it is a workload."""
 
 
 def sample_ports(places: Mapping[str, str], view: InventoryView) -> list[str]:
-    """Return the ports that ping: one of each network on each host, then a second one, and so on."""
+    """Select the ports that send probes: one per network and host, then a second one, and so on."""
     groups: dict[tuple[str, str], list[str]] = {}
     for port, host in sorted(places.items()):
         if spec := view.spec(Port, port):
@@ -60,9 +60,9 @@ def pings_of(
     context: CompileContext,
     protocol: Protocol = Protocol(),  # noqa: B008 - it is frozen
 ) -> list[Ping]:
-    """Return the pings of these ports, by both families; `places` says which host each attached port is on.
+    """Return the IPv4 and IPv6 probes of these ports. `places` maps each attached port to its host.
 
-    With TCP and UDP it is other workloads that are asked: routers outside need not answer.
+    TCP and UDP probes go only to other workloads, because upstream routers need not answer them.
     """
     found = []
     for port in ports:
@@ -84,7 +84,7 @@ def ping_to(
     context: CompileContext,
     protocol: Protocol,
 ) -> Ping | DropReason:
-    """Return one port's ping of somebody, or why there cannot be one."""
+    """Return the probe from a port to a target, or the reason why it cannot be sent."""
     source = Endpoint(Key("Port", port))
     flow = flow_of(source, target, protocol, view)
     if isinstance(flow, DropReason):
@@ -106,12 +106,12 @@ def ping_to(
 def _targets(
     port: str, others: Sequence[str], places: Mapping[str, str], view: InventoryView, *, ipv6: bool
 ) -> Iterator[tuple[str, Endpoint]]:
-    """Yield whom a port pings: a neighbor, somebody behind its router, the upstream router, and a floating IP."""
+    """Yield a port's targets: a neighbor, a port behind the same router, the upstream router, and a floating IP."""
     spec = view.spec(Port, port)
     network = view.spec(Network, spec.network) if spec else None
     if spec is None or network is None or not (own := _address(port, view, ipv6=ipv6)):
         return
-    elsewhere = sorted(others, key=lambda other: places[other] == places[port])  # first those on other hosts
+    elsewhere = sorted(others, key=lambda other: places[other] == places[port])  # prefer other hosts
     networks = {
         other: found.network
         for other in elsewhere
@@ -129,17 +129,19 @@ def _targets(
     if routed:
         yield "router", Endpoint(Key("Port", routed), _address(routed, view, ipv6=ipv6))
     router = view.spec(Router, network.router)
-    way_out = default_network(router, view, ipv6=ipv6) if router else None
+    default_external = default_network(router, view, ipv6=ipv6) if router else None
     own_fips: list[str | None] = [each.network for _, each in _floating_ips(port, view, ipv6=ipv6)]
     is_translated = bool(own_fips) or any(
-        leg.snat6 if ipv6 else leg.snat for leg in (router.externals if router else ()) if leg.network == way_out
+        gateway_port.snat6 if ipv6 else gateway_port.snat
+        for gateway_port in (router.externals if router else ())
+        if gateway_port.network == default_external
     )
-    if upstream := _upstream(own, way_out, view, is_translated=is_translated):
+    if upstream := _upstream(own, default_external, view, is_translated=is_translated):
         yield "outside", Endpoint(None, upstream)
     if not is_translated:
-        return  # a workload behind the same router would answer from its own address, which no program takes
-    # Who has a floating IP leaves by its network, and only what is there is reached without routers outside.
-    reached = set(own_fips) or {way_out}
+        return  # the target would reply from its internal address, which no client accepts
+    # A port with a floating IP leaves through that IP's network. Only addresses there need no upstream router.
+    reached = set(own_fips) or {default_external}
     leading = (
         end for other in behind for end, each in _floating_ips(other, view, ipv6=ipv6) if each.network in reached
     )
@@ -147,9 +149,9 @@ def _targets(
         yield "floating IP", floating
 
 
-def _upstream(own: str, way_out: str | None, view: InventoryView, *, is_translated: bool) -> str:
-    """Return the address of the upstream router, "" if none is known that could answer this sender."""
-    external = view.spec(ExternalNetwork, way_out)
+def _upstream(own: str, default_external: str | None, view: InventoryView, *, is_translated: bool) -> str:
+    """Return the upstream router's address, or "" if none is known that could reply to this sender."""
+    external = view.spec(ExternalNetwork, default_external)
     if external is None or ":" not in own:
         return external.gateway or "" if external else ""
     upstream = external.gateway6 or ""
@@ -160,7 +162,7 @@ def _upstream(own: str, way_out: str | None, view: InventoryView, *, is_translat
 
 
 def _floating_ips(port: str, view: InventoryView, *, ipv6: bool) -> Iterator[tuple[Endpoint, FloatingIP]]:
-    """Yield the floating IPs that lead to a port."""
+    """Yield the floating IPs of a port."""
     for user in sorted(view.users(Key("Port", port))):
         found = view.get(user)
         if found is not None and isinstance(found.spec, FloatingIP):
@@ -175,7 +177,7 @@ def _address(port: str, view: InventoryView, *, ipv6: bool) -> str:
 
 
 def _receiver(target: Endpoint, view: InventoryView) -> str:
-    """Return the port that packets to somebody come to, "" if it is not known to be a certain one."""
+    """Return the port that receives packets for a target, or "" if it is not one specific port."""
     declared = view.get(target.key) if target.key is not None else None
     match declared.spec if declared else None:
         case FloatingIP(port=port):
@@ -192,7 +194,7 @@ def _mtu(port: str, view: InventoryView, context: CompileContext) -> int:
 
 
 def _mtu_of(target: Endpoint, port: str, view: InventoryView, context: CompileContext) -> int:
-    """Return what a target takes: a workload by its network, others by the external network on the way from a port."""
+    """Return the MTU of a target: that of a workload's network, otherwise that of the source's external network."""
     if receiver := _receiver(target, view):
         return _mtu(receiver, view, context)
     spec = view.spec(Port, port)

@@ -1,7 +1,7 @@
-"""The two ends of a packet that people ask about, found among what is declared.
+"""Resolves the source and destination of a traced packet against the desired state.
 
-People name ports, floating IPs, load balancers and routers, or give addresses. An address that nothing declared has is
-outside. This module must never guess between two things that could be meant.
+The user names ports, floating IPs, load balancers or routers, or gives addresses. An address that no declared object
+has is external. Ambiguous input is an error; this module never guesses.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from ovenbird.plan.northbound.pinning import target_address
 
 SENDERS = ("Port", "FloatingIP")
 RECEIVERS = ("Port", "FloatingIP", "LoadBalancer", "Router")
-"""Kinds that have an address, the most probable one first: a port and its floating IP are often called alike."""
+"""The kinds that have an address, most likely first. A port and its floating IP often have the same name."""
 
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """Who sends or receives."""
+    """The sender or receiver of a packet."""
 
     key: Key | None
-    """What is declared there; None: nothing, it is outside."""
+    """The declared object, or None for an external address."""
     address: str = ""
-    """"" is that of the port of the same family as the other end's."""
+    """"" stands for the port's address in the same family as the other endpoint."""
 
     def __str__(self) -> str:
         if self.key is None:
@@ -38,7 +38,7 @@ class Endpoint:
 
 
 def resolve_source(text: str, view: InventoryView) -> Endpoint:
-    """Return the port or the address outside that is meant; raises UserError."""
+    """Resolve a source to a port or an external address. Raises UserError."""
     if not (address := _address(text)):
         found = _named(text, SENDERS, view)
         return Endpoint(_port_of(found))
@@ -53,17 +53,17 @@ def resolve_source(text: str, view: InventoryView) -> Endpoint:
         if declared is not None and owner.kind == "FloatingIP":
             return Endpoint(_port_of(declared))
         raise UserError(
-            f"{address} is an address of {owner}, which sends nothing by itself",
+            f"{address} is an address of {owner}, which does not originate packets",
             code="no_sender",
             subject=text,
-            hint="packets are followed from ports and from addresses outside",
+            hint="the source must be a port or an external address",
         )
     _refuse_unused(address, view)
     return Endpoint(None, address)
 
 
 def resolve_target(text: str, source: Endpoint, view: InventoryView) -> Endpoint:
-    """Return who is meant to receive; raises UserError."""
+    """Resolve a destination. Raises UserError."""
     if not (address := _address(text)):
         return _named_target(_named(text, RECEIVERS, view), source, view)
     owners = dict(_owners(address, view))
@@ -73,15 +73,17 @@ def resolve_target(text: str, source: Endpoint, view: InventoryView) -> Endpoint
     if len(found) > 1 and not outside:
         if source.key is None:
             raise _ambiguous(address, found)
-        return Endpoint(None, address)  # of others, who have the same addresses; its own router says where that leads
+        return Endpoint(None, address)  # unrelated networks use this address; the source's router decides
     if source.key is None and not owners:
-        message = f"neither {source.address} nor {address} is an address of what is declared"
-        raise UserError(message, code="both_outside", subject=address, hint="one end at least must be")
+        message = f"neither {source.address} nor {address} belongs to a declared object"
+        raise UserError(
+            message, code="both_outside", subject=address, hint="at least one endpoint must be a declared object"
+        )
     return Endpoint((outside or found)[0] if owners else None, address)
 
 
 def _named_target(found: Declared, source: Endpoint, view: InventoryView) -> Endpoint:
-    """Return an object as a receiver: a port behind another router by its floating IP, if it has one."""
+    """Return an object as a destination. A port behind another router is reached through its floating IP, if any."""
     ipv6 = ":" in source.address
     if isinstance(found.spec, Port):
         if Key("Network", found.spec.network) in _local_networks(source, view):
@@ -109,7 +111,7 @@ def _local_networks(source: Endpoint, view: InventoryView) -> frozenset[Key]:
 
 
 def owner_in(network: str, address: str, view: InventoryView) -> Key | None:
-    """Return who has an address in a Network, the network itself where it is its router's."""
+    """Return the owner of an address in a Network. The router's address is owned by the network itself."""
     number, space = int(ip_address(address)), Key("Network", network)
     if owners := view.address_owners(space, number):
         return min(owners)
@@ -117,7 +119,7 @@ def owner_in(network: str, address: str, view: InventoryView) -> Key | None:
 
 
 def _owners(address: str, view: InventoryView) -> Iterator[tuple[Key, Key]]:
-    """Yield the networks in which something declared has an address, and what has it; upstream routers are outside."""
+    """Yield (network, owner) for each declared object with this address. Upstream routers count as external."""
     number = int(ip_address(address))
     for kind in ("Network", "ExternalNetwork"):
         for name, declared in view.of_kind(kind).items():
@@ -130,7 +132,7 @@ def _owners(address: str, view: InventoryView) -> Iterator[tuple[Key, Key]]:
 
 
 def _ports6(network: Key, address: str, view: InventoryView) -> Iterator[Key]:
-    """Yield the ports of a network that have made themselves an IPv6 address: no index has those."""
+    """Yield the ports of a network that have this SLAAC address. Such addresses are not indexed."""
     for user in view.users(network):
         port = view.get(user)
         if port is not None and user.kind == "Port" and target_address(port, view, ipv6=True) == address:
@@ -138,7 +140,7 @@ def _ports6(network: Key, address: str, view: InventoryView) -> Iterator[Key]:
 
 
 def _contains(declared: Declared, address: str) -> bool:
-    """Whether an address lies in a Network."""
+    """Whether an address is in a Network."""
     spec = declared.spec
     if not isinstance(spec, Network):
         return False
@@ -147,19 +149,19 @@ def _contains(declared: Declared, address: str) -> bool:
 
 
 def _refuse_unused(address: str, view: InventoryView) -> None:
-    """Raise UserError for a sender whose address lies in a network and is nobody's: it is not outside."""
+    """Raise UserError if a source address is in a Network but unused. Such an address is not external."""
     for name, declared in view.of_kind("Network").items():
         if _contains(declared, address):
             raise UserError(
                 f"no port of Network/{name} has the address {address}",
                 code="not_found",
                 subject=address,
-                hint="`ovenbird port list` shows those that are in use",
+                hint="`ovenbird port list` shows the addresses in use",
             )
 
 
 def outside_address(port: Key, external: str, view: InventoryView) -> str:
-    """Return the address that others in an ExternalNetwork see a port by: its floating IP's, or its router's."""
+    """Return a port's address as seen from an ExternalNetwork: that of its floating IP or of its router."""
     for user in sorted(view.users(port)):
         found = view.get(user)
         if found is not None and isinstance(found.spec, FloatingIP) and found.spec.network == external:
@@ -167,7 +169,13 @@ def outside_address(port: Key, external: str, view: InventoryView) -> str:
     spec = view.spec(Port, port.name)
     network = view.spec(Network, spec.network) if spec else None
     router = view.get(Key("Router", network.router)) if network and network.router else None
-    return next((leg.address for leg in gateway_ports_of(router) if leg.network == external), "") if router else ""
+    return (
+        next(
+            (gateway_port.address for gateway_port in gateway_ports_of(router) if gateway_port.network == external), ""
+        )
+        if router
+        else ""
+    )
 
 
 def _port_of(declared: Declared) -> Key:
@@ -175,7 +183,7 @@ def _port_of(declared: Declared) -> Key:
 
 
 def _address(text: str) -> str:
-    """Return an address as it is written in OVN; "" for a name."""
+    """Return an address in canonical form, or "" if the text is a name."""
     try:
         return str(ip_address(text))
     except ValueError:
@@ -183,28 +191,33 @@ def _address(text: str) -> str:
 
 
 def _named(text: str, kinds: tuple[str, ...], view: InventoryView) -> Declared:
-    """Return the object that is called so; `Kind/name` says which of several."""
+    """Return the object with this name. `Kind/name` selects the kind."""
     kind, slash, name = text.partition("/")
     chosen, name = ((kind,), name) if slash else (kinds, text)
     if slash and kind not in kinds:
-        raise UserError(f"{text} has no place here", code="wrong_kind", subject=text, hint=f"known: {', '.join(kinds)}")
+        raise UserError(
+            f"{text} cannot be used as this endpoint",
+            code="wrong_kind",
+            subject=text,
+            hint=f"known: {', '.join(kinds)}",
+        )
     for each in chosen:
         if found := view.get(Key(each, name)):
             return found
     known = [other for each in chosen for other in view.of_kind(each)]
     raise UserError(
-        f"no {' or '.join(chosen)} is called {name}",
+        f"no {' or '.join(chosen)} is named {name}",
         code="not_found",
         subject=text,
-        hint=did_you_mean(name, known) or "give the address of what is outside",
+        hint=did_you_mean(name, known) or "for an external endpoint, give its IP address",
     )
 
 
 def _ambiguous(address: str, owners: list[Key]) -> UserError:
     return UserError(
-        f"{len(owners)} networks have an address {address}",
+        f"the address {address} is used in {len(owners)} networks",
         code="ambiguous",
         subject=address,
         evidence=", ".join(map(str, owners[:8])),
-        hint="name the one that is meant",
+        hint="give the name of the port instead",
     )

@@ -1,6 +1,6 @@
-"""The first packet of a connection as OVN's own tracer takes it: where it enters, and with which addresses.
+"""Builds the first packet of a connection for ovn-trace: its ingress port and its addresses.
 
-What keeps a packet from being sent at all is found here. It must never say what becomes of one that is sent.
+This module detects why a packet cannot be sent at all. It does not determine what happens to a packet that is sent.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ from ovenbird.plan.northbound.pinning import target_address
 from ovenbird.plan.packet.endpoints import Endpoint, owner_in
 
 SOURCE_PORT = 40000
-"""Of the sender, with TCP and UDP: one of those that systems choose."""
+"""The TCP or UDP source port, from the ephemeral range."""
 
 
 @dataclass(frozen=True, slots=True)
 class DropReason:
-    """Why a packet gets no further."""
+    """The reason why a packet is not delivered."""
 
     rule: str
-    """Short name of the reason, for scripts."""
+    """A short identifier of the reason, for scripts."""
     message: str
     hint: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Protocol:
-    """What is sent."""
+    """The protocol and destination port of a packet."""
 
     name: str = "icmp"
     """icmp, tcp or udp."""
@@ -46,7 +46,7 @@ class Protocol:
         return f"{self.name} {self.port}" if self.port else self.name
 
     def match(self, *, ipv6: bool) -> str:
-        """Return it as OVN's expressions have it (ovn-sb(5))."""
+        """Return the protocol as an OVN match expression (ovn-sb(5))."""
         if self.name == "icmp":
             return "icmp6.type == 128 && icmp6.code == 0" if ipv6 else "icmp4.type == 8 && icmp4.code == 0"
         return f"{self.name} && {self.name}.src == {SOURCE_PORT} && {self.name}.dst == {self.port}"
@@ -54,7 +54,7 @@ class Protocol:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flow:
-    """A packet at the port where it enters."""
+    """A packet at its ingress port."""
 
     inport: str
     from_mac: str
@@ -64,7 +64,7 @@ class Flow:
     protocol: Protocol
 
     def microflow(self) -> str:
-        """Return it as ovn-trace(8) takes it."""
+        """Return the packet as a microflow for ovn-trace(8)."""
         is_ipv6 = ":" in self.target
         ip = "ip6" if is_ipv6 else "ip4"
         return " && ".join(
@@ -81,7 +81,7 @@ class Flow:
 
 
 def flow_of(source: Endpoint, target: Endpoint, protocol: Protocol, view: InventoryView) -> Flow | DropReason:
-    """Return the packet, or why there cannot be one."""
+    """Return the packet, or the reason why it cannot be sent."""
     port = view.get(source.key) if source.key is not None else None
     return _from_port(port, target, protocol, view) if port else _from_outside(source, target, protocol, view)
 
@@ -93,9 +93,7 @@ def _from_port(port: Declared, target: Endpoint, protocol: Protocol, view: Inven
     own = target_address(port, view, ipv6=":" in target.address)
     if network is None or not isinstance(network.spec, Network) or not own:
         family = "IPv6" if ":" in target.address else "IPv4"
-        return DropReason(
-            "no_address", f"{port.key} has no {family} address", f"`cidr6` of Network/{name} would give it one"
-        )
+        return DropReason("no_address", f"{port.key} has no {family} address", f"set `cidr6` on Network/{name}")
     cidr = network.spec.cidr6 if ":" in target.address else network.spec.cidr
     if cidr and ip_address(target.address) in ip_network(cidr):
         owner = owner_in(name, target.address, view)
@@ -104,17 +102,17 @@ def _from_port(port: Declared, target: Endpoint, protocol: Protocol, view: Inven
         if target.key is not None and owner != target.key and target.key.kind == "Port":
             return DropReason(
                 "same_addresses",
-                f"{target.key} is in another network with the addresses of Network/{name}, where {target.address} is "
-                f"{owner}",
-                "give it a FloatingIP",
+                f"{target.key} is in another network that overlaps Network/{name}, where {target.address} belongs "
+                f"to {owner}",
+                "give the destination a FloatingIP",
             )
         found = view.get(owner)
         to_mac = found.assigned.mac if found is not None and owner.kind == "Port" else router_port_mac(network)
     elif network.spec.router is None:
         return DropReason(
             "no_router",
-            f"Network/{name} has no router, so {port.key} reaches only what has an address in {cidr}",
-            "`router` of the Network names one",
+            f"Network/{name} has no router, so {port.key} can reach only addresses in {cidr}",
+            "set `router` on the Network",
         )
     else:
         to_mac = router_port_mac(network)
@@ -129,16 +127,16 @@ def _from_port(port: Declared, target: Endpoint, protocol: Protocol, view: Inven
 
 
 def unknown_address(network: str, address: str) -> DropReason:
-    """Return that nobody answers for an address of a Network."""
+    """Return the drop reason for an unused address in a Network."""
     hint = "`ovenbird port list` shows the addresses in use"
     return DropReason("unknown_address", f"no port of Network/{network} has the address {address}", hint)
 
 
 def _from_outside(source: Endpoint, target: Endpoint, protocol: Protocol, view: InventoryView) -> Flow | DropReason:
-    """Return a packet that comes in over the external network in which the target has its address."""
+    """Return a packet that arrives from the external network in which the target has its address."""
     found = view.get(target.key) if target.key is not None else None
-    if found is None:  # it went meanwhile
-        return DropReason("unknown_address", f"nothing declared has the address {target.address}")
+    if found is None:  # deleted in the meantime
+        return DropReason("unknown_address", f"no declared object has the address {target.address}")
     entry = _entry(found, view)
     if isinstance(entry, DropReason):
         return entry
@@ -154,47 +152,54 @@ def _from_outside(source: Endpoint, target: Endpoint, protocol: Protocol, view: 
 
 
 def _entry(target: Declared, view: InventoryView) -> tuple[str, str] | DropReason:
-    """Return the external network by which something is reached, and the hardware address that answers for it there."""
+    """Return the external network through which an object is reached, and the MAC address that answers for it."""
     match target.spec:
         case FloatingIP(network=network, distributed=True):
             return network, target.assigned.mac
         case FloatingIP(network=network, port=port):
-            leg = _gateway_port_for(network, (port,), view, of_port=True)
+            gateway_port = _gateway_port_for(network, (port,), view, of_port=True)
         case LoadBalancer(network=network) as spec:
-            leg = _gateway_port_for(network, target_ports(spec), view)
+            gateway_port = _gateway_port_for(network, target_ports(spec), view)
         case Router():
-            leg = next(gateway_ports_of(target), None)
+            gateway_port = next(gateway_ports_of(target), None)
         case Port(network=name):
             network_spec = view.spec(Network, name)
             router = view.get(Key("Router", network_spec.router)) if network_spec and network_spec.router else None
-            leg = next(gateway_ports_of(router), None) if router else None
-            if router is None or leg is None or not isinstance(router.spec, Router) or router.spec.externals[0].snat:
-                message = f"nothing outside leads to {target.key}: it has no floating IP"
-                return DropReason("no_way_in", message, "declare a FloatingIP with this port")
+            gateway_port = next(gateway_ports_of(router), None) if router else None
+            if (
+                router is None
+                or gateway_port is None
+                or not isinstance(router.spec, Router)
+                or router.spec.externals[0].snat
+            ):
+                message = f"{target.key} is not reachable from an external network: it has no floating IP"
+                return DropReason("no_way_in", message, "declare a FloatingIP for this port")
         case _:
-            leg = None
-    if leg is None:
+            gateway_port = None
+    if gateway_port is None:
         hint = f"see `ovenbird describe {target.kind.lower()}/{target.name}`"
-        return DropReason("no_way_in", f"nothing outside leads to {target.key}", hint)
-    return leg.network, leg.mac
+        return DropReason("no_way_in", f"{target.key} is not reachable from an external network", hint)
+    return gateway_port.network, gateway_port.mac
 
 
 def _gateway_port_for(
     network: str, ports: Iterable[str], view: InventoryView, *, of_port: bool = False
 ) -> GatewayPort | None:
-    """Return the leg that answers for what leads to ports; each port's own one where a router has several."""
+    """Return the gateway port that receives inbound traffic for ports. With `of_port`, use the floating IP's one."""
     for port in ports:
         name = router_between(network, port, view)
         if name and (router := view.get(Key("Router", name))):
             own = floating_ip_gateway_port(router, port) if of_port else None
             return (
-                own if own and own.pinned else next(leg for leg in gateway_ports_of(router) if leg.network == network)
+                own
+                if own and own.pinned
+                else next(gateway_port for gateway_port in gateway_ports_of(router) if gateway_port.network == network)
             )
     return None
 
 
 def external_of(address: str, view: InventoryView) -> str:
-    """Return the ExternalNetwork that an address lies in, "" for none."""
+    """Return the ExternalNetwork that contains an address, or ""."""
     for name in view.of_kind("ExternalNetwork"):
         spec = view.spec(ExternalNetwork, name)
         cidr = (spec.cidr6 if ":" in address else spec.cidr) if spec else None

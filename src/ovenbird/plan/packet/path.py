@@ -1,6 +1,6 @@
-"""The way of a packet in the words of what is declared: through which objects, on which hosts, and how it ends.
+"""Describes the path of a packet in terms of declared objects: which it passes, on which hosts, and with what result.
 
-OVN's tracer knows its tables, not whether the host that has to work through them lives: both are put together here.
+ovn-trace knows the logical tables but not whether the hosts that execute them are up. This module combines both.
 """
 
 from __future__ import annotations
@@ -27,18 +27,18 @@ _NEIGHBOR_ACTIONS = ("arp {", "nd_ns {")
 _REJECT_ACTIONS = ("tcp_reset", "sctp_abort", "reject {", "icmp4 {", "icmp6 {", "icmp4_error {", "icmp6_error {")
 _ECHO_REPLIES = ("icmp4.type = 0;", "icmp6.type = 129;")
 _TRANSIT = "_transit"
-"""End of the names of switches between a router and its gateway routers."""
+"""The name suffix of the switches between a router and its gateway routers."""
 
 
 class TraceResult(Enum):
-    """How it ends."""
+    """The outcome of a trace."""
 
     ARRIVES = "arrives"
     LEAVES = "leaves"
-    """It goes on outside, where nothing is known of it."""
+    """The packet leaves to an external network, where it cannot be traced."""
     DROPPED = "dropped"
     UNKNOWN = "unknown"
-    """Who has the next address is not known yet."""
+    """The router has not learned the MAC address of the next hop yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,14 +48,14 @@ class Hop:
     name: str
     """Kind/name."""
     binding: str = ""
-    """SB's logical port whose chassis does the work; "": every host does it for its own workloads."""
+    """The SB logical port whose chassis processes this hop; "" if the hop is distributed."""
     host: str = ""
     notes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class PacketPath:
-    """What became of it."""
+    """The hops of a packet and its outcome."""
 
     hops: tuple[Hop, ...]
     verdict: TraceResult
@@ -64,16 +64,16 @@ class PacketPath:
 
 @dataclass(frozen=True, slots=True)
 class Bindings:
-    """Which host does what."""
+    """The port bindings and the hosts that are down."""
 
     chassis: Mapping[str, str]
-    """SB's logical port -> chassis that has claimed it, "" for none."""
+    """SB logical port -> the chassis that has claimed it, or ""."""
     away: Mapping[str, str] = field(default_factory=dict)
-    """Hosts that are dead or cut off -> how that is known."""
+    """Host that is down or unreachable -> the evidence for that."""
 
 
 def bindings_of(steps: Iterable[Step]) -> set[str]:
-    """Return the logical ports whose chassis matter."""
+    """Return the logical ports whose bindings are needed to locate the steps."""
     found = set[str]()
     for step in steps:
         found |= {step.inport, step.outport, *_RESIDENT.findall(step.match), *_REDIRECT.findall(step.action_text)}
@@ -81,7 +81,7 @@ def bindings_of(steps: Iterable[Step]) -> set[str]:
 
 
 def packet_path(steps: Sequence[Step], flow: Flow, places: Bindings, view: InventoryView) -> PacketPath:
-    """Return the way of a packet, as far as it comes: a dead host ends it before a later rule does."""
+    """Return the path of a packet as far as it gets. A host that is down ends the path before any later rule."""
     hops: list[Hop] = []
     verdict, why = TraceResult.DROPPED, None
     for at, step in enumerate(steps):
@@ -89,21 +89,23 @@ def packet_path(steps: Sequence[Step], flow: Flow, places: Bindings, view: Inven
         if ended := _final_result(step, steps[:at], flow, view):
             verdict, why = ended
             break
-    else:  # a table that neither drops nor sends on drops, too
+    else:  # a table that neither drops nor forwards the packet drops it implicitly
         why = (
-            _dropped(steps[-1], steps, flow, view) if steps else DropReason("not_followed", "OVN's tracer says nothing")
+            _dropped(steps[-1], steps, flow, view)
+            if steps
+            else DropReason("not_followed", "ovn-trace produced no output")
         )
     if verdict is TraceResult.ARRIVES and (port := _arrival(step)):
         hops.append(Hop(name=_port_name(port, view), binding=port))
     hops = _with_hosts(hops, places)
     for reached, hop in enumerate(hops):
-        if trouble := _host_problem(hop, places):
-            return PacketPath(tuple(hops[: reached + 1]), TraceResult.DROPPED, trouble)
+        if problem := _host_problem(hop, places):
+            return PacketPath(tuple(hops[: reached + 1]), TraceResult.DROPPED, problem)
     return PacketPath(tuple(hops), verdict, why)
 
 
 def _with_hosts(hops: Iterable[Hop], places: Bindings) -> list[Hop]:
-    """Return the objects with their hosts: what no host has claimed is worked through where the packet is."""
+    """Add the host to each hop. A hop without a binding is processed on the host where the packet already is."""
     found: list[Hop] = []
     for hop in hops:
         here = found[-1].host if found and not hop.binding else ""
@@ -112,7 +114,7 @@ def _with_hosts(hops: Iterable[Hop], places: Bindings) -> list[Hop]:
 
 
 def _enter(hops: list[Hop], step: Step, places: Bindings, view: InventoryView) -> None:
-    """Add what a table says to the object that it is of."""
+    """Add a table's binding and notes to the hop of its object."""
     if not hops and (port := view.get(Key("Port", step.inport))) is not None:
         hops.append(Hop(name=str(port.key), binding=step.inport))
     name = _object(step, view)
@@ -123,7 +125,7 @@ def _enter(hops: list[Hop], step: Step, places: Bindings, view: InventoryView) -
         hops.append(Hop(name=name, binding=before))
     hop = hops[-1]
     bound = _REDIRECT.findall(step.action_text) or _RESIDENT.findall(step.match)
-    if step.is_router_table and not bound:  # a gateway router's ports are bound themselves
+    if step.is_router_table and not bound:  # the ports of a gateway router are bound directly
         bound = [port for port in (step.outport, step.inport) if places.chassis.get(port)]
     notes = tuple(note for note in _notes(step, view) if note not in hop.notes)
     hops[-1] = replace(hop, binding=bound[0] if bound else hop.binding, notes=hop.notes + notes)
@@ -139,7 +141,7 @@ def _object(step: Step, view: InventoryView) -> str:
 
 
 def _notes(step: Step, view: InventoryView) -> Iterator[str]:
-    """Yield what a table does to a packet that people should know."""
+    """Yield notes for the user about what a table does to the packet."""
     if "_acl" in step.table and "@sg_" in step.match and (rule := allowed_by(step, view)):
         yield rule
     if step.table.startswith(("lr_in_ip_routing", "lr_in_policy")) and "__transit" not in step.action_text:
@@ -155,7 +157,7 @@ def _notes(step: Step, view: InventoryView) -> Iterator[str]:
 def _final_result(
     step: Step, earlier: Sequence[Step], flow: Flow, view: InventoryView
 ) -> tuple[TraceResult, DropReason | None] | None:
-    """Return how a packet ends at a table; None: it goes on."""
+    """Return the outcome if the packet ends at this table, otherwise None."""
     done = step.action_text
     if step.match.startswith("no match") or "drop;" in step.actions or done.endswith("drop;"):
         return TraceResult.DROPPED, _dropped(step, earlier, flow, view)
@@ -167,12 +169,12 @@ def _final_result(
             return TraceResult.DROPPED, unknown_address(network, flow.target)
         return TraceResult.UNKNOWN, DropReason(
             "not_learnt",
-            "it has not learnt yet who has the next address; the first packet makes it ask",
-            "send one, and ask again: if it still says so, nobody answers there",
+            "the router has not learned the MAC address of the next hop yet; the first packet triggers the lookup",
+            "send a packet and trace again; if the result is the same, the next hop is not responding",
         )
     if any(word in done for word in _REJECT_ACTIONS):
         message = f"Router/{router_of(step.datapath)}" if step.is_router_table else "a rule"
-        return TraceResult.DROPPED, DropReason("rejected", f"{message} answers that it is not reached ({step.match})")
+        return TraceResult.DROPPED, DropReason("rejected", f"{message} rejects the packet ({step.match})")
     for _port, kind in _OUTPUT.findall(done):
         if kind == "localnet":
             return TraceResult.LEAVES, None
@@ -182,7 +184,7 @@ def _final_result(
 
 
 def _routed_to(earlier: Sequence[Step]) -> str:
-    """Return the port by which a router sends on."""
+    """Return the output port that the last router selected."""
     found = (re.findall(r'outport = "([^"]+)"', step.action_text) for step in reversed(earlier) if step.is_router_table)
     return next((ports[0].removeprefix("cr-") for ports in found if ports), "")
 
@@ -192,37 +194,37 @@ def _dropped(step: Step, earlier: Sequence[Step], flow: Flow, view: InventoryVie
         return acl_drop_reason(step, earlier, flow, view)
     router = f"Router/{router_of(step.datapath)}"
     if step.table.startswith("lr_in_ip_routing"):
-        hint = "`external` of the Router leads outside, `routes` elsewhere"
+        hint = "set `external` on the Router for a default route, or add a static route to `routes`"
         return DropReason("no_route", f"{router} has no route to {flow.target}", hint)
     if step.table in ("lr_in_ip_input", "lr_in_arp_resolve") and flow.target in step.match:
-        return DropReason("routers_own", f"{router} has that address itself, and answers nothing but pings there")
+        return DropReason("routers_own", f"the address belongs to {router}, which answers only pings")
     return DropReason(
-        "dropped", f"table {step.table} of {step.datapath} drops it: {step.match}", "see all of it with --raw"
+        "dropped", f"dropped in table {step.table} of {step.datapath}: {step.match}", "use --raw to see the full trace"
     )
 
 
 def _arrival(step: Step) -> str:
-    """Return the port that a packet arrives at, "" for a router that answers itself."""
+    """Return the port at which a packet arrives, or "" if a router answers it."""
     return next((port for port, _kind in _OUTPUT.findall(step.action_text)), "")
 
 
 def _port_name(port: str, view: InventoryView) -> str:
-    return f"Port/{port}" if view.spec(Port, port) else f"port {port}, which others made in NB"
+    return f"Port/{port}" if view.spec(Port, port) else f"port {port} (not managed by Ovenbird)"
 
 
 def _host_problem(hop: Hop, places: Bindings) -> DropReason | None:
-    """Return what of its host keeps an object from passing anything on."""
+    """Return the drop reason if a hop has no host or its host is down."""
     if not hop.binding or hop.binding not in places.chassis:
         return None
     if not hop.host:
         if hop.name.startswith("Port/"):
             name = hop.name.partition("/")[2]
             return DropReason(
-                "not_attached", f"{hop.name} is attached to no host", f"`ovenbird port attach {name} --node HOST`"
+                "not_attached", f"{hop.name} is not attached to a host", f"`ovenbird port attach {name} --node HOST`"
             )
-        return DropReason("no_gateway", f"no gateway carries {hop.name}", "`ovenbird status` says why")
+        return DropReason("no_gateway", f"{hop.name} has no active gateway", "`ovenbird status` shows the reason")
     if why := places.away.get(hop.host):
         return DropReason(
-            "host_dead", f"{hop.host}, where {hop.name} is, is dead or cut off: {why}", "see `ovenbird status`"
+            "host_dead", f"{hop.name} is on {hop.host}, which is down or unreachable: {why}", "see `ovenbird status`"
         )
     return None

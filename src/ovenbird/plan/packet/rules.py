@@ -1,4 +1,4 @@
-"""Rules of security groups as people declared them, found again in what OVN made of them."""
+"""Maps the ACLs in a trace back to the declared rules of security groups."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ovenbird.plan.packet.trace_output import Step
 
 
 def acl_drop_reason(step: Step, earlier: Sequence[Step], flow: Flow, view: InventoryView) -> DropReason:
-    """Return why a table of ACLs dropped a packet; newer OVN drops one table after the rule that says so."""
+    """Return the reason why an ACL table dropped a packet. Newer OVN drops it one table after the matching ACL."""
     if step.table.endswith("_action"):
         step = next(
             (each for each in reversed(earlier) if each.table.endswith("_eval") and "port == " in each.match), step
@@ -24,24 +24,24 @@ def acl_drop_reason(step: Step, earlier: Sequence[Step], flow: Flow, view: Inven
     port = step.outport if is_inward else step.inport
     if "@sg_" not in step.match or (groups := _groups(port, view)) is None:
         return DropReason(
-            "foreign_acl", f"an ACL drops it that others made in NB: {step.match}", "`ovn-nbctl acl-list`"
+            "foreign_acl", f"dropped by an ACL that Ovenbird does not manage: {step.match}", "see `ovn-nbctl acl-list`"
         )
     direction, verb = ("in", "receive") if is_inward else ("out", "send")
     allowed = [rule_text(each) for group in groups for each in _rules(group, view, is_inward=is_inward)]
     named = ", ".join(f"SecurityGroup/{group}" for group in groups)
     peer = f"from {flow.source}" if is_inward else f"to {flow.target}"
-    let = f"it may {verb} {'; '.join(allowed) or 'nothing'}"
+    permitted = f"the port may {verb} {'; '.join(allowed) or 'nothing'}"
     ports = f", ports: [{flow.protocol.port}]" if flow.protocol.port else ""
     wanted = f"{{protocol: {flow.protocol.name}{ports}}}"
     return DropReason(
         "security_group",
-        f"no rule of {named} lets Port/{port} {verb} {flow.protocol} {peer}: {let}",
-        f"a rule {wanted} in `{direction}` of the group would",
+        f"no rule of {named} allows Port/{port} to {verb} {flow.protocol} {peer}: {permitted}",
+        f"to allow it, add the rule {wanted} to `{direction}` of the group",
     )
 
 
 def allowed_by(step: Step, view: InventoryView) -> str:
-    """Return the rule that lets a packet pass a table of ACLs, "" where none was needed."""
+    """Describe the rule that allowed a packet in an ACL table, or return "" if no rule was needed."""
     is_inward = step.table.startswith("ls_out")
     for group in _groups(step.outport if is_inward else step.inport, view) or ():
         for rule in _rules(group, view, is_inward=is_inward):
@@ -65,15 +65,18 @@ def _rules(group: str, view: InventoryView, *, is_inward: bool) -> Sequence[Rule
 
 
 def describe_rules(spec: SecurityGroup) -> Iterator[tuple[str, str]]:
-    """Yield each rule of a group, by the name that logs and counters call it, and what no rule lets pass."""
-    for way, rules in (("in", spec.inward), ("out", spec.outward)):
-        yield from ((f"{way} {number}", rule_text(rule)) for number, rule in enumerate(rules, 1))
-        if way == "in" or rules:
-            yield f"{way} dropped", "what no rule allows"
+    """Yield the label and description of each rule of a group, and of the default drop.
+
+    Logs and counters use the labels.
+    """
+    for direction, rules in (("in", spec.inward), ("out", spec.outward)):
+        yield from ((f"{direction} {number}", rule_text(rule)) for number, rule in enumerate(rules, 1))
+        if direction == "in" or rules:
+            yield f"{direction} dropped", "traffic that no rule allows"
 
 
 def rule_text(rule: Rule) -> str:
-    """Return a rule in few words: tcp 80, 443 from web-servers."""
+    """Summarize a rule, e.g. "tcp 80, 443 with web-servers"."""
     which = ", ".join(map(str, rule.ports or rule.types))
     what = "anything" if rule.protocol == "any" else f"{rule.protocol} {which}".strip()
     peers = ", ".join((*rule.peers, *rule.groups))

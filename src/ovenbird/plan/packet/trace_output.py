@@ -1,4 +1,4 @@
-"""What ovn-trace(8) prints, as values: the tables that a packet passed, in their order. It must never judge them."""
+"""Parses the output of ovn-trace(8) into the sequence of tables that a packet passed, without interpreting them."""
 
 from __future__ import annotations
 
@@ -10,26 +10,26 @@ _PIPELINE = re.compile(r'\s*(ingress|egress)\(dp="([^"]*)", inport="([^"]*)"(?:,
 _STEP = re.compile(r"\s*\d+\. (\w+)(?: \([^)]*\))?: (.*?)(?:, priority \d+, uuid [0-9a-f]+)?$")
 _RULER = re.compile(r"\s*-{3,}$")
 _NEIGHBOR_REQUESTS = ("arp", "nd_ns")
-"""Headings of what a router asks everybody instead of sending the packet on: that is no way of the packet."""
+"""Headings for the ARP request or neighbor solicitation that a router sends instead. They end the packet's path."""
 _ACTION = re.compile(r"\s{4,}\S")
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One table."""
+    """One logical flow table that the packet passed."""
 
     datapath: str
     """Logical switch or router."""
     inport: str
     outport: str
-    """"" while not chosen."""
+    """"" until an output port has been selected."""
     table: str
     match: str
     actions: tuple[str, ...]
 
     @property
     def is_router_table(self) -> bool:
-        """Whether it is a router's table."""
+        """Whether the table is in a router pipeline."""
         return self.table.startswith("lr_")
 
     @property

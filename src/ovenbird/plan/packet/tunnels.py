@@ -1,4 +1,4 @@
-"""Which tunnels a failed ping crosses, and whether one of them explains the failure. Pure."""
+"""Determines which tunnels a failed ping crosses, and whether one of them explains the failure. Pure."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from ovenbird.plan.health.rules.tunnels import tunnel_down, tunnel_too_small
 from ovenbird.plan.packet.flow import DropReason
 
 Crossing = tuple[str, str]
-"""From host, to host."""
+"""(source host, destination host)."""
 
 
 def crossings(hops: Iterable[tuple[str, str]]) -> list[Crossing]:
-    """Return the tunnels on a path of (object, host). From an external network a packet needs none to go on."""
+    """Return the tunnels on a path of (object, host) hops. A hop from an external network uses no tunnel."""
     return [
         (host, onward)
         for (name, host), (_, onward) in pairwise(hops)
@@ -25,9 +25,9 @@ def crossings(hops: Iterable[tuple[str, str]]) -> list[Crossing]:
 def find_failing_tunnel(
     crossed: Iterable[Crossing], path_mtus: Mapping[Crossing, int], mtu: int, *, is_small: bool
 ) -> DropReason | None:
-    """Return the first failing tunnel that explains a ping; `path_mtus` has 0 for those that pass nothing.
+    """Return the first tunnel fault that explains a failed ping. `path_mtus` has 0 for tunnels that pass nothing.
 
-    A small MTU explains only a ping whose small packets were answered.
+    A reduced MTU explains a ping only if its small packets were answered.
     """
     for host, peer in crossed:
         path_mtu = path_mtus.get((host, peer))

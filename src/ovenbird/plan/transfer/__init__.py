@@ -1,1 +1,1 @@
-"""Networks that come from another OVN."""
+"""Imports networks from another OVN deployment."""

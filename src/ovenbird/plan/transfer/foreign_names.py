@@ -1,4 +1,4 @@
-"""Which names a row of NB needs for itself: those of the schema's indexes, and those that northd wants unique. Pure."""
+"""The names of an NB row that must be unique, according to the schema's indexes or to ovn-northd. Pure."""
 
 from __future__ import annotations
 
@@ -13,24 +13,24 @@ _DATAPATHS = {"Logical_Switch": "other_config", "Logical_Router": "options"}
 
 
 class Claim(NamedTuple):
-    """A name, and among what it must be the only one."""
+    """A name and the namespace in which it must be unique."""
 
     space: str
     name: str
 
 
 def claims(table: str, row: Mapping[str, Any], indexes: Sequence[Sequence[str]]) -> Iterator[Claim]:
-    """Yield what a row needs for itself. Values are in wire form."""
+    """Yield the unique names of a row whose values are in wire format."""
     name = row.get("name", "")
     if table in NAME_SPACES:
         yield Claim(NAME_SPACES[table], name)
     else:
         for index in indexes:
             yield Claim(table, " ".join(_text(row.get(column, "")) for column in index))
-    if table == "Port_Group":  # northd makes address sets of them in SB (ovn-nb(5), Port_Group)
+    if table == "Port_Group":  # ovn-northd generates address sets for it in SB (ovn-nb(5), Port_Group)
         yield from (Claim("Address_Set", f"{name}_ip{family}") for family in (4, 6))
     if table in _DATAPATHS:
-        if name:  # ovn-nbctl, and people, know them by it
+        if name:  # ovn-nbctl and operators identify switches and routers by name
             yield Claim(table, name)
         if key := dict(row.get(_DATAPATHS[table], ["map", []])[1]).get(TUNNEL_KEY):
             yield Claim(TUNNEL_KEY, key)

@@ -1,4 +1,4 @@
-"""What networks that were taken over ask of hosts, and no host here is or has. Pure."""
+"""Finds the chassis and physical networks that imported rows refer to but that this cluster lacks. Pure."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from ovenbird.plan.transfer.nb_import import ImportPlan, pairs
 
 
 def missing_host_warnings(takeover: ImportPlan, cluster: Cluster) -> tuple[str, ...]:
-    """Return a sentence for each kind of thing that is missing."""
+    """Return one warning for missing hosts and one for missing physical networks, as applicable."""
     rows = [(one["table"], one["row"]) for one in takeover.operations if one["op"] == "insert"]
     hosts = {name for table, row in rows for name in _hosts(table, row)} - {host.name for host in cluster.hosts}
     physnets = {name for table, row in rows if (name := _physnet(table, row))} - cluster.physnets
-    told = []
+    warnings = []
     if hosts:
-        told.append(
-            f"no host here is called {', '.join(sorted(hosts))}: routers that name them as gateways need others "
-            "(`ovn-nbctl lrp-set-gateway-chassis`)"
+        warnings.append(
+            f"this cluster has no host named {', '.join(sorted(hosts))}: routers that use them as gateways need "
+            "other gateways (`ovn-nbctl lrp-set-gateway-chassis`)"
         )
     if physnets:
-        told.append(f"no host here has an uplink for {', '.join(sorted(physnets))}")
-    return tuple(told)
+        warnings.append(f"no host in this cluster has an uplink to {', '.join(sorted(physnets))}")
+    return tuple(warnings)
 
 
 def _hosts(table: str, row: Mapping[str, Any]) -> Iterator[str]:

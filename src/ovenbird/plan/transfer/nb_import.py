@@ -1,8 +1,8 @@
-"""Decides which rows of another NB come into ours, as they are and with their UUIDs, or why none can. Pure.
+"""Plans the import of another NB database's rows with their UUIDs, or reports what blocks it. Pure.
 
-Values stay in wire form (RFC 7047 section 5.1): nothing here needs to know what OVN means by them, and what this
-version has never heard of comes along. Rows that are here already are never changed; rows that Ovenbird made elsewhere
-are left out, because this cluster's controller would take them for its own and delete them.
+Values stay in wire format (RFC 7047 section 5.1), so this code need not understand them, and data unknown to this
+version of Ovenbird is imported too. Existing rows are never changed. Rows that another Ovenbird cluster created are
+skipped, because this cluster's controller would treat them as its own and delete them.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ from ovenbird.plan.northbound.view import ActualRow
 from ovenbird.plan.transfer.foreign_names import Claim, claims
 
 Row = Mapping[str, Any]
-"""Column -> value in wire form; columns that have their default are not there."""
+"""Column -> value in wire format. Columns with their default value are omitted."""
 
 SERVER_TABLES = frozenset({"NB_Global", "Connection", "SSL"})
-"""Tables about a database's server and its northd, not about networks: each cluster keeps its own."""
+"""Tables that configure the database server and ovn-northd instead of networks. They are not imported."""
 
 
 @dataclass(frozen=True)
 class Content:
-    """All that a database holds."""
+    """The schema and rows of a database."""
 
     schema: Mapping[str, Any]
-    """As RFC 7047 section 3.2 writes it."""
+    """In the format of RFC 7047 section 3.2."""
     rows: Mapping[str, Mapping[str, Row]]
     """Table -> UUID -> row."""
 
@@ -55,22 +55,22 @@ class Content:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ImportPlan:
-    """What a transaction would do."""
+    """The transaction of an import, with a summary."""
 
     operations: tuple[Mapping[str, Any], ...]
-    """Empty when everything is here."""
+    """Empty if all rows already exist."""
     coming: Mapping[str, int]
-    """Table -> number of rows."""
+    """Table -> number of rows to import."""
     here: int
-    """Rows that are here already and stay as they are."""
+    """Number of rows that already exist and are left unchanged."""
     left_out: int
-    """Rows that Ovenbird made elsewhere."""
+    """Number of rows that are skipped because another Ovenbird cluster created them."""
     names: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """Names of the switches and routers that come."""
+    """The names of the imported switches and routers."""
 
 
 def plan_import(theirs: Content, ours: Content) -> ImportPlan:
-    """Return what to do. Raises `Refused` with everything that is in the way."""
+    """Return the import plan. Raises `Refused` with all blockers."""
     coming: dict[str, dict[str, Row]] = {}
     here = left_out = 0
     for table, uuid, row in theirs.each():
@@ -83,17 +83,18 @@ def plan_import(theirs: Content, ours: Content) -> ImportPlan:
         else:
             coming.setdefault(table, {})[uuid] = _port(row, ours) if table == "Logical_Switch_Port" else row
     wanted = Content(ours.schema, coming)
-    hung = tuple(_link_operations(theirs, ours, wanted))
+    mutations = tuple(_link_operations(theirs, ours, wanted))
     problems = [*_unsupported(wanted), *_name_conflicts(wanted, ours), *_missing_objects(theirs, ours, wanted)]
     if problems:
         raise Refused(
-            f"{len(problems)} {'thing is' if len(problems) == 1 else 'things are'} in the way; nothing was changed",
+            f"{len(problems)} {'problem blocks' if len(problems) == 1 else 'problems block'} the import; nothing "
+            "was changed",
             code="cannot_import",
             problems=problems,
         )
     inserts = ({"op": "insert", "table": table, "uuid": uuid, "row": row} for table, uuid, row in wanted.each())
     return ImportPlan(
-        operations=(*inserts, *hung),
+        operations=(*inserts, *mutations),
         coming={table: len(rows) for table, rows in sorted(coming.items())},
         here=here,
         left_out=left_out,
@@ -102,7 +103,7 @@ def plan_import(theirs: Content, ours: Content) -> ImportPlan:
 
 
 def owner(table: str, uuid: str, row: Row) -> Key | None:
-    """Return the declared object that a row was made for, in this cluster or another; None for rows of others."""
+    """Return the declared object that owns a row, in this cluster or another. Return None for a foreign row."""
     return ActualRow(table, uuid, {"name": row.get("name", ""), "external_ids": pairs(row, "external_ids")}).owner
 
 
@@ -116,19 +117,19 @@ def _names(rows: Mapping[str, Row]) -> tuple[str, ...]:
 
 
 def _port(row: Row, ours: Content) -> Row:
-    """Return a switch port with what our ovn-northd would otherwise change."""
+    """Return a switch port with the values pinned that the local ovn-northd would otherwise change."""
     return _with_mac(_with_tag_request(row) if Capabilities(ours.version).needs_tag_request else row)
 
 
 def _with_tag_request(row: Row) -> Row:
-    """Request the VLAN tag that a port has. Only where needed: a request overrides later writes to `tag`."""
+    """Copy a port's VLAN tag to `tag_request`. Use only where needed: a request overrides later writes to `tag`."""
     request = _atoms(row["tag_request"]) if "tag_request" in row else []
-    is_requested = any(request) or (request and row.get("parent_name"))  # 0 asks for any free tag of the parent
+    is_requested = any(request) or (request and row.get("parent_name"))  # 0 requests any free tag of the parent
     return {**row, "tag_request": row["tag"]} if "tag" in row and not is_requested else row
 
 
 def _with_mac(row: Row) -> Row:
-    """Have a port keep the MAC address that its northd chose: ours would choose another one, with its own prefix."""
+    """Pin a port's dynamic MAC address. The local ovn-northd would choose another one, with its own prefix."""
     mac = row.get("dynamic_addresses", "").partition(" ")[0]
     if not mac or "addresses" not in row:
         return row
@@ -140,13 +141,13 @@ def _with_mac(row: Row) -> Row:
 
 
 def _fixed(address: str, mac: str) -> str:
-    """Return "dynamic" with the MAC address, and "dynamic IP" as "MAC IP" (ovn-nb(5), addresses of a port)."""
+    """Convert "dynamic" to "MAC dynamic" and "dynamic IP" to "MAC IP" (ovn-nb(5), Logical_Switch_Port.addresses)."""
     first, _, rest = address.partition(" ")
     return f"{mac} {rest or first}" if first == "dynamic" else address
 
 
 def links(row: Row) -> Iterator[tuple[str, str]]:
-    """Yield the rows that a row refers to, with the column."""
+    """Yield the column and UUID of each reference in a row."""
     for column, value in row.items():
         for uuid in _uuids(value):
             yield column, uuid
@@ -162,7 +163,7 @@ def _uuids(value: Any) -> Iterator[str]:
 
 
 def _link_operations(theirs: Content, ours: Content, wanted: Content) -> Iterator[dict[str, Any]]:
-    """Yield what puts rows that come into the sets of rows that are here, where they were in the same ones there."""
+    """Yield the mutations that add imported rows to the sets of existing rows, as in the source database."""
     for table, uuid, row in theirs.each():
         present = ours.rows.get(table, {}).get(uuid)
         if present is None or table in SERVER_TABLES:
@@ -183,11 +184,14 @@ def _holds_many(content: Content, table: str, column: str) -> bool:
 
 
 def _unsupported(wanted: Content) -> Iterator[Problem]:
-    """Yield what this cluster's NB has no place for: a newer or older OVN made it."""
+    """Yield a problem for each table, column or value that the local schema lacks because the OVN versions differ."""
     places = Counter(place for table, _, row in wanted.each() for place in _unknown(wanted.schema, table, row))
     for place, rows in sorted(places.items()):
-        message = f"would be lost: NB {wanted.version} here does not know it, and {rows} of the rows there have it"
-        hint = "clear it there if it is not needed, or upgrade OVN here"
+        message = (
+            f"would be lost: the local NB schema {wanted.version} does not support it, and it is used in {rows} "
+            "of the source rows"
+        )
+        hint = "clear it in the source database if it is not needed, or upgrade OVN in this cluster"
         yield Problem(message=message, kind="NB", name=place, hint=hint)
 
 
@@ -205,7 +209,7 @@ def _unknown(schema: Mapping[str, Any], table: str, row: Row) -> Iterator[str]:
 
 
 def _enum(kind: Any) -> list[Any]:
-    """Return the only values that a column may have; none where there is no such list."""
+    """Return the enumerated values of a column type, or an empty list if it has no enumeration."""
     key = kind["key"] if isinstance(kind, dict) else kind
     return _atoms(key["enum"]) if isinstance(key, dict) and "enum" in key else []
 
@@ -215,7 +219,7 @@ def _atoms(value: Any) -> list[Any]:
 
 
 def _name_conflicts(wanted: Content, ours: Content) -> Iterator[Problem]:
-    """Yield every name that somebody here has already."""
+    """Yield a problem for each name that is already in use in the local NB."""
     have = {claim: (table, uuid, row) for table, uuid, row in ours.each() for claim in _claims(ours, table, row)}
     seen: set[Claim] = set()
     for table, _, row in wanted.each():
@@ -223,8 +227,10 @@ def _name_conflicts(wanted: Content, ours: Content) -> Iterator[Problem]:
             if claim in have and claim not in seen:
                 seen.add(claim)
                 by = owner(*have[claim])
-                whose = f"{by}, which is declared here" if by else f"{have[claim][0]} {have[claim][1]} here"
-                yield Problem(message=f"is taken by {whose}", kind=claim.space, name=claim.name, hint="rename one")
+                whose = f"the declared object {by}" if by else f"the existing {have[claim][0]} {have[claim][1]}"
+                yield Problem(
+                    message=f"is already used by {whose}", kind=claim.space, name=claim.name, hint="rename one of them"
+                )
 
 
 def _claims(content: Content, table: str, row: Row) -> Iterable[Claim]:
@@ -233,7 +239,7 @@ def _claims(content: Content, table: str, row: Row) -> Iterable[Claim]:
 
 
 def _missing_objects(theirs: Content, ours: Content, wanted: Content) -> Iterator[Problem]:
-    """Yield objects of the other Ovenbird whose rows are tied to rows that come, and are not here."""
+    """Yield a problem for each object of the other Ovenbird cluster that imported rows need and that is missing."""
     absent: set[str] = set()
     for _, uuid, row in theirs.each():
         for _, target in links(row):
@@ -242,5 +248,10 @@ def _missing_objects(theirs: Content, ours: Content, wanted: Content) -> Iterato
     rows = ((theirs.tables[uuid], uuid) for uuid in absent if uuid in theirs.tables)
     for by in sorted({str(owner(table, uuid, theirs.rows[table][uuid])) for table, uuid in rows}):
         kind, _, name = by.partition("/")
-        hint = "declare it here first: `ovenbird apply`, or `ovenbird backup restore`"
-        yield Problem(message="rows of others hang on it, and it is not declared here", kind=kind, name=name, hint=hint)
+        hint = "declare it in this cluster first, with `ovenbird apply` or `ovenbird backup restore`"
+        yield Problem(
+            message="imported rows depend on it, but it is not declared in this cluster",
+            kind=kind,
+            name=name,
+            hint=hint,
+        )
