@@ -1,8 +1,8 @@
-"""The parts of one central host with active-backup databases: three servers that follow or lead, and ovn-northd.
+"""The database tier of a central host in active-backup mode: three servers, active or standby, and ovn-northd.
 
-Which host leads is said by Pacemaker, through the OCF agent. Servers are always started as followers that nobody can
-write to; one that died while its host leads is made active again here, which is quicker than another host. It has the
-same face as `CentralTier`.
+Pacemaker chooses the active host through the OCF agent. Servers always start as read-only standbys. If a server dies on
+the active host, this module makes it active again, which is faster than a failover to another host. `ActiveBackupTier`
+has the same interface as `CentralTier`.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ NOT_IN_SYNC = "not in sync"
 SCHEMA_TAKEN = "database.schema_taken"
 SCHEMA_S = 2.0
 PROBE_MS = 5000
-"""How soon a follower notices that it hears nothing any more: later than Corosync that the active host is gone."""
+"""Probe interval of a standby. It is long enough that Corosync detects the loss of the active host first."""
 POLL_S = 0.2
 IDLE_POLL_S = 1.0
 
@@ -50,12 +50,12 @@ _log = logging.getLogger(__name__)
 
 
 def placeholder_remote(layout: Layout) -> str:
-    """Return the remote of which a server asks that has not been told whom to follow; nobody answers there."""
+    """Return the remote that a server replicates from until it is given a real one. Nothing listens there."""
     return f"unix:{layout.api_socket.with_name('nobody.sock')}"
 
 
 def standby_spec(cluster: Cluster, host: Host, database: Database, layout: Layout) -> DaemonSpec:
-    """Return the server of one database. It follows nobody until it is told whom: nobody can write to it."""
+    """Return the server of one database. It starts as a read-only standby without a replication source."""
     argv = (
         "ovsdb-server",
         f"--remote=punix:{layout.database_run(database)}.sock",
@@ -67,7 +67,7 @@ def standby_spec(cluster: Cluster, host: Host, database: Database, layout: Layou
 
 
 def guard_spec(layout: Layout, agent: Path = OCF_AGENT) -> DaemonSpec:
-    """Return the daemon without which this host soon has no active databases any more; the OCF agent says why."""
+    """Return the guard daemon. If it stops, this host soon gives up the active role; the OCF agent explains why."""
     pidfile = layout.databases_guard
     return DaemonSpec(
         name="databases-guard",
@@ -76,13 +76,13 @@ def guard_spec(layout: Layout, agent: Path = OCF_AGENT) -> DaemonSpec:
         control="",
         log=layout.database_log(Database.OVENBIRD),
         env={} if layout.root == Path("/") else {"OCF_RESKEY_root": str(layout.root)},
-        session_niceness=cpu_priority.SWITCH,  # late by some seconds, it gives the databases up
+        session_niceness=cpu_priority.SWITCH,  # a delay of a few seconds would demote the databases
         is_ovs=False,
     )
 
 
 class Server:
-    """One database on this host."""
+    """One active-backup database server on this host."""
 
     def __init__(self, cluster: Cluster, host: Host, database: Database, layout: Layout) -> None:
         self.database = database
@@ -93,7 +93,8 @@ class Server:
         listen = f"{'pssl' if cluster.tls else 'ptcp'}:{database.client_port}"
         self.remotes = tuple(f"{listen}:{bracketed(address)}" for address in addresses)
         self.ready = asyncio.Event()
-        # Not by the common address: that leaves a host before the databases do, with the last changes on their way.
+        # Do not replicate through the virtual IP: it leaves a host before the databases do, which could lose the last
+        # changes.
         self._sources = {one.name: cluster.remote(one.address, database) for one in cluster.centrals}
         self._source = self._sources[host.name]
         self._nobody = placeholder_remote(layout)
@@ -103,26 +104,26 @@ class Server:
         self._kept = DaemonSupervisor(self.spec, before_start=self._convert, on_up=self._apply_runtime_settings)
 
     async def run(self) -> None:
-        """Get the file, then keep the server, until cancelled. Raises `Refused` when a person must decide."""
+        """Create the file if needed and supervise the server until cancelled. Raises `Refused` if it is a Raft file."""
         found = await read_file(self.file)
         if found is None:
             await self._create()
         elif found.clustered:
             raise Refused(
-                f"{self.file} belongs to a RAFT cluster, and the databases are to be active-backup",
+                f"{self.file} is a Raft database, but the cluster is configured as active-backup",
                 code="clustered_file",
                 subject=self.database.value,
-                hint="`ovenbird databases` changes a cluster from one to the other",
+                hint="use `ovenbird db convert` to convert between Raft and active-backup",
             )
         await self._kept.run()
 
     async def status(self) -> RaftStatus:
-        """Return the state in the words of a RAFT member. Raises `OvsdbError` or `OSError` when it cannot be asked."""
-        said = await daemon.appctl(self.spec, "ovsdb-server/sync-status")
-        leads = "state: active" in said
-        if self._nobody in said:  # the OCF agent has stopped it
+        """Return the state as a Raft status. Raises `OvsdbError` or `OSError` if the server cannot be queried."""
+        output = await daemon.appctl(self.spec, "ovsdb-server/sync-status")
+        leads = "state: active" in output
+        if self._nobody in output:  # the OCF agent has stopped it
             self.followed = 0
-        serves = leads or (bool(self.followed) and "replicating:" in said)
+        serves = leads or (bool(self.followed) and "replicating:" in output)
         return RaftStatus(
             status=MEMBER if serves else NOT_IN_SYNC,
             role="leader" if leads else "follower",
@@ -132,19 +133,19 @@ class Server:
         )
 
     def report(self, status: RaftStatus) -> MemberReport:
-        """Return what this host tells of it."""
+        """Return this server's entry in the host report."""
         return MemberReport(status=status.status, role=status.role, term=status.term, leader=status.leader_address)
 
     async def replicates(self) -> bool:
-        """Whether it has all of the active one. Raises `OvsdbError` or `OSError`."""
+        """Whether it is an in-sync replica of the active database. Raises `OvsdbError` or `OSError`."""
         status = await self.status()
         if status.is_leader and self.followed and not self._layout.databases_active.exists():
-            with suppress(OvenbirdError):  # nobody answers while this host becomes the active one
+            with suppress(OvenbirdError):  # the source does not respond while this host is being promoted
                 await self._adopt_schema()
         return status.is_serving and not status.is_leader
 
     async def follow(self, number: int, host: str) -> None:
-        """Have it copy the active one of a term, which that host has. Raises `OvsdbError` or `OSError`."""
+        """Start replicating from `host`, the active host of term `number`. Raises `OvsdbError` or `OSError`."""
         self.followed, self._source = 0, self._sources[host]
         await daemon.appctl(self.spec, "ovsdb-server/set-active-ovsdb-server", self._source)
         await daemon.appctl(self.spec, "ovsdb-server/set-active-ovsdb-server-probe-interval", str(PROBE_MS))
@@ -156,7 +157,7 @@ class Server:
         _log.warning(DATABASE_CREATED, extra={"database": self.database.value, "file": str(self.file)})
 
     async def _adopt_schema(self) -> None:
-        """Have the server start again with the schema of the active one, if it has another: else it copies nothing."""
+        """Restart the server with the active database's schema if the schemas differ, which prevents replication."""
         own = await self._schema(f"unix:{self._layout.database_run(self.database)}.sock")
         wanted = await self._schema(self._source)
         if own != wanted:
@@ -177,7 +178,7 @@ class Server:
             self._wanted_schema = ""
 
     async def _apply_runtime_settings(self) -> None:
-        """Apply what a server forgets with each start, its host's role with it."""
+        """Apply the runtime settings that a server loses on restart, including the active role."""
         self.followed = 0
         with suppress(OvsdbError, OSError):
             await daemon.appctl(self.spec, "ovsdb-server/memory-trim-on-compaction", "on")
@@ -190,7 +191,7 @@ class Server:
 
 
 class ActiveBackupTier:
-    """One host's servers and ovn-northd, which acts where the databases are active."""
+    """One host's database servers and ovn-northd, which runs only on the active host."""
 
     def __init__(
         self, cluster: Cluster, host: Host, layout: Layout, peers: PeerAttributes | None = None, agent: Path = OCF_AGENT
@@ -208,11 +209,11 @@ class ActiveBackupTier:
 
     @property
     def northd_is_wanted(self) -> bool:
-        """Whether ovn-northd should run here: beside the active databases, once they have what it writes."""
+        """Whether ovn-northd should run here: on the active host, once the database schemas are new enough for it."""
         return self._layout.databases_active.exists() and not self._lacks_schema
 
     async def run_northd(self) -> None:
-        """Keep ovn-northd while this host has the active databases."""
+        """Supervise ovn-northd while this is the active host."""
         while True:
             while not await self._northd_may_start():
                 await asyncio.sleep(IDLE_POLL_S if self._lacks_schema else POLL_S)
@@ -226,7 +227,10 @@ class ActiveBackupTier:
                 await daemon.stop(self.northd.spec)
 
     async def _northd_may_start(self) -> bool:
-        """Whether ovn-northd may run; one that runs is of the older OVN, and goes on."""
+        """Whether ovn-northd may run.
+
+        One that is already running belongs to the older OVN version and keeps running.
+        """
         if self._layout.databases_active.exists():
             with suppress(OvenbirdError):
                 older = [await older_schema(self._layout, database) for database in OVN_DATABASES]
@@ -234,10 +238,10 @@ class ActiveBackupTier:
         return self.northd_is_wanted
 
     async def transfer_all_leadership(self) -> None:
-        """Pacemaker moves the databases when the host stops it."""
+        """Do nothing: Pacemaker moves the databases when the host stops it."""
 
     async def run_upkeep(self) -> None:
-        """Tell the OCF agent what to listen on, and have the copies follow."""
+        """Write the listen addresses for the OCF agent, and keep the replicas in sync."""
         lines = [f"{server.spec.control} {' '.join(server.remotes)}\n" for server in self.members.values()]
         write_public(self._layout.databases_listen, "".join(lines))
         self._use_bootstrap_permission()
@@ -249,7 +253,7 @@ class ActiveBackupTier:
             group.create_task(self.guard.run())
 
     def _use_bootstrap_permission(self) -> None:
-        """Use the permission to create databases: this host may be the first to have the active ones."""
+        """Consume the bootstrap permission, which allows this host to be the first active host."""
         permission, record = self._layout.bootstrap_flag, self._layout.term_file
         if permission.exists():
             if not record.exists():

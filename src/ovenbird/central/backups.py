@@ -1,7 +1,7 @@
-"""Backups of the three databases: made every hour by each central host of its own members, opened again, and kept.
+"""Creates, verifies and retains backups of the three databases. Each central host backs up its own members hourly.
 
-A backup is a tar file that stock tools can use, too: each database in it is one that ovsdb-server serves alone. A file
-has its name only when it is whole. This module must never write to a database.
+A backup is a tar file of standalone OVSDB databases, so the standard tools can use it too. The file gets its final name
+only when it is complete. This module must never write to a database.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ BACKUP_MADE = "backup.made"
 BACKUP_FAILED = "backup.failed"
 EVERY_S = 3600.0
 FIRST_S = 300.0
-"""After the agent's start, unless one was made within the last hour."""
+"""Delay of the first backup after the agent starts, unless there is a backup from the last hour."""
 CHECK_INTERVAL_S = 60.0
 TOOL_S = 300.0
 PROBE_S = 10.0
@@ -54,16 +54,16 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupMetadata:
-    """What a backup says of itself."""
+    """The metadata stored in a backup."""
 
     cluster: str
     host: str
     made_s: int
     """Unix seconds."""
     revision: int
-    """Of the declared state."""
+    """Revision of the desired state."""
     rows: Mapping[str, int]
-    """Database -> number of rows that were counted in it: objects, switch ports, port bindings."""
+    """Database -> number of rows counted in it: objects, switch ports and port bindings respectively."""
     format: int = FORMAT
 
 
@@ -71,7 +71,7 @@ COUNTED = {Database.OVENBIRD: "Object", Database.NB: "Logical_Switch_Port", Data
 
 
 class Backups:
-    """The backups that one host makes."""
+    """The backups of one host."""
 
     def __init__(self, cluster: str, host: str, layout: Layout) -> None:
         self._cluster = cluster
@@ -80,7 +80,7 @@ class Backups:
         self._last_error = ""
 
     async def run(self) -> None:
-        """Make one every hour."""
+        """Create a backup every hour."""
         began_s = time.monotonic()
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
@@ -97,27 +97,27 @@ class Backups:
                 await asyncio.sleep(FIRST_S)
 
     def times(self) -> dict[int, Path]:
-        """Return the backups that are kept here by the time at which they were made."""
+        """Return the backups on this host by creation time."""
         found = {}
         for file in self._layout.backups.glob(f"*{SUFFIX}"):
             try:
                 made = datetime.strptime(f"{file.name.removesuffix(SUFFIX).rpartition('_')[2]}+0000", f"{_NAME_TIME}%z")
             except ValueError:
-                continue  # somebody else's
+                continue  # not one of our backups
             found[round(made.timestamp())] = file
         return dict(sorted(found.items()))
 
     @contextmanager
     def scratch_directory(self) -> Iterator[Path]:
-        """Give a directory on the disk of the backups, for as long as it is needed."""
+        """Provide a temporary directory on the file system that holds the backups."""
         self._layout.backups.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=self._layout.backups, prefix=".making-") as directory:
             yield Path(directory)
 
     async def make(self, to: Path | None = None) -> tuple[Path, BackupMetadata]:
-        """Back up this host's members, and open what was written. With `to` none of the others is taken away.
+        """Back up this host's members and verify the result. Old backups are pruned unless `to` is given.
 
-        Raises OvenbirdError or OSError when it cannot be done; then nothing of it is left.
+        Raises OvenbirdError or OSError on failure, and leaves no partial file.
         """
         made_s = int(time.time())
         name = f"{self._cluster}_{self._host}_{datetime.fromtimestamp(made_s, UTC).strftime(_NAME_TIME)}{SUFFIX}"
@@ -125,38 +125,41 @@ class Backups:
         file.parent.mkdir(parents=True, exist_ok=True)
         self._check_disk_space(file.parent)
         with tempfile.TemporaryDirectory(dir=file.parent, prefix=".making-") as directory:
-            for database in Database:  # what is declared comes first: the others follow from it
+            for database in Database:  # desired state first, because NB and SB derive from it
                 await self._copy(database, Path(directory, f"{database.short}.db"))
-            about = await _read_metadata(Path(directory), self._cluster, self._host, made_s)
-            Path(directory, METADATA_FILE).write_text(json.dumps(asdict(about)), encoding="utf-8")
-            whole = Path(directory, "whole")
-            await asyncio.to_thread(_pack, Path(directory), whole)
-            # No limit of size may keep a cluster from making its own backups.
-            await verify(whole, limit_mib=sum(Path(directory, name).stat().st_size for name in _CONTENT) // MIB + 2)
-            whole.replace(file)
-        _log.info(BACKUP_MADE, extra={"file": str(file), "revision": about.revision, "bytes": file.stat().st_size})
+            metadata = await _read_metadata(Path(directory), self._cluster, self._host, made_s)
+            Path(directory, METADATA_FILE).write_text(json.dumps(asdict(metadata)), encoding="utf-8")
+            archive = Path(directory, "whole")
+            await asyncio.to_thread(_pack, Path(directory), archive)
+            # The size limit must never stop a cluster from backing itself up.
+            await verify(archive, limit_mib=sum(Path(directory, name).stat().st_size for name in _CONTENT) // MIB + 2)
+            archive.replace(file)
+        _log.info(BACKUP_MADE, extra={"file": str(file), "revision": metadata.revision, "bytes": file.stat().st_size})
         if to is None:
             times = self.times()
             for at_s in expired_backups(times, made_s):
                 times[at_s].unlink(missing_ok=True)
-        return file, about
+        return file, metadata
 
     async def _copy(self, database: Database, file: Path) -> None:
         remote = f"unix:{self._layout.database_run(database)}.sock"
         try:
             served = {one.name: one for one in await probe_server(remote, timeout_s=PROBE_S)}
             if database.value not in served or not served[database.value].connected:
-                raise NotConnected("its server is in contact with no majority")  # ovsdb-client would wait for one
+                raise NotConnected("the server is not connected to a majority")  # ovsdb-client would block
             if is_inconsistent(self._layout, database, served[database.value].sid or ""):
-                message = f"{self._host}'s copy of {database.short} lacks a change"
-                raise Refused(message, code="inconsistent", subject=self._host, hint="see `ovenbird status`")
+                message = f"the {database.short} member on {self._host} is inconsistent"
+                raise Refused(message, code="inconsistent", subject=self._host, hint="check `ovenbird status`")
             await write_snapshot(remote, database.value, file, timeout_s=TOOL_S)
         except (CommandFailed, OvsdbError) as error:
             raise OvenbirdError(
-                f"{database.short} cannot be read",
+                f"cannot read database {database.short}",
                 subject=database.short,
                 evidence=error.evidence if isinstance(error, CommandFailed) else str(error),
-                hint="a backup needs this host's database servers, with a majority: see `ovenbird status`",
+                hint=(
+                    "a backup needs this host's database servers to be running and to have quorum; check "
+                    "`ovenbird status`"
+                ),
             ) from error
 
     def _check_disk_space(self, directory: Path) -> None:
@@ -165,47 +168,49 @@ class Backups:
         free = shutil.disk_usage(directory).free
         if free < needed:
             raise Refused(
-                f"{directory} has {free / 1e6:.1f} MB left, and a backup may need {needed / 1e6:.1f}",
+                f"{directory} has {free / 1e6:.1f} MB free, but a backup may need {needed / 1e6:.1f} MB",
                 code="no_room",
                 subject=str(directory),
-                hint="make room, or name a file on another disk: `ovenbird backup create FILE`",
+                hint="free disk space, or write to another disk with `ovenbird backup create FILE`",
             )
 
 
-def _pack(directory: Path, whole: Path) -> None:
-    with tarfile.open(whole, "w:gz", compresslevel=1) as packed:
+def _pack(directory: Path, archive: Path) -> None:
+    with tarfile.open(archive, "w:gz", compresslevel=1) as packed:
         for name in _CONTENT:
             packed.add(directory / name, name)
-    whole.chmod(0o600)
+    archive.chmod(0o600)
 
 
 async def verify(file: Path, *, limit_mib: int | None = None) -> BackupMetadata:
-    """Open every database of a backup, count, and return what it says of itself. Raises UserError: it is not whole."""
+    """Open every database in a backup, check the row counts and return the metadata. Raises UserError if it is bad."""
     with tempfile.TemporaryDirectory(prefix="ovenbird-backup-") as directory:
-        about = await _extract(file, Path(directory), limit_mib)
-        found = await _read_metadata(Path(directory), about.cluster, about.host, about.made_s)
-        if found != about:
-            raise _bad_backup_error(file, f"it says {about}, and holds {found}")
-        return about
+        metadata = await _extract(file, Path(directory), limit_mib)
+        found = await _read_metadata(Path(directory), metadata.cluster, metadata.host, metadata.made_s)
+        if found != metadata:
+            raise _bad_backup_error(file, f"its metadata is {metadata}, but its content is {found}")
+        return metadata
 
 
 async def read_desired_state(file: Path) -> tuple[BackupMetadata, dict[str, list[dict[str, Any]]]]:
-    """Return what was declared when a backup was made: rows of the Ovenbird database, by table."""
+    """Return the metadata and the desired state in a backup, as rows of the Ovenbird database by table."""
     with tempfile.TemporaryDirectory(prefix="ovenbird-backup-") as directory:
-        about = await _extract(file, Path(directory))
+        metadata = await _extract(file, Path(directory))
         content = Path(directory, f"{Database.OVENBIRD.short}.db")
-        return about, {table: await _select(content, table, names) for table, names in DECLARED_TABLES.items()}
+        return metadata, {table: await _select(content, table, names) for table, names in DECLARED_TABLES.items()}
 
 
 async def extract_database(file: Path, directory: Path, database: Database) -> Path:
-    """Unpack a backup, and return its copy of a database. Raises UserError: it is not whole."""
+    """Unpack a backup and return the path of one database in it. Raises UserError if the backup is bad."""
     await _extract(file, directory)
     return directory / f"{database.short}.db"
 
 
 async def _extract(file: Path, directory: Path, limit_mib: int | None = None) -> BackupMetadata:
     if not file.exists():
-        raise UserError(f"{file} does not exist", subject=str(file), hint="`ovenbird backup list`")
+        raise UserError(
+            f"{file} does not exist", subject=str(file), hint="`ovenbird backup list` shows the backups on this host"
+        )
     try:
         return BackupMetadata(**json.loads(await asyncio.to_thread(_unpack, file, directory, limit_mib)))
     except (BadArchive, ValueError, TypeError, RecursionError) as error:
@@ -213,23 +218,23 @@ async def _extract(file: Path, directory: Path, limit_mib: int | None = None) ->
 
 
 def _unpack(file: Path, directory: Path, limit_mib: int | None) -> bytes:
-    """Write the databases of a backup into a directory, and return its `about.json`."""
-    about, missing = b"", set(_CONTENT)
+    """Extract the databases of a backup into a directory, and return its `about.json`."""
+    metadata, missing = b"", set(_CONTENT)
     for member in members(file, limit_mib):
         if member.name == METADATA_FILE:
-            about = member.read(MIB)
-        elif member.name in _CONTENT:  # nothing else, wherever it would go
+            metadata = member.read(MIB)
+        elif member.name in _CONTENT:  # ignore all other entries, whatever their paths
             _write(member, directory)
         missing.discard(member.name)
     if missing:
-        raise BadArchive(f"it has no {', '.join(sorted(missing))}")
-    return about
+        raise BadArchive(f"missing from the archive: {', '.join(sorted(missing))}")
+    return metadata
 
 
 def _write(member: Member, directory: Path) -> None:
     try:
         if member.size_bytes > (free := shutil.disk_usage(directory).free):
-            raise OSError(f"it has {member.size_bytes / 1e6:.1f} MB, and {free / 1e6:.1f} MB are free")
+            raise OSError(f"it needs {member.size_bytes / 1e6:.1f} MB, but only {free / 1e6:.1f} MB are free")
         with (directory / member.name).open("wb") as unpacked:
             unpacked.writelines(member.chunks)
     except OSError as error:
@@ -243,11 +248,11 @@ def _write(member: Member, directory: Path) -> None:
 
 
 def _bad_backup_error(file: Path, why: str) -> UserError:
-    return UserError(f"{file} is not a whole backup", code="bad_backup", subject=str(file), evidence=why)
+    return UserError(f"{file} is not a valid backup", code="bad_backup", subject=str(file), evidence=why)
 
 
 async def _read_metadata(directory: Path, cluster: str, host: str, made_s: int) -> BackupMetadata:
-    """Return what the databases in a directory hold."""
+    """Compute the metadata of the databases in a directory."""
     files = {database: directory / f"{database.short}.db" for database in Database}
     state = await _select(files[Database.OVENBIRD], "Cluster", ("revision",))
     rows = {

@@ -1,6 +1,7 @@
-"""Finds out that this host's member lacks a change (`plan.raft.consistency`), and has others lead and replace it.
+"""Detects that this host's member is inconsistent, transfers leadership away and has the member replaced.
 
-The finding is kept in a file: a server that compacts its log and starts again says "ok", and still lacks the change.
+A member is inconsistent if it has skipped a log entry (`plan.raft.consistency`). The finding is stored in a file,
+because after compaction and a restart the server reports "ok" although the change is still missing.
 """
 
 from __future__ import annotations
@@ -25,17 +26,17 @@ from ovenbird.process.repair_pause import repair_pause
 DATABASE_INCONSISTENT = "database.inconsistent"
 CHECK_INTERVAL_S = 2.0
 TRANSFER_INTERVAL_S = 10.0
-"""Between two times that a member passes the lead on: where all are inconsistent, it only goes round."""
+"""Minimum time between leadership transfers. If all members are inconsistent, leadership only circulates."""
 
 _log = logging.getLogger(__name__)
 
 
 class Inconsistent(Exception):
-    """The member lacks a change that a majority of the others has."""
+    """The member is missing a change that a majority of the other members has."""
 
 
 def is_inconsistent(layout: Layout, database: Database, sid: str) -> bool:
-    """Whether this host's member of that server id was ever found to lack a change."""
+    """Whether this host's member with this server ID was ever found to be inconsistent."""
     try:
         return bool(sid) and layout.inconsistent_member(database).read_text(encoding="ascii").strip() == sid
     except FileNotFoundError:
@@ -44,7 +45,7 @@ def is_inconsistent(layout: Layout, database: Database, sid: str) -> bool:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsistencyWatch:
-    """Of one host's member of one database."""
+    """Watches the consistency of one host's member of one database."""
 
     host: str
     database: Database
@@ -55,12 +56,12 @@ class ConsistencyWatch:
     ask_hosts: Callable[[], Awaitable[Reports]]
 
     async def run(self) -> None:
-        """Look until cancelled. Raises `Inconsistent`."""
+        """Check periodically until cancelled. Raises `Inconsistent`."""
         while not await self._detect():
             await asyncio.sleep(CHECK_INTERVAL_S)
         _log.error(DATABASE_INCONSISTENT, extra={"database": self.database.value})
         needed_s = pass_from_s = time.monotonic()
-        # The others may have skipped the same change: what they told before that has to expire.
+        # The other members may have skipped the same change, so wait until their earlier reports have expired.
         while time.monotonic() - needed_s <= FRESH_S + 2 * CHECK_INTERVAL_S:
             may_go = False
             if not repair_pause.is_active:
@@ -78,8 +79,8 @@ class ConsistencyWatch:
         with suppress(OvsdbError, OSError):
             if mark.exists() and is_inconsistent(self.layout, self.database, (await self.status()).sid):
                 return True
-            said = await daemon.appctl(self.server, "ovsdb-server/get-db-storage-status", self.database.value)
-            if INCONSISTENT in said:
+            output = await daemon.appctl(self.server, "ovsdb-server/get-db-storage-status", self.database.value)
+            if INCONSISTENT in output:
                 mark.write_text(f"{(await self.status()).sid}\n", encoding="ascii")
                 return True
         return False

@@ -1,8 +1,9 @@
-"""Makes this host's databases those of the declared model, where they are of the other one: RAFT, or active-backup.
+"""Converts this host's databases to the declared service model, Raft or active-backup.
 
-`ovenbird databases` leaves them to one host alone before it declares the other model (`operations.database_model`).
-That host converts its files; one that gets databases again puts aside what it may still have. All of it may be
-interrupted anywhere: a file is replaced when the new one is whole, and the old one is kept beside it.
+`ovenbird db convert` reduces the databases to a single host before it declares the new model
+(`plan.operations.conversion`). That host converts its files. A host that gets databases again archives any old files.
+The conversion can be interrupted at any point: a file is replaced only when the new one is complete, and the old one is
+kept next to it.
 """
 
 from __future__ import annotations
@@ -37,45 +38,45 @@ MODEL_LEFT = "database.model_left"
 POLL_S = 0.1
 PROBE_S = 2.0
 _CLUSTERED = b"OVSDB CLUSTER"
-"""Begins the file of a RAFT member (ovsdb(5))."""
+"""The start of a clustered database file (ovsdb(5))."""
 
 _log = logging.getLogger(__name__)
 
 
 def needs_conversion(cluster: Cluster, layout: Layout) -> bool:
-    """Whether this host has something of the other model."""
+    """Whether this host still has files of the other service model."""
     return bool(_unconverted(cluster, layout)) or (not cluster.is_active_backup and layout.term_file.exists())
 
 
 async def _release_pacemaker() -> None:
-    """Have Pacemaker end what it runs here."""
+    """Have Pacemaker stop our resources on this host."""
     await (clear() if pacemaker.is_externally_managed() else pacemaker.leave())
 
 
 async def convert(
     cluster: Cluster, host: Host, layout: Layout, let_go: Callable[[], Awaitable[object]] = _release_pacemaker
 ) -> None:
-    """Return once this host has nothing of the other model any more. Raises Refused when others must agree."""
-    odd, is_alone = _unconverted(cluster, layout), cluster.centrals == (host,)
+    """Convert or archive this host's files of the other model. Raises Refused if that could lose data."""
+    unconverted, is_alone = _unconverted(cluster, layout), cluster.centrals == (host,)
     if not is_alone:
-        await _check_served_elsewhere(cluster, host, odd)
+        await _check_served_elsewhere(cluster, host, unconverted)
     if not cluster.is_active_backup:
         await let_go()
         while layout.databases_active.exists():
             await asyncio.sleep(POLL_S)
         await daemon.stop(guard_spec(layout))
     if not is_alone:
-        await _archive(cluster, host, odd, layout)
+        await _archive(cluster, host, unconverted, layout)
     elif cluster.is_active_backup:
-        await _to_active_backup(cluster, host, odd, layout)
+        await _to_active_backup(cluster, host, unconverted, layout)
     else:
-        await _to_raft(cluster, host, odd, layout)
+        await _to_raft(cluster, host, unconverted, layout)
     if not cluster.is_active_backup:
         layout.term_file.unlink(missing_ok=True)
 
 
 def _unconverted(cluster: Cluster, layout: Layout) -> list[Database]:
-    """Return the databases whose files here are of the other model."""
+    """Return the databases whose files on this host use the other model."""
     files = {database: layout.database_file(database) for database in Database}
     return [one for one, file in files.items() if file.exists() and _is_clustered(file) == cluster.is_active_backup]
 
@@ -85,8 +86,8 @@ def _is_clustered(file: Path) -> bool:
         return opened.read(len(_CLUSTERED)) == _CLUSTERED
 
 
-async def _to_active_backup(cluster: Cluster, host: Host, odd: Collection[Database], layout: Layout) -> None:
-    if not layout.term_file.exists():  # before the files: without it none of them could ever become the active one
+async def _to_active_backup(cluster: Cluster, host: Host, unconverted: Collection[Database], layout: Layout) -> None:
+    if not layout.term_file.exists():  # write it first: without it, the databases could never be promoted
         write_public(layout.term_file, f"{Term(number=1, active=host.name, successors=frozenset({host.name}))}\n")
     raft = with_model(cluster, RAFT)
 
@@ -98,30 +99,30 @@ async def _to_active_backup(cluster: Cluster, host: Host, odd: Collection[Databa
         finally:
             keeping.cancel()
         copy = await standalone_copy(member.spec, database, file)
-        # RAFT stores columns that are not to be stored. Copies whose schema differs in that follow nobody.
+        # Raft persists ephemeral columns. A replica whose schema differs in this respect does not replicate.
         await run("ovsdb-tool", "convert", str(copy), str(SCHEMAS[database]), timeout_s=COPY_S)
         _archive_path(file, "raft").hardlink_to(file)
         copy.replace(file)
         _log.warning(MODEL_CHANGED, extra={"database": database.value, "to": cluster.databases})
 
-    await asyncio.gather(*map(leave_raft, odd))
+    await asyncio.gather(*map(leave_raft, unconverted))
 
 
 async def _wait_until_sole_member(member: Member) -> None:
-    """Return once a member says that it is its whole cluster. Raises Refused when there are others."""
+    """Wait until a member is serving as the only member of its cluster. Raises Refused if there are others."""
     while True:
         with suppress(OvsdbError, OSError):
             status = await member.status()
             if len(status.members) > 1:
                 others = ", ".join(one.address for one in status.members if not one.is_self)
-                message = f"{member.database.short} has members elsewhere: {others}"
+                message = f"{member.database.short} still has other members: {others}"
                 raise Refused(message, code="has_members", subject=member.database.short)
             if status.is_serving:
                 return
         await asyncio.sleep(POLL_S)
 
 
-async def _to_raft(cluster: Cluster, host: Host, odd: Collection[Database], layout: Layout) -> None:
+async def _to_raft(cluster: Cluster, host: Host, unconverted: Collection[Database], layout: Layout) -> None:
     async def enter_raft(database: Database) -> None:
         member, file = Member(cluster, host, database, layout), layout.database_file(database)
         await daemon.stop(member.spec)
@@ -129,24 +130,25 @@ async def _to_raft(cluster: Cluster, host: Host, odd: Collection[Database], layo
         await member.create(file)
         _log.warning(MODEL_CHANGED, extra={"database": database.value, "to": cluster.databases})
 
-    await asyncio.gather(*map(enter_raft, odd))
+    await asyncio.gather(*map(enter_raft, unconverted))
 
 
-async def _check_served_elsewhere(cluster: Cluster, host: Host, odd: Collection[Database]) -> None:
-    """Raise Refused unless other central hosts have databases of the declared model: this host's are old then."""
-    for database in odd:
+async def _check_served_elsewhere(cluster: Cluster, host: Host, unconverted: Collection[Database]) -> None:
+    """Raise Refused unless other central hosts serve the declared model, which makes this host's files obsolete."""
+    for database in unconverted:
         others = [cluster.remote(one.address, database) for one in cluster.centrals if one != host]
         if not any([await _serves(cluster, remote, database) for remote in (*others, *cluster.remotes(database))]):
             raise Refused(
-                f"{database.short} of this host is not {cluster.databases}, and no other host has such a one",
+                f"{database.short} on this host is not {cluster.databases}, and no other host serves it as "
+                f"{cluster.databases}",
                 code="other_model",
                 subject=database.short,
-                hint="`ovenbird databases` changes the model",
+                hint="use `ovenbird db convert` to convert the databases",
             )
 
 
 async def _serves(cluster: Cluster, remote: str, database: Database) -> bool:
-    """Whether a database of the declared model answers there."""
+    """Whether the remote serves the database with the declared model."""
     try:
         rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PROBE_S)
     except (OvsdbError, OSError):
@@ -155,8 +157,8 @@ async def _serves(cluster: Cluster, remote: str, database: Database) -> bool:
     return row is not None and row.connected and (row.model != "clustered") == cluster.is_active_backup
 
 
-async def _archive(cluster: Cluster, host: Host, odd: Collection[Database], layout: Layout) -> None:
-    for database in odd:
+async def _archive(cluster: Cluster, host: Host, unconverted: Collection[Database], layout: Layout) -> None:
+    for database in unconverted:
         await daemon.stop(server_spec(cluster, host, database, layout))
         file = layout.database_file(database)
         file.rename(_archive_path(file, "removed"))
@@ -164,5 +166,5 @@ async def _archive(cluster: Cluster, host: Host, odd: Collection[Database], layo
 
 
 def _archive_path(file: Path, why: str) -> Path:
-    """Return the name by which an old file is kept."""
+    """Return the name under which an old file is archived."""
     return file.with_name(f"{file.name}.{why}-{time.strftime('%Y%m%d-%H%M%S')}")

@@ -1,4 +1,4 @@
-"""Whether a disk has room for a database's log."""
+"""Checks whether a disk has enough free space for a database log."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from ovenbird.central.reserve import RESERVE_BYTES
 from ovenbird.model.cluster import Database
 
 LOW_WATER_BYTES = 4 << 20
-"""A member whose disk has less room is ended, while its log is still whole."""
+"""With less free space than this, a member is stopped while its log is still intact."""
 PROBE_BYTES = LOW_WATER_BYTES + len(Database) * RESERVE_BYTES
-"""Room that must be there before it is started again."""
+"""Free space required before the member is started again."""
 
 
 def is_nearly_full(directory: Path) -> bool:
-    """Whether a member that writes there is to be ended."""
+    """Whether a member that writes to this directory must be stopped."""
     return free_bytes(directory) < LOW_WATER_BYTES
 
 
 def is_writable(directory: Path) -> bool:
-    """Whether there is room here and a file can be written that reaches the disk."""
+    """Whether the directory has enough free space and a test file can be written and synced."""
     if free_bytes(directory) < PROBE_BYTES:
         return False
     probe = directory / ".ovenbird-probe"
@@ -39,6 +39,6 @@ def is_writable(directory: Path) -> bool:
 
 
 def free_bytes(directory: Path) -> int:
-    """Return how much may still be written there."""
+    """Return the free space in a directory."""
     seen = os.statvfs(directory)
     return seen.f_bavail * seen.f_frsize

@@ -1,6 +1,6 @@
-"""Whether the disks under a host's databases have room, and are quick enough: every change waits for a majority's.
+"""Checks free space and write latency on the disks that hold the databases. Every commit waits for a majority of them.
 
-What is told changes only by classes: each telling is a write to a database.
+Values are reported in coarse steps, because every change of a host report is a database write.
 """
 
 from __future__ import annotations
@@ -17,29 +17,29 @@ from ovenbird.central.disk_space import free_bytes
 
 CHECK_INTERVAL_S = 20.0
 SLOW_S = 0.5
-"""A disk that needs as long for a small write, each time, costs leaders their place."""
+"""If every small write takes this long, Raft leaders lose their leadership."""
 SAMPLES = 3
 SPARE_BYTES = 64 << 20
 MIB = 1 << 20
 
 
 class Disks:
-    """The directories of some files. `run` measures, `troubles` tells."""
+    """Monitors the directories of some files. `run` measures, and `troubles` returns the problems."""
 
     def __init__(self, files: Collection[Path]) -> None:
         self._files = tuple(files)
         self._took_s = {file.parent: deque[float](maxlen=SAMPLES) for file in files}
 
     async def run(self) -> None:
-        """Time a small write to each disk now and then, until cancelled."""
+        """Periodically time a small write to each disk, until cancelled."""
         while True:
             for directory, took_s in self._took_s.items():
-                with suppress(OSError):  # no room, of which `troubles` tells
+                with suppress(OSError):  # the disk is full, which `troubles` reports
                     took_s.append(await asyncio.to_thread(_time_write_s, directory))
             await asyncio.sleep(CHECK_INTERVAL_S)
 
     def troubles(self) -> dict[str, str]:
-        """Return what is wrong, by directory."""
+        """Return the problems by directory."""
         found = {}
         for directory, took_s in self._took_s.items():
             with suppress(OSError):
@@ -48,14 +48,12 @@ class Disks:
         return found
 
     def _space_problem(self, directory: Path) -> str:
-        """Databases are compacted into new files beside the old ones: there must be room for both, and some more."""
+        """Check the free space. Compaction writes a new file next to the old one, so both must fit, with a margin."""
         sizes = [file.stat().st_size for file in self._files if file.parent == directory and file.exists()]
         free, needed = free_bytes(directory), 2 * sum(sizes) + SPARE_BYTES
         if free >= needed:
             return ""
-        return (
-            f"less than {2 ** (free // MIB).bit_length()} MiB are free, {2 ** (needed // MIB).bit_length()} are needed"
-        )
+        return f"less than {2 ** (free // MIB).bit_length()} MiB free, {2 ** (needed // MIB).bit_length()} MiB needed"
 
 
 def _latency_problem(took_s: Collection[float]) -> str:
@@ -64,7 +62,7 @@ def _latency_problem(took_s: Collection[float]) -> str:
 
 
 def _time_write_s(directory: Path) -> float:
-    """Return how long it takes until a small write has reached the disk."""
+    """Return how long a small write takes to reach the disk."""
     probe = directory / ".ovenbird-speed"
     try:
         with probe.open("wb") as file:

@@ -1,7 +1,7 @@
-"""Keeps the election timers of the databases that this host leads as long as their servers need them.
+"""Adapts the Raft election timer of the databases that this host leads to the load on their servers.
 
-It watches this host's own members: a follower takes in the same as its leader, so whoever leads next knows what is
-needed. What is right is decided in `plan.raft.election_timer`. It must never ask a server often while nothing happens.
+It watches this host's own members. A follower processes the same data as its leader, so the next leader already knows
+which timer is needed. `plan.raft.election_timer` computes the value. An idle server must never be queried often.
 """
 
 from __future__ import annotations
@@ -31,23 +31,23 @@ from ovenbird.process import daemon
 
 ELECTION_TIMER_CHANGED = "election_timer.changed"
 CHECK_INTERVAL_S = 0.5
-"""Files are looked at this often: what they announce comes within a second or two."""
+"""Interval for checking file sizes. Growth upstream reaches this database within a second or two."""
 QUERY_INTERVAL_S = 5.0
 STEP_S = 0.02
 STEP_TIMEOUT_S = 10.0
 MAX_LOG_BYTES = 256 * 1024
 _BUSY = re.compile(rb"Unreasonably long (\d+)ms poll interval")
-"""ovsdb-server's own word for having done one thing for a second or more."""
+"""The log message of ovsdb-server for an event loop iteration of one second or more."""
 _CELLS = re.compile(r"\bcells:(\d+)")
 
 _log = logging.getLogger(__name__)
 
 
 class ElectionTimer:
-    """The timer of one database."""
+    """Manages the election timer of one database."""
 
     def __init__(self, member: Member, files: Mapping[Database, Path], least_ms: int) -> None:
-        """Take in this host's member, the databases' files here, and the cluster's own value."""
+        """`files` are this host's database files, and `least_ms` is the configured election timer."""
         self._member = member
         self._upstream = [files[database] for database in UPSTREAM[member.database]]
         self._least_ms = least_ms
@@ -56,7 +56,7 @@ class ElectionTimer:
         self._read_to = _size(member.spec.log)
 
     async def run(self) -> None:
-        """Look until cancelled."""
+        """Adjust the timer as needed until cancelled."""
         await self._member.ready.wait()
         asked_s = 0.0
         while True:
@@ -65,11 +65,11 @@ class ElectionTimer:
                     await self._adjust()
                     asked_s = time.monotonic()
                 except (OvsdbError, OSError):
-                    pass  # it is busy, or gone, of which others tell: the next look tries again
+                    pass  # the server is busy or down, which is reported elsewhere; the next check retries
             await asyncio.sleep(CHECK_INTERVAL_S)
 
     def _sample_load(self) -> bool:
-        """Look at the files; whether they tell of work."""
+        """Sample the database files and the server log, and return whether they show load."""
         now_s = time.monotonic()
         while self._samples and self._samples[0].at_s < now_s - MEMORY_S:
             self._samples.popleft()
@@ -83,18 +83,18 @@ class ElectionTimer:
         return True
 
     def _busy_ms(self) -> int:
-        """Return the longest time that the server has complained of since the last look."""
+        """Return the longest poll interval that the server has logged since the last check."""
         size = _size(self._member.spec.log)
         if size == self._read_to:
             return 0
-        start = self._read_to if size > self._read_to else 0  # a new file
+        start = self._read_to if size > self._read_to else 0  # the log was rotated
         self._read_to = size
         with self._member.spec.log.open("rb") as file:
             file.seek(max(start, size - MAX_LOG_BYTES))
             return max(map(int, _BUSY.findall(file.read(MAX_LOG_BYTES))), default=0)
 
     async def _adjust(self) -> None:
-        """Go to the timer that is needed, if this member leads: step by step, each when the one before is in force."""
+        """If this member is the leader, move the timer to the needed value, one committed step at a time."""
         status = await self._member.status()
         if not status.is_leader:
             return
@@ -109,7 +109,7 @@ class ElectionTimer:
             _log.info(ELECTION_TIMER_CHANGED, extra=extra)
 
     async def _step(self, to_ms: int) -> RaftStatus:
-        """Take one step; return the status when it is done, or this member leads no more. Raises OvsdbError."""
+        """Change the timer, and return the status once that is committed or leadership is lost. Raises OvsdbError."""
         spec, database = self._member.spec, self._member.database.value
         await daemon.appctl(spec, "cluster/change-election-timer", database, str(to_ms))
         until_s = time.monotonic() + STEP_TIMEOUT_S

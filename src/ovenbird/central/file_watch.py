@@ -1,8 +1,8 @@
-"""Looks after the file of one member: has it written anew when somebody deleted it, and gives it up when it is damaged.
+"""Watches a member's database file: has it rewritten if it was deleted, and reports it if it is damaged.
 
-A server goes on when its file is deleted, and all that it holds is lost when it ends. One whose file has a single wrong
-byte never starts again; as long as its cluster lives without it, the host may as well join anew. This module must never
-delete a database file.
+A server keeps running when its file is deleted, but loses all data when it exits. A server whose file has a single
+corrupt byte never starts again; if its cluster works without it, the host can rejoin as a new member. This module must
+never delete a database file.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ DATABASE_FILE_MISSING = "database.file_missing"
 DATABASE_FILE_DAMAGED = "database.file_damaged"
 CHECK_INTERVAL_S = 1.0
 CONFIRMATIONS = 2
-"""Looks in a row at which a file must be missing: the member may just be about to end."""
+"""Consecutive checks in which the file must be missing. The member may just be shutting down."""
 WRITE_S = 300.0
 
 _log = logging.getLogger(__name__)
 
 
 class Damaged(Exception):
-    """Nothing can be made of the file, and the cluster lives without this member."""
+    """The file is unusable, and the cluster works without this member."""
 
 
 class FileWatch:
-    """The file of one host's member of one database."""
+    """Watches the file of one host's member of one database."""
 
     def __init__(
         self,
@@ -53,29 +53,29 @@ class FileWatch:
         self._kept = kept
         self._ask_hosts = ask_hosts
         self._checked: tuple[tuple[int, int, int], bool] | None = None
-        """Inode, size and time of the file that was checked last, and whether it was damaged."""
+        """Inode, size and modification time of the file at the last check, and whether it was damaged."""
 
     async def run(self) -> None:
-        """Look until cancelled. Raises `Damaged`."""
-        missing, whole_s = 0, time.monotonic()
-        while time.monotonic() - whole_s < FRESH_S:
+        """Check periodically until cancelled. Raises `Damaged`."""
+        missing, intact_s = 0, time.monotonic()
+        while time.monotonic() - intact_s < FRESH_S:
             await asyncio.sleep(CHECK_INTERVAL_S)
             missing = missing + 1 if self._kept.up.is_set() and not self._file.exists() else 0
             if missing >= CONFIRMATIONS:
                 await self._rewrite()
             if not (self._kept.failure and await self._is_damaged() and await self._has_other_leader()):
-                whole_s = time.monotonic()
+                intact_s = time.monotonic()
         _log.error(DATABASE_FILE_DAMAGED, extra={"database": self._database.value, "error": self._kept.failure})
         raise Damaged
 
     async def _rewrite(self) -> None:
-        """Have the server compact its log: that makes a whole new file."""
+        """Have the server compact its log, which writes a complete new file."""
         _log.warning(DATABASE_FILE_MISSING, extra={"database": self._database.value, "file": str(self._file)})
         with suppress(OvsdbError, OSError):
             await daemon.appctl(self._kept.spec, "ovsdb-server/compact", self._database.value, timeout_s=WRITE_S)
 
     async def _is_damaged(self) -> bool:
-        """Whether it is the file that keeps the server from starting; a file is read once, great ones take long."""
+        """Whether the file keeps the server from starting. The result is cached, because large files take long."""
         try:
             seen = self._file.stat()
         except FileNotFoundError:
@@ -87,10 +87,10 @@ class FileWatch:
                 self._checked = version, False
             except CommandFailed:
                 self._checked = version, True
-            except OvenbirdError:  # it took too long to tell
+            except OvenbirdError:  # the check timed out
                 return False
         return self._checked[1]
 
     async def _has_other_leader(self) -> bool:
-        """Whether another host's member leads the database, and so has everything that was ever acknowledged."""
+        """Whether a member on another host is the leader, and therefore has every acknowledged change."""
         return any(one.is_leader for host, one in (await self._ask_hosts()).items() if host != self._host.name)

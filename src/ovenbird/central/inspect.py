@@ -1,4 +1,4 @@
-"""Looks at what there is before anything is made: this host's database file, and what the other central hosts serve."""
+"""Inspects this host's database file and the other central hosts before a database is created or joined."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ PEER_TIMEOUT_S = 1.0
 
 
 async def read_file(path: Path) -> DatabaseFile | None:
-    """Return what a database file says about itself; None without a file. Raises `OvenbirdError` on a broken one."""
+    """Return the properties of a database file, or None if it is missing. Raises `OvenbirdError` if it is damaged."""
     if not path.exists():
         return None
     name = (await run("ovsdb-tool", "db-name", str(path))).strip()
@@ -31,7 +31,7 @@ async def read_file(path: Path) -> DatabaseFile | None:
 
 async def probe_peer(cluster: Cluster, host: Host, database: Database) -> Peer:
     """Ask another central host which cluster its member belongs to."""
-    answer, cid, detail = PeerResponse.UNKNOWN, "", "no answer"
+    answer, cid, detail = PeerResponse.UNKNOWN, "", "no response"
     try:
         remote = cluster.remote(host.address, database)
         rows = await probe_server(remote, tls=tls_of(cluster), timeout_s=PEER_TIMEOUT_S)
@@ -39,7 +39,7 @@ async def probe_peer(cluster: Cluster, host: Host, database: Database) -> Peer:
         if row is not None and row.cid:
             answer, cid, detail = PeerResponse.CLUSTER, row.cid, ""
         else:
-            detail = "its server does not know its cluster yet"
+            detail = "its server does not know its cluster ID yet"
     except (OvsdbError, OvenbirdError, OSError) as error:
         if _is_refused(error):
             answer = PeerResponse.NO_SERVER
@@ -49,7 +49,7 @@ async def probe_peer(cluster: Cluster, host: Host, database: Database) -> Peer:
 
 
 def _is_refused(error: BaseException | None) -> bool:
-    """Whether the host itself answered that nobody listens (a TCP reset), however the client wrapped that."""
+    """Whether the error, or any error in its chain of causes, is "connection refused"."""
     while error is not None:
         if isinstance(error, OSError) and error.errno == errno.ECONNREFUSED:
             return True

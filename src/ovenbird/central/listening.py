@@ -1,10 +1,11 @@
-"""How this host's database servers listen to clients elsewhere: what these may write, and for how long be silent.
+"""Configures the listeners of this host's database servers: the RBAC role and the inactivity probe of their clients.
 
-A server drops a client after 10 s of silence, and one that computes is silent: ovn-northd needs longer with very many
-ports, and would never get a change written. A server reads that time, and the role of who connects, from nowhere but a
-database that it serves itself (ovsdb-server(1), `--remote=db:`), so it is given a small one of its own, once it is
-needed. That has tables for roles without a row: by them, who has a role may write nothing there.
-This module must never disconnect a client that may stay, nor write to a database that has members elsewhere.
+By default a server drops a client after 10 s of inactivity. With very many ports, ovn-northd computes for longer than
+that and would never commit a change. A server reads the inactivity probe and the role of a listener only from a
+database that it serves (ovsdb-server(1), `--remote=db:`), so it gets a small private database when one is needed. That
+database has empty RBAC tables, so clients with a role cannot write to it.
+
+This module must never disconnect a client unnecessarily, nor write to a replicated database.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ NAME = "Listening"
 REMOTES = f"db:{NAME},Server,remotes"
 DEADLINE_S = 5.0
 ROLES = {Database.SB: "ovn-controller", Database.OVENBIRD: ROLE}
-"""What clients are that are not central hosts. SB's role is made by ovn-northd (ovn-sb(5), RBAC_Role)."""
+"""RBAC roles of clients other than central hosts. ovn-northd creates the SB role (ovn-sb(5), RBAC_Role)."""
 ANOTHER_DSCP = {0: 48, 48: 0}
 _VERSION = re.compile(r"\d+(\.\d+)+")
 
@@ -41,15 +42,15 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Listener:
-    """One of a server's addresses, as ovsdb-server(1) writes it."""
+    """One listening address of a server, in the syntax of ovsdb-server(1)."""
 
     target: str
     role: str = ""
-    """Of everybody who connects there; "" may write everything."""
+    """RBAC role of every client that connects here. "" allows all writes."""
 
 
 def listeners(cluster: Cluster, host: Host, database: Database) -> tuple[Listener, ...]:
-    """Return where a host's server listens for clients elsewhere."""
+    """Return the listeners of a host's server for remote clients."""
 
     def at(port: int, role: str = "") -> Listener:
         return Listener(f"{'pssl' if cluster.is_encrypted(host) else 'ptcp'}:{port}:{bracketed(host.address)}", role)
@@ -61,7 +62,7 @@ def listeners(cluster: Cluster, host: Host, database: Database) -> tuple[Listene
 
 
 class Listening:
-    """The listeners of one server; `stem` is that of its sockets."""
+    """The listeners of one server. `stem` is the common path prefix of its sockets."""
 
     def __init__(self, server: daemon.DaemonSpec, stem: Path, wanted: Sequence[Listener]) -> None:
         self._server = server
@@ -70,12 +71,12 @@ class Listening:
         self._silence_ms = MIN_INACTIVITY_MS
         self._last: tuple[daemon.Running, int] | None = None
         self.trouble = ""
-        """Why the server may not listen as wanted; "" while it does."""
+        """The error that kept the listeners from being configured, or ""."""
 
     async def prepare(self) -> None:
-        """Write the database for a server that is about to start with it. Raises `OvenbirdError`.
+        """Write the listener database for a server that is about to start. Raises `OvenbirdError`.
 
-        There is always a whole one: somebody may have had systemd start the server just now.
+        The file is replaced atomically, because systemd may start the server at any moment.
         """
         file = listening_file(self._stem)
         new = file.with_suffix(".new")
@@ -85,7 +86,7 @@ class Listening:
         new.replace(file)
 
     async def keep(self, silence_ms: int = MIN_INACTIVITY_MS) -> None:
-        """Have the server that runs now listen as wanted, and clients dropped after so long.
+        """Configure the listeners of the running server to drop clients after `silence_ms` of inactivity.
 
         Raises `OvsdbError`, `OSError` or `OvenbirdError`.
         """
@@ -115,7 +116,7 @@ class Listening:
         self._last = running, silence_ms
 
     async def _has_database(self) -> bool:
-        """Whether the server has the database; one of an older version, which knew no roles, is taken away."""
+        """Whether the server has the listener database. One with an older schema, which has no roles, is removed."""
         if NAME not in (await daemon.appctl(self._server, "ovsdb-server/list-dbs")).split():
             return False
         words = ("get-schema-version", f"unix:{self._stem}.sock", NAME)
@@ -126,14 +127,14 @@ class Listening:
         return False
 
     def _listener_transaction(self, version: str) -> str:
-        """Return the transaction that leaves nothing but the listeners, for a server of that version."""
+        """Return the transaction that replaces all listeners, for a server of this version."""
         operations: list[Any] = [NAME, {"op": "delete", "table": "Server", "where": []}]
         remotes = [["named-uuid", f"remote{number}"] for number in range(len(self._wanted))]
         operations.append({"op": "insert", "table": "Server", "row": {"remotes": ["set", remotes]}})
         for (_, name), wanted in zip(remotes, self._wanted, strict=True):
             row: dict[str, Any] = {"target": wanted.target, "other_config": ["map", [["dscp", _dscp(version, wanted)]]]}
             if self._silence_ms != MIN_INACTIVITY_MS:
-                row["inactivity_probe"] = self._silence_ms // 2  # the server asks after half of that time
+                row["inactivity_probe"] = self._silence_ms // 2  # the server probes after half the timeout
             if wanted.role:
                 row["role"] = wanted.role
             operations.append({"op": "insert", "table": "Remote", "uuid-name": name, "row": row})
@@ -147,15 +148,15 @@ async def _create(file: Path) -> None:
 
 
 def listening_file(stem: Path) -> Path:
-    """Return the file of a server's own small database. It is made anew for each server."""
+    """Return the path of a server's listener database. It is recreated for each server process."""
     return Path(f"{stem}.listening.db")
 
 
 def _dscp(version: str, listener: Listener) -> str:
-    """Return the DSCP with which a listener stays as it was, or ends all its connections where its role is another.
+    """Return the DSCP value that leaves a listener unchanged, or that closes its connections if it gets a role.
 
-    A server gives a listener of the command line that it has a new role only if it must open it anew, which it does for
-    another DSCP.
+    A server applies a new role to a listener from its command line only when it reopens the socket, which it does when
+    the DSCP value changes.
     """
     found = _VERSION.search(version)
     there = listener_dscp(found[0] if found else "")
@@ -167,6 +168,8 @@ def _schema_version() -> str:
 
 
 def _check(answers: str) -> None:
-    """Raise Refused if an operation has failed: the tools call that success."""
+    """Raise Refused if an operation failed. The OVSDB tools exit with status 0 in that case."""
     if '"error"' in answers:
-        raise Refused("a server's listeners could not be set", code="not_listening", evidence=answers.strip())
+        raise Refused(
+            "cannot configure the listeners of a database server", code="not_listening", evidence=answers.strip()
+        )

@@ -1,7 +1,7 @@
-"""What is done to one host's databases on purpose: others lead them, and their servers start anew, one after the other.
+"""Maintenance of one host's databases: leadership transfer and server restart, one database at a time.
 
-Whether it may be done is decided before, by `ovenbird.plan.raft.quorum`. The agent's own loops start a server again
-that has ended; this module must never start one itself.
+The caller must first check quorum with `ovenbird.plan.raft.quorum`. The agent's supervisors restart a stopped server;
+this module must never start one itself.
 """
 
 from __future__ import annotations
@@ -21,21 +21,21 @@ from ovenbird.process import daemon
 TRANSFER_TIMEOUT_S = 10.0
 STOP_S = 30.0
 RESTART_TIMEOUT_S = 120.0
-"""A server reads its whole file before it takes part."""
+"""A server reads its whole file before it rejoins."""
 TRANSFER_POLL_S = 0.2
-"""The member that was asked to lead stands for election meanwhile."""
+"""Gives the chosen member time to win the election."""
 POLL_S = 0.05
 
 
 class DatabaseMaintenance:
-    """The databases of one central host."""
+    """Maintenance operations on the databases of one central host."""
 
     def __init__(self, cluster: Cluster, host: Host, layout: Layout) -> None:
         self._members = {database: Member(cluster, host, database, layout) for database in Database}
         self._northd = northd_spec(cluster, layout)
 
     async def transfer_leadership(self, database: Database) -> str:
-        """Have another member lead a database; return its address. OVSDB chooses it. Raises `Timeout`."""
+        """Transfer leadership to a member chosen by OVSDB, and return the new leader's address. Raises `Timeout`."""
         member = self._members[database]
         deadline_s = time.monotonic() + TRANSFER_TIMEOUT_S
         while time.monotonic() < deadline_s:
@@ -48,13 +48,13 @@ class DatabaseMaintenance:
                     return status.leader_address
             await asyncio.sleep(POLL_S)
         raise Timeout(
-            f"no other member has taken the lead of {database.short} within {TRANSFER_TIMEOUT_S:g} s",
+            f"no other member became the leader of {database.short} within {TRANSFER_TIMEOUT_S:g} s",
             subject=database.short,
-            hint="see `ovenbird status`; the same command goes on from here",
+            hint="check `ovenbird status`, then run the same command to resume",
         )
 
     async def restart(self, database: Database) -> None:
-        """Start a database's server anew; return when its member takes part again. Raises `Timeout`."""
+        """Restart a database server and wait until its member is serving again. Raises `Timeout`."""
         member = self._members[database]
         before = daemon.find(member.spec)
         await daemon.stop(member.spec, timeout_s=STOP_S)
@@ -65,11 +65,11 @@ class DatabaseMaintenance:
                     return
             await asyncio.sleep(POLL_S)
         raise Timeout(
-            f"{database.short} has not come back within {RESTART_TIMEOUT_S:g} s",
+            f"{database.short} did not come back within {RESTART_TIMEOUT_S:g} s of its restart",
             subject=database.short,
-            hint="the agent's log on that host says why: `journalctl -u ovenbird`",
+            hint="run `journalctl -u ovenbird` on that host for details",
         )
 
     async def restart_northd(self) -> None:
-        """Start ovn-northd anew; another host's becomes the active one if this was."""
+        """Restart ovn-northd. If it was the active instance, another host's instance takes over."""
         await daemon.stop(self._northd, timeout_s=STOP_S)

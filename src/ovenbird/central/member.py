@@ -1,6 +1,6 @@
-"""One host's member of one RAFT database: gets the file (see `plan.raft.bootstrap`), then keeps the server.
+"""One host's member of one Raft database: obtains the file (`plan.raft.bootstrap`), then supervises the server.
 
-A database file is never deleted here and never overwritten: it is made under another name and then renamed.
+This module never deletes a database file or writes into one. New files are created under another name and renamed.
 """
 
 from __future__ import annotations
@@ -64,44 +64,44 @@ POLL_S = 0.1
 PEER_POLL_S = 0.15
 MAX_PEER_POLL_S = 1.0
 JOIN_DEADLINE_S = 15.0
-"""A join that took longer is started again: OVS 3.1.0 can hang in it for ever (fixed by af5a99737 in 3.1.5).
+"""A join that takes longer is restarted, because OVS 3.1.0 can hang in it (fixed by af5a99737 in 3.1.5).
 
-Each next one may take twice as long: a great database needs its time.
+The deadline doubles with each attempt, so that a large database can finish.
 """
 FORMER_MEMBER_TIMEOUT_S = 30.0
-"""A host joins beside its former member after all, if nobody removes that for so long."""
+"""If a host's former member is not removed within this time, the host joins anyway."""
 REMOVED_POLL_S = 5.0
 REMOVED_CONFIRMATIONS = 3
-"""Looks in a row at which the cluster's leader must not count a member before its file is put aside."""
+"""Consecutive checks in which the leader must not list this member before its file is archived."""
 AFTER_START_S = 60.0
-"""For so long a member that starts asks whether its cluster was given up meanwhile; later only without a majority."""
+"""For this long after its start, a member checks whether its cluster was replaced; later only without quorum."""
 LEAVE_POLL_S = 0.3
 MAX_TRANSFERS = 2
-"""So often a member that leaves passes the lead on; if it leads once more, its server is killed, and started again."""
+"""Leadership transfers that a leaving member tries. If it is elected again, its server is killed and restarted."""
 DISK_POLL_S = 0.2
 FAILURE_POLL_S = 1.0
-"""With blocks in reserve a write fails only where the disk itself does: asking the server is what costs most here."""
+"""Polling the server is the most expensive check, and with reserved blocks a write fails only if the disk does."""
 
 _log = logging.getLogger(__name__)
 
 
 class _Rejoin(Exception):
-    """The host needs a new member: its file is lost, or the cluster has removed it while it was away."""
+    """The host must rejoin as a new member: its file is lost, or the cluster removed it while it was down."""
 
 
 class _SoleMember(Exception):
-    """A member that is to have another address is its whole cluster: nobody keeps the data while it joins again."""
+    """The member must change its address but is the only member, so no other would keep the data while it rejoins."""
 
 
 class Member:
-    """One database on this host. `ready` is set once this member takes part in a cluster that has a leader."""
+    """One database on this host. `ready` is set once the member belongs to a cluster that has a leader."""
 
     def __init__(self, cluster: Cluster, host: Host, database: Database, layout: Layout) -> None:
         self.database = database
         self.spec = server_spec(cluster, host, database, layout)
         self.ready = asyncio.Event()
         self.counted: frozenset[str] = frozenset()
-        """RAFT addresses of all members, as this one has last told."""
+        """Raft addresses of all members, from this member's latest status."""
         self._cluster = cluster
         self._host = host
         self._layout = layout
@@ -126,7 +126,7 @@ class Member:
         )
 
     async def run(self) -> None:
-        """Get the file, then keep the server, until cancelled. Raises `Refused` when a person must decide."""
+        """Obtain the file and supervise the server until cancelled. Raises `Refused` if an operator must decide."""
         while True:
             await self._obtain_file()
             try:
@@ -146,11 +146,11 @@ class Member:
                 await self._recover()
 
     async def leave(self) -> None:
-        """Serve until the cluster counts this member no more, then end its server and put its file aside.
+        """Serve until the cluster has removed this member, then stop its server and archive its file.
 
-        For a host that is no central host any more, or has another address now: its member goes on by the connections
-        that it opens itself. The others remove it, and clients do not ask here: so it leads nobody if it can help it.
-        The only member becomes a new cluster with the same content.
+        This is for a host that is no longer central or has a new address. Its member keeps working through the
+        connections that it opens itself until the others remove it. Clients do not connect to it, so it avoids being
+        the leader. A sole member is turned into a new cluster with the same content.
         """
         is_alone = False
         while self._file.exists() and not is_alone:
@@ -165,9 +165,9 @@ class Member:
                 is_alone = True
 
     def report(self, status: RaftStatus) -> MemberReport:
-        """Return what this host tells of its member."""
-        told = member_report(status, self._hosts, self._recovery.replaced)
-        return replace(told, is_consistent=not self._is_inconsistent(status)) if status.sid else told
+        """Return this member's entry in the host report."""
+        entry = member_report(status, self._hosts, self._recovery.replaced)
+        return replace(entry, is_consistent=not self._is_inconsistent(status)) if status.sid else entry
 
     def _is_inconsistent(self, status: RaftStatus) -> bool:
         return is_inconsistent(self._layout, self.database, status.sid)
@@ -176,7 +176,7 @@ class Member:
         return await read_peer_reports(self._cluster, self.database)
 
     async def status(self) -> RaftStatus:
-        """Ask the server. Raises `OvsdbError` or `OSError` when it cannot be asked."""
+        """Return the server's Raft status. Raises `OvsdbError` or `OSError` if it cannot be queried."""
         if not self._file.exists() and daemon.find(self.spec) is None:
             return RaftStatus(status=NO_FILE)
         status = parse_raft_status(await daemon.appctl(self.spec, "cluster/status", self.database.value))
@@ -191,7 +191,7 @@ class Member:
             try:
                 file = await read_file(self._file)
             except CommandFailed:
-                return  # the server's own start tells what is wrong with it, and `FileWatch` what comes of that
+                return  # starting the server reports the error, and `FileWatch` handles it
             answers = () if file is not None else await self._probe_peers()
             alike = alike + 1 if _summarize(answers) == _summarize(peers) else 1
             peers = answers
@@ -231,7 +231,7 @@ class Member:
             pause_s = min(MAX_PEER_POLL_S, pause_s * 1.2)
 
     async def _former_may_be_listed(self, peers: tuple[Peer, ...]) -> bool:
-        """Whether the cluster that this host would join may still count a member of its address."""
+        """Whether the cluster that this host would join may still list a member at its address."""
         cid = next((peer.cid for peer in peers if peer.answer is PeerResponse.CLUSTER), "")
         address = self._cluster.raft_remote(self._host, self.database)
         return bool(cid) and await may_have_member(self._cluster, self.database, cid, address)
@@ -241,7 +241,7 @@ class Member:
         return tuple(await asyncio.gather(*(probe_peer(self._cluster, peer, self.database) for peer in others)))
 
     async def create(self, content: Path | None = None) -> None:
-        """Make a cluster with this member alone, empty or with the content of a standalone database."""
+        """Create a single-member cluster, either empty or with the content of a standalone database."""
         timer = f"--election-timer={self._cluster.election_timer_ms}"
         source = str(content or SCHEMAS[self.database])
         here = self._cluster.raft_remote(self._host, self.database)
@@ -254,24 +254,29 @@ class Member:
         _log.info(DATABASE_JOINING, extra={"database": self.database.value, "cid": cid, "through": remotes})
 
     async def _before_start(self) -> None:
-        """Raise `Unavailable` while the disk takes no data: a log that cannot grow is not to be opened."""
+        """Prepare the server's start.
+
+        Raises `Unavailable` if the disk is not writable, because the log could not grow.
+        """
         if not self._file.exists():
             raise _Rejoin
         if not await asyncio.to_thread(is_writable, self._file.parent):
-            raise Unavailable(f"{self._file.parent} takes no data", code="no_room", subject=self.database.value)
+            raise Unavailable(
+                f"{self._file.parent} is full or not writable", code="no_room", subject=self.database.value
+            )
         await self._reserve.refill()
         if self._cluster.access is Access.BY_ROLE:
             await self.listening.prepare()
 
     async def _apply_runtime_settings(self) -> None:
-        """Apply what the server forgets with each start (ovsdb-server(8))."""
+        """Apply the runtime settings that the server loses on restart (ovsdb-server(8))."""
         with suppress(OvsdbError, OSError):
             await daemon.appctl(self.spec, "ovsdb-server/memory-trim-on-compaction", "on")
 
     async def _watch_join(self) -> None:
-        """Set `ready`; restart a server whose join makes no progress (same file, same server id)."""
+        """Set `ready`, and restart a server whose join is stuck. It keeps its file and server ID."""
         began = since = time.monotonic()
-        patience_s = JOIN_DEADLINE_S
+        timeout_s = JOIN_DEADLINE_S
         while True:
             await self._kept.up.wait()
             with suppress(OvsdbError, OSError):
@@ -283,14 +288,14 @@ class Member:
                         DATABASE_READY, extra={"database": self.database.value, "role": status.role, "took_ms": took_ms}
                     )
                     return
-                if status.status == "joining cluster" and time.monotonic() - since > patience_s:
-                    since, patience_s = time.monotonic(), 2 * patience_s
+                if status.status == "joining cluster" and time.monotonic() - since > timeout_s:
+                    since, timeout_s = time.monotonic(), 2 * timeout_s
                     _log.warning(DATABASE_JOIN_RETRIED, extra={"database": self.database.value, "sid": status.sid})
                     await daemon.stop(self.spec)
             await asyncio.sleep(POLL_S)
 
     async def _watch_removed(self) -> None:
-        """Raise `_Anew` once the cluster was given up, or its leader has not counted this member for some time."""
+        """Raise `_Rejoin` once the cluster was replaced, or its leader has not listed this member for some time."""
         times, began_s = 0, time.monotonic()
         while times < REMOVED_CONFIRMATIONS:
             await asyncio.sleep(REMOVED_POLL_S)
@@ -300,16 +305,16 @@ class Member:
         raise _Rejoin
 
     async def _check_cluster_replaced(self) -> None:
-        """Raise `_Anew` if the cluster was given up. Asks at once: the others soon block a removed host's address."""
+        """Raise `_Rejoin` if the cluster was replaced. Checks at once, before the others block this host's address."""
         await self._kept.up.wait()
         if await self._is_cluster_replaced(is_new=True):
             raise _Rejoin
 
     async def _watch_leaving(self) -> None:
-        """Raise `_Anew` once the cluster has removed this member; until then, have others lead.
+        """Raise `_Rejoin` once the cluster has removed this member. Until then, transfer leadership away.
 
-        OVS 3.1.0 passes the lead to the first other member of its table, also when a server ends in order: two that
-        leave may hand it to each other for ever. Only an election brings it to a third one.
+        OVS 3.1.0 transfers leadership to the first other member in its table, also on a clean shutdown. Two leaving
+        members can therefore pass it back and forth forever, and only an election gives it to a third member.
         """
         passed = 0
         while True:
@@ -329,9 +334,9 @@ class Member:
             await asyncio.sleep(LEAVE_POLL_S)
 
     async def transfer_leadership(self) -> bool:
-        """Have another member lead, if this one does and there is another; whether it led.
+        """Transfer leadership if this member is the leader and not the only member. Return whether it tried.
 
-        Raises `OvsdbError` or `OSError` when the server cannot be asked.
+        Raises `OvsdbError` or `OSError` if the server cannot be queried.
         """
         status = await self.status()
         if leads := status.is_leader and len(status.members) > 1:
@@ -339,7 +344,7 @@ class Member:
         return leads
 
     async def _is_cluster_replaced(self, *, is_new: bool) -> bool:
-        """Whether a person has replaced this member's cluster. One in good order asks only when it has just begun."""
+        """Whether a recovery has replaced this member's cluster. A healthy member checks only after it starts."""
         with suppress(OvsdbError, OSError):
             status = await self.status()
             if status.cid and (is_new or not status.is_serving or self._is_inconsistent(status)):
@@ -347,7 +352,7 @@ class Member:
         return False
 
     async def _is_out_of_cluster(self) -> bool:
-        """Whether this member has no cluster, or its server cannot even start; one that still joins may take long."""
+        """Whether this member is disconnected or its server cannot start. A member that is still joining is neither."""
         try:
             status = await self.status()
         except (OvsdbError, OSError):
@@ -355,7 +360,7 @@ class Member:
         return not status.is_serving and status.status != "joining cluster"
 
     async def _is_removed(self) -> bool:
-        """Whether the cluster's leader counts this member no more; a file that cannot be read says nothing."""
+        """Whether the leader no longer lists this member. False if the file cannot be read."""
         try:
             cid = (await run("ovsdb-tool", "db-cid", str(self._file))).strip()
             sid = (await run("ovsdb-tool", "db-sid", str(self._file))).strip()
@@ -364,39 +369,39 @@ class Member:
         return is_listed(await self._peer_reports(), cid, sid=sid) is False
 
     async def _archive(self) -> None:
-        """Put the file of a removed member aside: its cluster has all that it held, and counts it no more."""
+        """Archive the file of a removed member. The cluster has all of its data."""
         self.ready.clear()
         if not self._file.exists():
             return
         await daemon.stop(self.spec)
-        aside = self._file.with_name(f"{self._file.name}.removed-{time.strftime('%Y%m%d-%H%M%S')}")
-        self._file.rename(aside)
-        _log.warning(DATABASE_ARCHIVED, extra={"database": self.database.value, "to": str(aside)})
+        archive = self._file.with_name(f"{self._file.name}.removed-{time.strftime('%Y%m%d-%H%M%S')}")
+        self._file.rename(archive)
+        _log.warning(DATABASE_ARCHIVED, extra={"database": self.database.value, "to": str(archive)})
 
     async def _recover(self) -> None:
-        """Make a new cluster of what this member has, unless its own has found its majority again."""
+        """Create a new cluster from this member's data, unless the old cluster has regained quorum."""
         status = await self.status()
         if not status.is_serving or self._recovery.is_requested_despite_quorum(status.sid):
             await self._recreate_cluster(status.cid)
         self._recovery.request_file.unlink()
 
     async def _recreate_cluster(self, cid: str) -> None:
-        """Make a new cluster, with this member alone, of what it has of cluster `cid`."""
+        """Create a new single-member cluster from this member's copy of cluster `cid`."""
         copy = await standalone_copy(self.spec, self.database, self._file)
         self._recovery.record_replaced(cid)
-        aside = self._file.with_name(f"{self._file.name}.replaced-{time.strftime('%Y%m%d-%H%M%S')}")
-        aside.hardlink_to(self._file)
+        archive = self._file.with_name(f"{self._file.name}.replaced-{time.strftime('%Y%m%d-%H%M%S')}")
+        archive.hardlink_to(self._file)
         await self.create(copy)
         copy.unlink()
         _log.warning(DATABASE_RECOVERED, extra={"database": self.database.value, "was": cid})
 
     async def _watch_failure(self) -> None:
-        """End a member that cannot write its log, or soon will not; it starts again once its disk takes data.
+        """Kill a member that cannot write its log, or soon will not. It restarts once its disk is writable.
 
-        OVS 3.1.0 never recovers from a failed write by itself. A leader stays "failed" and goes on believing to lead; a
-        follower calls itself healthy and notes commits of entries that it never wrote, and such a log cannot be opened
-        any more ("advances commit index to N but last log index is N-1"). So it must end before the disk is full; until
-        then it writes into the reserve.
+        OVS 3.1.0 never recovers from a failed write. A leader stays "failed" and still considers itself the leader. A
+        follower reports itself healthy and records commits of entries that it never wrote, after which its log cannot
+        be opened ("advances commit index to N but last log index is N-1"). So the server must stop before the disk is
+        full. Until then it writes into the reserved blocks.
         """
         await self.ready.wait()
         asked_s = 0.0

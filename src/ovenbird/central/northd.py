@@ -1,6 +1,6 @@
-"""ovn-northd of a central host. Every central host runs one; SB's lock makes one of them active.
+"""The ovn-northd of a central host. Every central host runs one, and a lock in SB makes one of them active.
 
-With active-backup databases it runs beside the active ones, and needs no network to reach them.
+With active-backup databases it runs on the active host and connects through local sockets.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from ovenbird.process.schemas import packaged_version
 NORTHD_ENDED = "northd.hung_ended"
 CHECK_INTERVAL_S = 1.0
 RECHECK_INTERVAL_S = 0.2
-"""From one look to the next while it does not answer: it hangs after the third, within 3 s."""
+"""Check interval while it does not respond. It counts as hung after the third check, within 3 s."""
 
 _log = logging.getLogger(__name__)
 
 
 async def older_schema(layout: Layout, database: Database) -> str:
-    """Return the version of this host's database if it lacks what this host's ovn-northd writes, else "".
+    """Return the schema version of this host's database if it is too old for this host's ovn-northd, otherwise "".
 
-    Raises `OvenbirdError` when it cannot be asked.
+    Raises `OvenbirdError` if the server cannot be queried.
     """
     server = f"unix:{layout.database_run(database)}.sock"
     there = (await run("ovsdb-client", "get-schema-version", server, database.value)).strip()
@@ -38,7 +38,7 @@ async def older_schema(layout: Layout, database: Database) -> str:
 
 
 def northd_spec(cluster: Cluster, layout: Layout) -> DaemonSpec:
-    """Return the daemon. It gets every member of both databases: with one alone it would hang after a leader change."""
+    """Return the daemon. It is given all members of both databases, or it would hang after a leader change."""
     nb, sb = (
         (f"unix:{layout.database_run(database)}.sock",)
         if cluster.is_active_backup
@@ -62,9 +62,10 @@ def northd_spec(cluster: Cluster, layout: Layout) -> DaemonSpec:
 
 
 async def kill_hung_northd(northd: DaemonSpec) -> None:
-    """End an ovn-northd that hangs, until cancelled; its supervisor starts another.
+    """Kill ovn-northd whenever it hangs, until cancelled. Its supervisor restarts it.
 
-    It would keep SB's lock until the server misses it, which is 10 s and more. One that computes is left alone.
+    A hung ovn-northd would hold the SB lock until the server drops it, which takes 10 s or more. One that is busy
+    computing is left alone.
     """
     working = HangDetector(northd)
     while True:

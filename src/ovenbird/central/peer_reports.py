@@ -1,4 +1,4 @@
-"""Reads what the other central hosts tell of their members, from the Ovenbird database's leader."""
+"""Reads the other central hosts' reports about their database members from the Ovenbird database."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ from ovenbird.process.keys import tls_of
 CONNECT_TIMEOUT_S = 2.0
 READ_TIMEOUT_S = 2.0
 FAST_BACKOFF = Backoff(first_ms=10, cap_ms=200)
-"""A host that is off refuses at once, and the next one is asked right away."""
+"""A short backoff, so that the next host is tried immediately when one refuses the connection."""
 
 
 async def read_peer_reports(cluster: Cluster, database: Database) -> Reports:
-    """Return what hosts that were heard lately tell; nothing where the Ovenbird database cannot be asked."""
+    """Return the recent reports of the hosts, or none if the Ovenbird database is unavailable."""
     return fresh_reports(_report_tuples(await _reports(cluster, _leader_client(cluster)) or ()), database, time.time())
 
 
 async def may_have_member(cluster: Cluster, database: Database, cid: str, address: str) -> bool:
-    """Whether a database's cluster may still count a member of that address, by what hosts tell."""
+    """Whether, according to the host reports, a database cluster may still have a member at this address."""
     rows = await _reports(cluster, _leader_client(cluster))
     return rows is None or may_be_listed(_report_tuples(rows), database, cid, address, time.time())
 
 
 async def replaced_clusters(cluster: Cluster, host: Host, database: Database) -> frozenset[str]:
-    """Return the ids of the clusters of a database that were given up, as one host's Ovenbird database has it."""
+    """Return the IDs of a database's clusters that were replaced by a recovery, according to one host's member."""
     remote = cluster.remote(host.address, Database.OVENBIRD)
     rows = await _reports(cluster, Client(Database.OVENBIRD.value, [remote], tls=tls_of(cluster), leader_only=False))
     return replaced_cluster_ids((row["facts"] for row in rows or ()), database)
@@ -43,9 +43,10 @@ def _report_tuples(rows: tuple[Row, ...]) -> list[tuple[str, int, str]]:
 
 
 async def _reports(cluster: Cluster, asked: Client) -> tuple[Row, ...] | None:
-    """Return the reports of central hosts; None where they cannot be read.
+    """Return the reports of the central hosts, or None if they cannot be read.
 
-    Database files are put aside for what these say. Any host may call itself central, but only by its own name.
+    Database files are archived based on these reports. Any host can claim the role central in its report, but it can
+    only report under its own name, so the names are checked.
     """
     try:
         async with asked as client:

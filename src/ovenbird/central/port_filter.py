@@ -1,11 +1,11 @@
-"""Closes the ports at which one may write everything to all but central hosts, and every port to removed hosts.
+"""Firewall for the database ports: only central hosts reach the unrestricted ones, and removed hosts reach none.
 
-ovsdb-server(1) knows roles of who connects, but neither names nor addresses: who reaches a port without a role, or one
-of RAFT, is a central host to it. So these ports are closed in the kernel's packet filter. Hosts that the databases
-still count as members are let in as well: one that leaves must hear that it has left.
+ovsdb-server(1) assigns roles by listener, not by client name or address. It treats any client of a Raft port, or of a
+port without a role, like a central host, so nftables closes these ports. Hosts that are still Raft members are allowed
+too, because a leaving member must learn that it has been removed.
 
-Nor does it know of certificates that were taken back. What it says to a removed host is answered with an end of the
-connection; that one's own end of a connection is let through, so that the server hears of it.
+ovsdb-server does not support certificate revocation either. Packets from a removed host are therefore answered with a
+TCP reset. The removed host's own resets are let through, so that the server closes the connection.
 """
 
 from __future__ import annotations
@@ -36,19 +36,19 @@ _log = logging.getLogger(__name__)
 
 
 async def open_ports() -> None:
-    """Leave the ports to whoever uses them after us."""
+    """Remove the firewall rules, so that other software can use the ports."""
     with suppress(OvenbirdError):
         await ManagedTable(*TABLE).drop()
 
 
 class PortFilter:
-    """The filter of one central host."""
+    """The database firewall of one central host."""
 
     def __init__(self, cluster: Cluster, members: Mapping[Database, Member]) -> None:
         self.trouble = ""
-        """Why the ports are open to all; "" when they are closed, or need not be yet."""
+        """The error that left the ports open, or "" if they are closed or do not have to be yet."""
         self.marks: Mapping[str, str] = {}
-        """What the cluster is told, removed hosts among it."""
+        """The current `Cluster.marks`, which include the removed hosts."""
         self._closes = cluster.access is Access.BY_ROLE
         self._is_for_all = cluster.is_active_backup
         self._centrals = frozenset(host.address for host in cluster.centrals)
@@ -58,13 +58,13 @@ class PortFilter:
         self._kept: tuple[frozenset[str], frozenset[str]] | None = None
 
     async def close(self) -> None:
-        """Close the ports before anybody listens there; with active-backup databases all hosts need them."""
+        """Close the ports before the servers start. With active-backup databases, all hosts need them open."""
         if self._is_for_all:
-            await open_ports()  # they may be closed from before `ovenbird databases`
+            await open_ports()  # they may still be closed from before `ovenbird db convert`
         await self._apply(self._centrals, frozenset())
 
     async def run(self) -> None:
-        """Keep them closed, whoever reloads the packet filter, until cancelled."""
+        """Keep the ports closed until cancelled, restoring the rules after a firewall reload."""
         with RulesetMonitor() as news:
             while True:
                 centrals = self._centrals | self._member_addresses()
@@ -86,15 +86,15 @@ class PortFilter:
             self.trouble = str(error)
 
     def _member_addresses(self) -> frozenset[str]:
-        """Return the addresses of all members that this host's own ones count."""
+        """Return the addresses of all Raft members that this host's members list."""
         remotes = (_REMOTE.fullmatch(one) for member in self._members.values() for one in member.counted)
         return frozenset(remote[1] for remote in remotes if remote)
 
 
 def _chains(centrals: Collection[str] | None, removed: Collection[str]) -> str:
-    """Return the chain of nft(8); `centrals`: None where all hosts may use all ports.
+    """Return the nft(8) chain. `centrals` is None if all hosts may use all ports.
 
-    Refused is not "connection refused", which means that there is no server.
+    Closed ports reject with "admin-prohibited", because clients take "connection refused" to mean that no server runs.
     """
     every, closed = (", ".join(map(str, sorted(ports))) for ports in (CLOSED | OPEN_TO_ALL, CLOSED))
     ended = f"tcp dport {{ {every} }} tcp flags & rst == 0 reject with tcp reset"

@@ -1,8 +1,8 @@
-"""Keeps this host's copy of active-backup databases following the active one, and tells Pacemaker whether it may lead.
+"""Keeps this host's active-backup replicas in sync, and sets its promotion score in Pacemaker.
 
-Hosts tell each other how they stand by attributes of Pacemaker's nodes, which a host loses when it leaves. What is to
-be done is decided in `plan.pacemaker.promotion`. This module must never make a host active: the OCF agent does, when
-Pacemaker says so.
+Hosts exchange their state through Pacemaker node attributes, which disappear when a host leaves.
+`plan.pacemaker.promotion` makes the decisions. This module must never promote a host: the OCF agent does that when
+Pacemaker requests it.
 """
 
 from __future__ import annotations
@@ -42,22 +42,22 @@ LOOK_FAILED = "databases.look_failed"
 
 CHECK_INTERVAL_S = 1.0
 MAX_ARCHIVES = 3
-"""So many copies of what this host had are kept."""
+"""Number of archived copies kept from terms in which this host was active."""
 SETTLED_S = 30.0
-"""Longer than a host without a majority may go on believing in one: corosync-qdevice(8) needs up to 20 s."""
+"""Longer than a host can wrongly believe that it has quorum: corosync-qdevice(8) needs up to 20 s."""
 STANDING = "ovenbird-standing"
 TAKEN_OVER = "ovenbird-taken-over"
 SCORE = "master-ovenbird-databases"
-"""Where crm_master(8) keeps the promotion score of that resource."""
+"""The attribute in which crm_master(8) stores the resource's promotion score."""
 _NO_QUORUM = 106
-"""Status of crm_node(8)."""
+"""Exit status of crm_node(8)."""
 _VALUE = re.compile(r'host="([^"]*)" value="([^"]*)"')
 
 _log = logging.getLogger(__name__)
 
 
 class Follower(Protocol):
-    """One database's server, as far as it follows another one."""
+    """The replication interface of one database server."""
 
     @property
     def file(self) -> Path:
@@ -65,35 +65,35 @@ class Follower(Protocol):
 
     @property
     def followed(self) -> int:
-        """Return the number of the term whose active host it was told to follow since it started; 0: nobody's."""
+        """Return the term that it has been set to replicate from since it started, or 0 if there is none."""
 
     async def follow(self, number: int, host: str) -> None:
-        """Have it copy the active one of a term, which that host has, and go on following."""
+        """Start replicating from `host`, the active host of term `number`."""
 
     async def replicates(self) -> bool:
-        """Whether it has all of the active one."""
+        """Whether it is an in-sync replica of the active database."""
 
 
 class PeerAttributes:
-    """What the hosts tell each other through Pacemaker."""
+    """The state that hosts exchange through Pacemaker node attributes."""
 
     async def standings(self) -> dict[str, ReplicaStatus]:
-        """Return those of the hosts that are there. Raises `OvenbirdError`."""
-        said = await run("attrd_updater", f"--name={STANDING}", "--query", "--all")
-        return {host: read_replica_status(value) for host, value in _VALUE.findall(said)}
+        """Return the published state of each online host. Raises `OvenbirdError`."""
+        output = await run("attrd_updater", f"--name={STANDING}", "--query", "--all")
+        return {host: read_replica_status(value) for host, value in _VALUE.findall(output)}
 
     async def taken_over(self, number: int) -> int | None:
-        """Return the declared revision with which a term began; None if nobody tells. Raises `OvenbirdError`."""
-        said = await run("attrd_updater", f"--name={TAKEN_OVER}", "--query", "--all")
-        begun = dict(value.split() for _, value in _VALUE.findall(said) if len(value.split()) == 2)
+        """Return the desired-state revision at the start of a term, or None if unknown. Raises `OvenbirdError`."""
+        output = await run("attrd_updater", f"--name={TAKEN_OVER}", "--query", "--all")
+        begun = dict(value.split() for _, value in _VALUE.findall(output) if len(value.split()) == 2)
         return int(begun[str(number)]) if str(number) in begun else None
 
     async def publish_taken_over(self, words: str) -> None:
-        """Tell the others with which revision this host's term began. Raises `OvenbirdError`."""
+        """Publish the revision at which this host's term began. Raises `OvenbirdError`."""
         await _set_private_attribute(TAKEN_OVER, words)
 
     async def has_majority(self) -> bool:
-        """Whether this host is with the majority. Raises `OvenbirdError`."""
+        """Whether this host has Corosync quorum. Raises `OvenbirdError`."""
         try:
             return (await run("crm_node", "--quorum")).strip() == "1"
         except CommandFailed as error:
@@ -102,30 +102,30 @@ class PeerAttributes:
             return False
 
     async def cancel_wait_for_all(self) -> None:
-        """After a cold start, have Corosync take this host alone for the majority: it would wait for the others."""
+        """Cancel Corosync's wait_for_all after a cold start, so that this host gets quorum without the others."""
         await run("corosync-cmapctl", "-s", "quorum.cancel_wait_for_all", "u8", "1")
 
     async def publish(self, standing: ReplicaStatus) -> None:
-        """Tell the others how this host stands. Raises `OvenbirdError`."""
+        """Publish this host's state to the other hosts. Raises `OvenbirdError`."""
         await _set_private_attribute(STANDING, str(standing))
 
     async def scores(self) -> dict[str, int]:
-        """Return who may have the active databases by now, and how gladly. Raises `OvenbirdError`."""
-        said = await run("attrd_updater", f"--name={SCORE}", "--query", "--all")
-        return {host: int(value) for host, value in _VALUE.findall(said) if value}
+        """Return the promotion score of each host that may be promoted. Raises `OvenbirdError`."""
+        output = await run("attrd_updater", f"--name={SCORE}", "--query", "--all")
+        return {host: int(value) for host, value in _VALUE.findall(output) if value}
 
     async def set_score(self, score: int | None) -> None:
-        """Tell Pacemaker whether this host may have the active databases. Raises `OvenbirdError`."""
+        """Set this host's promotion score, or delete it to forbid promotion. Raises `OvenbirdError`."""
         await run("attrd_updater", f"--name={SCORE}", *(("--delete",) if score is None else (f"--update={score}",)))
 
 
 async def _set_private_attribute(name: str, value: str) -> None:
-    """Tell the others something that Pacemaker does not decide by: each other attribute has it decide anew."""
+    """Set a private node attribute. Unlike a normal attribute, it does not trigger Pacemaker's scheduler."""
     await run("attrd_updater", f"--name={name}", f"--update={value}", "--private")
 
 
 class Promotion:
-    """The part of a central host's agent that looks after this."""
+    """The agent task that manages replication and the promotion score on a central host."""
 
     def __init__(
         self, host: str, servers: Sequence[Follower], layout: Layout, peers: PeerAttributes | None = None
@@ -139,24 +139,24 @@ class Promotion:
         self._together: tuple[frozenset[str], float] = frozenset(), time.monotonic()
 
     async def run(self) -> None:
-        """Look until cancelled; Pacemaker may end and come back meanwhile."""
-        said = ""
+        """Check periodically until cancelled. Survives restarts of Pacemaker."""
+        last_error = ""
         while True:
             self._step = None
             await self._announce()
             try:
                 while True:
                     await self._check()
-                    said = ""
+                    last_error = ""
                     await asyncio.sleep(CHECK_INTERVAL_S)
             except OvenbirdError as error:
-                if str(error) != said:
+                if str(error) != last_error:
                     _log.warning(LOOK_FAILED, extra={"error": str(error)})
-                said = str(error)
+                last_error = str(error)
             await asyncio.sleep(CHECK_INTERVAL_S)
 
     async def _announce(self) -> None:
-        """Wait for Pacemaker, and tell it how this host stands."""
+        """Wait for Pacemaker and publish this host's initial state."""
         while True:
             try:
                 return await self._peers.publish(ReplicaStatus(term=read_term(_read(self._layout.term_file))))
@@ -165,11 +165,11 @@ class Promotion:
 
     async def _check(self) -> None:
         before = _read(self._layout.term_file)
-        # Before `followed`, which it corrects, and before the others, who say why it does not.
+        # Check this first: it corrects `followed`, and the peers' state read afterwards explains a failure.
         replicates = await self._replicate()
         others = await self._peers.standings()
         others.pop(self._host, None)
-        has_majority = await self._peers.has_majority()  # after the others: who has left may have taken it along
+        has_majority = await self._peers.has_majority()  # read last: a host that left may have cost the quorum
         seen = PromotionState(
             host=self._host,
             record=read_term(before),
@@ -206,27 +206,27 @@ class Promotion:
             return False
 
     async def _follow(self, number: int, active: str, record: Term) -> None:
-        """Follow the active host of a term; what this one had when it was active itself is kept aside before."""
+        """Replicate from the active host of a term. If this host was active before, archive its data first."""
         if record.active == self._host:
             await self._archive_former(record, number)
         try:
             for server in self._servers:
                 await server.follow(number, active)
         except (OvsdbError, OSError):
-            return  # one is still starting: the next look tells them again
+            return  # a server is still starting; the next check retries
         _log.info(FOLLOWING, extra={"term": number})
 
     async def _archive_former(self, record: Term, number: int) -> None:
-        """Keep what this host had when it was active, and say which changes reached no other host."""
+        """Archive the data from this host's last active term, and log the changes that were never replicated."""
         mark = f"former-{record.number}"
         for server in self._servers:
-            aside = server.file.with_name(f"{server.file.name}.{mark}")
-            if not aside.exists():
-                half = aside.with_suffix(".half")
-                half.unlink(missing_ok=True)
-                half.touch(mode=0o600)  # the Ovenbird database has BGP passwords
-                await asyncio.to_thread(shutil.copyfile, server.file, half)
-                half.rename(aside)
+            archive = server.file.with_name(f"{server.file.name}.{mark}")
+            if not archive.exists():
+                temporary = archive.with_suffix(".half")
+                temporary.unlink(missing_ok=True)
+                temporary.touch(mode=0o600)  # the Ovenbird database contains BGP passwords
+                await asyncio.to_thread(shutil.copyfile, server.file, temporary)
+                temporary.rename(archive)
             for older in sorted(server.file.parent.glob(f"{server.file.name}.former-*"), key=_age_s)[MAX_ARCHIVES:]:
                 older.unlink()
         began_with = await self._peers.taken_over(number)
@@ -246,20 +246,22 @@ class Promotion:
                 await self._peers.set_score(step.score)
                 _log.info(SCORE_CHANGED, extra={"score": step.score, "why_not": step.why})
         except OvenbirdError:
-            self._step = None  # told again at the next look
+            self._step = None  # publish again at the next check
             raise
 
 
 async def force_local_promotion(host: str, gone: Collection[str], layout: Layout) -> None:
-    """Have this host's copies become the active ones, though others may have had later ones. Raises with why not."""
+    """Allow this host's replicas to be promoted although other hosts may have had newer data. Raises Refused."""
     before = _read(layout.term_file)
     others = {name: one for name, one in (await PeerAttributes().standings()).items() if name != host}
     if not _write_term_if_unchanged(layout.term_file, before, force_promotion(host, read_term(before), others, gone)):
-        raise Refused("the databases go on just now", code="is_active", subject=host, hint="`ovenbird status`")
+        raise Refused(
+            "the databases are being promoted right now", code="is_active", subject=host, hint="check `ovenbird status`"
+        )
 
 
 async def _changes_after(copy: Path, revision: int | None) -> tuple[list[str], int | None]:
-    """Return the objects of a copy that are later than a revision, and how many changes; None if that is not known."""
+    """Return the objects in a copy that are newer than a revision, and the number of changes (None if unknown)."""
     if revision is None:
         return [], None
     objects = {"op": "select", "table": "Object", "where": [["revision", ">", revision]], "columns": ["kind", "name"]}
@@ -278,7 +280,7 @@ def _read(file: Path) -> str:
 
 
 def _write_term_if_unchanged(file: Path, before: str, term: Term) -> bool:
-    """Write a record, unless the OCF agent has written one meanwhile; whether that is not so."""
+    """Write the term record unless the OCF agent has changed it meanwhile. Return False if it has."""
     with file.with_name(f"{file.name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if _read(file) != before:

@@ -1,7 +1,8 @@
-"""A database whose majority is gone for good: one host makes a new cluster of its copy, others give their old one up.
+"""Disaster recovery of a database that has permanently lost quorum.
 
-The order is a file, so that it outlives the agent; who replaced which cluster is told to the others with this host's
-facts. What may be recovered is decided in `plan.raft.recovery`. This module must never delete a database file.
+One host creates a new cluster from its copy, and the other hosts abandon the old cluster. The request is a file, so
+that it survives an agent restart. The IDs of replaced clusters are published in the host report. `plan.raft.recovery`
+decides what may be recovered. This module must never delete a database file.
 """
 
 from __future__ import annotations
@@ -26,16 +27,16 @@ from ovenbird.process.keys import tls_of
 PROBE_S = 2.0
 WRITE_S = 5.0
 PROBED = "probed"
-"""A mark of the cluster that nobody reads."""
+"""A key in `Cluster.marks` that is only used for test writes."""
 CHECK_INTERVAL_S = 1.0
 
 
 class RecoveryRequested(Exception):
-    """A person has ordered that this host's copy becomes a new cluster."""
+    """An operator has requested that this host's copy become a new cluster."""
 
 
 async def survey(cluster: Cluster) -> tuple[DatabaseCopies, ...]:
-    """Return what the members of all databases answer."""
+    """Probe the members of all databases."""
 
     async def ask(database: Database, host: Host) -> MemberCopy:
         try:
@@ -58,17 +59,17 @@ async def survey(cluster: Cluster) -> tuple[DatabaseCopies, ...]:
 
 
 async def with_consistency(cluster: Cluster, layout: Layout, copies: DatabaseCopies) -> DatabaseCopies:
-    """Return a database that has a majority with the members marked that are known to be inconsistent."""
+    """Return the copies of a database that has quorum, with the members known to be inconsistent flagged."""
     if copies.is_lost:
         return copies
-    said = await read_peer_reports(cluster, copies.database)
+    reports = await read_peer_reports(cluster, copies.database)
     own = [copy for copy in copies.members if is_inconsistent(layout, copies.database, copy.sid)]
 
     async def marked(host: Host, copy: MemberCopy) -> MemberCopy:
-        told = said.get(host.name, MemberReport())
-        found = copy in own or (told.sid == copy.sid and told.is_consistent is False)
-        # Hosts tell through the Ovenbird database, and so nothing while that takes no writes.
-        if not found and not said and copy.has_majority and copies.database is Database.OVENBIRD:
+        report = reports.get(host.name, MemberReport())
+        found = copy in own or (report.sid == copy.sid and report.is_consistent is False)
+        # Hosts report through the Ovenbird database, so there are no reports while it rejects writes.
+        if not found and not reports and copy.has_majority and copies.database is Database.OVENBIRD:
             found = await _refuses_writes(cluster, host, silence_counts=bool(own))
         return replace(copy, is_inconsistent=found)
 
@@ -76,12 +77,12 @@ async def with_consistency(cluster: Cluster, layout: Layout, copies: DatabaseCop
 
 
 async def _refuses_writes(cluster: Cluster, host: Host, *, silence_counts: bool) -> bool:
-    """Whether a host's member of the Ovenbird database is inconsistent: from elsewhere only a write shows it.
+    """Whether a host's member of the Ovenbird database is inconsistent. Remotely, only a write can detect that.
 
-    While the change that it has skipped is the last of the log, it leaves a write without an answer.
+    While the skipped change is the last entry in its log, the member does not respond to writes at all.
     """
     remote = cluster.central_remotes(Database.OVENBIRD)[cluster.centrals.index(host)]
-    txn = Transaction("ovenbird recover: does this member take writes?")
+    txn = Transaction("ovenbird db recover: test write")
     txn.mutate("Cluster", "marks", "delete", (PROBED,), where=[])
     txn.mutate("Cluster", "marks", "insert", {PROBED: str(time.time_ns())}, where=[])
     try:
@@ -96,7 +97,10 @@ async def _refuses_writes(cluster: Cluster, host: Host, *, silence_counts: bool)
 
 
 def request_recovery(layout: Layout, copies: DatabaseCopies, host: str) -> None:
-    """Have this host's agent make a new cluster of its copy. The order names a member that goes despite a majority."""
+    """Ask this host's agent to create a new cluster from its copy.
+
+    If the old cluster still has quorum, the request contains the server ID of this host's member.
+    """
     file = layout.recovery_request(copies.database)
     half = file.with_suffix(".new")
     half.write_text("" if copies.is_lost else copies.member_on(host).sid, encoding="ascii")
@@ -104,7 +108,7 @@ def request_recovery(layout: Layout, copies: DatabaseCopies, host: str) -> None:
 
 
 class Recovery:
-    """What one database of this host has to do with it."""
+    """The recovery state of one database on this host."""
 
     def __init__(self, cluster: Cluster, host: Host, database: Database, layout: Layout) -> None:
         self._cluster = cluster
@@ -115,28 +119,28 @@ class Recovery:
 
     @property
     def replaced(self) -> tuple[str, ...]:
-        """Ids of the clusters in whose place this host has made another one."""
+        """IDs of the clusters that this host has replaced with a new one."""
         return tuple(self._replaced.read_text(encoding="ascii").split()) if self._replaced.exists() else ()
 
     async def watch_request(self) -> None:
-        """Raise `Ordered` once there is an order."""
+        """Raise `RecoveryRequested` once a request file exists."""
         while not self.request_file.exists():
             await asyncio.sleep(CHECK_INTERVAL_S)
         raise RecoveryRequested
 
     def is_requested_despite_quorum(self, sid: str) -> bool:
-        """Whether the order holds though that member has a majority: too few of it are consistent."""
+        """Whether the request applies even though this member has quorum, because too few members are consistent."""
         return self.request_file.read_text(encoding="ascii") == sid
 
     def record_replaced(self, cid: str) -> None:
-        """Remember that this host makes a new cluster in the place of that one."""
+        """Record that this host replaces cluster `cid` with a new one."""
         self._replaced.write_text("".join(f"{each}\n" for each in {*self.replaced, cid}), encoding="ascii")
 
     async def is_replaced(self, cid: str) -> bool:
-        """Whether another host has made a new cluster in the place of that one.
+        """Whether another host has replaced cluster `cid` with a new one.
 
-        Each host that may serve another cluster is asked alone: the others may be where this one is. To a host that is
-        central no more NB's port is closed.
+        Each host that may serve a different cluster is queried separately, since the others may still be in the old
+        one. A host that does not respond may do so too: the NB port is closed to a host that is no longer central.
         """
         for host in self._cluster.centrals:
             if host.name != self._host.name:

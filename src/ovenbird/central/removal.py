@@ -1,7 +1,8 @@
-"""Has members removed that are gone for good or are to leave, one at a time, by the leader's host alone.
+"""Removes Raft members that are permanently lost or no longer wanted. Only the leader's host does so, one at a time.
 
-Two removals at once can wedge a cluster of OVS 3.1.0 for ever: the next waits until the last one is committed. What the
-leader does not hear is not gone; that takes evidence, seen several times in a row (`ovenbird.plan.raft.quorum`).
+Two concurrent removals can deadlock an OVS 3.1.0 cluster permanently, so each waits until the previous one is
+committed. An unreachable member is not considered lost: that needs evidence in several consecutive checks
+(`ovenbird.plan.raft.quorum`).
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ MEMBER_REMOVING = "database.member_removing"
 MEMBER_REMOVED = "database.member_removed"
 CHECK_INTERVAL_S = 1.0
 CONFIRMATIONS = 3
-"""Looks in a row, by the same leader in the same term, that must find the same member gone."""
+"""Consecutive checks, by the same leader in the same term, that must select the same member."""
 COMMIT_S = 10.0
 COMMIT_POLL_S = 0.1
 
@@ -33,7 +34,7 @@ _log = logging.getLogger(__name__)
 
 
 class Removal:
-    """Looks after the list of members of one database, while this host's member leads it."""
+    """Maintains the member list of one database while this host's member is the leader."""
 
     def __init__(
         self,
@@ -45,10 +46,11 @@ class Removal:
         *,
         declared: bool,
     ) -> None:
-        """`hosts`: RAFT address -> central host. `ask`: asks this host's member, `ask_hosts` what others tell.
+        """Set up the removal task for one database.
 
-        `declared`: who is central is declared, so that a living member whose host is not may go. By cluster files it
-        might join again: its own file may be the one that was not changed yet.
+        `hosts` maps Raft addresses to central hosts. `ask` queries this host's member, and `ask_hosts` returns the peer
+        reports. `declared` means that hosts are declared objects, so a running member on a host that is not central may
+        be removed. With cluster files it might rejoin, because its own file may not have been updated yet.
         """
         self._database = database
         self._spec = spec
@@ -60,7 +62,7 @@ class Removal:
         self._confirmations = 0
 
     async def run(self) -> None:
-        """Look until cancelled."""
+        """Check periodically until cancelled."""
         while True:
             await repair_pause.wait_until_over()
             with suppress(OvsdbError, OSError):
@@ -70,9 +72,9 @@ class Removal:
     async def _check(self, status: RaftStatus) -> None:
         step = None
         if status.is_leader and not status.is_changing and not self._matches_configuration(status):
-            said = await self._ask_hosts()
-            lost = lost_members(status, self._hosts, said)
-            leaving = retired_members(status, self._hosts, said) if self._declared else {}
+            reports = await self._ask_hosts()
+            lost = lost_members(status, self._hosts, reports)
+            leaving = retired_members(status, self._hosts, reports) if self._declared else {}
             step = next_removal(voters_seen_by_leader(status, self._hosts, lost, leaving))
         if step is None:
             self._confirmations = 0
@@ -85,14 +87,14 @@ class Removal:
             await self._remove(step)
 
     def _matches_configuration(self, status: RaftStatus) -> bool:
-        """Whether every member is heard, and has a central host for itself."""
+        """Whether every member is reachable and belongs to a different central host."""
         addresses = {one.address for one in status.members}
         return len(addresses) == len(status.members) and all(
             is_in_contact(status, one) and (one.address in self._hosts or not self._declared) for one in status.members
         )
 
     async def _remove(self, step: MemberRemoval) -> None:
-        """Remove a member, and wait until that is committed."""
+        """Remove a member and wait for the commit."""
         leaving = step.leaving
         about = {
             "database": self._database.value,

@@ -1,7 +1,7 @@
-"""Measures how far this host's copies of active-backup databases are behind the active ones, as long as they follow.
+"""Measures the replication lag of this host's active-backup replicas.
 
-Each second it looks at a number in the active database that only grows, and how soon the copy has it. Told are whole
-seconds in powers of two: agents report what changes.
+Every second it reads a monotonic counter in the active database and times how long the replica takes to reach it. The
+lag is rounded down to a power of two in seconds, because every change of a host report is a database write.
 """
 
 from __future__ import annotations
@@ -24,20 +24,20 @@ _COUNTERS = {
     Database.SB: ("SB_Global", "nb_cfg"),
     Database.OVENBIRD: ("Node", "heartbeat_s"),
 }
-"""Table and column of a number that never falls; of several rows, their sum."""
+"""Table and column of a counter that never decreases. The values of several rows are summed."""
 
 
 class ReplicationLag:
-    """One host's; `run` until cancelled."""
+    """Measures the lag on one host. Call `run`."""
 
     def __init__(self, cluster: Cluster, layout: Layout) -> None:
         self._cluster = cluster
         self._layout = layout
         self.behind_s: Mapping[Database, int] = {}
-        """Only of copies that follow."""
+        """Lag by database. Empty on the active host."""
 
     async def run(self) -> None:
-        """Measure each database in turn, while another host has the active ones."""
+        """Measure all databases while another host is active, until cancelled."""
         while True:
             if self._layout.databases_active.exists():
                 self.behind_s = {}
@@ -51,15 +51,15 @@ class ReplicationLag:
         here = f"unix:{self._layout.database_run(database)}.sock"
         async with AsyncExitStack() as both:
             there = Client(database.value, self._cluster.remotes(database), tls=tls_of(self._cluster))
-            active, copy = [await both.enter_async_context(each) for each in (there, Client(database.value, [here]))]
+            active, replica = [await both.enter_async_context(each) for each in (there, Client(database.value, [here]))]
             while not self._layout.databases_active.exists():
                 with suppress(OvsdbError):
-                    await self._measure(database, active, copy)
+                    await self._measure(database, active, replica)
                 await asyncio.sleep(EVERY_S)
 
-    async def _measure(self, database: Database, active: Client, copy: Client) -> None:
+    async def _measure(self, database: Database, active: Client, replica: Client) -> None:
         wanted, began_s = await _read_counter(database, active), time.monotonic()
-        while await _read_counter(database, copy) < wanted:
+        while await _read_counter(database, replica) < wanted:
             if self._layout.databases_active.exists():
                 return
             self._record(database, time.monotonic() - began_s)

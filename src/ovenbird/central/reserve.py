@@ -1,8 +1,8 @@
-"""Blocks held in reserve behind the end of a database's log, so that a disk that fills up at once spoils nothing.
+"""Preallocates disk blocks past the end of a database log, so that a suddenly full disk cannot corrupt it.
 
-OVS 3.1.0 notes commits of entries that it could not write, and such a log can never be opened again. An agent that
-looks at the disk now and then is too late for a write that comes first: that write has to find room all the same.
-This module must never change what is in the file, nor its size.
+OVS 3.1.0 records commits of entries that it failed to write, and such a log can never be opened again. Polling the free
+space is not enough, because a write can come before the next check and must still succeed. This module must never
+change the content or the size of the file.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ovenbird.process.command import run
 DATABASE_UNRESERVED = "database.unreserved"
 RESERVE_BYTES = 4 << 20
 MIN_BYTES = 2 << 20
-"""With less than this left, the reserve is filled up again."""
+"""The reserve is refilled when less than this is left."""
 RETRY_S = 60.0
 BLOCK_BYTES = 512
 """Unit of st_blocks (stat(2))."""
@@ -26,7 +26,7 @@ _log = logging.getLogger(__name__)
 
 
 class Reserve:
-    """The reserve of one file. Writing uses it up, and a compacted log is a new file without one."""
+    """The reserve of one file. Writes consume it, and compaction creates a new file that has none."""
 
     def __init__(self, file: Path) -> None:
         self._file = file
@@ -34,7 +34,7 @@ class Reserve:
         self._warned = False
 
     async def refill(self) -> None:
-        """Fill up the reserve if little is left; where the file system cannot, say so once and go on without."""
+        """Refill the reserve if it is low. If the file system cannot do that, log one warning and continue without."""
         if time.monotonic() < self._not_before_s:
             return
         try:

@@ -1,4 +1,4 @@
-"""What is left to do on a host that is no central host any more: its members go when the others let them."""
+"""Retires the databases and ovn-northd on a host that is no longer central."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from ovenbird.process import daemon
 
 
 def retirement_tasks(cluster: Cluster, host: Host, layout: Layout) -> Mapping[str, Callable[[], Awaitable[None]]]:
-    """Return the parts that end this host's databases and ovn-northd, by name; nothing where there are none.
+    """Return the tasks, by name, that stop this host's databases and ovn-northd, if it has any.
 
-    NB and SB of a host that never had Ovenbird's own database are somebody else's.
+    NB and SB on a host that never had an Ovenbird database belong to another installation and are left alone.
     """
     ours = layout.database_file(Database.OVENBIRD)
     there = [database for database in Database if layout.database_file(database).exists()]
-    if not there or not any(ours.parent.glob(f"{ours.name}*")):  # put aside, it has a longer name
+    if not there or not any(ours.parent.glob(f"{ours.name}*")):  # also matches archived files
         return {}
     if cluster.is_active_backup:
         return {"leaving-databases": lambda: _retire_replicas(cluster, host, there, layout)}
@@ -30,7 +30,7 @@ def retirement_tasks(cluster: Cluster, host: Host, layout: Layout) -> Mapping[st
 
 
 async def _retire_replicas(cluster: Cluster, host: Host, there: Collection[Database], layout: Layout) -> None:
-    """End the copies of active-backup databases, once Pacemaker has moved what was active here; their files stay."""
+    """Stop the active-backup servers once Pacemaker has moved the active role away, and archive their files."""
     await pacemaker.leave()
     for spec in (guard_spec(layout), northd_spec(cluster, layout)):
         await daemon.stop(spec)

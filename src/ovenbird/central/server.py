@@ -1,4 +1,4 @@
-"""The server of one database: a process of its own, so that a stall of one database does not stall another."""
+"""The ovsdb-server of one database. Each database has its own process, so that one cannot stall another."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ COPY_S = 300.0
 def server_spec(cluster: Cluster, host: Host, database: Database, layout: Layout) -> DaemonSpec:
     """Return the daemon.
 
-    A client that is silent for 10 s is dropped, and with it its locks (but see `listening`). Where hosts have roles the
-    server starts with them: on its command line it could only listen to all alike.
+    A client that is inactive for 10 s is dropped and loses its locks (but see `listening`). With RBAC, the server reads
+    its listeners from a database from the start, because the command line cannot assign roles.
     """
     stem = layout.database_run(database)
     by_role = cluster.access is Access.BY_ROLE
@@ -41,24 +41,24 @@ def server_spec(cluster: Cluster, host: Host, database: Database, layout: Layout
 
 
 async def make_file(file: Path, *words: str) -> None:
-    """Run ovsdb-tool on a temporary name, then rename: after a crash half-way there is no half file to serve.
+    """Run ovsdb-tool on a temporary file and rename it, so that a crash never leaves a partial database file.
 
-    `{file}` in the words stands for that name.
+    `{file}` in `words` is replaced with the temporary name.
     """
     file.parent.mkdir(parents=True, exist_ok=True)
-    half = file.with_suffix(".new")
-    half.unlink(missing_ok=True)
-    await run("ovsdb-tool", *(word.format(file=half) for word in words))
-    half.rename(file)
-    half.with_name(f".{half.name}.~lock~").unlink(missing_ok=True)
+    temporary = file.with_suffix(".new")
+    temporary.unlink(missing_ok=True)
+    await run("ovsdb-tool", *(word.format(file=temporary) for word in words))
+    temporary.rename(file)
+    temporary.with_name(f".{temporary.name}.~lock~").unlink(missing_ok=True)
 
 
 async def standalone_copy(server: DaemonSpec, database: Database, file: Path) -> Path:
-    """End the server of a RAFT database, and return what it had as a database that a server can serve alone."""
-    # Without it, OVS 3.1.0 reads a log wrongly in which the schema has changed.
+    """Stop the server of a Raft database and return the path of a standalone copy of its content."""
+    # Without compaction, OVS 3.1.0 misreads a log that contains a schema change.
     await daemon.appctl(server, "ovsdb-server/compact", database.value, timeout_s=COPY_S)
     await daemon.stop(server)
     copy = file.with_suffix(".copy")
-    copy.unlink(missing_ok=True)  # of an attempt that was cut short
+    copy.unlink(missing_ok=True)  # left by an interrupted attempt
     await run("ovsdb-tool", "cluster-to-standalone", str(copy), str(file), timeout_s=COPY_S)
     return copy

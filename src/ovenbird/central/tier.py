@@ -1,4 +1,4 @@
-"""The parts of one central host, in the order in which they become useful: three database members, then ovn-northd."""
+"""The database tier of a central host in Raft mode, in startup order: three database members, then ovn-northd."""
 
 from __future__ import annotations
 
@@ -26,15 +26,15 @@ NORTHD_WAITS = "northd.waits_for_schema"
 IDLE_POLL_S = 5.0
 BUSY_POLL_S = 0.2
 TRANSFER_TIMEOUT_S = 5.0
-"""Longest time for a database to find another leader; without a majority it finds none."""
+"""Time limit for a leadership transfer. Without quorum it never completes."""
 OVN_DATABASES = (Database.NB, Database.SB)
-"""What ovn-northd and ovn-controller work with."""
+"""The databases that ovn-northd and ovn-controller use."""
 
 _log = logging.getLogger(__name__)
 
 
 async def _step_down(member: Member) -> None:
-    """Pass a member's leadership on; it may come back, to a member that was ahead of all others."""
+    """Transfer a member's leadership, repeatedly if needed: a member with the longest log may be elected again."""
     with suppress(OvsdbError, OSError, TimeoutError):
         async with asyncio.timeout(TRANSFER_TIMEOUT_S):
             while await member.transfer_leadership():
@@ -42,7 +42,7 @@ async def _step_down(member: Member) -> None:
 
 
 class CentralTier:
-    """One host's members and ovn-northd. Each `run_*` is one part that may fail and be restarted by itself."""
+    """One host's members and ovn-northd. Each `run_*` method is a task that can fail and restart independently."""
 
     def __init__(self, cluster: Cluster, host: Host, layout: Layout) -> None:
         self._cluster = cluster
@@ -54,21 +54,21 @@ class CentralTier:
         self.northd = DaemonSupervisor(northd_spec(cluster, layout))
         self.port_filter = PortFilter(cluster, self.members)
         self.northd_is_wanted = True
-        """Whether ovn-northd should run here: not before the databases have what it writes."""
+        """Whether ovn-northd should run here. False while the database schemas are too old for it."""
 
     async def ready(self) -> None:
-        """Return once every member takes part in a cluster with a leader."""
+        """Wait until every member belongs to a cluster that has a leader."""
         for member in self.members.values():
             await member.ready.wait()
 
     @property
     def open_to_all(self) -> str:
-        """Why hosts that are not central may write more here than they should; "" when they may not."""
+        """The error that gives non-central hosts too much write access here, or "" if there is none."""
         troubles = (self.port_filter.trouble, *(member.listening.trouble for member in self.members.values()))
         return next(filter(None, troubles), "")
 
     async def run_northd(self) -> None:
-        """Keep ovn-northd, from the moment that there are databases to work with."""
+        """Wait for NB and SB, then supervise ovn-northd."""
         for database in OVN_DATABASES:
             await self.members[database].ready.wait()
             await self._await_schema(database)
@@ -76,30 +76,30 @@ class CentralTier:
         await self.northd.run()
 
     async def _await_schema(self, database: Database) -> None:
-        """Return once a database has what this host's ovn-northd writes; an older one acts until then, here or not."""
-        said = False
+        """Wait until the schema is new enough for this host's ovn-northd. An older instance stays active meanwhile."""
+        is_logged = False
         while True:
             with suppress(OvenbirdError):
                 there = await older_schema(self._layout, database)
                 if not there:
                     return
-                if not said:
+                if not is_logged:
                     _log.warning(NORTHD_WAITS, extra={"database": database.value, "has": there})
-                    said = True
+                    is_logged = True
                 self.northd_is_wanted = daemon.find(self.northd.spec) is not None
             await asyncio.sleep(IDLE_POLL_S)
 
     async def transfer_all_leadership(self) -> None:
-        """Have other hosts' members lead, and another ovn-northd act, where there are any."""
+        """Transfer database leadership and the active ovn-northd role to other hosts, if there are any."""
         async with asyncio.TaskGroup() as group:
             for member in self.members.values():
                 group.create_task(_step_down(member))
         if self.northd.up.is_set():
             with suppress(OvenbirdError):
-                await daemon.stop(self.northd.spec)  # gives its lock up; started again, it queues behind the others
+                await daemon.stop(self.northd.spec)  # releases its lock; it restarts as a standby
 
     async def run_upkeep(self) -> None:
-        """Take the permission to create back once it was used; keep election timers, and northd's idea of databases."""
+        """Consume the bootstrap permission, and maintain the election timers, listeners and northd's cluster state."""
         async with asyncio.TaskGroup() as group:
             for timer in self._timers:
                 group.create_task(timer.run())
@@ -117,7 +117,7 @@ class CentralTier:
             await asyncio.sleep(BUSY_POLL_S if begins else IDLE_POLL_S)
 
     async def _maintain_clients(self) -> None:
-        """Have OVN's daemons find the databases again that were built anew, and time for what is in them."""
+        """Reset ovn-northd's state for recreated databases, and scale the inactivity probe with the election timers."""
         if self.members[Database.OVENBIRD].ready.is_set():
             with suppress(OvsdbError, OSError, OvenbirdError):
                 await self.members[Database.OVENBIRD].listening.keep()
@@ -131,11 +131,11 @@ class CentralTier:
             return
         silence_ms = client_inactivity_ms(status.election_timer_ms for status in statuses.values())
         for database in statuses:
-            with suppress(OvsdbError, OSError, OvenbirdError):  # the next look tries again
+            with suppress(OvsdbError, OSError, OvenbirdError):  # the next check retries
                 await self.members[database].listening.keep(silence_ms)
 
     async def _reset_northd_if_recreated(self, database: Database, cid: str) -> None:
-        """Have ovn-northd forget the indexes of a database that was built anew: it refuses it as stale otherwise."""
+        """Reset ovn-northd's stored index for a recreated database, which it would otherwise reject as stale."""
         file = self._layout.northd_cluster(database)
         known = file.read_text(encoding="ascii").strip() if file.exists() else ""
         if not cid or known == cid:

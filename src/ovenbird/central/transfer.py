@@ -1,6 +1,7 @@
-"""Networks from and to other installations of OVN: reads a whole NB, and writes what comes from it, or nothing.
+"""Imports networks from another OVN installation and exports NB and SB. An import is all or nothing.
 
-Read are files, standalone, clustered or Ovenbird's backups, and servers. A source is copied first and never changed.
+The source can be a standalone or clustered database file, an Ovenbird backup, or a running server. It is copied first
+and never modified.
 """
 
 from __future__ import annotations
@@ -38,14 +39,14 @@ TOOL_S = 300.0
 CONNECT_S = 20.0
 COMMIT_S = 300.0
 EXPORTED = {Database.NB: "ovnnb_db.db", Database.SB: "ovnsb_db.db"}
-"""As ovn-ctl(8) looks for them in /var/lib/ovn."""
+"""The file names that ovn-ctl(8) expects in /var/lib/ovn."""
 _HEADER = re.compile(rb"OVSDB (?:JSON|CLUSTER) (\d+) [0-9a-f]{40}\n")
 _SCHEMA = b'"tables":{'
-"""Only a schema has this key: names that people choose are values, in which quotes are escaped."""
+"""Only a schema contains this key. User-chosen names are JSON values, in which quotes are escaped."""
 
 
 async def read(source: str) -> Content:
-    """Return what the NB at an address or in a file holds. Raises `UserError` when there is none to be read."""
+    """Return the content of the NB at an address or in a file. Raises `UserError` if it cannot be read."""
     with tempfile.TemporaryDirectory(prefix="ovenbird-import-") as text:
         directory = Path(text)
         try:
@@ -57,35 +58,36 @@ async def read(source: str) -> Content:
             found = await asyncio.to_thread(_content, plain)
         except (CommandFailed, Timeout, OSError, ValueError) as error:
             evidence = error.evidence if isinstance(error, OvenbirdError) else str(error)
-            hint = "give a database file, tcp:ADDRESS:6641 or unix:SOCKET"
-            raise UserError(f"{source} cannot be read", subject=source, evidence=evidence, hint=hint) from error
+            hint = "specify a database file, tcp:ADDRESS:6641 or unix:SOCKET"
+            raise UserError(f"cannot read {source}", subject=source, evidence=evidence, hint=hint) from error
     name = found.schema.get("name")
     if name != Database.NB.value:
-        hint = "only NB is taken over: northd makes SB from it"
+        hint = "only NB is imported; ovn-northd generates SB from it"
         raise UserError(f"{source} is {name}, not {Database.NB.value}", subject=source, hint=hint)
     return found
 
 
 async def read_own(layout: Layout) -> Content:
-    """Return what this host's member of NB holds."""
+    """Return the content of this host's NB member."""
     try:
         return await read(f"unix:{layout.database_run(Database.NB)}.sock")
     except UserError as error:
-        hint = "NB needs a majority, and this host's server: see `ovenbird status`"
-        raise Unavailable(
-            "this cluster's NB cannot be read", subject="nb", evidence=error.evidence, hint=hint
-        ) from error
+        hint = "NB needs quorum and a running server on this host; check `ovenbird status`"
+        raise Unavailable("cannot read this cluster's NB", subject="nb", evidence=error.evidence, hint=hint) from error
 
 
 async def commit(cluster: Cluster, layout: Layout, takeover: ImportPlan) -> None:
-    """Write all of it in one transaction. Raises `Refused` or `Unavailable`: nothing was; `Timeout`: unknown."""
+    """Write the import in one transaction.
+
+    After `Refused` or `Unavailable`, nothing was written. After `Timeout`, the outcome is unknown.
+    """
     operations = [*takeover.operations, {"op": "comment", "comment": "ovenbird import"}]
-    # The server is silent while it works on a great transaction: that is no reason to leave it.
+    # Probing is off, because the server does not respond while it processes a large transaction.
     async with Client(Database.NB.value, cluster.remotes(Database.NB), tls=tls_of(cluster), probe_interval_ms=0) as nb:
         try:
             await nb.wait_connected(timeout_s=CONNECT_S)
         except DeadlineExceeded as error:
-            raise Unavailable("NB has no leader that can be asked", subject="nb", evidence=str(error)) from error
+            raise Unavailable("NB has no reachable leader", subject="nb", evidence=str(error)) from error
         try:
             answers = await nb.call("transact", [Database.NB.value, *operations], timeout_s=COMMIT_S)
             read_answers([json.dumps(one) for one in operations], answers)
@@ -94,28 +96,28 @@ async def commit(cluster: Cluster, layout: Layout, takeover: ImportPlan) -> None
 
 
 async def _check_outcome(layout: Layout, takeover: ImportPlan, error: OvsdbError) -> None:
-    """Return if it was committed after all: a server that loses its leadership runs a transaction a second time."""
+    """Return if the import was committed after all: a server that loses leadership runs a transaction again."""
     with suppress(Unavailable):
         ours = await read_own(layout)
         if all(one["uuid"] in ours.tables for one in takeover.operations if one["op"] == "insert"):
             return
     if isinstance(error, ConstraintViolation | ReferentialIntegrityViolation | DuplicateUuid):
-        message = "NB refuses these rows; nothing was changed"
+        message = "NB rejected the imported rows; nothing was changed"
         raise Refused(message, code="cannot_import", subject="nb", evidence=str(error)) from error
     raise Timeout(
-        "NB did not confirm it: all of it may have come, or nothing",
+        "NB did not confirm the import: either all rows were imported or none",
         code="outcome_unknown",
         subject="nb",
         evidence=str(error),
-        hint="type the same command again: what has come does not come twice",
+        hint="run the same command again; rows that were already imported are not duplicated",
     ) from error
 
 
 async def export(layout: Layout, directory: Path) -> dict[Database, Path]:
-    """Write NB and SB as files that a server can serve alone, both or none. Returns them."""
+    """Write NB and SB as standalone database files, both or neither, and return their paths."""
     files = {database: directory / name for database, name in EXPORTED.items()}
     if there := [str(file) for file in files.values() if file.exists()]:
-        raise UserError(f"{', '.join(there)} exists already", subject=there[0], hint="name another directory")
+        raise UserError(f"{', '.join(there)} already exists", subject=there[0], hint="choose another directory")
     directory.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=directory, prefix=".making-") as making:
         for database, file in files.items():
@@ -127,13 +129,14 @@ async def export(layout: Layout, directory: Path) -> dict[Database, Path]:
 
 
 async def _fetch(source: str, directory: Path) -> Path:
-    """Return a copy of a source, in whatever format it has."""
+    """Return a local copy of a source, in the source's own format."""
     copy = directory / "copy.db"
     if source.startswith("ssl:"):
         hint = (
-            f"ovsdb-client -p KEY -c CERTIFICATE -C CA backup {source} {Database.NB.value} > nb.db; then import nb.db"
+            f"run `ovsdb-client -p KEY -c CERTIFICATE -C CA backup {source} {Database.NB.value} > nb.db`, then "
+            "import nb.db"
         )
-        raise UserError(f"{source} needs keys of that installation", subject=source, hint=hint)
+        raise UserError(f"{source} requires the TLS keys of that installation", subject=source, hint=hint)
     if source.startswith(("tcp:", "unix:")):
         await write_snapshot(source, Database.NB.value, copy, timeout_s=TOOL_S)
     elif await asyncio.to_thread(is_archive, Path(source)):
@@ -154,20 +157,22 @@ async def _is_clustered(file: Path) -> bool:
 
 
 async def _standalone(source: str, file: Path) -> Path:
-    """Return a member's copy as a standalone database.
+    """Convert a clustered database file to a standalone one.
 
-    ovsdb-tool 3.1.0 passes over changes of the schema that came after the log's last snapshot (5575539f6 mends it).
+    ovsdb-tool 3.1.0 ignores schema changes after the last snapshot in the log (fixed by 5575539f6).
     """
     alone = file.with_name("alone.db")
     await run("ovsdb-tool", "cluster-to-standalone", str(alone), str(file), timeout_s=TOOL_S)
     meant, found = await asyncio.to_thread(lambda: (_last_schema(file), _last_schema(alone)))
     if meant != found:
         raise UserError(
-            f"{source} cannot be read whole: its schema has changed, and this ovsdb-tool would lose rows by it",
+            f"cannot read {source} completely: it contains a schema change, and this ovsdb-tool would lose rows",
             subject=source,
             evidence=f"schema {meant}, read as {found}",
-            hint="give the running server's address; or have it compact the file first: "
-            f"`ovs-appctl -t /run/ovn/ovnnb_db.ctl ovsdb-server/compact {Database.NB.value}`",
+            hint=(
+                "import from the running server's address, or compact the file first with `ovs-appctl -t "
+                f"/run/ovn/ovnnb_db.ctl ovsdb-server/compact {Database.NB.value}`"
+            ),
         )
     return alone
 
@@ -181,7 +186,7 @@ def _last_schema(file: Path) -> str:
 
 
 def _version(record: Any) -> str:
-    """Return the version of the schema that a record has in it, wherever."""
+    """Return the version of the schema nested anywhere in a record."""
     if isinstance(record, dict):
         if "tables" in record:
             return str(record.get("version", ""))
@@ -190,7 +195,7 @@ def _version(record: Any) -> str:
 
 
 def _content(file: Path) -> Content:
-    """Return what a compacted file holds: its schema, and one transaction with all rows."""
+    """Return the content of a compacted file, which is its schema and one transaction with all rows."""
     schema, *changes = (json.loads(record) for record in _records(file))
     rows = changes[0] if changes else {}
     return Content(schema, {table: rows[table] for table in rows if not table.startswith("_")})

@@ -1,1 +1,1 @@
-"""The controller: elected by lock, fenced by an epoch in data, turns declared objects into NB rows."""
+"""The controller turns declared objects into NB rows. It is elected with a lock and fenced with an epoch."""

@@ -1,7 +1,7 @@
-"""The controller's events: one per change of state, none per turn of a loop.
+"""The controller's events: one per state change, never one per loop iteration.
 
-The same record feeds the log, `status` and, later, metrics. Names are constants; what belongs to an event is
-key=value. It must never hold a secret, nor be the only place where a failure shows.
+The same record feeds the log, `status` and the metrics. Event names are constants, and details are key=value fields. An
+event must never contain a secret, nor be the only place where a failure is visible.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ _WARNINGS = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """Something that changed."""
+    """A state change."""
 
     at_s: float
     """Unix seconds."""
@@ -74,7 +74,7 @@ class Event:
 
 
 class Events:
-    """The latest events and how often each happened."""
+    """The latest events, and a count per event name."""
 
     def __init__(self, node: str, *, kept: int = 500, clock: Callable[[], float] = time.time) -> None:
         self.node = node
@@ -84,7 +84,7 @@ class Events:
         self._listeners: list[Callable[[Event], None]] = []
 
     def subscribe(self, listener: Callable[[Event], None]) -> None:
-        """Have a function called with each event. It must not block."""
+        """Register a function to call for each event. It must not block."""
         self._listeners.append(listener)
 
     def emit(self, name: str, **fields: Any) -> None:
@@ -100,5 +100,5 @@ class Events:
             _LOG.log(level, "%s node=%s %s", name, self.node, text)
 
     def named(self, name: str) -> list[Event]:
-        """Return the latest events of a name, oldest first."""
+        """Return the latest events with this name, oldest first."""
         return [event for event in self.latest if event.name == name]

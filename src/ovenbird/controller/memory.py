@@ -1,8 +1,9 @@
-"""How the collector of a process that holds copies of whole databases is set.
+"""Garbage collector settings for a process that holds replicas of whole databases.
 
-Such a process makes millions of small, long-lived, acyclic objects, and the default looks through the young ones after
-every 700: measured, half of the time of a large apply. Memory is freed by reference counts all the same; only cycles
-wait longer. For the whole process, so for programs to call, never for the controller itself.
+Such a process creates millions of small, long-lived, acyclic objects. By default the collector scans the young
+generation after every 700 allocations, which was measured at half the time of a large apply. Reference counting still
+frees memory; only cycles are collected later. The settings are process-wide, so only entry points should apply them,
+never the controller itself.
 """
 
 from __future__ import annotations
@@ -15,5 +16,5 @@ MIDDLE_ROUNDS = 20
 
 
 def expect_many_objects() -> None:
-    """Let the collector look less often."""
+    """Make the garbage collector run less often."""
     gc.set_threshold(YOUNG_OBJECTS, YOUNG_ROUNDS, MIDDLE_ROUNDS)

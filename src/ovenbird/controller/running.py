@@ -1,6 +1,6 @@
-"""The inventory of what runs on which host, for the status and for every command that could cut off a workload.
+"""The inventory of workloads by host, used by `status` and by every command that could disconnect a workload.
 
-It follows SB by deltas and rebuilds only the hosts whose evidence changed, so a look costs little. It never writes.
+It follows SB incrementally and rebuilds only the hosts whose inputs changed, so reads are cheap. It never writes.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ Needs = Mapping[str, frozenset[str]]
 REFRESH_INTERVAL_S = 1.0
 MAX_CHANGED = 1000
 RELEASE_S = 15.0
-"""A host that is up may take so long to release a port that was detached."""
+"""How long a running host may take to release a detached port."""
 
 
 class RunningView:
-    """An async context manager; `run` keeps the ages of what is unreadable or unclaimed."""
+    """An async context manager. `run` tracks how long SB has been unreadable and ports have been unclaimed."""
 
     def __init__(
         self, cluster: Cluster, store: Store, nb: NbWatch, sb: SbWatch, *, away: Callable[[], Mapping[str, str]]
@@ -52,11 +52,11 @@ class RunningView:
         self._bound_to: dict[str, str] = {}
         self._needs: Needs = {}
         self._changed: set[str] | None = None
-        """Ports whose declarations changed since the last look; None: too many to list."""
+        """Ports whose declarations changed since the last read, or None if there are too many to list."""
         self._is_outdated = True
         self._attached: set[tuple[str, str]] = set()
         self._detached_s: dict[tuple[str, str], float] = {}
-        """(host, port) -> when it was detached. Until its binding is released, that is not a guest's."""
+        """(host, port) -> time of the detach. Until its binding is released, it must not be mistaken for a guest."""
         self._hosts: dict[str, tuple[Evidence, tuple[Workload, ...]]] = {}
         store.subscribe(self._on_store)
 
@@ -69,14 +69,14 @@ class RunningView:
         await self._life.aclose()
 
     async def run(self) -> None:
-        """Look until cancelled."""
+        """Refresh periodically until cancelled."""
         while True:
             self._follow_routers()
             self._follow_attachments()
             await asyncio.sleep(REFRESH_INTERVAL_S)
 
     def now(self) -> WorkloadInventory:
-        """Return the inventory as the copies have it."""
+        """Return the current inventory according to the replicas."""
         self._follow_routers()
         self._follow_bindings()
         self._follow_attachments()
@@ -96,12 +96,12 @@ class RunningView:
             down=down,
             plugged={name: one.workloads.plugged for name, one in facts.items() if one.workloads and name not in down},
             unregistered=frozenset(host.name for host in self._cluster.hosts if host.name not in chassis),
-            unreadable="" if is_readable else "no connection to a member that has a quorum",
+            unreadable="" if is_readable else "not connected to a member that has quorum",
             unreadable_s=0.0 if is_readable else now_s - self._readable_s,
         )
 
     def bound(self) -> Mapping[str, str] | None:
-        """Return `Running.bound` alone; None while SB cannot be read."""
+        """Return only `Running.bound`, or None while SB cannot be read."""
         self._follow_bindings()
         return self._bound_to if self._is_readable else None
 
@@ -150,7 +150,7 @@ class RunningView:
             self._changed = self._changed if len(self._changed) <= MAX_CHANGED else None
 
     def _follow_declared(self) -> Needs:
-        """Forget the hosts that changed declarations concern; return which uplinks ports need."""
+        """Invalidate the hosts affected by changed declarations, and return the uplinks that each port needs."""
         if self._is_outdated:
             needs, changed = uplinks_needed(self._store.inventory), self._changed
             if changed is None:
@@ -167,7 +167,7 @@ class RunningView:
         self._attached = attached
 
     def _bindings_of(self, host: str, *, is_down: bool) -> Mapping[str, Binding]:
-        """Return a host's bindings, without those that detached ports have left behind."""
+        """Return a host's bindings, without the leftovers of detached ports."""
         bindings, left = self._bindings[host][1] if host in self._bindings else {}, set()
         for (where, port), at_s in list(self._detached_s.items()):
             if where == host:
@@ -187,7 +187,7 @@ class RunningView:
         declared = {host.name: host for host in self._cluster.hosts}
         before, self._hosts = self._hosts, {}
         for name in sorted({*declared, *chassis, *attached}):
-            seen = Evidence(
+            evidence = Evidence(
                 host=declared.get(name) or Host(name=name, address="", roles=frozenset()),
                 bindings=self._bindings_of(name, is_down=name in down),
                 attachments=attached.get(name, {}),
@@ -195,25 +195,25 @@ class RunningView:
                 is_down=name in down,
                 is_sb_readable=self._is_readable,
             )
-            seen = self._with_report(seen, facts.get(name, NO_FACTS))
-            if name in before and before[name][0] == seen:
+            evidence = self._with_report(evidence, facts.get(name, NO_FACTS))
+            if name in before and before[name][0] == evidence:
                 self._hosts[name] = before[name]
             else:
-                self._hosts[name] = seen, workloads_on(seen, self._store.inventory, needs)
+                self._hosts[name] = evidence, workloads_on(evidence, self._store.inventory, needs)
 
-    def _with_report(self, seen: Evidence, facts: HostFacts) -> Evidence:
-        """Add what the host's switch shows."""
+    def _with_report(self, evidence: Evidence, facts: HostFacts) -> Evidence:
+        """Add the ports that the host reports on its switch."""
         if facts.workloads is None:  # older agents also report the leftovers of stopped guests as strays
-            return replace(seen, macs=facts.guest_macs)
+            return replace(evidence, macs=facts.guest_macs)
         types = {
             port: [row.columns.get("type") for row in self._nb.index.named("Logical_Switch_Port", port)]
             for port in facts.stray_guests
         }
         # A localport, such as Neutron's metadata port, is plugged in on every host and bound to none.
         strays = tuple(port for port, found in types.items() if "localport" not in found)
-        others = [bindings for name, (_, bindings) in self._bindings.items() if name != seen.host.name]
+        others = [bindings for name, (_, bindings) in self._bindings.items() if name != evidence.host.name]
         return replace(
-            seen,
+            evidence,
             report=facts.workloads,
             macs=facts.guest_macs,
             strays=strays,

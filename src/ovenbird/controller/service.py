@@ -1,7 +1,7 @@
-"""A controller candidate as one thing: the declared state, the election, the reconciler and what waits for chassis.
+"""Assembles a controller candidate from the store, the election, the reconciler and the other tasks.
 
-One per central host, inside the agent's process. All parts run from the start, so that a standby's copies are hot; only
-the acting controller writes to NB. A part that fails is an event and starts again; it must never take the others along.
+Each central host runs one inside its agent. All tasks run from the start, so that a standby's replicas are current, but
+only the active controller writes to NB. A task that fails emits an event and restarts; it must never stop the others.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from ovenbird.plan.election.controller_election import Timers
 
 
 class ControllerService:
-    """Everything that a central host's controller is. `async with ControllerService(cluster, node) as service`."""
+    """The controller of one central host. Use `async with ControllerService(cluster, node) as service`."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class ControllerService:
         audit_every_s: float = AUDIT_EVERY_S,
         is_in_place: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`remotes` replaces what the description says, database by database; `is_in_place`: see `Leadership`."""
+        """`remotes` overrides the configured remotes per database. For `is_in_place`, see `Leadership`."""
         chosen = remotes or {}
         self.cluster = cluster
         self.node = node
@@ -68,8 +68,8 @@ class ControllerService:
         self.sb = SbWatch(cluster, self.events, remotes=chosen.get(Database.SB))
         timers = timers or Timers()
         self.pulses = PulseWatch(self.store.client, self.events, timers.pulse)
-        whom = (self.store, self.nb, self.pulses, self.events)
-        self.leadership = Leadership(node, *whom, timers=timers, is_in_place=is_in_place)
+        inputs = (self.store, self.nb, self.pulses, self.events)
+        self.leadership = Leadership(node, *inputs, timers=timers, is_in_place=is_in_place)
         self.realisation = Realisation(cluster, self.store, self.nb, self.sb)
         self.fitness = GatewayHealth(cluster, self.events)
         self.gateways = GatewayView(
@@ -136,11 +136,11 @@ class ControllerService:
 
     @property
     def problems(self) -> Mapping[Key, tuple[ObjectProblem, ...]]:
-        """What cannot be realised, by object; of many, only the acting controller knows all."""
+        """The objects that cannot be realised, with their problems. A standby knows only the first few."""
         return self.reconciler.problems if self.leadership.is_leader else problems_in(self.active_report())
 
     def active_report(self) -> ActiveControllerReport | None:
-        """Return what the acting controller alone finds out; None if nobody tells it."""
+        """Return the active controller's report, or None if there is no current one."""
         epoch = self.leadership.epoch
         if epoch is None:
             return read_active_report(self.store.state, time.time())
@@ -148,9 +148,9 @@ class ControllerService:
         return report_of(epoch, self.reconciler.problems, unfit)
 
     def lacking(self) -> dict[str, dict[str, str]]:
-        """Return, by leg and gateway, what speaks against gateways that it has."""
-        told = None if self.leadership.is_leader else self.active_report()
-        return self.fitness.failed_checks(self.store.state, told.unfit if told else {})
+        """Return the reasons why assigned gateways are unsuitable, by gateway port and gateway."""
+        report = None if self.leadership.is_leader else self.active_report()
+        return self.fitness.failed_checks(self.store.state, report.unfit if report else {})
 
     async def _beat(self) -> None:
         leadership = self.leadership

@@ -1,6 +1,7 @@
-"""Keeps a part of the controller running: one that fails is an event and starts again.
+"""Supervises a controller task: a failure emits an event, and the task restarts.
 
-The only place of the controller that catches every exception. It must never hide one, nor restart at full speed.
+This is the only place in the controller that catches every exception. It must never hide one, nor restart without a
+delay.
 """
 
 from __future__ import annotations
@@ -12,11 +13,11 @@ from ovenbird.controller.events import TASK_FAILED, Events
 from ovenbird.process.task_health import task_health
 
 RESTART_S = 1.0
-"""Pause before a part that failed starts again."""
+"""Delay before a failed task restarts."""
 
 
 async def keep_running(name: str, run: Callable[[], Awaitable[None]], events: Events) -> None:
-    """Run until cancelled. `run` must begin from scratch each time."""
+    """Run until cancelled. `run` must start from scratch each time."""
     with task_health.supervising(name) as task:
         while True:
             try:

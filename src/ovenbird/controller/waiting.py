@@ -1,6 +1,6 @@
-"""Waiting for a condition on something that changes by notice and, now and then, without one.
+"""Waits for a condition on state that usually, but not always, sends a notification when it changes.
 
-Connecting and losing a connection change no content, so a waiter also looks again by itself.
+Connecting and disconnecting change no content, so waiters also poll.
 """
 
 from __future__ import annotations
@@ -10,26 +10,26 @@ import contextlib
 from collections.abc import Callable
 
 POLL_S = 0.05
-"""Writers wait so for the new leader of the Ovenbird database."""
+"""Also determines how quickly writers notice a new leader of the Ovenbird database."""
 
 
 class ChangeNotifier:
-    """Something that changes: `tell` wakes all who wait."""
+    """Wakes all waiters when `notify` is called."""
 
     def __init__(self) -> None:
         self._next = asyncio.Event()
 
     def notify(self) -> None:
-        """Let everybody who waits look again."""
-        told, self._next = self._next, asyncio.Event()
-        told.set()
+        """Make all waiters check their condition again."""
+        event, self._next = self._next, asyncio.Event()
+        event.set()
 
     async def next_change(self) -> None:
-        """Return at the next change."""
+        """Wait for the next notification."""
         await self._next.wait()
 
     async def wait_for(self, condition: Callable[[], bool], *, timeout_s: float) -> None:
-        """Return once the condition holds, or raise TimeoutError."""
+        """Wait until the condition holds. Raises TimeoutError."""
         async with asyncio.timeout(max(0.0, timeout_s)):
             while not condition():
                 with contextlib.suppress(TimeoutError):

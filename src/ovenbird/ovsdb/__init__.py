@@ -1,4 +1,4 @@
-"""An asyncio OVSDB client (RFC 7047 and the `_since` extensions) that knows nothing of Ovenbird.
+"""An asyncio OVSDB client (RFC 7047 and the `_since` extensions) that is independent of the rest of Ovenbird.
 
     async with Client("OVN_Northbound", ["tcp:192.0.2.1:6641", "tcp:192.0.2.2:6641"]) as client:
         await client.wait_connected(timeout_s=5)
@@ -8,7 +8,7 @@
             txn.insert("Logical_Switch", {"name": "blue"})
             await client.transact(txn)
 
-Needs OVS 2.13 or later on the server for inserts (the client chooses row UUIDs).
+Inserts need OVS 2.13 or later on the server, because the client chooses the row UUIDs.
 """
 
 from ovenbird.ovsdb.backoff import Backoff

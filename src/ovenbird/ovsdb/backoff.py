@@ -1,6 +1,6 @@
-"""How long to pause before the next attempt: a pure value, so that it can be reasoned about and simulated.
+"""Computes the delay before a retry. It is a pure function, so it can be tested and simulated.
 
-It must never sleep, read a clock or keep state; the randomness is handed in.
+It must never sleep, read a clock or keep state. The caller supplies the randomness.
 """
 
 from __future__ import annotations
@@ -10,18 +10,18 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Backoff:
-    """Exponential back-off with full-range jitter: many clients that lost one server do not return as one herd."""
+    """Exponential backoff with jitter, so that the clients of a failed server do not all reconnect at once."""
 
     first_ms: int = 50
-    """Pause after the first failure. Short: a RAFT election takes about one second, and we want to be there."""
+    """Delay after the first failure. It is short, because a Raft election takes only about one second."""
     cap_ms: int = 2000
-    """Longest pause. An operator who repairs a server does not want to wait for us."""
+    """Maximum delay, so that clients return soon after a server is repaired."""
     factor: float = 1.7
     jitter: float = 0.5
-    """Part of the pause that is random: 0.5 gives pauses between 50 % and 100 % of the nominal one."""
+    """Random fraction of the delay: 0.5 gives between 50 % and 100 % of the nominal delay."""
 
     def delay_ms(self, failures: int, random: float) -> float:
-        """Return the pause after that many failures in a row (0: none); `random` is in [0, 1)."""
+        """Return the delay after this many consecutive failures (none for 0). `random` is in [0, 1)."""
         if failures <= 0:
             return 0.0
         exponent = min(failures - 1, 64)

@@ -1,8 +1,8 @@
-"""What changed in a replica, per subscriber: exact, consistent, and bounded however slow the subscriber is.
+"""Per-subscriber change tracking for a replica. It is exact, and its memory is bounded for slow subscribers.
 
-A subscriber holds, per changed row, only the row as it last saw it. What has changed is worked out when it asks, so
-a laggard gets several change sets merged into one, and a row that went and came back unchanged is not mentioned.
-Pure bookkeeping; the replica calls it between two awaits, so every change set shows whole transactions only.
+For each changed row, a subscriber stores only the version that it last saw. The difference is computed when the
+subscriber reads, so a slow one gets several change sets merged, and a row that changed and changed back is omitted. The
+replica calls this module without awaiting in between, so every change set contains only complete transactions.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from ovenbird.ovsdb.signal import Signal
 
 Tables = dict[str, dict[str, Row]]
 Undo = Mapping[str, Mapping[str, Row | None]]
-"""By table and row UUID, the row as it was before (None: it did not exist)."""
+"""The previous row by table and UUID, or None if it did not exist."""
 
 
 class Change(NamedTuple):
-    """One row that differs from what the subscriber saw: `old` is None for a new row, `new` for a deleted one."""
+    """One changed row. `old` is None for a new row, and `new` is None for a deleted one."""
 
     table: str
     uuid: str
@@ -30,13 +30,13 @@ class Change(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ChangeSet:
-    """All rows that differ from what the subscriber saw before, at a moment between two transactions."""
+    """All rows that changed since the subscriber's previous change set, as of a transaction boundary."""
 
     rows: tuple[Change, ...]
     initial: bool = False
-    """The subscriber's first: the whole content."""
+    """True for the subscriber's first change set, which is the full content."""
     resync: bool = False
-    """The server could not tell what we missed and sent everything; `rows` is the difference that we worked out."""
+    """True if the server could not send only the missed changes. `rows` is then the locally computed difference."""
 
 
 class Changes:
@@ -66,7 +66,7 @@ class Changes:
                 await self._wake.wait()
 
     def record(self, undo: Undo, *, resync: bool) -> None:
-        """Take note of rows that have just been replaced."""
+        """Record rows that have just been replaced."""
         for table, rows in undo.items():
             seen = self._seen.setdefault(table, {})
             for uuid, old in rows.items():
@@ -76,11 +76,11 @@ class Changes:
         self._wake.fire()
 
     def start_with(self, present: Iterable[str]) -> None:
-        """Report the whole present content first."""
+        """Report the full current content first."""
         self.record({table: dict.fromkeys(self._tables[table]) for table in present}, resync=False)
 
     def close(self) -> None:
-        """End the stream after what is pending."""
+        """End the stream after the pending changes."""
         self._closed = True
         self._wake.fire()
 

@@ -1,8 +1,8 @@
-"""A client of one database on one or several servers: keeps exactly one good connection, and says why when it cannot.
+"""A client for one database on one or more servers. It keeps one usable session, and reports why when it has none.
 
-All remotes are tried, a little staggered, and the first server that passes judgement (leader, cluster, log index)
-is used until it stops to be good. A request in flight when the connection ends fails with ConnectionLost and is
-never sent again: only its owner knows whether that would be right.
+All remotes are tried with staggered starts. The first server that passes the checks (leader, cluster ID, log index) is
+used until it fails them. A request in flight when the connection ends fails with ConnectionLost. It is never resent,
+because only the caller knows whether that is safe.
 """
 
 from __future__ import annotations
@@ -32,15 +32,15 @@ from ovenbird.ovsdb.transaction import Result, Transaction, read_answers
 log = logging.getLogger(__name__)
 
 ENCODE_SLICE = 500
-"""Operations that are encoded between two pauses: about 10 ms."""
+"""Operations encoded before yielding to the event loop: about 10 ms."""
 BULK_BYTES = 128 * 1024
-"""From so many characters on, a transaction of few operations is a great one, too."""
+"""A transaction with this many characters or more is a bulk transaction, even if it has few operations."""
 HANDSHAKE_S = 5.0
-"""Longest time for one server to accept the connection and tell about itself."""
+"""Time limit for one server to accept the connection and report its state."""
 LINGER_S = 2.0
-"""How long answers to requests under way are waited for when a server is left (a deposed leader still forwards)."""
+"""How long to wait for outstanding replies when leaving a server. A deposed leader still forwards requests."""
 STAGGER_S = 0.1
-"""Head start of each remote over the next, unless it refuses before: a dead one costs this much."""
+"""Head start of each remote over the next, unless it fails earlier. An unreachable remote costs this much."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,15 +68,15 @@ class Client:
         backoff: Backoff = Backoff(),  # noqa: B008 - a frozen value
         bulk_operations: int | None = None,
     ) -> None:
-        """Nothing is opened yet.
+        """Create the client without connecting.
 
-        `bulk_operations`: transactions of at least so many, or of `BULK_BYTES`, go over a second connection, on which
-        nothing is monitored.
-        Their reply comes before a replica here shows what they changed; any other's comes after.
+        Transactions with at least `bulk_operations` operations, or `BULK_BYTES` characters, use a second connection
+        without monitors. Their reply arrives before local replicas show the change; for other transactions it arrives
+        after.
 
-        `probe_interval_ms`: a server that is silent for twice this long is given up; 0 turns probing off. A server does
-        one thing at a time, so twice this must be longer than it needs for the largest transaction. One that is
-        silent while another passes judgement is left after some two seconds (`ovenbird.ovsdb.successor`).
+        A server that does not respond for twice `probe_interval_ms` is disconnected; 0 disables probing. A server is
+        single-threaded, so that time must exceed its time for the largest transaction. An unresponsive server is left
+        after about two seconds if another server passes the checks (`ovenbird.ovsdb.successor`).
         """
         if not remotes:
             raise ValueError("at least one remote is needed")
@@ -85,20 +85,20 @@ class Client:
         self._leader_only = leader_only
         self._cluster_id = cluster_id
         self.tls = tls
-        """Identity and trust for `ssl:` remotes."""
+        """Credentials and trusted CA for `ssl:` remotes."""
         self._probe_interval_ms = probe_interval_ms
         self._backoff = backoff
         self._bulk_operations = bulk_operations
         self._session: Session | None = None
         self._left: Remote | None = None
-        """Where the latest session was, or is."""
+        """The remote of the current or most recent session."""
         self._min_index: dict[str | None, int] = {}
         self._locks: dict[str, Lock] = {}
         self._reasons: dict[str, str] = {}
         self._changed = Signal()
         self._lingering: set[asyncio.Task[None]] = set()
         self._connections: set[Connection] = set()
-        """Everything that may still need closing when the client closes, at whatever point it was interrupted."""
+        """All connections that may still need closing when the client closes, wherever it was interrupted."""
         self._supervisor: asyncio.Task[None] | None = None
 
     async def __aenter__(self) -> Self:
@@ -119,7 +119,7 @@ class Client:
         await asyncio.gather(*(connection.close() for connection in self._connections))
         self._changed.fire()
 
-    # --- what is known now ---
+    # --- current state ---
 
     @property
     def connected(self) -> bool:
@@ -133,7 +133,7 @@ class Client:
 
     @property
     def server(self) -> ServerInfo | None:
-        """What the server in use says about itself."""
+        """The `_Server` status of the server in use."""
         return self._session.server if self._session else None
 
     @property
@@ -143,20 +143,20 @@ class Client:
 
     @property
     def reasons(self) -> dict[str, str]:
-        """Per remote, why it was last refused or lost; empty for the one in use."""
+        """For each remote, why it was last rejected or lost. The remote in use has no entry."""
         if self._session is not None and (why := self._session.why_over) is not None:
             return self._reasons | {self._session.connection.remote.text: why}
         return dict(self._reasons)
 
     @property
     def state(self) -> ConnectionState:
-        """The present state."""
+        """The current state."""
         if self.connected:
             return ConnectionState(True, self.remote, self.server, "")
         return ConnectionState(False, None, None, self._failure_reasons())
 
     async def state_changes(self) -> AsyncIterator[ConnectionState]:
-        """Yield the present state, then each new one. A slow reader sees only the latest."""
+        """Yield the current state, then each new one. A slow reader sees only the latest."""
         seen: ConnectionState | None = None
         while True:
             state = self.state
@@ -167,7 +167,7 @@ class Client:
                 await self._changed.wait()
 
     async def wait_connected(self, *, timeout_s: float) -> None:
-        """Return when there is a usable connection. Raises DeadlineExceeded that says per remote why there is none."""
+        """Wait for a usable connection. Raises DeadlineExceeded with the reason for each remote."""
         try:
             async with asyncio.timeout(timeout_s):
                 await self.session_after(None)
@@ -176,7 +176,10 @@ class Client:
             raise DeadlineExceeded(message) from error
 
     def expect_cluster(self, cluster_id: str | None) -> None:
-        """Knowingly go over to another cluster (after a rebuild): forgets the indexes seen, reconnects if needed."""
+        """Switch to another cluster ID, for example after a rebuild.
+
+        Forgets the log indexes and reconnects if needed.
+        """
         self._cluster_id = cluster_id
         self._min_index.clear()
         if self._session is not None:
@@ -192,9 +195,8 @@ class Client:
     ) -> Result:
         """Commit a transaction.
 
-        `on_sent` is called when all of it is on its way, and the server's turn to work has come.
-        Raises SchemaError and NotConnected (nothing was sent), TransactionError (nothing was changed), ConnectionLost
-        and DeadlineExceeded (outcome unknown).
+        `on_sent` is called once the whole request has been sent. Raises SchemaError or NotConnected (nothing was sent),
+        TransactionError (nothing was changed), or ConnectionLost or DeadlineExceeded (outcome unknown).
         """
         session = self._require()
         operations = await _encoded(txn, session.schema)
@@ -203,7 +205,7 @@ class Client:
         params = RawJson(f"[{','.join([json.dumps(self.database), *operations])}]")
         connection = session.connection
         if session.bulk and self._is_bulk(operations) and not txn.asserts_lock:
-            connection = session.bulk  # locks belong to the other one
+            connection = session.bulk  # locks belong to the main connection
         answers = await connection.call("transact", params, timeout_s=timeout_s, on_sent=on_sent)
         return Result(session.schema, operations, read_answers(operations, answers))
 
@@ -216,37 +218,37 @@ class Client:
         return await self._require().connection.call(method, params, timeout_s=timeout_s)
 
     async def echo(self, *, timeout_s: float) -> None:
-        """One round trip: proves that the server's event loop answers, not that a commit would."""
+        """Do one round trip. This proves that the server's event loop responds, but not that a commit would succeed."""
         await self.call("echo", [], timeout_s=timeout_s)
 
     def hold_news(self, for_s: float) -> None:
-        """Have what the server tells of its own accord wait a little, while something more urgent is done.
+        """Briefly stop reading the server's notifications, so that more urgent work can run.
 
-        Replicas do not change meanwhile. Only with `bulk_operations`: replies to great transactions come all the same.
+        Replicas do not change meanwhile. This needs `bulk_operations`; replies to bulk transactions still arrive.
         """
         if self._session is not None and self._session.bulk is not None:
             self._session.connection.hold(for_s)
 
     def release_news(self) -> None:
-        """End `hold_news` before its time."""
+        """End `hold_news` early."""
         if self._session is not None:
             self._session.connection.hold(0)
 
     def lock(self, name: str) -> Lock:
-        """Return the handle of a named lock (one per name). Nothing is asked for yet."""
+        """Return the handle of a named lock (one per name), without requesting the lock."""
         if name not in self._locks:
             self._locks[name] = Lock(name, self)
         return self._locks[name]
 
     async def session_after(self, previous: Session | None) -> Session:
-        """Return the present session once it is another than `previous`."""
+        """Wait for a session other than `previous`, and return it."""
         while self._session is None or self._session is previous or self._session.is_over:
             await self._changed.wait()
         return self._session
 
     @property
     def session(self) -> Session | None:
-        """The present session (for replicas and locks)."""
+        """The current session, for replicas and locks."""
         return self._session
 
     # --- supervision ---
@@ -265,7 +267,7 @@ class Client:
             self._min_index[server.cid] = max(server.index, self._min_index.get(server.cid, 0))
 
     async def _supervise(self) -> None:
-        """Connect, serve, and connect again, with a pause when sessions do not last."""
+        """Connect and reconnect, with a backoff if sessions are short-lived."""
         loop = asyncio.get_running_loop()
         short_lived = 0
         while True:
@@ -310,17 +312,17 @@ class Client:
         return asyncio.get_running_loop().create_task(watching, name=f"ovsdb successor {self.database}")
 
     def _leave(self, session: Session) -> None:
-        """Close a session's connections behind our back: they may wait for late answers, the next session does not."""
-        session.end("the client closes")
+        """Close a session's connections in the background, so that late replies do not delay the next session."""
+        session.end("the client is closing")
         for connection in session.connections:
             task = asyncio.get_running_loop().create_task(connection.linger(LINGER_S), name="ovsdb linger")
             self._lingering.add(task)
             task.add_done_callback(self._lingering.discard)
 
     async def _race(self) -> Session:
-        """Knock at all remotes, in random order, each a little after the one before; keep the first good session.
+        """Try all remotes in random order with staggered starts, and keep the first usable session.
 
-        The one that was left is the last: mostly another one leads now.
+        The previous remote is tried last, because usually another server is now the leader.
         """
         order = random.sample(self._remotes, len(self._remotes))
         order.sort(key=lambda remote: remote is self._left)
@@ -339,7 +341,10 @@ class Client:
         return winner
 
     async def _try_remote(self, remote: Remote, after_s: float, turn: asyncio.Event, refused: asyncio.Event) -> Session:
-        """Try one remote until it is good. Begins after that time, or at its `turn`; `refused` tells the next one."""
+        """Retry one remote until it is usable.
+
+        Starts after `after_s` or when `turn` is set. Sets `refused` on a failure, which starts the next remote.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(after_s):
                 await turn.wait()
@@ -353,7 +358,7 @@ class Client:
             try:
                 return await self._open(remote, not_yet)
             except TimeoutError:
-                not_yet(f"no answer within {HANDSHAKE_S:g} s")
+                not_yet(f"no response within {HANDSHAKE_S:g} s")
             except (OSError, OvsdbError) as error:
                 not_yet(error.details if isinstance(error, OvsdbError) else describe(error))
             failures += 1
@@ -376,7 +381,7 @@ class Client:
 
 
 async def _encoded(txn: Transaction, schema: Schema) -> list[str]:
-    """Encode a transaction in slices, so that one with many thousand operations does not hold the event loop."""
+    """Encode a transaction in slices, so that many thousands of operations do not block the event loop."""
     texts: list[str] = []
     for number, part in enumerate(txn.parts(schema), start=1):
         texts += part
@@ -386,7 +391,7 @@ async def _encoded(txn: Transaction, schema: Schema) -> list[str]:
 
 
 async def _retire(racers: Sequence[asyncio.Task[Session]], winner: Session | None) -> None:
-    """Stop the racers and close every session but the winner."""
+    """Cancel the connection attempts and close every session except the winner."""
     for racer in racers:
         racer.cancel()
     for late in await asyncio.gather(*racers, return_exceptions=True):

@@ -1,10 +1,10 @@
-"""Python's cyclic garbage collector, kept out of the way of bulk loads.
+"""Suspends Python's cyclic garbage collector during bulk loads.
 
-Loading 60,000 rows makes a few hundred thousand long-lived objects and no cycles. The collector walks them again and
-again: measured, it took four fifths of a plain `json.loads` of such a dump, and single full collections stopped the
-event loop for 70 to 200 ms. So it pauses while a dump is decoded, and afterwards the rows are moved out of its sight
-(`gc.freeze`); they are still freed by reference counting. The price: a cycle that is garbage at that very moment,
-anywhere in the process, is not reclaimed. A pause must never outlive the load that asked for it.
+Loading 60,000 rows creates a few hundred thousand long-lived objects and no cycles, which the collector scans
+repeatedly. In measurements it took four fifths of a plain `json.loads` of such a dump, and single full collections
+blocked the event loop for 70 to 200 ms. So it is disabled while a dump is decoded, and afterwards the rows are excluded
+from collection (`gc.freeze`). Reference counting still frees them. The cost is that any cycle in the process that is
+garbage at that moment is never reclaimed. The collector must never stay disabled after the load has ended.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from __future__ import annotations
 import gc
 
 FREEZE_ROWS = 5000
-"""Fewer new rows than this are left to the collector."""
+"""Loads with fewer new rows are not frozen."""
 
 
 class _Pauses:
-    """How many loads are running; the collector is process-wide, and so is this count."""
+    """The number of running loads. It is process-wide, like the collector."""
 
     def __init__(self) -> None:
         self.running = 0
@@ -27,13 +27,13 @@ _pauses = _Pauses()
 
 
 class BulkLoad:
-    """One load: `begin` may be called again and again, `end` always undoes it."""
+    """One bulk load. `begin` may be called repeatedly, and one `end` undoes it."""
 
     def __init__(self) -> None:
         self._running = False
 
     def begin(self) -> None:
-        """Stop the collector until `end`."""
+        """Disable the collector until `end`."""
         if self._running:
             return
         self._running = True
@@ -43,7 +43,7 @@ class BulkLoad:
         _pauses.running += 1
 
     def end(self, rows: int = 0) -> None:
-        """Let the collector run again, without ever looking at what was loaded if that was much."""
+        """Enable the collector again. After a large load, exclude the loaded objects from collection."""
         if not self._running:
             return
         self._running = False

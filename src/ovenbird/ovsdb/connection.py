@@ -1,9 +1,8 @@
-"""One JSON-RPC connection to one server, from connect to close (RFC 7047 section 4; JSON-RPC 1.0).
+"""One JSON-RPC connection to one server (RFC 7047 section 4; JSON-RPC 1.0).
 
-Messages are handled strictly in the order in which the server sent them, because OVSDB promises that the update
-caused by a transaction arrives before the transaction's reply. A handler may pause, but bytes are decoded in slices
-with the event loop running in between, and our own probes go out meanwhile, so neither side takes the other for dead.
-A connection is never repaired: it is closed, and the client opens another.
+Messages are handled strictly in order, because OVSDB guarantees that the update caused by a transaction arrives before
+its reply. A handler may await. Input is decoded in slices with the event loop running in between, and probes are still
+sent, so neither side considers the other dead. A failed connection is closed, and the client opens a new one.
 """
 
 from __future__ import annotations
@@ -27,13 +26,13 @@ ConverterForTable = Callable[[str], Converter | None]
 
 @dataclass(frozen=True, slots=True)
 class RawJson:
-    """Parameters that the caller has encoded already (a large transaction is encoded in slices)."""
+    """Parameters that the caller has already encoded. Large transactions are encoded in slices."""
 
     text: str
 
 
 class CallError(OvsdbError):
-    """The server answered a request with a JSON-RPC error."""
+    """The server replied to a request with a JSON-RPC error."""
 
     def __init__(self, method: str, error: Any) -> None:
         parts = error if isinstance(error, dict) else {"error": error}
@@ -44,7 +43,7 @@ class CallError(OvsdbError):
 
 @dataclass(slots=True)
 class _Pending:
-    """A request that waits for its reply."""
+    """A request that is waiting for its reply."""
 
     method: str
     future: asyncio.Future[Any]
@@ -54,7 +53,7 @@ class _Pending:
 
 @dataclass(slots=True)
 class _Subscription:
-    """Who hears about one monitor or lock."""
+    """The handler for the notifications of one monitor or lock."""
 
     notify: Notify
     converter_for: ConverterForTable | None = None
@@ -62,14 +61,14 @@ class _Subscription:
 
 @dataclass(slots=True)
 class _Activity:
-    """When the peer was last heard, and whether we are waiting for it (or it for us, while we decode)."""
+    """When data last arrived, and whether we are waiting for the peer rather than decoding."""
 
     heard_s: float = field(default_factory=time.monotonic)
     reading: bool = False
 
 
 class Connection:
-    """A live connection. Make one with `Connection.open`; `closed` says when and why it ended."""
+    """An open connection. Create one with `Connection.open`. The future `closed` resolves to the reason it ended."""
 
     def __init__(
         self, remote: Remote, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, probe_interval_ms: int
@@ -84,7 +83,7 @@ class Connection:
         self._hold_until_s = 0.0
         self._hold_changed = asyncio.Event()
         self.released = False
-        """Whether `close` is done."""
+        """Whether `close` has finished."""
         loop = asyncio.get_running_loop()
         self.closed: asyncio.Future[str] = loop.create_future()
         self._tasks = [loop.create_task(self._read_all(), name=f"ovsdb read {remote.text}")]
@@ -101,8 +100,11 @@ class Connection:
             raise DeadlineExceeded(f"no connection within {timeout_s:g} s") from error
         return cls(remote, reader, writer, probe_interval_ms)
 
-    async def close(self, reason: str = "closed by us") -> None:
-        """End the connection: every pending call gets ConnectionLost; all tasks and the socket are gone on return."""
+    async def close(self, reason: str = "closed by the client") -> None:
+        """Close the connection.
+
+        Pending calls get ConnectionLost, and all tasks and the socket are released on return.
+        """
         self.drop(reason)
         current = asyncio.current_task()
         await asyncio.gather(*(task for task in self._tasks if task is not current), return_exceptions=True)
@@ -112,13 +114,13 @@ class Connection:
         except (OSError, TimeoutError):
             pass
         except asyncio.CancelledError:
-            # All who wait share one future, and one who gives up cancels it: then nobody has cancelled this task.
+            # All waiters share one future. If another waiter cancelled it, this task itself was not cancelled.
             if current is None or current.cancelling():
                 raise
         self.released = True
 
     async def linger(self, timeout_s: float) -> None:
-        """Close once every request under way has its answer, or when the time is up."""
+        """Close once all outstanding requests have their replies, or after the timeout."""
         try:
             under_way = [pending.future for pending in self._pending.values() if not pending.future.done()]
             if under_way:
@@ -127,12 +129,12 @@ class Connection:
             await self.close()
 
     def abort(self, reason: str) -> None:
-        """Declare the connection over, at once; whoever owns it still has to `close` it."""
+        """End the connection immediately. Its owner must still call `close`."""
         self._end(reason)
         self._writer.transport.abort()
 
     def drop(self, reason: str) -> None:
-        """Begin to close, at once: what is left to `close` is the waiting, and nothing leaks if that is cut short."""
+        """Start closing immediately. `close` then only has to wait, and nothing leaks if that wait is interrupted."""
         self.abort(reason)
         current = asyncio.current_task()
         for task in self._tasks:
@@ -141,20 +143,20 @@ class Connection:
 
     @property
     def silent_s(self) -> float:
-        """How long nothing has come from the peer that we had not read before."""
+        """Seconds since data was last read from the peer."""
         return time.monotonic() - self._activity.heard_s
 
     @property
     def awaits_reply(self) -> bool:
-        """Whether the peer owes an answer."""
+        """Whether a request is waiting for its reply."""
         return bool(self._pending)
 
     def subscribe(self, key: Any, notify: Notify, converter_for: ConverterForTable | None = None) -> None:
-        """Have notifications whose first parameter is `key` (a monitor's id or a lock's name) handled by `notify`."""
+        """Call `notify` for notifications whose first parameter is `key`, a monitor ID or a lock name."""
         self._subscriptions[json.dumps(key)] = _Subscription(notify, converter_for)
 
     def hold(self, for_s: float) -> None:
-        """Leave what the peer sends from now on unread for at most so long (0: read on now); it must be short."""
+        """Stop processing incoming data for at most `for_s`, which must be short. 0 resumes at once."""
         self._hold_until_s = time.monotonic() + for_s if for_s > 0 else 0.0
         self._hold_changed.set()
 
@@ -172,11 +174,11 @@ class Connection:
         converter_for: ConverterForTable | None = None,
         on_sent: Callable[[], None] | None = None,
     ) -> Any:
-        """Send a request and return the reply's result. `on_sent` is called when it was handed to the kernel.
+        """Send a request and return its result. `on_sent` is called once the request has been handed to the kernel.
 
-        `on_reply` runs before any later message of the server is looked at, and then the call returns None. Raises
-        NotConnected (nothing was sent), CallError, ConnectionLost, DeadlineExceeded. A `transact` that is given up is
-        canceled at the server, which stops one that still waits and is too late for one that was executed.
+        `on_reply` runs before any later message is processed, and the call then returns None. Raises NotConnected
+        (nothing was sent), CallError, ConnectionLost or DeadlineExceeded. An abandoned `transact` is canceled at the
+        server, which stops a transaction that is still waiting but cannot undo one that has been executed.
         """
         if self.closed.done():
             raise NotConnected(f"{self.remote.text}: {self.closed.result()}")
@@ -241,7 +243,7 @@ class Connection:
                     await self._handle(message)
                 await asyncio.sleep(0)
         except (OvsdbError, KeyError, IndexError, TypeError, ValueError) as error:
-            self._end(f"unusable message: {error!r}")
+            self._end(f"invalid message: {error!r}")
         except OSError as error:
             self._end(describe(error))
         finally:
@@ -295,19 +297,19 @@ class Connection:
             pending.future.set_result(message["result"])
 
     async def _probe(self) -> None:
-        """Send an echo each interval; give the peer up when nothing at all came for two intervals while we listened.
+        """Send an echo every interval, and abort if nothing arrives for two intervals while we are reading.
 
-        Our echo also tells the server that we are alive while we are busy with a long dump of its.
+        The echo also shows the server that this client is alive while it processes a long dump.
         """
         half_s, echo_next = self._probe_interval_s / 2, False
         while not self.closed.done():
             asked_s = time.monotonic()
             await asyncio.sleep(half_s)
             now_s = time.monotonic()
-            we_paused = now_s - asked_s > 2 * half_s + 0.1  # our own stop is no evidence against the server
+            we_paused = now_s - asked_s > 2 * half_s + 0.1  # if this process was suspended, the server is not at fault
             silent_s = now_s - self._activity.heard_s
             if self._activity.reading and silent_s > 2 * self._probe_interval_s and not we_paused:
-                self.abort(f"no answer to probes for {silent_s:.1f} s")
+                self.abort(f"no response to probes for {silent_s:.1f} s")
                 return
             echo_next = not echo_next
             if echo_next:

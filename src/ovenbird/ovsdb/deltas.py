@@ -1,7 +1,7 @@
-"""Turning a monitor's rows into one atomic change of a replica's tables.
+"""Turns a monitor update into one atomic change of a replica's tables.
 
-Decoding is done beforehand, in slices with the event loop running in between; applying is one short step. Only the
-connection's reader calls this, one message at a time, so the tables do not change under a delta that is being staged.
+Decoding happens first, in slices with the event loop running in between. Applying is one short step. Only the
+connection's reader calls this module, one message at a time, so the tables do not change while a delta is staged.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from ovenbird.ovsdb.changes import Tables
 from ovenbird.ovsdb.rows import Layout, Row
 
 SLICE_ROWS = 2000
-"""Rows handled between two pauses: about 10 ms."""
+"""Rows processed before yielding to the event loop: about 10 ms."""
 
 
 class Delta:
-    """By table and row UUID, the row as it shall be (None: gone)."""
+    """The new row by table and UUID, or None for a deleted row."""
 
     __slots__ = ("rows",)
 
@@ -26,22 +26,22 @@ class Delta:
         self.rows: dict[str, dict[str, Row | None]] = {}
 
     def apply(self, tables: Tables) -> dict[str, dict[str, Row | None]]:
-        """Put the rows into the tables; return what was there before."""
+        """Write the rows into the tables and return the previous rows."""
         undo: dict[str, dict[str, Row | None]] = {}
         for table, changes in self.rows.items():
             rows = tables[table]
             undo[table] = {uuid: rows.get(uuid) for uuid in changes} if rows else dict.fromkeys(changes)
             gone = [uuid for uuid, new in changes.items() if new is None]
-            rows.update(cast("dict[str, Row]", changes))  # in one go: a first content has many thousands
+            rows.update(cast("dict[str, Row]", changes))  # in one call, because the initial content has many thousands
             for uuid in gone:
                 del rows[uuid]
         return undo
 
 
 async def staged(layouts: Mapping[str, Layout], tables: Mapping[str, Mapping[str, Row]], wire: Any) -> Delta:
-    """Decode `<table-updates>` of any monitor version against the present rows.
+    """Decode the `<table-updates>` of any monitor version against the current rows. Consumes `wire`.
 
-    The rows of `wire` may have been typed already, while the message was read. Consumes `wire`.
+    Rows in `wire` may already have been converted while the message was read.
     """
     delta = Delta()
     handled = 0
@@ -74,7 +74,7 @@ def _row_after(layout: Layout, old: Row | None, uuid: str, change: Mapping[str, 
 
 
 async def differences(present: Tables, whole: Delta) -> Delta:
-    """Reduce a whole new content to what differs from the present one. Consumes `whole`."""
+    """Reduce a full dump to its differences from the current content. Consumes `whole`."""
     delta = Delta()
     handled = 0
     for table, old_rows in present.items():

@@ -1,18 +1,18 @@
-"""The error tree of the OVSDB client: sorted by what the caller should do next.
+"""The exceptions of the OVSDB client, organized by what the caller should do next.
 
     OvsdbError                              details
     +-- NotConnected                        nothing was sent; wait for a connection and try again
     +-- ConnectionLost                      sent, no reply: the OUTCOME IS UNKNOWN; read before writing again
-    +-- DeadlineExceeded                    no reply in time: for a transaction the outcome is unknown, too
+    +-- DeadlineExceeded                    no reply in time: the outcome of a transaction is also unknown
     +-- WrongCluster, StaleServer, NotLeader  this server must not be used
-    +-- SchemaError                         the caller's table, column or value does not fit the server's schema
-    +-- ProtocolError                       the peer does not speak OVSDB as we know it
+    +-- SchemaError                         the table, column or value does not match the server's schema
+    +-- ProtocolError                       the peer violates the OVSDB protocol
     +-- UnixctlError                        an ovs-appctl command failed
-    +-- TransactionError                    the server refused; nothing was changed
+    +-- TransactionError                    the server rejected the transaction; nothing was changed
         +-- WaitFailed, ConstraintViolation, ReferentialIntegrityViolation, NotOwner,
             PermissionDenied, NotAllowed, DuplicateUuid, Aborted, Canceled
 
-A TransactionError is a definite answer. ConnectionLost and DeadlineExceeded are not.
+A TransactionError is a definite outcome. ConnectionLost and DeadlineExceeded are not.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from typing import Any
 
 
 class OvsdbError(Exception):
-    """Base of everything that this package raises on purpose."""
+    """Base class of all exceptions that this package raises deliberately."""
 
     def __init__(self, details: str) -> None:
         super().__init__(details)
@@ -34,15 +34,15 @@ class NotConnected(OvsdbError):
 
 
 class ConnectionLost(OvsdbError):
-    """The connection ended before the reply came; the request may or may not have been executed."""
+    """The connection ended before the reply arrived. The request may or may not have been executed."""
 
 
 class DeadlineExceeded(OvsdbError):
-    """No answer in time; a request that was already sent may or may not be executed."""
+    """No reply arrived in time. A request that was already sent may or may not be executed."""
 
 
 class WrongCluster(OvsdbError):
-    """The server belongs to another cluster than the one that was asked for."""
+    """The server belongs to a different cluster than the expected one."""
 
 
 class StaleServer(OvsdbError):
@@ -50,7 +50,7 @@ class StaleServer(OvsdbError):
 
 
 class NotLeader(OvsdbError):
-    """The server is not its cluster's leader, and only the leader will do."""
+    """The server is not the leader of its cluster, and the client requires the leader."""
 
 
 class SchemaError(OvsdbError):
@@ -62,11 +62,11 @@ class ProtocolError(OvsdbError):
 
 
 class UnixctlError(OvsdbError):
-    """A control command was refused by the daemon, or its socket did not answer."""
+    """The daemon rejected a control command, or its socket did not respond."""
 
 
 class TransactionError(OvsdbError):
-    """The server refused the transaction; none of its operations took effect (RFC 7047 section 4.1.3)."""
+    """The server rejected the transaction, and none of its operations took effect (RFC 7047 section 4.1.3)."""
 
     def __init__(
         self,
@@ -85,7 +85,7 @@ class TransactionError(OvsdbError):
         self.operation_index = operation_index
         """Index into the transaction's operations; None when the whole transaction failed at commit."""
         self.operation = operation
-        """The operation as it went over the wire; None at commit time."""
+        """The operation in wire format, or None for a failure at commit time."""
 
 
 class WaitFailed(TransactionError):
@@ -105,7 +105,7 @@ class NotOwner(TransactionError):
 
 
 class PermissionDenied(TransactionError):
-    """The server's role-based access control said no."""
+    """The server's role-based access control denied the operation."""
 
 
 class NotAllowed(TransactionError):
@@ -117,11 +117,11 @@ class DuplicateUuid(TransactionError):
 
 
 class Aborted(TransactionError):
-    """The transaction holds an `abort` operation."""
+    """The transaction contains an `abort` operation."""
 
 
 class Canceled(TransactionError):
-    """The server dropped the request unexecuted (a cancel, or a change of the database under it)."""
+    """The server dropped the request without executing it, after a cancel or a conversion of the database."""
 
 
 _BY_TAG: dict[str, type[TransactionError]] = {
@@ -140,7 +140,7 @@ _BY_TAG: dict[str, type[TransactionError]] = {
 def transaction_error(
     error: object, *, operation_index: int | None = None, operation: Mapping[str, Any] | None = None
 ) -> TransactionError:
-    """Make the typed exception for an `<error>` of the server, an object (RFC 7047 section 3.1) or a bare string."""
+    """Return the typed exception for a server's `<error>`, which is an object (RFC 7047 section 3.1) or a string."""
     if isinstance(error, Mapping):
         tag, details = str(error.get("error", "unknown error")), str(error.get("details", ""))
     else:

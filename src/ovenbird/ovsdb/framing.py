@@ -1,12 +1,11 @@
-"""From bytes to JSON documents, in slices: OVSDB sends JSON texts back to back, with no other framing (RFC 7047, 4).
+"""Incremental JSON decoding. OVSDB sends JSON texts back to back without other framing (RFC 7047 section 4).
 
-A dump of a large database is one document of tens of megabytes. Decoded in one `json.loads` it would hold the
-interpreter for seconds, so the outer levels (message, result, tables, rows) are walked here and only the innermost
-values, rows, go to the C decoder, as many at a time as their bytes are here. Memory holds the unread tail, not
-the document; work per `feed` is proportional to what was fed; and rows may be turned into what the receiver wants
-while the rest of the dump is still on its way.
+The dump of a large database is one document of tens of megabytes, and a single `json.loads` would block the interpreter
+for seconds. So this module parses the outer levels (message, result, tables, rows) itself and passes only the rows to
+the C decoder, as many at a time as have arrived. Only the unread input is buffered, the work per `feed` is proportional
+to its input, and rows can be converted while the rest of the dump is still arriving.
 
-This module must never do I/O, and must never know what the messages mean.
+This module must never do I/O or interpret the messages.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from typing import Any
 from ovenbird.ovsdb.errors import ProtocolError
 
 Converter = Callable[[dict[str, Any]], dict[str, Any]]
-"""From rows as they were decoded to what is kept of them, both by UUID."""
+"""Converts decoded rows to their stored form. Both are keyed by UUID."""
 ConverterFor = Callable[[dict[str, Any], str], Converter | None]
 
 _SCAN: Callable[[str, int], tuple[Any, int]] = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
@@ -29,18 +28,18 @@ _BLANKS = " \t\r\n"
 _ROW_DEPTH = 4
 """message {} > result [] > tables {} > rows {} > one row: the level at which the C decoder takes over."""
 _RESULT_DEPTH = 2
-"""message {} > result []: where the answers to the operations of a transaction are."""
+"""message {} > result []: the level that holds the results of a transaction's operations."""
 _ANSWERS = re.compile(r"(?:\{[^{}]*\},)+")
-"""Answers that hold no rows, as far as it can be told without reading strings."""
+"""Matches operation results without rows, as far as that can be determined without parsing strings."""
 _BETWEEN_ROWS = '}},"'
 _ROWS_CHARS = 32 * 1024
-"""So much text of rows is decoded in one go: what it becomes still fits the processor's cache when it is typed."""
+"""Characters of row text decoded at a time. The result still fits in the CPU cache when it is converted."""
 _WHOLE_CHARS = 32 * 1024
-"""Up to this much text a message is tried in one go: almost every message but a dump."""
+"""Messages up to this size are first tried with a single decoder call. That covers almost all except dumps."""
 _DESCEND_CHARS = 512 * 1024
-"""A value that is longer than this and not complete is walked instead of being tried again and again."""
+"""An incomplete value longer than this is parsed level by level instead of being retried from its start."""
 _LONGEST_TOKEN = 12
-"""An error this near to the end of the text may be a cut token (`\\ud83d\\ude00` is the longest)."""
+"""An error this close to the end of the text may be a truncated token (`\\ud83d\\ude00` is the longest)."""
 _NUMBER_PART = re.compile(r"[.eE]?[+-]?")
 
 _START, _AFTER_VALUE, _AFTER_COMMA = range(3)
@@ -61,14 +60,14 @@ class _Frame:
 
 
 class _Incomplete(Exception):
-    """The next token is not wholly here yet."""
+    """The next token has not fully arrived yet."""
 
 
 class JsonStream:
     """Incremental decoder of concatenated JSON objects.
 
-    `converter_for(message so far, key)` is asked when a container four levels down is entered (the rows of one table in
-    a monitor reply or update); the function that it returns maps decoded rows to what is kept instead.
+    `converter_for(partial message, key)` is called on entering a container at the fourth level, which holds the rows of
+    one table in a monitor reply or update. The function that it returns converts the decoded rows.
     """
 
     def __init__(self, converter_for: ConverterFor | None = None) -> None:
@@ -81,13 +80,13 @@ class JsonStream:
 
     @property
     def idle(self) -> bool:
-        """Whether no document is half read."""
+        """Whether no document is partially read."""
         return not self._stack and not self._text[self._pos :].strip(_BLANKS)
 
     def feed(self, data: bytes) -> list[dict[str, Any]]:
-        """Take more bytes, however they were cut; return the messages that are now complete.
+        """Consume more bytes, split at any position, and return the messages that are now complete.
 
-        Raises ProtocolError when the bytes are not a sequence of JSON objects in UTF-8.
+        Raises ProtocolError if the bytes are not a sequence of JSON objects in UTF-8.
         """
         try:
             self._text = self._text[self._pos :] + self._decode(data)
@@ -102,7 +101,7 @@ class JsonStream:
             return done
 
     def _step(self) -> None:
-        """Read one token or one whole innermost value."""
+        """Read one token or one complete innermost value."""
         char = self._peek()
         if not self._stack:
             self._begin_message(char)
@@ -167,14 +166,14 @@ class JsonStream:
                 return
             raise
         if _NUMBER_PART.fullmatch(self._text, end):
-            raise _Incomplete  # a number may go on in the next bytes ("0" of "0.5"); some delimiter always follows
+            raise _Incomplete  # a number may continue in the next chunk ("0" of "0.5"); a delimiter always follows
         self._pos = end
         self._attach(value)
 
     def _read_rows(self, frame: _Frame) -> bool:
-        """Read rows in compact form, which is how ovsdb-server writes, as many as are here; the hot path.
+        """Read all available rows in the compact form that ovsdb-server writes. This is the hot path.
 
-        Whatever looks different is left to the general steps. Returns whether there was any.
+        Any other form is left to the general parser. Returns whether any row was read.
         """
         rows = self._rows_at_once() or self._rows_one_by_one()
         if not rows:
@@ -184,9 +183,10 @@ class JsonStream:
         return True
 
     def _rows_at_once(self) -> dict[str, Any]:
-        """Read all up to the last place that looks like the end of a row, if that is what it is.
+        """Decode everything up to the last apparent end of a row in one call.
 
-        Where it is not (in a string, or behind the table's last row), the text up to there is no JSON object.
+        If that position is inside a string or past the table's last row, the text is not a JSON object and nothing is
+        read.
         """
         text, pos = self._text, self._pos
         cut = text.rfind(_BETWEEN_ROWS, pos, pos + _ROWS_CHARS)
@@ -203,7 +203,7 @@ class JsonStream:
         return found
 
     def _rows_one_by_one(self) -> dict[str, Any]:
-        """Read `"key":value,` again and again, as long as they look so."""
+        """Read consecutive `"key":value,` pairs for as long as the text has that form."""
         text, pos, found = self._text, self._pos, dict[str, Any]()
         end = len(text)
         while True:
@@ -225,10 +225,10 @@ class JsonStream:
         return found
 
     def _read_answers(self, frame: _Frame) -> bool:
-        """Read a run of `{...},` without rows in it in one go: a large transaction has as many as operations.
+        """Decode a run of `{...},` results without rows in one call. A large transaction has one per operation.
 
-        Where a brace in a string made the run end too early, it is no JSON, and is left to the general steps. Returns
-        whether there was any.
+        If a brace in a string ends the run too early, the run is not valid JSON and is left to the general parser.
+        Returns whether any result was read.
         """
         run = _ANSWERS.match(self._text, self._pos) if frame.closer == "]" else None
         if run is None:
@@ -304,7 +304,7 @@ class JsonStream:
             raise ProtocolError("a value is nested too deeply") from error
 
     def _cut_or_bad(self, error: json.JSONDecodeError) -> Exception:
-        """Tell a text that merely ends too early from one that can never become JSON."""
+        """Distinguish truncated text from text that can never become valid JSON."""
         if error.msg.startswith("Unterminated string") or error.pos >= len(self._text) - _LONGEST_TOKEN:
             return _Incomplete()
         return ProtocolError(f"not JSON: {error}")

@@ -1,7 +1,7 @@
-"""Named locks of a server (RFC 7047 section 4.1.8): a hint about who should act, never a proof.
+"""Named server locks (RFC 7047 section 4.1.8). A lock is only a hint about which client should be active.
 
-Locks are local to one ovsdb-server process and vanish with the connection, so two holders on two members are possible.
-Fence with data (`Transaction.wait_exists`) whatever a lock guards.
+Locks are local to one ovsdb-server process and are lost with the connection, so two clients on two members can both
+hold one. Anything that a lock guards must also be fenced with data (`Transaction.wait_exists`).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _CALL_S = 10.0
 
 
 class Lock:
-    """A lock that is wanted or not, and held or not. Wanted locks are asked for again after each reconnect."""
+    """A named lock. A requested lock is requested again after each reconnect."""
 
     def __init__(self, name: str, client: Client) -> None:
         self.name = name
@@ -30,25 +30,25 @@ class Lock:
         self._held = False
         self._wanted = False
         self._asked: Session | None = None
-        """The session at which the lock was asked for: a second `lock` there is an error."""
+        """The session on which the lock was requested. A second `lock` request on it would be an error."""
         self._changed = Signal()
         self._task: asyncio.Task[None] | None = None
         self._serial = asyncio.Lock()
 
     @property
     def held(self) -> bool:
-        """Whether the server last said that this connection owns the lock."""
+        """Whether this connection owns the lock, according to the server's last message."""
         return self._held
 
     async def changed(self) -> bool:
-        """Wait until `held` changes; return the new value."""
+        """Wait until `held` changes, and return the new value."""
         before = self._held
         while self._held == before:
             await self._changed.wait()
         return self._held
 
     async def request(self) -> bool:
-        """Queue for the lock without waiting for it; return whether it is held already."""
+        """Queue for the lock without waiting, and return whether it is already held."""
         self._wanted = True
         if self._client.session is not None:
             try:
@@ -59,9 +59,9 @@ class Lock:
         return self._held
 
     async def acquire(self, *, timeout_s: float | None = None) -> None:
-        """Queue for the lock and return when it is held.
+        """Queue for the lock and wait until it is held.
 
-        Raises DeadlineExceeded. When that or a cancellation ends the wait, the place in the queue is given up.
+        Raises DeadlineExceeded. After a timeout or a cancellation, the request is withdrawn.
         """
         try:
             async with asyncio.timeout(timeout_s):
@@ -70,13 +70,13 @@ class Lock:
                     await self._changed.wait()
         except TimeoutError as error:
             await self.release()
-            raise DeadlineExceeded(f"lock {self.name} not held within {timeout_s:g} s") from error
+            raise DeadlineExceeded(f"lock {self.name} was not acquired within {timeout_s:g} s") from error
         except asyncio.CancelledError:
             await self.release()
             raise
 
     async def steal(self) -> None:
-        """Take the lock at once, whoever holds it; that one is told. Raises NotConnected when there is no server."""
+        """Take the lock immediately. The server notifies the previous holder. Raises NotConnected."""
         self._wanted = True
         session = self._client.session
         if session is None:
@@ -87,7 +87,7 @@ class Lock:
         await self._ask(session, "steal")
 
     async def release(self) -> None:
-        """Give the lock, or the place in the queue, up. Never fails: without a connection it is gone already."""
+        """Release the lock or leave the queue. Never fails, because without a connection the lock is already gone."""
         self._wanted = False
         session = self._client.session
         if session is not None and self._asked is session:
@@ -100,26 +100,26 @@ class Lock:
     # --- called by the client ---
 
     def reconnected(self, session: Session) -> None:
-        """Ask again on the new session, if the lock is wanted."""
+        """Request the lock on the new session if it is still wanted."""
         if self._wanted:
             self._task = asyncio.get_running_loop().create_task(self._ask_quietly(session), name=f"lock {self.name}")
 
     def disconnected(self) -> None:
-        """Forget what the server said: a lock does not outlive its connection."""
+        """Reset the state, because a lock does not outlive its connection."""
         if self._task is not None:
             self._task.cancel()
             self._task = None
         self._asked = None
         self._set_held(False)
 
-    # --- the conversation ---
+    # --- protocol ---
 
     async def _ask_quietly(self, session: Session) -> None:
         try:
             await self._ask(session, "lock")
         except OvsdbError as error:
             log.info("lock %s: %s", self.name, error)
-            session.end(f"cannot ask for lock {self.name}: {error}")
+            session.end(f"cannot request lock {self.name}: {error}")
 
     async def _ask(self, session: Session, method: str) -> None:
         async with self._serial:
@@ -130,7 +130,7 @@ class Lock:
             try:
                 await session.connection.call(method, [self.name], timeout_s=_CALL_S, on_reply=self._on_reply)
             except DeadlineExceeded:
-                session.end(f"lock {self.name}: whether we queue for it is unknown")
+                session.end(f"lock {self.name}: the outcome of the request is unknown")
                 raise
 
     async def _drop(self, session: Session) -> None:

@@ -1,7 +1,7 @@
-"""Where a server is and how to reach it: `tcp:`, `ssl:` and `unix:` remotes as ovsdb(7) writes them.
+"""Parses and connects to `tcp:`, `ssl:` and `unix:` remotes in the syntax of ovsdb(7).
 
-Every connection gets a TLS context of its own, so rotated certificate files are used from the next connection on and
-two clients in one process may have different identities. Nothing here knows what is said over a connection.
+Every connection gets its own TLS context. So rotated certificate files take effect with the next connection, and two
+clients in one process can have different identities. This module knows nothing about the protocol.
 """
 
 from __future__ import annotations
@@ -16,28 +16,30 @@ from pathlib import Path
 from ovenbird.ovsdb.errors import OvsdbError
 
 READ_BYTES = 128 * 1024
-"""Most that is read, and therefore decoded, in one go: about 5 ms of work, in which nobody else has a turn."""
+"""Maximum bytes read and decoded at a time, which blocks the event loop for about 5 ms."""
 FIRST_ATTEMPT_S = 0.3
-"""Each next one may take twice as long."""
+"""Timeout of the first connection attempt. It doubles with each further attempt."""
 
 
 class RemoteError(OvsdbError):
-    """The remote's text form is not understood."""
+    """The remote has invalid syntax, or needs TLS settings that are missing."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """Identity and trust for `ssl:` remotes. The files are read again for each connection."""
+    """Credentials and trusted CA for `ssl:` remotes. The files are read again for each connection."""
 
     private_key: Path
     certificate: Path
     ca_certificate: Path
     check_hostname: bool = False
-    """Whether the server's certificate must also name the host or address that we connect to (SAN). Off by default as
-    with OVS's own tools: certificates made by ovs-pki carry no host name. The chain is always verified."""
+    """Whether the server's certificate must also contain the host name or address that we connect to (SAN).
+
+    Off by default, as in the OVS tools, because ovs-pki certificates have no host name. The chain is always verified.
+    """
 
     def context(self) -> ssl.SSLContext:
-        """Read the files. Raises OSError or ssl.SSLError when one is missing or bad."""
+        """Build a context from the files. Raises OSError or ssl.SSLError if one is missing or invalid."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.check_hostname = self.check_hostname
@@ -48,7 +50,7 @@ class Tls:
 
 
 def load_pair(context: ssl.SSLContext, certificate: Path, private_key: Path) -> None:
-    """Read a certificate and its key, of which another pair may take the place between the two."""
+    """Load a certificate and its key, and retry once if the pair was replaced between the two reads."""
     try:
         context.load_cert_chain(certificate, private_key)
     except ssl.SSLError as error:
@@ -77,12 +79,12 @@ def parse_remote(text: str) -> Remote:
     host, _, port = rest.rpartition(":")
     bracketed = host.startswith("[") and host.endswith("]")
     if kind not in {"tcp", "ssl"} or not host or not port.isdecimal() or (":" in host and not bracketed):
-        raise RemoteError(f"cannot read remote {text!r}: want tcp:HOST:PORT, ssl:HOST:PORT or unix:PATH")
+        raise RemoteError(f"invalid remote {text!r}: expected tcp:HOST:PORT, ssl:HOST:PORT or unix:PATH")
     return Remote(text, kind, host=host[1:-1] if bracketed else host, port=int(port))
 
 
 def describe(error: OSError) -> str:
-    """Return a connection error in an operator's words: "connection refused", without Python's decoration."""
+    """Return a plain description of a connection error, such as "connection refused"."""
     if isinstance(error, ssl.SSLError):  # its errno is OpenSSL's, not the system's
         return f"TLS: {getattr(error, 'reason', None) or error}"
     if isinstance(error, socket.gaierror):
@@ -106,17 +108,17 @@ async def open_streams(remote: Remote, tls: Tls | None) -> tuple[asyncio.StreamR
 
 
 async def _connected(remote: Remote) -> socket.socket:
-    """Connect to a server whose address may just be moving to another host.
+    """Connect to a server whose address may be moving to another host.
 
-    The kernel asks an address that does not answer again after 1 s, 3 s and 7 s; a new attempt asks at once.
+    The kernel retransmits an unanswered SYN only after 1 s, 3 s and 7 s, whereas a new attempt sends one immediately.
     """
-    patience_s = FIRST_ATTEMPT_S
+    timeout_s = FIRST_ATTEMPT_S
     while True:
         try:
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout(timeout_s):
                 return await _connect(remote)
         except TimeoutError:
-            patience_s *= 2
+            timeout_s *= 2
 
 
 async def _connect(remote: Remote) -> socket.socket:

@@ -1,7 +1,7 @@
-"""A live, typed copy of chosen tables and columns, kept by deltas (`monitor_cond_since`; ovsdb-server(7), 4.1.15).
+"""A live, typed replica of selected tables and columns (`monitor_cond_since`; ovsdb-server(7), 4.1.15).
 
-The copy changes only between transactions of the server, in one step, so a reader that does not await sees one
-consistent state. While disconnected it keeps the last known content and says so (`synced`). It never writes.
+The replica applies each server transaction atomically, so a reader that does not await sees a consistent state. While
+disconnected, it keeps the last known content and `synced` is false. It never writes.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ from ovenbird.ovsdb.transaction import Condition, encode_condition
 log = logging.getLogger(__name__)
 
 DUMP_S = 300.0
-"""Longest time for the first full content. Dead peers are found by probes, long before."""
+"""Time limit for the initial content. Probes detect a dead peer much sooner."""
 _METHODS = ("monitor_cond_since", "monitor_cond", "monitor")
 
 
 class Replica:
     """`async with Replica(client, {"Logical_Switch": ["name", "ports"], "NB_Global": None}) as replica`.
 
-    None stands for all columns. What the server's schema lacks is left out: ask `has`. `where` limits a table to rows
-    that match ANY of its conditions (the protocol's rule).
+    None selects all columns. Tables and columns that the server's schema lacks are omitted; check with `has`. `where`
+    limits a table to the rows that match ANY of its conditions, as the protocol specifies.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class Replica:
         self._changed = Signal()
         self._task: asyncio.Task[None] | None = None
         self.version = 0
-        """Grows by one with each change set that is applied."""
+        """Increases by one with each applied change set."""
 
     async def __aenter__(self) -> Self:
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"replica {self._client.database}")
@@ -80,24 +80,24 @@ class Replica:
 
     @property
     def synced(self) -> bool:
-        """Whether the content follows the server right now; False while disconnected or still loading."""
+        """Whether the content is currently in sync with the server. False while disconnected or still loading."""
         return self._session is not None and not self._session.is_over
 
     async def ready(self, *, timeout_s: float) -> None:
-        """Return once the first full content is there. Raises DeadlineExceeded with the reason why it is not."""
+        """Wait for the initial content. Raises DeadlineExceeded with the reason."""
         await self.wait_until(lambda _replica: self._loaded, timeout_s=timeout_s)
 
     def table(self, name: str) -> Mapping[str, Row]:
-        """Return the live rows of a table by UUID; empty when the server lacks it. KeyError if it was not asked for."""
+        """Return a table's live rows by UUID, or none if the server lacks it. Raises KeyError if it is not selected."""
         return MappingProxyType(self._tables[name])
 
     def has(self, table: str, column: str | None = None) -> bool:
-        """Whether this table (or column) exists on the server and is replicated. False before the first content."""
+        """Whether this table or column exists on the server and is replicated. False before the initial content."""
         layout = self._layouts.get(table)
         return layout is not None and (column is None or column in layout.types)
 
     async def wait_until(self, predicate: Callable[[Replica], bool], *, timeout_s: float) -> None:
-        """Return once the predicate holds; it is asked now and after each change. Raises DeadlineExceeded."""
+        """Wait until the predicate holds. It is evaluated now and after each change. Raises DeadlineExceeded."""
         try:
             async with asyncio.timeout(timeout_s):
                 while not predicate(self):
@@ -105,19 +105,21 @@ class Replica:
                     await self._changed.wait()
         except TimeoutError as error:
             why = self._problem or ("" if self._client.connected else f": {self._client.state.reason}")
-            raise DeadlineExceeded(f"replica of {self._client.database}: not so within {timeout_s:g} s{why}") from error
+            raise DeadlineExceeded(
+                f"replica of {self._client.database}: condition not met within {timeout_s:g} s{why}"
+            ) from error
 
     def _check_alive(self) -> None:
-        """Make the follower's end its waiters' news, not a silent wait."""
+        """Raise if the replication task has ended, so that waiters do not hang."""
         if self._task is not None and self._task.done():
             if not self._task.cancelled():
                 self._task.result()
             raise NotConnected(f"the replica of {self._client.database} was closed")
 
     def changes(self) -> AsyncIterator[ChangeSet]:
-        """Subscribe. The first item is the whole content, as soon as there is one; each further item is a difference.
+        """Subscribe to changes. The first item is the full content, and each further item is a difference.
 
-        A subscriber that lags gets changes merged: memory is bounded by the number of rows.
+        A slow subscriber gets changes merged, so memory is bounded by the number of rows.
         """
         subscriber = Changes(self._tables)
         self._subscribers.add(subscriber)
@@ -144,37 +146,35 @@ class Replica:
     async def _follow(self, session: Session) -> None:
         layouts = self._choose_layouts(session.schema)
         if {t: v.types for t, v in layouts.items()} != {t: v.types for t, v in self._layouts.items()}:
-            self._last_id = ZERO_UUID  # other columns: what we hold is not what a delta would build upon
+            self._last_id = ZERO_UUID  # the columns changed, so a delta would not apply to our content
         key = f"replica-{id(self):x}"
-        following = _SessionMonitor(self, session, layouts)
-        session.connection.subscribe(key, following.on_update, following.converter_for)
+        monitor = _SessionMonitor(self, session, layouts)
+        session.connection.subscribe(key, monitor.on_update, monitor.converter_for)
         try:
-            await self._monitor(session, key, layouts, following)
+            await self._monitor(session, key, layouts, monitor)
             await asyncio.shield(session.ended)
         finally:
-            following.load.end()
+            monitor.load.end()
             session.connection.unsubscribe(key)
             if not session.is_over:
                 await self._cancel_monitor(session, key)
 
-    async def _monitor(
-        self, session: Session, key: str, layouts: dict[str, Layout], following: _SessionMonitor
-    ) -> None:
+    async def _monitor(self, session: Session, key: str, layouts: dict[str, Layout], monitor: _SessionMonitor) -> None:
         request = {table: [self._request(session.schema, layout)] for table, layout in layouts.items()}
         for method in _METHODS:
-            following.method = method
+            monitor.method = method
             params: list[Any] = [self._client.database, key, request]
             if method == "monitor_cond_since":
                 params.append(self._last_id)
             elif method == "monitor" and self._conditions:
-                raise OvsdbError("the server has no conditional monitoring")
+                raise OvsdbError("the server does not support conditional monitoring")
             try:
                 await session.connection.call(
                     method,
                     params,
                     timeout_s=DUMP_S,
-                    on_reply=following.on_reply,
-                    converter_for=following.converter_for,
+                    on_reply=monitor.on_reply,
+                    converter_for=monitor.converter_for,
                 )
             except CallError as error:
                 if error.tag != "unknown method" or method == _METHODS[-1]:
@@ -205,7 +205,7 @@ class Replica:
             request["where"] = [encode_condition(table, condition) for condition in conditions]
         return request
 
-    # --- applying; called between two awaits ---
+    # --- applying changes; these methods never await ---
 
     def _adopt(self, session: Session, layouts: dict[str, Layout], last_id: str) -> None:
         self._session, self._layouts, self._last_id, self._problem = session, layouts, last_id, ""
@@ -223,7 +223,7 @@ class Replica:
 
 
 class _SessionMonitor:
-    """The replica's ears on one session."""
+    """Handles the replica's monitor on one session."""
 
     def __init__(self, replica: Replica, session: Session, layouts: dict[str, Layout]) -> None:
         self._replica, self._session, self._layouts = replica, session, layouts
@@ -231,7 +231,7 @@ class _SessionMonitor:
         self.method = ""
 
     def converter_for(self, table: str) -> Converter | None:
-        """Return the function that types a table's new rows while the message is still being read."""
+        """Return the function that converts a table's new rows while the message is still being read."""
         layout = self._layouts.get(table)
         if layout is None or self.method == "monitor":
             return None
@@ -239,7 +239,7 @@ class _SessionMonitor:
         return layout.convert
 
     async def on_reply(self, result: Any) -> None:
-        """Take the first content, or what happened since `last_id`."""
+        """Apply the initial content, or the changes since `last_id`."""
         replica = self._replica
         found, last_id, tables = result if self.method == "monitor_cond_since" else (False, ZERO_UUID, result)
         self.load.begin()

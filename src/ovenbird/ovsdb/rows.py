@@ -1,7 +1,7 @@
-"""Rows as the replica hands them out: typed, immutable, small; 60,000 of them are ordinary.
+"""The rows of a replica: typed, immutable and small enough that 60,000 of them are routine.
 
-A row keeps only the columns that differ from their defaults; the table's layout, shared by all rows, knows the rest.
-Pure; it must never touch the network.
+A row stores only the columns that differ from their defaults. The table's layout, shared by all rows, supplies the
+rest. This module is pure and must never use the network.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from ovenbird.ovsdb.schema import ColumnType, TableSchema
 from ovenbird.ovsdb.values import Decoder, Merger, as_is, decoder, merger
 
 _EMPTY_MAP: dict[Any, Any] = {}
-"""Stands for the default of a map; each reader gets a map of its own."""
+"""Sentinel for the default value of a map. Each reader gets its own empty map."""
 
 
 class Layout:
-    """How rows of one table are decoded: column functions chosen once from the server's schema."""
+    """Decodes the rows of one table, with column functions chosen once from the server's schema."""
 
     __slots__ = ("_decoders", "_mergers", "columns", "defaults", "table", "types")
 
@@ -39,12 +39,12 @@ class Layout:
         decoders = self._decoders
         values = {}
         for key, value in wire.items():
-            name, decode = decoders[key]  # the schema's own string: one copy of each name, whatever the row count
+            name, decode = decoders[key]  # reuse the schema's string, so that all rows share one copy
             values[name] = value if decode is None else decode(value)
         return Row(uuid, self, values)
 
     def convert(self, changes: Mapping[str, Any]) -> dict[str, Any]:
-        """Type the new rows of update2/update3 while the message is being read; leave all else for later."""
+        """Convert the new rows of an update2 or update3 while it is being read, and leave other changes for later."""
         found: dict[str, Any] = {}
         row = self.row
         for text, change in changes.items():
@@ -72,7 +72,7 @@ class Layout:
 
 
 def _none(kind: ColumnType) -> Any:
-    """Return a default that is empty or zero; that of all maps is one and the same."""
+    """Return an empty or zero default. All maps share one sentinel."""
     return _EMPTY_MAP if kind.is_map else kind.default()
 
 

@@ -1,6 +1,6 @@
-"""A server's schema as typed values (RFC 7047 section 3.2): what may be read, and how values are to be written.
+"""A server's schema as typed values (RFC 7047 section 3.2).
 
-Pure. It must never guess: what the server does not declare does not exist here.
+This module is pure. It must never guess: only what the server declares exists.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ class ColumnType:
     maximum: int | None = 1
     """None: unlimited."""
     ref_table: str | None = None
-    """For UUIDs: the table that they point into."""
+    """For UUIDs, the referenced table."""
 
     @property
     def takes_text(self) -> bool:
-        """Whether one text is a whole value."""
+        """Whether a single string is a valid value."""
         return self.key == "string" and self.value is None and self.minimum <= 1
 
     @property
@@ -72,7 +72,7 @@ class TableSchema:
     is_root: bool
     indexes: tuple[tuple[str, ...], ...] = ()
     writers: dict[str, Callable[[Any], Any]] = field(default_factory=dict, compare=False, repr=False)
-    """By column, the function that encodes its values; filled by whoever writes first."""
+    """The encoder of each column, filled in on first use."""
 
     def column(self, name: str) -> ColumnType:
         """Return a column's type; `_uuid` and `_version` exist in every table. Raises SchemaError."""

@@ -1,6 +1,6 @@
-"""What a server says about itself in its `_Server` database (ovsdb-server(5)), and whether that is good enough for us.
+"""Reads a server's status from its `_Server` database (ovsdb-server(5)), and checks whether the server is usable.
 
-Pure, but for `probe_server`, a one-shot read that chooses nothing.
+This module is pure except for `probe_server`, which does a single read.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ class ServerDatabase:
     model: str
     """standalone, clustered or relay."""
     connected: bool
-    """Whether the server is in contact with the majority of its cluster; always true for a standalone database."""
+    """Whether the server is connected to a majority of its cluster. Always true for a standalone database."""
     leader: bool
     cid: str | None
     sid: str | None
     index: int | None
-    """Index of the server's RAFT log; None unless clustered."""
+    """Index of the server's Raft log, or None if the database is not clustered."""
     has_schema: bool
     """False while a member has not finished joining."""
 
@@ -63,9 +63,9 @@ def _optional(wire: Any) -> Any:
 def judge(
     server: ServerDatabase, *, leader_only: bool, cluster_id: str | None, min_index: Mapping[str | None, int]
 ) -> None:
-    """Return if this server may be used; else raise NotConnected, NotLeader, WrongCluster or StaleServer with why.
+    """Raise NotConnected, NotLeader, WrongCluster or StaleServer if this server must not be used.
 
-    `min_index`: by cluster id, the highest log index that this client has seen.
+    `min_index` has the highest log index that this client has seen, by cluster ID.
     """
     if cluster_id is not None and server.cid != cluster_id:
         raise WrongCluster(f"wrong cluster: it has {server.cid or 'none'}, expected {cluster_id}")
@@ -81,10 +81,10 @@ def judge(
 
 
 async def probe_server(remote: str, *, tls: Tls | None = None, timeout_s: float) -> tuple[ServerDatabase, ...]:
-    """Ask one server for all its databases (without `_Server`), and disconnect.
+    """Return the status of all databases on one server, except `_Server`, and disconnect.
 
-    Raises NotConnected (with the reason), ConnectionLost (for instance while the server joins its cluster),
-    DeadlineExceeded, ProtocolError.
+    Raises NotConnected with the reason, ConnectionLost (for example while the server joins its cluster),
+    DeadlineExceeded or ProtocolError.
     """
     try:
         connection = await Connection.open(parse_remote(remote), tls, probe_interval_ms=0, timeout_s=timeout_s)

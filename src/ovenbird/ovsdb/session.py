@@ -1,8 +1,8 @@
-"""One accepted server: the handshake, and the watch over what it says about itself for as long as it is used.
+"""A session with one accepted server: the handshake, and the monitoring of the server's status while it is in use.
 
-A session is what the client works with between two reconnects. It ends when a connection does, when the server
-stops to be what was asked for (leader, connected, same schema), or when the database goes away under it. Its
-connections may live a little longer, so that requests which are under way still get their answers.
+The client uses one session between two reconnects. A session ends when one of its connections ends, when the server no
+longer meets the requirements (leader, connected, same schema), or when the database is removed. Its connections may
+stay open a little longer, so that outstanding requests still get their replies.
 """
 
 from __future__ import annotations
@@ -26,21 +26,21 @@ _SERVER_MONITOR = "_Server"
 _SCHEMA_MONITOR = "schema"
 Judge = Callable[[ServerDatabase], None]
 PATIENCE_S = 4.0
-"""How long a server may take to become good enough, mostly the leader. It tells at once when it is."""
+"""How long to wait for a server to become usable, usually by becoming the leader. It notifies us immediately."""
 
 
 class Session:
-    """A connection to a server that passed the client's judgement, with that server's schema."""
+    """A connection to a server that passed the client's checks, with that server's schema."""
 
     def __init__(self, connection: Connection, database: str, judge: Judge, *, bulk: Connection | None = None) -> None:
         self.connection = connection
         self.bulk = bulk
-        """A second one, without monitors: a great transaction's reply comes before all that it changed is told."""
+        """A second connection without monitors, on which a large transaction's reply arrives before its update."""
         self.database = database
         self.schema: Schema = Schema(database, "", {})
         self.server = ServerDatabase(database, "standalone", True, True, None, None, None, True)
         self.ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        """Why it must not be used any more; not done while it may."""
+        """Resolves to the reason why the session ended."""
         for each in self.connections:
             each.closed.add_done_callback(lambda closed: self.end(closed.result()))
         self._judge = judge
@@ -61,9 +61,9 @@ class Session:
         with_bulk: bool = False,
         on_wait: Callable[[str], None] = lambda _: None,
     ) -> Session:
-        """Connect, look at the server, and judge it. Raises OvsdbError or OSError with the reason why not.
+        """Connect to a server and check it. Raises OvsdbError or OSError with the reason if it is not usable.
 
-        `on_wait` is told what the server is not yet, when it may soon be.
+        `on_wait` is called with the reason while the session waits for a server that may soon become usable.
         """
         opened: list[Connection] = []
         try:
@@ -71,8 +71,8 @@ class Session:
                 connect = partial(
                     Connection.open, remote, tls, probe_interval_ms=probe_interval_ms, timeout_s=timeout_s
                 )
-                # A server serves its clients in the order in which they came: a reply on the bulk connection goes out
-                # before the other one is told what has changed.
+                # A server serves its clients in connection order. Opening the bulk connection first makes its replies
+                # go out before the updates on the main connection.
                 if with_bulk:
                     opened.append(await connect())
                 opened.append(await connect())
@@ -80,7 +80,7 @@ class Session:
                 await session._handshake(timeout_s, on_wait)
         except BaseException:
             for connection in opened:
-                connection.drop("refused")  # all of them first: who is closed meanwhile may not wait for any
+                connection.drop("refused")  # drop all first, so that a cancellation below leaks none
             for connection in opened:
                 await connection.close("refused")
             raise
@@ -88,12 +88,12 @@ class Session:
 
     @property
     def is_over(self) -> bool:
-        """Whether it must not be used any more."""
+        """Whether the session has ended."""
         return self.why_over is not None
 
     @property
     def why_over(self) -> str | None:
-        """Why it must not be used any more; known as soon as a connection ends, when `ended` is yet to be told."""
+        """Why the session has ended. Available as soon as a connection ends, even before `ended` resolves."""
         ends = (self.ended, *(connection.closed for connection in self.connections))
         return next((end.result() for end in ends if end.done()), None)
 
@@ -103,12 +103,12 @@ class Session:
         return (self.connection, self.bulk) if self.bulk else (self.connection,)
 
     def abort(self, reason: str) -> None:
-        """End the connections at once: what is under way there fails now, its outcome unknown."""
+        """End the connections immediately. Outstanding requests fail with an unknown outcome."""
         for connection in self.connections:
             connection.abort(reason)
 
     def end(self, reason: str) -> None:
-        """Declare the session over; the client then opens another."""
+        """End the session. The client then opens another."""
         if not self.ended.done():
             self.ended.set_result(reason)
             self._updated.fire()
@@ -125,7 +125,7 @@ class Session:
         await self._watch_schema(timeout_s)
 
     async def _accept(self, on_wait: Callable[[str], None]) -> None:
-        """Return once the server passes judgement: one that follows may be about to lead."""
+        """Wait until the server passes the checks. A follower may be about to become the leader."""
         loop = asyncio.get_running_loop()
         until_s = loop.time() + PATIENCE_S
         while not self.ended.done():
@@ -143,7 +143,7 @@ class Session:
         raise NotConnected(self.ended.result())
 
     async def _watch_schema(self, timeout_s: float) -> None:
-        """Keep a monitor of no rows at all: a conversion cancels it, and `_Server` does not always tell of one."""
+        """Open a monitor that matches no rows. A schema conversion cancels it, which `_Server` does not always show."""
         table = next(iter(self.schema.tables), None)
         if table is None:
             return
@@ -151,7 +151,7 @@ class Session:
         request = {table: [{"columns": [], "where": [False]}]}
         try:
             await self.connection.call("monitor_cond", [self.database, _SCHEMA_MONITOR, request], timeout_s=timeout_s)
-        except CallError as error:  # such an old server is not told to keep us connected, either
+        except CallError as error:  # such an old server disconnects us on a conversion anyway
             log.debug("%s has no monitor_cond: %s", self.connection.remote.text, error)
 
     async def _on_schema_change(self, method: str, _params: list[Any]) -> None:
@@ -159,7 +159,7 @@ class Session:
             self.end("the database was converted or removed")
 
     async def _be_change_aware(self, timeout_s: float) -> None:
-        """Ask to stay connected when databases come, go or change, which the `_Server` monitor tells us."""
+        """Ask to stay connected when databases are added, removed or converted. The `_Server` monitor reports that."""
         for connection in self.connections:
             try:
                 await connection.call("set_db_change_aware", [True], timeout_s=timeout_s)

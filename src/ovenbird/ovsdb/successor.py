@@ -1,12 +1,13 @@
-"""A silent leader: has it been cut off, or is it only busy? The other members know.
+"""Distinguishes an unreachable leader from a busy one by querying the other members.
 
-A server does one thing at a time, RAFT included, and a great transaction keeps it silent for seconds; leaving it then
-would cost its locks for nothing. So after a short silence the others are asked, and it is left at once when one of them
-leads by now. (Who does not want a leader leaves it for any other that answers.) Without such a word only its own long
-silence counts (`Connection`'s probes). It must never connect for longer than one question.
+A server is single-threaded, including Raft, and a large transaction makes it unresponsive for seconds. Disconnecting
+then would lose the locks for no reason. So after a short time without data, the other members are queried, and the
+client switches immediately if one of them is now the leader. A client that does not need the leader switches to any
+member that responds. Otherwise only the long probe timeout of `Connection` applies. This module must never keep a
+connection open for more than one query.
 
-An address may also go to another host, without a word to those who are connected. The kernel asks the old one ever more
-rarely whether it has got a request, and would learn of it up to twice as late as it could.
+An address can also move to another host without notice to existing connections. The kernel retransmits with exponential
+backoff, and would detect the move up to twice as late as necessary.
 """
 
 from __future__ import annotations
@@ -20,38 +21,38 @@ from ovenbird.ovsdb.server import ServerDatabase, probe_server
 from ovenbird.ovsdb.session import Session
 
 ECHO_S = 1.0
-"""A connection on which nothing came for this long is asked for a sign of life; none within as long is silence."""
+"""After this long without data an echo is sent. After as long again, the server counts as unresponsive."""
 ASK_S = 1.0
-"""Longest time for another member to answer."""
+"""Timeout for querying another member."""
 ASK_AGAIN_S = 0.25
 LOOK_S = 0.2
 LATE_S = 0.5
-"""A request without an answer for so long is reason to ask whether the address has moved."""
+"""If a request has no reply for this long, check whether the address has moved."""
 TURN_S = 0.2
-"""A server that was only busy answers everybody within this time."""
+"""A server that was only busy responds to all its clients within this time."""
 
 
 async def watch_for_successor(
     session: Session, others: Sequence[Remote], tls: Tls | None, judge: Callable[[ServerDatabase], None]
 ) -> None:
-    """End the session when its server is silent and another passes judgement. Runs until cancelled, or that happens."""
+    """Abort the session if its server is unresponsive and another server is usable. Runs until then or cancelled."""
     while not session.ended.done():
         await asyncio.sleep(ECHO_S)
         if session.connection.silent_s < ECHO_S or await _is_alive(session):
             continue
-        # An election may just be going on: ask again soon, for as long as nothing more is heard of this one.
+        # An election may be in progress, so keep querying for as long as this server stays unresponsive.
         while session.connection.silent_s >= ECHO_S and not session.ended.done():
             leaders = await asyncio.gather(*(_leads(remote, session.database, tls, judge) for remote in others))
             if successor := next((remote for remote, leads in zip(others, leaders, strict=True) if leads), None):
-                # No late answer is to be waited for: what was under way there fails now, its outcome unknown.
-                silent = f"silent for {session.connection.silent_s:.1f} s"
-                session.abort(f"{silent}, and {successor.text} will do")
+                # Do not wait for late replies. Outstanding requests fail now with an unknown outcome.
+                reason = f"no response for {session.connection.silent_s:.1f} s"
+                session.abort(f"{reason}, and {successor.text} is available")
                 break
             await asyncio.sleep(ASK_AGAIN_S)
 
 
 async def watch_for_move(session: Session, tls: Tls | None, judge: Callable[[ServerDatabase], None]) -> None:
-    """End the session when its server is silent, and another one answers at the same address. Runs until then."""
+    """Abort the session if its server is unresponsive and another server responds at the same address."""
     connection = session.connection
     while not session.ended.done():
         await asyncio.sleep(LOOK_S)
@@ -61,7 +62,9 @@ async def watch_for_move(session: Session, tls: Tls | None, judge: Callable[[Ser
             if not await _leads(connection.remote, session.database, tls, judge):
                 await asyncio.sleep(TURN_S)
             elif not await _is_alive(session, TURN_S):
-                session.abort(f"silent for {connection.silent_s:.1f} s, and another server has its address")
+                session.abort(
+                    f"no response for {connection.silent_s:.1f} s, and the address has moved to another server"
+                )
 
 
 async def _is_alive(session: Session, within_s: float = ECHO_S) -> bool:

@@ -1,9 +1,8 @@
-"""Transactions, typed and explicit (RFC 7047 section 5.2).
+"""Typed transactions (RFC 7047 section 5.2).
 
-What to do is collected in Python values and encoded by the server's own schema when it is sent.
-
-Every insert names its row's UUID itself (OVS 2.13 or later), so that a transaction whose outcome is unknown can be
-sent again by its owner without making a second row: the repeat fails with DuplicateUuid. Nothing here sends anything.
+Operations are collected as Python values, and encoded with the server's schema when they are sent. Every insert
+specifies its row's UUID (OVS 2.13 or later). The caller can therefore resend a transaction with an unknown outcome
+without creating a second row: the repeat fails with DuplicateUuid. This module sends nothing.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ _EQUALITIES = frozenset({"==", "!="})
 
 
 def _json_writer() -> Callable[[Any], str]:
-    """Return `JSONEncoder.encode`, without its making anew, for each value, the C function that does the work."""
+    """Return an equivalent of `JSONEncoder.encode` that does not rebuild the C encoder for each value."""
     encoder = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False)
     make = json.encoder.c_make_encoder  # type: ignore[attr-defined]
     if make is None:
@@ -43,16 +42,16 @@ _to_json = _json_writer()
 
 @dataclass(frozen=True, slots=True)
 class Prepared:
-    """Operations encoded beforehand (`Transaction.prepare`), to be sent as part of another transaction."""
+    """Operations encoded in advance by `Transaction.prepare`, to be sent as part of another transaction."""
 
     schema: Schema
-    """The one by which they were encoded: sent to another server, they are encoded again."""
+    """The schema used for encoding. With a different schema, the operations are encoded again."""
     texts: Sequence[str]
     source: Transaction
 
 
 class Transaction:
-    """An ordered list of operations that take effect together or not at all."""
+    """An ordered list of operations that take effect atomically."""
 
     def __init__(self, comment: str | None = None) -> None:
         self._encoders: list[_Encoder | Prepared] = []
@@ -64,7 +63,7 @@ class Transaction:
 
     @property
     def purpose(self) -> str:
-        """What it is for, in the words of its comment."""
+        """The transaction's comment."""
         return self._comment or ""
 
     def prepare(self, schema: Schema) -> Prepared:
@@ -72,17 +71,17 @@ class Transaction:
         return Prepared(schema, tuple(self.texts(schema)), self)
 
     def extend(self, prepared: Prepared) -> None:
-        """Go on with operations that were encoded beforehand."""
+        """Append operations that were encoded in advance."""
         self._encoders.append(prepared)
 
     def insert(self, table: str, row: Mapping[str, Any], *, uuid: str | None = None) -> str:
-        """Add a row and return its UUID (a random one unless given), usable as a value at once."""
+        """Add a row and return its UUID (random unless given), which later operations can use as a value."""
         chosen = uuid if uuid is not None else str(uuids.uuid4())
 
         def encoded(schema: Schema) -> dict[str, Any]:
             kind = schema.table(table)
             if not is_uuid(chosen):
-                raise SchemaError(f"{table}._uuid: wants uuid, not {chosen!r}")
+                raise SchemaError(f"{table}._uuid: expected uuid, not {chosen!r}")
             return {"op": "insert", "table": table, "uuid": chosen, "row": _row(kind, row)}
 
         self._encoders.append(encoded)
@@ -148,9 +147,9 @@ class Transaction:
         until: str = "==",
         timeout_ms: int = 0,
     ) -> None:
-        """Go on only if `columns` of the matching rows are (`until` "==") or are not ("!=") exactly `rows`.
+        """Continue only if `columns` of the matching rows equal (`until` "==") or differ from ("!=") `rows`.
 
-        With the default timeout of 0 the server decides at once: WaitFailed, or on to the next operation.
+        With the default timeout of 0, the server immediately either continues or fails with WaitFailed.
         """
         self._encoders.append(
             lambda schema: {
@@ -169,7 +168,7 @@ class Transaction:
         self.wait(table, where=[("_uuid", "==", uuid), *where], until="!=")
 
     def select(self, table: str, *, where: Sequence[Condition] = (), columns: Sequence[str] | None = None) -> None:
-        """Read rows within the transaction; `Result.rows(i)` has them."""
+        """Read rows within the transaction. Get them with `Result.rows(i)`."""
 
         def encoded(schema: Schema) -> dict[str, Any]:
             kind = schema.table(table)
@@ -179,16 +178,19 @@ class Transaction:
         self._encoders.append(encoded)
 
     def assert_lock(self, name: str) -> None:
-        """Go on only if this connection holds the lock. A hint, not a fence: locks are local to one server."""
+        """Continue only if this connection holds the lock.
+
+        This is not a fence, because locks are local to one server.
+        """
         self.asserts_lock = True
         self._encoders.append(lambda _schema: {"op": "assert", "lock": name})
 
     def comment(self, text: str) -> None:
-        """Leave a note in the server's log (`ovsdb-tool show-log`), kept until the next compaction."""
+        """Add a comment to the database log (`ovsdb-tool show-log`). It is kept until the next compaction."""
         self._encoders.append(lambda _schema: {"op": "comment", "comment": text})
 
     def operations(self, schema: Schema) -> Iterator[dict[str, Any]]:
-        """Yield the operations in wire form. Raises SchemaError when one does not fit the schema."""
+        """Yield the operations in wire format. Raises SchemaError if one does not match the schema."""
         for each in self._encoders:
             if isinstance(each, Prepared):
                 yield from each.source.operations(schema)
@@ -198,12 +200,12 @@ class Transaction:
             yield {"op": "comment", "comment": self._comment}
 
     def texts(self, schema: Schema) -> Iterator[str]:
-        """Yield the operations as JSON texts. Raises SchemaError when one does not fit the schema."""
+        """Yield the operations as JSON texts. Raises SchemaError if one does not match the schema."""
         for part in self.parts(schema):
             yield from part
 
     def parts(self, schema: Schema) -> Iterator[Sequence[str]]:
-        """Yield those texts so that each part is the work of one operation: all that was encoded beforehand is one."""
+        """Yield the JSON texts in parts that each cost at most one encoding. All prepared operations form one part."""
         for each in self._encoders:
             if not isinstance(each, Prepared):
                 yield (_to_json(each(schema)),)
@@ -217,11 +219,11 @@ class Transaction:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What the server answered, by operation index (a comment given to the constructor is the last one)."""
+    """The server's results by operation index. A comment passed to the constructor is the last operation."""
 
     schema: Schema
     operations: Sequence[str]
-    """The operations as JSON texts: kept as decoded values, those of a large transaction would burden the collector."""
+    """The operations as JSON texts. As decoded values, a large transaction would burden the garbage collector."""
     answers: Sequence[Mapping[str, Any]]
 
     def count(self, index: int) -> int:
@@ -241,10 +243,10 @@ class Result:
 
 
 def read_answers(operations: Sequence[str], answers: Any) -> Sequence[Mapping[str, Any]]:
-    """Check a transact reply; return one answer per operation.
+    """Check a transact reply and return one result per operation.
 
-    Raises the typed TransactionError of the first operation that failed, or of the extra element that the server
-    appends when every operation went well but the commit did not (RFC 7047 section 4.1.3).
+    Raises the typed TransactionError of the first failed operation, or of the extra element that the server appends if
+    every operation succeeded but the commit failed (RFC 7047 section 4.1.3).
     """
     if not isinstance(answers, list):
         raise ProtocolError(f"a transact reply must be a list, not {answers!r:.100}")
@@ -254,14 +256,14 @@ def read_answers(operations: Sequence[str], answers: Any) -> Sequence[Mapping[st
                 raise transaction_error(answer, operation_index=index, operation=json.loads(operations[index]))
             raise transaction_error(answer)
     if len(answers) != len(operations) or None in answers:
-        raise ProtocolError(f"{len(operations)} operations, but {len(answers)} answers without an error")
+        raise ProtocolError(f"{len(operations)} operations, but {len(answers)} results and no error")
     return answers
 
 
 def _check_target(uuid: str | None, where: Sequence[Condition] | None) -> None:
-    """Insist on a target: an update or delete of every row must be asked for with an explicit empty `where`."""
+    """Require a target. Updating or deleting every row needs an explicit empty `where`."""
     if (uuid is None) == (where is None):
-        raise SchemaError("name the rows by exactly one of uuid and where")
+        raise SchemaError("specify exactly one of uuid and where")
 
 
 def _known(table: TableSchema, column: str) -> str:

@@ -1,4 +1,4 @@
-"""`ovs-appctl` without the process: one command over a daemon's control socket (JSON-RPC 1.0; ovs-appctl(8))."""
+"""Runs `ovs-appctl` commands directly over a daemon's control socket (JSON-RPC 1.0; ovs-appctl(8))."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from ovenbird.ovsdb.remotes import READ_BYTES, describe
 
 
 async def unixctl(path: str | Path, command: str, *args: str, timeout_s: float) -> str:
-    """Run a command; return its text.
+    """Run a command and return its output.
 
-    Raises UnixctlError (no daemon there, or it refused; the message says which), DeadlineExceeded.
+    Raises DeadlineExceeded, or UnixctlError if the daemon is not running or rejects the command.
     """
     try:
         async with asyncio.timeout(timeout_s):
             reply = await _ask(str(path), {"id": 0, "method": command, "params": list(args)})
     except TimeoutError as error:
-        raise DeadlineExceeded(f"{path}: {command}: no answer within {timeout_s:g} s") from error
+        raise DeadlineExceeded(f"{path}: {command}: no response within {timeout_s:g} s") from error
     except OSError as error:
         raise UnixctlError(f"{path}: {command}: {describe(error)}") from error
     if reply.get("error") is not None:
@@ -38,7 +38,7 @@ async def _ask(path: str, request: dict[str, Any]) -> dict[str, Any]:
         while True:
             data = await reader.read(READ_BYTES)
             if not data:
-                raise ProtocolError(f"{path}: {request['method']}: closed without an answer")
+                raise ProtocolError(f"{path}: {request['method']}: connection closed without a response")
             for message in stream.feed(data):
                 return message
     finally:
@@ -47,11 +47,11 @@ async def _ask(path: str, request: dict[str, Any]) -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True)
 class AppCtl:
-    """A daemon's control socket, with a deadline for all its commands."""
+    """A daemon's control socket, with a timeout for each command."""
 
     path: str | Path
     timeout_s: float = 5.0
 
     async def run(self, command: str, *args: str) -> str:
-        """Run a command; errors as of `unixctl`."""
+        """Run a command. Raises the same errors as `unixctl`."""
         return await unixctl(self.path, command, *args, timeout_s=self.timeout_s)

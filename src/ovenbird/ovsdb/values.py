@@ -1,7 +1,8 @@
-"""Between Python values and OVSDB's JSON notation (RFC 7047 section 5.1), one function per column, chosen once.
+"""Converts between Python values and OVSDB's JSON notation (RFC 7047 section 5.1), with one function per column.
 
 scalar -> int, float, bool, str (UUIDs too); optional -> value or None; set -> frozenset; map -> dict.
-Pure. Reading trusts the server, for speed; writing trusts nobody and raises SchemaError.
+
+This module is pure. For speed, decoding trusts the server. Encoding validates everything and raises SchemaError.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ def decoder(column: ColumnType) -> Decoder:
 
 
 def as_is(wire: Any) -> Any:
-    """Return what needs no decoding."""
+    """Return a value that needs no decoding."""
     return wire
 
 
@@ -101,7 +102,7 @@ def _map_decoder(column: ColumnType) -> Decoder:
 
         def decode_strings(wire: Any) -> dict[str, str]:
             found = {}
-            for key, value in wire[1]:  # no comprehension: for two or three pairs it costs more than it saves
+            for key, value in wire[1]:  # a loop is faster than a comprehension for two or three pairs
                 found[intern(key)] = value
             return found
 
@@ -148,9 +149,9 @@ def _merge_maps(old: Mapping[Any, Any], difference: Mapping[Any, Any]) -> dict[A
 
 
 def writer(column: ColumnType, place: str) -> Writer:
-    """Return the function from Python value to wire value for one column; `place` names it in the SchemaError.
+    """Return the encoder for one column. `place` names the column in a SchemaError.
 
-    It is `encode`, with a short way for the values that most rows of a large transaction have.
+    It is equivalent to `encode`, with a fast path for the most common values in large transactions.
     """
     full = partial(encode, column, place=place)
     if column.is_map:
@@ -201,14 +202,14 @@ def encode(column: ColumnType, value: Any, place: str) -> Any:
         return encode_map(column, value, place)
     atoms = _atoms(value)
     if len(atoms) < column.minimum or (column.maximum is not None and len(atoms) > column.maximum):
-        raise SchemaError(f"{place}: {len(atoms)} values, but the schema wants {_range(column)}")
+        raise SchemaError(f"{place}: {len(atoms)} values, but the schema requires {_range(column)}")
     if len(atoms) == 1:
         return encode_atom(column.key, atoms[0], place)
     return ["set", [encode_atom(column.key, atom, place) for atom in atoms]]
 
 
 def encode_some(column: ColumnType, value: Any, place: str) -> Any:
-    """Return the wire form of part of a column's value, as conditions and mutations take it: any number of elements."""
+    """Return the wire form of any number of a column's elements, as used in conditions and mutations."""
     if column.is_map and isinstance(value, Mapping):
         return encode_map(column, value, place)
     return encode_keys(column.key, value, place)
@@ -222,7 +223,7 @@ def encode_keys(key: str, value: Any, place: str) -> Any:
 def encode_map(column: ColumnType, value: Any, place: str) -> Any:
     """Return the wire form of a map."""
     if not isinstance(value, Mapping):
-        raise SchemaError(f"{place}: wants a mapping, not {value!r}")
+        raise SchemaError(f"{place}: expected a mapping, not {value!r}")
     wanted = column.value or "string"
     pairs = [[encode_atom(column.key, key, place), encode_atom(wanted, item, place)] for key, item in value.items()]
     return ["map", pairs]
@@ -241,11 +242,11 @@ def encode_atom(kind: str, value: Any, place: str) -> Any:
             return value
     elif _is_number(kind, value):
         return value
-    raise SchemaError(f"{place}: wants {kind}, not {value!r}")
+    raise SchemaError(f"{place}: expected {kind}, not {value!r}")
 
 
 def _is_sendable(text: str) -> bool:
-    """Whether the server's JSON can hold it: a NUL or half a surrogate pair would make it drop the connection."""
+    """Whether the server accepts the string. A NUL or a lone surrogate would make it drop the connection."""
     if text.isascii():
         return "\0" not in text
     return "\0" not in text and not any("\ud800" <= char <= "\udfff" for char in text)

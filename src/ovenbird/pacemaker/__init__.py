@@ -1,4 +1,4 @@
-"""Corosync and Pacemaker on this host: set up, followed when hosts come and go, asked how they are.
+"""Sets up Corosync and Pacemaker on this host, updates them when hosts join or leave, and queries their status.
 
-Knows nothing of databases but the name of their resource agent.
+This package knows nothing about the databases except the name of their resource agent.
 """

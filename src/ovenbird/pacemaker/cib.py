@@ -1,6 +1,6 @@
-"""Puts our resources into Pacemaker's database, and takes them out.
+"""Adds and removes Ovenbird's resources in Pacemaker's configuration (the CIB).
 
-Only the difference is sent, as one patch that Pacemaker takes whole or not at all: what others change meanwhile stays.
+Only the difference is sent, as one atomic patch, so concurrent changes by others are preserved.
 """
 
 from __future__ import annotations
@@ -18,37 +18,37 @@ from ovenbird.process.command import CommandFailed, run
 
 _STEP_S = 30.0
 _READY_S = 120.0
-"""Pacemaker has started by then, and its hosts have agreed."""
+"""Enough time for Pacemaker to start and for its nodes to form a cluster."""
 _DIFFERENT = 1
-"""Status of crm_diff(8)."""
+"""Exit status of crm_diff(8)."""
 
 
 async def apply_resources(site: Site, *, agent: str = AGENT, alone: bool) -> bool:
-    """Have Pacemaker run our databases and their address; whether anything was changed.
+    """Configure the database resource and its virtual IP, and return whether anything changed.
 
-    `alone`: it was set up for them, so that its common settings are ours, too.
+    `alone` means that Pacemaker was set up only for Ovenbird, which then also manages the cluster properties.
     """
     return await _change(lambda cib: merged(cib, site, agent=agent, alone=alone))
 
 
 async def clear() -> bool:
-    """Take all that is ours out of a Pacemaker that goes on; whether there was anything."""
+    """Remove Ovenbird's resources from a Pacemaker that keeps running, and return whether there were any."""
     return await _change(without_our_resources)
 
 
 async def put_fence(site: Site, fence: Fence) -> frozenset[str]:
-    """Give a host a fence; return the hosts that have one now."""
+    """Configure the fencing device for a host, and return the hosts that now have one."""
     await _change(lambda cib: fenced(cib, site, fence))
     return fenced_hosts(await run("cibadmin", "--query", timeout_s=_STEP_S))
 
 
 async def remove_fence(site: Site, host: str) -> bool:
-    """Take a host's fence away; whether it had one."""
+    """Remove a host's fencing device, and return whether it had one."""
     return await _change(lambda cib: without_fence(cib, site, host))
 
 
 async def _change(change: Callable[[str], str]) -> bool:
-    """Apply a change to the CIB; again if others changed the same meanwhile, or Pacemaker is still starting."""
+    """Apply a change to the CIB, retrying after a concurrent change or while Pacemaker is still starting."""
     try:
         async with asyncio.timeout(_READY_S):
             while True:
@@ -59,7 +59,9 @@ async def _change(change: Callable[[str], str]) -> bool:
                 await asyncio.sleep(1)
     except TimeoutError:
         raise Timeout(
-            "Pacemaker does not take the resources", evidence=last.evidence, hint="`crm_mon -1` says how it is"
+            "Pacemaker did not accept the resource configuration",
+            evidence=last.evidence,
+            hint="run `crm_mon -1` to check its status",
         ) from None
 
 

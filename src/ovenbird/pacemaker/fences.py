@@ -1,4 +1,4 @@
-"""Lets this host switch another central host off, by that one's management card."""
+"""Configures fencing (STONITH), with which this host can power off another central host through its BMC."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from ovenbird.plan.pacemaker.site import Site
 from ovenbird.process.command import CommandFailed, run
 
 STATUS_TIMEOUT_S = 40.0
-"""Some cards need ten seconds for an answer."""
+"""Some BMCs take ten seconds to respond."""
 _IS_OFF = 2
-"""Status of a fence agent that was asked."""
+"""Exit status of a fence agent's status action."""
 
 
 async def configure_fencing(site: Site, own: str, wanted: Fence) -> frozenset[str]:
-    """Have a host switched off from here before this one takes over; return the hosts that have a fence now.
+    """Configure this host to fence another host before it takes over, and return the hosts that can now be fenced.
 
-    Its card is asked first: one that does not answer changes nothing. Raises UserError, Refused or Down.
+    The BMC is queried first, and nothing is changed if it does not respond. Raises UserError, Refused or Down.
     """
     _check(site, own, wanted.host, agent=wanted.agent)
     packages = packages_of(wanted.agent, platform.freedesktop_os_release().get("VERSION_ID", ""))
@@ -38,35 +38,45 @@ async def configure_fencing(site: Site, own: str, wanted: Fence) -> frozenset[st
 
 
 async def remove_fencing(site: Site, own: str, host: str) -> bool:
-    """Switch a host off no more; whether it had a fence."""
+    """Remove a host's fencing device, and return whether it had one."""
     _check(site, own, host, agent="")
     return await remove_fence(site, host)
 
 
 def _check(site: Site, own: str, host: str, *, agent: str) -> None:
-    """Raise what is in the way; `agent`: "" when a fence is to be taken away."""
+    """Raise if a preflight check fails. `agent` is "" when a fencing device is being removed."""
     if problems := list(_blockers(site, own, host, agent=agent)):
         raise preflight_error(problems)
     if is_externally_managed():
         raise Refused(
-            "this host's Pacemaker was set up by others, and so are its fences",
+            "Pacemaker on this host is not managed by Ovenbird, so configure fencing with Pacemaker's own tools",
             code="cluster_of_others",
-            hint="`pcs stonith create`, or `crm configure primitive ... stonith:fence_ipmilan`",
+            hint="use `pcs stonith create` or `crm configure primitive ... stonith:fence_ipmilan`",
         )
 
 
 def _blockers(site: Site, own: str, host: str, *, agent: str) -> Iterator[Problem]:
     if os.geteuid() != 0:
-        yield Problem(message="only root may do this", hint="sudo")
+        yield Problem(message="this command must be run as root", hint="sudo")
     if own not in site.hosts:
-        yield Problem(message=f"{own} keeps no databases", hint=f"type it on {' or '.join(sorted(site.hosts))}")
+        yield Problem(
+            message=f"{own} does not run the databases", hint=f"run the command on {' or '.join(sorted(site.hosts))}"
+        )
     if host not in site.hosts:
         known = ", ".join(sorted(site.hosts.keys() - {own}))
-        yield Problem(message=f"{host} is no central host", hint=f"there is {known}" if known else "it joins first")
+        yield Problem(
+            message=f"{host} is not a central host",
+            hint=f"other central hosts: {known}" if known else "join it to the cluster first",
+        )
     elif host == own and agent:
-        yield Problem(message=f"{host} is this host, which cannot end itself", hint="type it on the other one")
+        yield Problem(
+            message=f"{host} is this host, and a host cannot fence itself",
+            hint="run the command on another central host",
+        )
     if agent and not re.fullmatch(r"fence_\w+", agent):
-        yield Problem(message=f"{agent!r} is no fence agent", hint=f"their names are like {IPMI} or fence_redfish")
+        yield Problem(
+            message=f"{agent!r} is not a fence agent", hint=f"fence agents have names such as {IPMI} or fence_redfish"
+        )
 
 
 def _path_of(program: str) -> str | None:
@@ -74,20 +84,20 @@ def _path_of(program: str) -> str | None:
 
 
 async def _check_bmc(wanted: Fence) -> None:
-    """See that the card answers, by the program that Pacemaker will use."""
+    """Check that the BMC responds, using the same fence agent as Pacemaker."""
     program = _path_of(wanted.agent)
     if program is None:
-        hint = f"`ls /usr/sbin/fence_*` has all; {IPMI} is the usual one"
-        raise preflight_error([Problem(message=f"there is no fence agent {wanted.agent}", hint=hint)])
-    told = "".join(f"{key}={value}\n" for key, value in {**wanted.options, "action": "status"}.items())
+        hint = f"`ls /usr/sbin/fence_*` lists the installed agents; the usual one is {IPMI}"
+        raise preflight_error([Problem(message=f"fence agent {wanted.agent} was not found", hint=hint)])
+    options = "".join(f"{key}={value}\n" for key, value in {**wanted.options, "action": "status"}.items())
     try:
-        await run(program, stdin=told, timeout_s=STATUS_TIMEOUT_S, env={"PYTHONWARNINGS": "ignore"})
+        await run(program, stdin=options, timeout_s=STATUS_TIMEOUT_S, env={"PYTHONWARNINGS": "ignore"})
     except CommandFailed as error:
         if error.status != _IS_OFF:
             raise Down(
-                f"the management card of {wanted.host} does not tell whether that host is on; nothing was changed",
+                f"the BMC of {wanted.host} did not report the power status; nothing was changed",
                 code="no_card",
                 subject=wanted.host,
                 evidence=error.evidence,
-                hint="its address, user and password must be right, and IPMI over LAN must be allowed there",
+                hint="check the BMC's address, user and password, and that IPMI over LAN is enabled",
             ) from None

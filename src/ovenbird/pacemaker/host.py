@@ -1,7 +1,7 @@
-"""Makes this host one of a cluster's Corosync and Pacemaker, keeps it so, and takes it out again.
+"""Adds this host to the cluster's Corosync and Pacemaker, keeps its configuration current, and removes it again.
 
-`bring` is the only way: for the first host, one that joins, and those that are there when another comes or goes. It may
-be interrupted anywhere and called again; where nothing is to be done, it does nothing.
+`configure_host` handles every case: the first host, a joining host, and existing hosts when another one joins or
+leaves. It is idempotent and can be interrupted at any point.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from ovenbird.process.command import CommandFailed, run
 
 CONF = Path("/etc/corosync/corosync.conf")
 RELOAD_PENDING = Path("/etc/corosync/ovenbird-unread")
-"""Is there while Corosync may not have read the present `CONF`."""
+"""Exists while Corosync may not have loaded the current `CONF`."""
 CIB = Path("/var/lib/pacemaker/cib")
 EARLIER_CIB = Path("/var/lib/pacemaker/cib.before-ovenbird")
 PACKAGES = ("corosync", "pacemaker", "pacemaker-cli-utils", "resource-agents")
@@ -29,26 +29,26 @@ DEVICE_PACKAGES = ("corosync-qdevice",)
 SERVICES = ("corosync.service", "pacemaker.service")
 _STEP_S = 60.0
 _STOP_S = 300.0
-"""Pacemaker stops what it runs before it ends."""
+"""Pacemaker stops its resources before it exits."""
 
 
 def is_externally_managed() -> bool:
-    """Whether this host belongs to a Corosync that others have set up. It gets our resources, and nothing else."""
+    """Whether this host belongs to a Corosync cluster that Ovenbird did not set up and only adds resources to."""
     text = _text(CONF)
     return not (is_unconfigured(text) or is_ours(text))
 
 
 async def configure_host(site: Site, shared: SharedSecrets) -> bool:
-    """Make this host one of the site's, with everything running; whether anything was changed.
+    """Configure and start Corosync and Pacemaker on this host, and return whether anything changed.
 
-    Raises Refused where two hosts could both become active, and where the host has a cluster of others.
+    Raises Refused if the configuration allows split brain, or if the host belongs to an externally managed cluster.
     """
     check(site)
     if is_externally_managed():
         raise Refused(
-            f"this host belongs to a cluster that others have set up: {CONF} is not ours",
+            f"this host belongs to another Corosync cluster: {CONF} was not written by Ovenbird",
             code="cluster_of_others",
-            hint="there only the resources are added",
+            hint="Ovenbird only adds its resources to such a cluster",
         )
     before, wanted = _text(CONF), corosync_conf(site)
     packages = PACKAGES + DEVICE_PACKAGES * site.uses_witness
@@ -58,7 +58,7 @@ async def configure_host(site: Site, shared: SharedSecrets) -> bool:
     write_shared(shared)
     if before != wanted:
         write_public(RELOAD_PENDING, "")
-        write_public(CONF, wanted)  # before the packages: what they start is the right cluster at once
+        write_public(CONF, wanted)  # before installing, so that the packages start the right cluster
     if lacking:
         await asyncio.to_thread(install, lacking)
     if site.uses_witness:
@@ -67,7 +67,7 @@ async def configure_host(site: Site, shared: SharedSecrets) -> bool:
     if is_unread:
         await run("corosync-cfgtool", "-R", timeout_s=_STEP_S)
         RELOAD_PENDING.unlink()
-    if site.uses_witness:  # it ends at once where Corosync knows of no witness yet
+    if site.uses_witness:  # it exits at once if Corosync has no quorum device configured yet
         started |= await _start(DEVICE)
     else:
         await _disable(DEVICE)
@@ -75,7 +75,7 @@ async def configure_host(site: Site, shared: SharedSecrets) -> bool:
 
 
 async def leave() -> None:
-    """Take this host out of its cluster: Pacemaker hands over what it runs, and does not start again."""
+    """Remove this host from its cluster. Pacemaker moves its resources away and is disabled."""
     if not is_ours(_text(CONF)):
         return
     await _archive_cib()
@@ -85,12 +85,12 @@ async def leave() -> None:
 
 
 async def remove_node(host: str) -> None:
-    """Have Pacemaker forget a host that has left; `bring` has told Corosync before."""
+    """Remove a departed host from Pacemaker. `configure_host` must have updated Corosync first."""
     await run("crm_node", "--force", "--remove", host, timeout_s=_STEP_S)
 
 
 async def _start(*units: str) -> bool:
-    """Start what does not run, now and at each boot; whether there was something."""
+    """Start and enable the units that need it, and return whether there were any."""
     idle = [unit for unit in units if not (await _is(unit, "active") and await _is(unit, "enabled"))]
     if idle:
         await run("systemctl", "enable", "--quiet", "--now", *idle, timeout_s=_STEP_S)
@@ -106,12 +106,12 @@ async def _disable(*units: str) -> None:
 async def _stop() -> None:
     corosync, pacemaker = SERVICES
     for unit in (pacemaker, DEVICE, corosync):
-        if await _is(unit, "enabled") or await _is(unit, "active"):  # one that is about to start again is not active
+        if await _is(unit, "enabled") or await _is(unit, "active"):  # a unit that is about to restart is not active
             await run("systemctl", "stop", unit, timeout_s=_STOP_S)
 
 
 async def _archive_cib() -> None:
-    """Stop a cluster that is nobody's, and keep what it knew for later: its one host would haunt the new one."""
+    """Stop the package's default cluster and archive its CIB, whose single node would appear in the new cluster."""
     await _stop()
     if CIB.exists() and any(CIB.iterdir()):
         EARLIER_CIB.mkdir(exist_ok=True)

@@ -1,4 +1,4 @@
-"""Asks this host's Pacemaker how it is."""
+"""Queries the status of this host's Pacemaker."""
 
 from __future__ import annotations
 
@@ -11,22 +11,22 @@ from ovenbird.plan.pacemaker.report import PacemakerReport, read_missing_votes, 
 from ovenbird.process.command import run
 
 QUERY_TIMEOUT_S = 3.0
-"""crm_mon(8) answers within 0.1 s; it waits for a Pacemaker that hangs."""
+"""crm_mon(8) normally responds within 0.1 s, but blocks if Pacemaker hangs."""
 
 
 CACHE_S = 10.0
 DEGRADED_CACHE_S = 1.0
-"""While a host is missed: its return is to be seen soon."""
+"""Shorter while a host is offline, so that its return is noticed quickly."""
 
 
 class StatusCache:
-    """Looks now and then, for those who ask often."""
+    """Caches the status for frequent callers."""
 
     def __init__(self) -> None:
         self._last: tuple[float, PacemakerReport | None] | None = None
 
     async def report(self) -> PacemakerReport | None:
-        """Return how Pacemaker was within the last `GLANCE_S`."""
+        """Return Pacemaker's status, which is at most `CACHE_S` old."""
         misses = self._last is not None and self._last[1] is not None and self._last[1].offline
         if self._last is None or time.monotonic() - self._last[0] > (DEGRADED_CACHE_S if misses else CACHE_S):
             self._last = time.monotonic(), await query_pacemaker()
@@ -34,12 +34,12 @@ class StatusCache:
 
 
 async def query_pacemaker() -> PacemakerReport | None:
-    """Return how Pacemaker is; None if it does not tell: that says nothing about the databases."""
+    """Return Pacemaker's status, or None if it does not respond. None says nothing about the databases."""
     try:
         report = read_report(await run("crm_mon", "--one-shot", "--output-as=xml", timeout_s=QUERY_TIMEOUT_S))
         votes = await run(
             "sh", "-c", "corosync-quorumtool -s || :", timeout_s=QUERY_TIMEOUT_S
-        )  # it fails without a majority
+        )  # it fails without quorum
         return replace(report, missing_votes=read_missing_votes(votes))
     except (Down, Timeout, ValueError):
         return None

@@ -1,10 +1,10 @@
-"""The third vote: corosync-qnetd on any small machine, and how it and a cluster come to trust each other.
+"""The witness (corosync-qnetd on any small machine), and the certificate exchange between it and a cluster.
 
-    the witness             a central host
-    open_witness()      ->  ask(authority, cluster)      the witness's authority, and a request for a certificate
-    sign(cluster, it)   ->  accept(shared, certificate)  what all central hosts then have (`Shared`)
+    witness                     central host
+    start_witness()         ->  create_request(authority, cluster)   witness CA out, signing request back
+    sign(cluster, request)  ->  import_certificate(shared, ...)      result is shared by all central hosts
 
-Certificates are made by Corosync's own tools, which keep them in databases of NSS.
+Corosync's own tools create the certificates and store them in NSS databases.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from ovenbird.pki.key_files import write_public
 from ovenbird.process.command import run
 
 PORT = 5403
-"""At which a witness listens (TCP)."""
+"""The TCP port on which a witness listens."""
 DEVICE = "corosync-qdevice.service"
 _QNETD_PACKAGE, _QDEVICE_PACKAGE = "corosync-qnetd", "corosync-qdevice"
-"""Packages."""
+"""Package names."""
 _WITNESS = Path("/etc/corosync/qnetd/nssdb")
 _DEVICE = Path("/etc/corosync/qdevice/net/nssdb")
 _STEP_S = 60.0
@@ -35,32 +35,32 @@ _TOOL = "corosync-qdevice-net-certutil"
 
 
 async def start_witness() -> str:
-    """Run a witness on this machine, now and at each boot; return its authority's certificate."""
+    """Start and enable a witness on this machine, and return its CA certificate."""
     await _install(_QNETD_PACKAGE)
     await run("systemctl", "enable", "--quiet", "--now", "corosync-qnetd.service", timeout_s=_STEP_S)
     return (_WITNESS / "qnetd-cacert.crt").read_text("ascii")
 
 
 async def sign(cluster: str, request: str) -> str:
-    """Certify a cluster on the witness; return its certificate."""
+    """Sign a cluster's request on the witness, and return the certificate."""
     return await _run_for_file("corosync-qnetd-certutil", "-s", _WITNESS / f"cluster-{cluster}.crt", request, cluster)
 
 
 async def create_request(authority: str, cluster: str) -> str:
-    """Return a central host's request to be certified as a cluster."""
+    """Create the cluster's certificate signing request on a central host."""
     await _install(_QDEVICE_PACKAGE)
     await _trust(authority)
     return await _run_for_file(_TOOL, "-r", _DEVICE / "qdevice-net-node.crq", cluster=cluster)
 
 
 async def import_certificate(shared: SharedSecrets, address: str, authority: str, certificate: str) -> SharedSecrets:
-    """Take in the certificate on the host that asked; return what all central hosts are to have."""
+    """Import the certificate on the host that created the request, and return the secrets for all central hosts."""
     proof = await _run_for_file(_TOOL, "-M", _DEVICE / "qdevice-net-node.p12", certificate)
     return replace(shared, witness=address, authority=authority, proof=proof)
 
 
 async def install_credentials(shared: SharedSecrets) -> None:
-    """Make this host able to prove itself to the witness; one that it has asked so far is asked no more."""
+    """Install this host's credentials for the witness, replacing those for a previous witness."""
     done, mark = _DEVICE / "introduced", hashlib.sha256(shared.proof.encode()).hexdigest()
     if done.exists() and done.read_text("ascii") == mark:
         return
@@ -76,22 +76,22 @@ async def _install(package: str) -> None:
 
 
 async def _trust(authority: str) -> None:
-    """Begin a new database of certificates with a witness's authority."""
+    """Create a new certificate database that trusts the witness's CA."""
     shutil.rmtree(_DEVICE, ignore_errors=True)
     await _run_with_input(_TOOL, "-i", authority.encode("ascii"))
 
 
 async def _run_for_file(tool: str, action: str, result: Path, given: str = "", cluster: str = "") -> str:
-    """Have a tool make a file from another one; both are binary, and travel as Base64."""
+    """Run a tool that creates one file from another. Both are binary, and are passed as Base64."""
     result.unlink(missing_ok=True)
-    said = await _run_with_input(tool, action, base64.b64decode(given), *(["-n", cluster] if cluster else []))
-    if not result.exists():  # the tools end with status 0 all the same
-        raise Down(f"{tool} {action} has made no {result}", subject=tool, evidence=said)
+    output = await _run_with_input(tool, action, base64.b64decode(given), *(["-n", cluster] if cluster else []))
+    if not result.exists():  # the tools exit with status 0 even on failure
+        raise Down(f"{tool} {action} did not create {result}", subject=tool, evidence=output)
     return base64.b64encode(result.read_bytes()).decode("ascii")
 
 
 async def _run_with_input(tool: str, action: str, content: bytes, *words: str) -> str:
-    """Run a tool with a file that has this content."""
+    """Run a tool on a temporary file with this content."""
     with tempfile.NamedTemporaryFile() as file:
         file.write(content)
         file.flush()

@@ -1,1 +1,1 @@
-"""Hosts of the cluster and their members of the databases: who is there, who joins, leaves and works."""
+"""API endpoints for hosts and their database members: listing, joining, removal and maintenance."""

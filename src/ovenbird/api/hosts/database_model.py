@@ -1,7 +1,7 @@
-"""`ovenbird databases`: changes the model of the databases, one step for each request (`operations.database_model`).
+"""`ovenbird db convert`: converts the databases between Raft and active-backup, one step per request.
 
-Each step follows from what is seen now. APIs begin anew on the way: who asks must ask again. Nothing is changed before
-all that could be in the way was looked at, and a backup was made and opened.
+`plan.operations.conversion` derives each step from the current state. The API restarts during the conversion, so the
+client must retry. Nothing is changed until the preflight checks have passed and a backup has been created and verified.
 """
 
 from __future__ import annotations
@@ -51,14 +51,14 @@ from ovenbird.plan.operations.conversion import (
     next_step,
     with_model,
 )
-from ovenbird.plan.pacemaker.site import RISK, prefix_length, site_of, site_problems
+from ovenbird.plan.pacemaker.site import prefix_length, site_of, site_problems
 
 READY_S = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConversionRequest:
-    """What somebody asks for."""
+    """The parameters of a conversion."""
 
     databases: str
     address: str
@@ -66,56 +66,66 @@ class ConversionRequest:
 
 
 class DatabaseModel:
-    """The steps, as one central host takes them."""
+    """Runs the conversion steps on one central host."""
 
     def __init__(self, service: ControllerService, layout: Layout) -> None:
         self._service = service
         self._layout = layout
 
     async def step(self, wanted: ConversionRequest, *, dry_run: bool) -> dict[str, Any]:
-        """Take the next step; return what was done, or what is waited for."""
+        """Run the next step, and return what was done or what the conversion is waiting for."""
         service = self._service
         await service.store.ready(READY_S)
         if not service.cluster.declared:
-            hint = "`ovenbird cert encrypt` makes its hosts declared objects"
-            message = f"the hosts of {service.cluster.name} are described in a file"
+            hint = "run `ovenbird cert encrypt` first, which turns the hosts into declared objects"
+            message = f"the hosts of {service.cluster.name} are configured in a cluster file"
             raise Refused(message, code="described_by_file", subject=service.cluster.name, hint=hint)
         cluster, change = declared_cluster(service), self._change()
         if cluster != service.cluster:
-            return _step_response(f"the agent of {service.node} begins anew", waits=True)
+            return _step_response(f"the agent on {service.node} is restarting", waits=True)
         if change is None and cluster.databases == wanted.databases:
             there = f", at {cluster.address}" if cluster.address else ""
-            return {**_step_response(f"the databases are {wanted.databases} already{there}"), "is_over": True}
+            return {**_step_response(f"the databases are already {wanted.databases}{there}"), "is_over": True}
         if change is not None and change.at != service.node and self._is_reporting(change.at):
-            message = f"{change.at} changes the databases"
-            raise Refused(message, code="busy", subject=change.at, hint=f"type the same command on {change.at}")
+            message = f"a database conversion is in progress on {change.at}"
+            raise Refused(message, code="busy", subject=change.at, hint=f"run the same command on {change.at}")
         if change is not None and change.to == wanted.databases and change.address != wanted.address:
-            hint = f"--address {change.address}; or first back: `ovenbird databases {RAFT}`"
-            raise Refused(f"they are on their way to {change.address}", code="busy", subject=change.at, hint=hint)
+            hint = f"use --address {change.address}, or convert back first with `ovenbird db convert {RAFT}`"
+            raise Refused(
+                f"a conversion with the virtual IP {change.address} is in progress",
+                code="busy",
+                subject=change.at,
+                hint=hint,
+            )
         if change is None or change.to != wanted.databases or change.at != service.node:
             return await self._begin(cluster, wanted, change, dry_run=dry_run)
         if dry_run:
-            return _step_response(f"the databases are on their way to {change.to}; the same command goes on")
+            return _step_response(f"a conversion to {change.to} is in progress; run the same command to resume it")
         return await self._run_step(next_step(cluster, change, await self._unsettled(cluster, change)), cluster, change)
 
     async def _begin(
         self, cluster: Cluster, wanted: ConversionRequest, before: Conversion | None, *, dry_run: bool
     ) -> dict[str, Any]:
-        """Look at all that could be in the way, make a backup, and note what is wanted."""
+        """Run the preflight checks, create a backup and record the conversion."""
         hosts = before.hosts if before is not None else tuple(host.name for host in cluster.centrals)
         target = _target(cluster, wanted, hosts)
         problems = [*self._blockers(cluster, target, hosts), *await self._address_problems(target)]
         if problems:
-            raise Refused("nothing was changed", code="not_ready", subject=cluster.name, problems=problems)
+            raise Refused(
+                "preflight checks failed; nothing was changed",
+                code="not_ready",
+                subject=cluster.name,
+                problems=problems,
+            )
         parse_cluster(render_cluster(target))
         if cluster.is_active_backup and (active := await active_hosts(self._service)) != {self._service.node}:
             there = ", ".join(sorted(active)) or "no host"
-            hint = f"type the same command on {there}"
-            raise Refused(f"{there} has the active databases", code="not_active", subject=cluster.name, hint=hint)
+            hint = f"run the same command on {there}"
+            raise Refused(f"the databases are active on {there}", code="not_active", subject=cluster.name, hint=hint)
         if before is None and (why := await self._unsettled(cluster, None)):
-            raise Refused(f"the databases are not whole: {why}", code="not_ready", subject=cluster.name)
+            raise Refused(f"the databases are not healthy: {why}", code="not_ready", subject=cluster.name)
         if dry_run:
-            return _step_response(f"the databases of {', '.join(hosts)} would become {wanted.databases}")
+            return _step_response(f"the databases on {', '.join(hosts)} would be converted to {wanted.databases}")
         if target.is_active_backup:
             await asyncio.to_thread(_install_packages)
         file, about = await self._backups().make()
@@ -128,36 +138,41 @@ class DatabaseModel:
             had=about.rows,
         )
         store = self._service.store
-        comment = f"changes the databases to {change.to}"
+        comment = f"started converting the databases to {change.to}"
         await store.write(lambda: put_mark(store.state, MARK, dumps(asdict(change)), comment))
-        return _step_response(f"all is well; {file} is a backup")
+        return _step_response(f"preflight checks passed; backup written to {file}")
 
     async def _run_step(self, step: Step, cluster: Cluster, change: Conversion) -> dict[str, Any]:
         match step:
             case Settle(why):
-                return _step_response(f"the databases settle: {why}", waits=True)
+                return _step_response(f"waiting for the databases: {why}", waits=True)
             case RemoveCentralRole(hosts):
                 await self._declare_roles(cluster, hosts, is_central=False)
-                return _step_response(f"{', '.join(hosts)}: has no databases for now; {change.at} has all")
+                return _step_response(
+                    f"{', '.join(hosts)}: databases removed temporarily; {change.at} has the only copy"
+                )
             case Convert():
                 if change.to != RAFT and not is_externally_managed() and read_shared() is None:
                     write_shared(new_shared())
                 await self._declare(with_model(cluster, change.to, change.address, change.accepted_risk))
-                return _step_response(f"{change.at}: its databases become {change.to}")
+                return _step_response(f"{change.at}: converting the databases to {change.to}")
             case RestoreCentralRole(hosts):
                 await self._declare_roles(cluster, hosts, is_central=True)
-                return _step_response(f"{', '.join(hosts)}: gets databases again")
+                return _step_response(f"{', '.join(hosts)}: adding the databases back")
             case Done():
                 _, about = await self._backups().make()
                 store = self._service.store
-                comment = f"changed the databases to {change.to}"
+                comment = f"converted the databases to {change.to}"
                 await store.write(lambda: drop_mark(store.state, MARK, comment))
                 counts = ", ".join(f"{name} {count} ({change.had.get(name, 0)})" for name, count in about.rows.items())
-                text = f"the databases are {change.to}; objects, ports and bindings now (and before): {counts}"
+                text = (
+                    f"the databases are now {change.to}; objects, ports and bindings (previous counts in "
+                    f"parentheses): {counts}"
+                )
                 return {**_step_response(text), "is_over": True}
 
     async def _declare(self, cluster: Cluster) -> None:
-        """Declare settings and hosts as a description has them, as far as they differ."""
+        """Apply the Cluster and Host objects of a configuration where they differ from the desired state."""
         inventory = self._service.store.inventory
         there = {key: inventory.get(key) for key in objects_from_cluster(cluster)}
         changed = [
@@ -171,38 +186,42 @@ class DatabaseModel:
         await self._declare(_with_roles(cluster, names, is_central=is_central))
 
     def _blockers(self, cluster: Cluster, target: Cluster, names: Sequence[str]) -> Iterator[Problem]:
-        """Yield what would keep hosts from following."""
+        """Yield the failed preflight checks."""
         state = self._service.store.state
         if state.cluster is None or state.cluster.marks is None:
-            hint = "it is converted once all central hosts have this version of Ovenbird"
-            yield Problem(message="the Ovenbird database is of an older version", hint=hint)
+            hint = "it is upgraded automatically once all central hosts run this version of Ovenbird"
+            yield Problem(message="the Ovenbird database has an older schema", hint=hint)
         if self._service.upgrade.behind():
-            yield Problem(message="NB or SB has an older schema than this host's OVN", hint="`ovenbird upgrade` first")
+            yield Problem(
+                message="NB or SB has an older schema than this host's OVN", hint="run `ovenbird upgrade` first"
+            )
         if self._service.store.paused:
-            yield Problem(message="the cluster is paused", hint="`ovenbird resume`")
+            yield Problem(message="the cluster is paused", hint="run `ovenbird resume`")
         for name in names:
             node, host = state.nodes.get(name), cluster.host(name)
             version = node.facts.versions.get("ovenbird", "") if node is not None else ""
             if not self._is_reporting(name):
-                hint = f"`systemctl status ovenbird` on {name}"
-                yield Problem(message="its agent is silent", kind="Host", name=name, hint=hint)
+                hint = f"run `systemctl status ovenbird` on {name}"
+                yield Problem(message="its agent is not reporting", kind="Host", name=name, hint=hint)
             elif version != __version__:
                 message, hint = (
-                    f"it has Ovenbird {version}, and this host {__version__}",
-                    "install the same package on both",
+                    f"it runs Ovenbird {version}, but this host runs {__version__}",
+                    "install the same version on both hosts",
                 )
                 yield Problem(message=message, kind="Host", name=name, hint=hint)
             if name != self._service.node and host is not None and host.roles == {Role.CENTRAL}:
-                hint = "give it the role compute, too: it does without `central` for a minute"
-                yield Problem(message="it has the role central alone", kind="Host", name=name, hint=hint)
+                hint = "add the role compute: the conversion removes the role central from it for about a minute"
+                yield Problem(message="central is its only role", kind="Host", name=name, hint=hint)
         if target.is_active_backup:
             yield from _safety_problems(target)
         elif len(names) == 2:
-            hint = "give another host the role central; a new one: `ovenbird join TOKEN --roles central,compute`"
-            yield Problem(message="of two hosts none may fail with RAFT: a third one is needed first", hint=hint)
+            hint = "give another host the role central, or add one with `ovenbird join TOKEN --roles central,compute`"
+            yield Problem(
+                message="a Raft cluster of two hosts tolerates no failure: add a third central host first", hint=hint
+            )
 
     async def _address_problems(self, target: Cluster) -> list[Problem]:
-        """Return why the common address cannot be that."""
+        """Return the problems with the requested virtual IP."""
         if not target.is_active_backup or not target.address:
             return []
         try:
@@ -216,21 +235,21 @@ class DatabaseModel:
         return age_s is not None and age_s <= HEARTBEAT_STALE_S
 
     async def _unsettled(self, cluster: Cluster, change: Conversion | None) -> str:
-        """Return why the databases are not as declared, or ""."""
+        """Return why the databases do not match the desired state yet, or "" if they do."""
         if not cluster.is_active_backup:
             return await first_unsettled_member(cluster, self._service.node, self._layout)
         views = with_replicas(await probe_members(cluster), self._service.store.nodes(), self._layout, time.time())
-        leaves = change is not None and change.to != cluster.databases  # then the copies are given up anyway
+        leaves = change is not None and change.to != cluster.databases  # the replicas are about to be removed anyway
         serving = (MemberState.LEADER, MemberState.FOLLOWER)
-        away = [f"{view.name} of {one.host}" for view in views for one in view.members if one.state not in serving]
+        away = [f"{view.name} on {one.host}" for view in views for one in view.members if one.state not in serving]
         if away := [one for one in away if change is None or not leaves or one.endswith(f" {change.at}")]:
-            return away[0]
+            return f"{away[0]} is not ready"
         report = await query_pacemaker()
         if report is None:
-            return "Pacemaker does not answer"
+            return "Pacemaker is not responding"
         known, centrals = set(change.hosts if change is not None else ()), {one.name for one in cluster.centrals}
         left = set(report.online) & known - centrals
-        return f"{min(left)} leaves Pacemaker" if left else ""
+        return f"{min(left)} is still leaving Pacemaker" if left else ""
 
     def _change(self) -> Conversion | None:
         return current_conversion(self._service.store.state.marks)
@@ -240,7 +259,7 @@ class DatabaseModel:
 
 
 def _target(cluster: Cluster, wanted: ConversionRequest, hosts: Collection[str]) -> Cluster:
-    """Return the description that is to come of it."""
+    """Return the cluster configuration after the conversion."""
     target = with_model(cluster, wanted.databases, wanted.address, wanted.accepted_risk)
     return _with_roles(target, hosts, is_central=True)
 
@@ -254,9 +273,9 @@ def _with_roles(cluster: Cluster, names: Collection[str], *, is_central: bool) -
 
 
 def _safety_problems(target: Cluster) -> Iterator[Problem]:
-    """Yield what speaks against running databases so; a witness can only come afterwards."""
+    """Yield the reasons why the target configuration is unsafe. A witness can only be added after the conversion."""
     for problem in site_problems(site_of(target)):
-        hint = f"--accept-risk {RISK}; afterwards `ovenbird host add NAME --witness` gives a third machine the vote"
+        hint = "use --accept-risk split-brain, then add a witness with `ovenbird host add NAME --witness`"
         yield replace(problem, hint=hint) if len(target.centrals) == 2 else problem
 
 
@@ -270,12 +289,12 @@ def _step_response(text: str, *, waits: bool = False) -> dict[str, Any]:
 
 
 def database_model_calls(service: ControllerService, layout: Layout) -> list[Call]:
-    """Return the endpoint."""
+    """Return the route of the conversion endpoint."""
     model = DatabaseModel(service, layout)
-    under_way = asyncio.Lock()
+    lock = asyncio.Lock()
 
     async def step(request: Request) -> Any:
-        """Take the next step towards the other model of databases."""
+        """Run the next step of the conversion between Raft and active-backup."""
         body = await json_body(request)
         wanted = ConversionRequest(
             databases=field(body, "databases", str),
@@ -283,7 +302,7 @@ def database_model_calls(service: ControllerService, layout: Layout) -> list[Cal
             accepted_risk=field(body, "accepted_risk", str, default=""),
         )
         dry_run = field(body, "dry_run", bool, default=False)
-        async with under_way:
+        async with lock:
             return await model.step(wanted, dry_run=dry_run)
 
     return [Call("/v1/databases", step, Permission.CENTRAL, timeout_s=None, method="POST", takes=bodies.Databases)]

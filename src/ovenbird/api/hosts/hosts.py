@@ -1,7 +1,7 @@
-"""Members of the databases by host: who counts for each majority, and the removal of a host's members, one at a time.
+"""Lists the Raft members of each database, removes a host's members one at a time, and creates join tokens.
 
-Everything is judged before anything is done: a removal that one of the databases cannot afford touches none of them.
-This module must never remove a member whose host would join again by itself.
+All quorum checks run first: if a removal is unsafe for one database, no database is changed. This module must never
+remove a member whose host would rejoin automatically.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ _log = logging.getLogger(__name__)
 
 
 class Hosts:
-    """The members of the databases as one central host sees them, and changes them."""
+    """Reads and changes database membership from one central host."""
 
     def __init__(self, service: ControllerService, layout: Layout) -> None:
         self._service = service
@@ -64,20 +64,20 @@ class Hosts:
         self._changing = asyncio.Lock()
 
     async def view(self) -> dict[str, Any]:
-        """Return who is on the list of each database, and what that means for its majority."""
+        """Return the members and the quorum of each database."""
         if self._service.cluster.is_active_backup:
             return await replica_status(self._service, self._layout)
-        seats = await self._voters()
+        voters = await self._voters()
         return {
             "cluster": self._service.cluster.name,
             "observer": self._service.node,
-            "databases": {database.short: _membership_json(each) for database, each in seats.items()},
+            "databases": {database.short: _membership_json(each) for database, each in voters.items()},
         }
 
     async def remove(self, name: str, *, dry_run: bool, force: bool = False) -> dict[str, Any]:
-        """Take a declared host out of the cluster, or else members of that name off the lists of all databases.
+        """Remove a declared host from the cluster, or remove the leftover members with that name from all databases.
 
-        Raises `Refused` where that would cost a quorum or, unless forced, a workload.
+        Raises `Refused` if a database would lose quorum or, without `force`, if a workload would be disconnected.
         """
         host = declared_cluster(self._service).host(name) if self._service.cluster.declared else None
         if host is not None and host.is_central and self._service.cluster.is_active_backup:
@@ -87,20 +87,22 @@ class Hosts:
         steps = await self._checked_steps(name, is_declared=host is not None) if host is None or host.is_central else {}
         if host is not None and not any(step.leaving.life is Liveness.GONE for step in steps.values()):
             if steps and name == self._service.node:
-                hint = "type the same command on another central host"
+                hint = "run the same command on another central host"
                 raise Refused(f"{name} cannot remove itself", code="own_host", subject=name, hint=hint)
             await self._check_can_transfer_leadership(host, steps)
             left = await remove_host(self._service, name, dry_run=dry_run, force=force)
             return {"removed": _removals_json(steps), "left": left, "dry_run": dry_run}
         if steps and not dry_run:
-            await self._log_event(f"removed the members of {name} from {', '.join(each.short for each in steps)}")
+            await self._log_event(
+                f"removed the database members of {name} from {', '.join(each.short for each in steps)}"
+            )
         async with self._changing:
             for database, step in steps.items() if not dry_run else ():
                 await self._remove_member(database, step)
         return {"removed": _removals_json(steps), "dry_run": dry_run}
 
     async def check_roles(self, documents: Sequence[Document]) -> tuple[Problem, ...]:
-        """Judge declarations that take the role central away as removals; return their arithmetic, as warnings."""
+        """Check documents that take away the role central like removals, and return the quorum checks as warnings."""
         cluster = self._service.cluster
         losing = [
             (each, host)
@@ -110,43 +112,44 @@ class Hosts:
         ]
         if not losing or cluster.is_active_backup:
             return ()
-        await self._service.store.apply(documents, dry_run=True)  # what is wrong with the files comes first
-        seats = dict(await self._voters())
-        check_membership_known(seats, self._service.node)
-        told: list[Problem] = []
+        await self._service.store.apply(documents, dry_run=True)  # report errors in the manifests first
+        voters = dict(await self._voters())
+        check_membership_known(voters, self._service.node)
+        warnings: list[Problem] = []
         for document, host in losing:
-            steps = self._steps(seats, host.name, is_declared=True)
+            steps = self._steps(voters, host.name, is_declared=True)
             for database, step in steps.items():
                 _check_quorum(database, step)
-                seats[database] = step.rest
-                told.append(document.problem(f"leaves {database.short}: {step.quorum_check}", "roles"))
+                voters[database] = step.rest
+                warnings.append(document.problem(f"leaves {database.short}: {step.quorum_check}", "roles"))
             await self._check_can_transfer_leadership(host, steps)
-        return tuple(told)
+        return tuple(warnings)
 
     async def _check_can_transfer_leadership(self, host: Host, databases: Iterable[Database]) -> None:
-        """Raise `Refused` if a host would go on leading: nobody asks it any more, and only its agent hands that on."""
+        """Raise `Refused` if the host leads a database and its agent, which must transfer leadership, is down."""
         age_s = self._service.realisation.heartbeat_age_s(host.name)
         if age_s is not None and age_s <= FRESH_S:
             return
         for database in databases:
             if (await probe_member(self._service.cluster, database, host)).state is MemberState.LEADER:
                 raise Refused(
-                    f"{host.name} leads {database.short}, and its agent, which would hand that on, is silent",
+                    f"{host.name} is the leader of {database.short} and cannot transfer leadership because its "
+                    "agent is not reporting",
                     code="no_agent",
                     subject=host.name,
-                    hint=f"`systemctl start ovenbird` on {host.name}, or switch it off; then the same command",
+                    hint=f"run `systemctl start ovenbird` on {host.name} or power it off, then repeat the command",
                 )
 
     async def _log_event(self, text: str) -> None:
-        """Note who wants what database servers do themselves; where that cannot be written, it is done all the same."""
+        """Record the requester of a membership change in the event log. The change proceeds even if this fails."""
         with suppress(OvenbirdError):
             await self._service.store.write(lambda: Proposal(None, Transaction(text)), timeout_s=AUDIT_WRITE_S)
 
     async def _checked_steps(self, name: str, *, is_declared: bool) -> dict[Database, MemberRemoval]:
-        """Return the removals that take a host's members away. Raises `Refused` if one of them must not be."""
-        seats = await self._voters()
-        check_membership_known(seats, self._service.node)
-        steps = self._steps(seats, name, is_declared=is_declared)
+        """Return the steps that remove a host's members. Raises `Refused` if any step is unsafe."""
+        voters = await self._voters()
+        check_membership_known(voters, self._service.node)
+        steps = self._steps(voters, name, is_declared=is_declared)
         for database, step in steps.items():
             _check_quorum(database, step)
         return steps
@@ -155,37 +158,41 @@ class Hosts:
         return await probe_voters(self._service.cluster, self._layout)
 
     def _steps(
-        self, seats: Mapping[Database, tuple[Voter, ...]], name: str, *, is_declared: bool
+        self, voters: Mapping[Database, tuple[Voter, ...]], name: str, *, is_declared: bool
     ) -> dict[Database, MemberRemoval]:
-        """Return the removals: of the host's former members if there are any, else of those that it has."""
-        its = {database: [seat for seat in each if name in _accepted_names(seat)] for database, each in seats.items()}
-        gone = {database: [seat for seat in each if seat.life is Liveness.GONE] for database, each in its.items()}
+        """Return the removal steps for the host's stale members if it has any, otherwise for its current members."""
+        its = {
+            database: [voter for voter in each if name in _accepted_names(voter)] for database, each in voters.items()
+        }
+        gone = {database: [voter for voter in each if voter.life is Liveness.GONE] for database, each in its.items()}
         chosen = gone if any(gone.values()) else its
         leaving = {database: each[0] for database, each in chosen.items() if each}
         if not leaving and not is_declared:
-            hint = did_you_mean(name, {seat.name for each in seats.values() for seat in each})
+            hint = did_you_mean(name, {voter.name for each in voters.values() for voter in each})
             raise UserError(f"no database has a member on {name}", code=NOT_FOUND, subject=name, hint=hint)
-        lives = any(seat.host and seat.life is Liveness.UP for seat in leaving.values())
+        lives = any(voter.host and voter.life is Liveness.UP for voter in leaving.values())
         if lives and not is_declared:
             raise Refused(
-                f"{name} is a central host of this cluster, and its members live: it would join again",
+                f"{name} is a central host of this cluster and its members are up, so it would rejoin",
                 code="host_lives",
                 subject=name,
-                hint=f"first take the role central from {name}: `ovenbird apply` of Host/{name} without it"
+                hint=f"first remove the role central from Host/{name} with `ovenbird apply`"
                 if self._service.cluster.declared
-                else f"first take the role central from {name} in cluster.yaml, on every host, and restart the agents",
+                else (
+                    f"first remove the role central from {name} in cluster.yaml on every host, and restart the agents"
+                ),
             )
-        return {database: MemberRemoval(seats[database], seat) for database, seat in leaving.items()}
+        return {database: MemberRemoval(voters[database], voter) for database, voter in leaving.items()}
 
     async def _remove_member(self, database: Database, step: MemberRemoval) -> None:
-        """Have the leader remove a member, judged once more, and wait until that is committed."""
+        """Repeat the quorum check, have the leader remove the member, and wait for the commit."""
         control = f"{self._layout.database_run(database)}.ctl"
         sid = step.leaving.sid
-        seats = (await self._voters()).get(database, ())
-        now = next((seat for seat in seats if seat.sid == sid), None)
+        voters = (await self._voters()).get(database, ())
+        now = next((voter for voter in voters if voter.sid == sid), None)
         if now is None:
-            return  # somebody else has removed it meanwhile
-        _check_quorum(database, MemberRemoval(seats, now))
+            return  # already removed
+        _check_quorum(database, MemberRemoval(voters, now))
         try:
             await unixctl(control, "cluster/kick", database.value, sid, timeout_s=COMMIT_S)
         except OvsdbError as error:
@@ -199,14 +206,14 @@ class Hosts:
                 return
             await asyncio.sleep(POLL_S)
         raise Timeout(
-            f"{database.short} has not taken {step.leaving.name} off its list within {COMMIT_S:g} s",
+            f"{step.leaving.name} was not removed from {database.short} within {COMMIT_S:g} s",
             subject=step.leaving.name,
-            hint="see `ovenbird host list`; asking again is harmless",
+            hint="check `ovenbird db members`; it is safe to repeat the command",
         )
 
 
 def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
-    """Return the endpoints below /v1/hosts."""
+    """Return the routes under /v1/hosts."""
     hosts = Hosts(service, layout)
 
     async def listed(_: Request) -> Any:
@@ -235,24 +242,26 @@ def host_routes(service: ControllerService, layout: Layout) -> list[Call]:
 def _scope(is_witness: bool, roles: list[Any]) -> Scope:
     known = [role.value for role in Role]
     if any(role not in known for role in roles):
-        raise UserError(f"unknown role in {roles}", hint=f"roles are {', '.join(known)}")
+        raise UserError(f"unknown role in {roles}", hint=f"valid roles: {', '.join(known)}")
     if is_witness and roles:
-        raise UserError("a witness has no roles", hint="give either --witness or --roles")
+        raise UserError("a witness cannot have roles", hint="use either --witness or --roles")
     return Scope(Purpose.WITNESS if is_witness else Purpose.HOST, tuple(role for role in known if role in roles))
 
 
 async def create_join_token(service: ControllerService, host: str, valid_s: int, scope: Scope) -> dict[str, Any]:
-    """Invite a host to join; return the token and until when it counts. Raises Refused where no host can join."""
+    """Create a join token for a host and return it with its expiry time. Raises Refused if hosts cannot join."""
     if not _HOST_NAME.fullmatch(host):
         raise UserError(f"{host!r} is not a valid host name", subject=host, hint=name_hint(host))
     if not 0 < valid_s <= MAX_TOKEN_LIFETIME_S:
-        raise UserError(f"a token is valid for 1 to {MAX_TOKEN_LIFETIME_S} seconds", subject=host)
+        raise UserError(
+            f"the lifetime of a join token must be between 1 and {MAX_TOKEN_LIFETIME_S} seconds", subject=host
+        )
     authority, secret = signing_ca(service.cluster), scope.new_secret()
     await service.store.ready(READ_S)
     cluster = declared_cluster(service)
     expires_s = int(time.time()) + valid_s
-    invitation = JoinTokenRecord(host=host, secret=hash_secret(secret), expires_s=expires_s)
-    await service.store.write(lambda: store_token(service.store.state, invitation))
+    record = JoinTokenRecord(host=host, secret=hash_secret(secret), expires_s=expires_s)
+    await service.store.write(lambda: store_token(service.store.state, record))
     token = Token(
         cluster=cluster.name,
         host=host,
@@ -263,34 +272,34 @@ async def create_join_token(service: ControllerService, host: str, valid_s: int,
     return {"host": host, "token": token.text(), "expires_s": expires_s}
 
 
-def _accepted_names(seat: Voter) -> set[str]:
-    """Return what people may call it: the host's name, the address, its IP alone, or the id of one that is gone."""
-    inner = _REMOTE.fullmatch(seat.address)
-    names = {seat.name, seat.address, inner[1].strip("[]") if inner else seat.address}
-    return names | {seat.sid} if seat.life is Liveness.GONE else names
+def _accepted_names(voter: Voter) -> set[str]:
+    """Return the names that select a member: host name, address, IP address and, if it is stale, its server ID."""
+    inner = _REMOTE.fullmatch(voter.address)
+    names = {voter.name, voter.address, inner[1].strip("[]") if inner else voter.address}
+    return names | {voter.sid} if voter.life is Liveness.GONE else names
 
 
 def _check_quorum(database: Database, step: MemberRemoval) -> None:
-    bring = ", ".join(step.hosts_to_restore)
-    if step.is_safe and bring and step.leaving.life is Liveness.UP:
+    missing = ", ".join(step.hosts_to_restore)
+    if step.is_safe and missing and step.leaving.life is Liveness.UP:
         raise Refused(
-            f"{step.leaving.name} lives and {bring} is missing: a living member may go only when all others are there",
+            f"cannot remove the running member on {step.leaving.name} while other members are down: {missing}",
             code="member_missing",
             subject=step.leaving.name,
             evidence=step.quorum_check,
-            hint=f"bring back first, or remove: {bring}",
+            hint=f"first bring back or remove: {missing}",
         )
     if step.is_safe:
         return
     now = has_quorum(step.seats)
     raise Refused(
-        f"without {step.leaving.name}, {database.short} would have no quorum"
+        f"removing {step.leaving.name} would leave {database.short} without quorum"
         if now
-        else f"{database.short} has no quorum, which must agree to every change of its members",
+        else f"{database.short} has no quorum, which every membership change requires",
         code="quorum",
         subject=step.leaving.name,
         evidence=step.quorum_check,
-        hint=remedy(step.rest) or "give the role central to another host first",
+        hint=remedy(step.rest) or "first give the role central to another host",
     )
 
 
@@ -308,14 +317,14 @@ def _removals_json(steps: Mapping[Database, MemberRemoval]) -> list[dict[str, An
     ]
 
 
-def _membership_json(seats: tuple[Voter, ...]) -> dict[str, Any]:
+def _membership_json(voters: tuple[Voter, ...]) -> dict[str, Any]:
     return {
-        "counted": len(seats),
-        "majority": majority(len(seats)),
-        "living": count_up(seats),
-        "may_fail": max(0, count_up(seats) - majority(len(seats))),
+        "counted": len(voters),
+        "majority": majority(len(voters)),
+        "living": count_up(voters),
+        "may_fail": max(0, count_up(voters) - majority(len(voters))),
         "members": [
-            {"host": seat.host, "address": seat.address, "sid": seat.sid, "life": seat.life.value, "why": seat.why}
-            for seat in seats
+            {"host": voter.host, "address": voter.address, "sid": voter.sid, "life": voter.life.value, "why": voter.why}
+            for voter in voters
         ],
     }

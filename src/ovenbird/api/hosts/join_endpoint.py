@@ -1,8 +1,9 @@
-"""The door of the cluster: what hosts ask over the network to join, stay or leave. Monitors are answered there, too.
+"""The join endpoint: hosts call it to join, renew their certificate or leave. It also serves monitoring requests.
 
-It speaks TLS with this host's certificate. Who joins has none yet: the token's secret is what counts. Who leaves, or
-wants its certificate renewed, has one, and speaks for nobody but itself.
-This module takes 0.3 s to import: load it in a thread.
+It uses TLS with this host's certificate. A joining host has no certificate yet and authenticates with the secret of its
+join token. A host that leaves or renews authenticates with its certificate, and can act only for itself.
+
+Importing this module takes 0.3 s, so import it in a thread.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ from ovenbird.pki.token import Purpose, Scope, hash_secret
 HOST_JOINED = "host.joined"
 HOST_CERTIFIED = "host.certified"
 WANTED_CENTRALS, WANTED_CENTRALS_ACTIVE_BACKUP = 3, 2
-"""So many hosts become central when nobody says otherwise."""
+"""Joining hosts get the role central by default until the cluster has this many central hosts."""
 JOIN_S = 30.0
 LEAVE_S = 60.0
 
@@ -57,15 +58,18 @@ _log = logging.getLogger(__name__)
 def make_join_app(
     service: ControllerService, remove: Callable[[str, bool], Awaitable[Any]], further: Sequence[BaseRoute] = ()
 ) -> Starlette:
-    """Return the application; `remove` takes a host out, by force or not, `further` routes guard themselves."""
-    door, limited = JoinEndpoint(service), Limits().wrap
+    """Return the ASGI application.
+
+    `remove(host, force)` removes a host. The routes in `further` do their own authentication.
+    """
+    endpoint, limited = JoinEndpoint(service), Limits().wrap
 
     async def leave(request: Request) -> Any:
         host, body = getattr(request.state, PEER), await small_body(request)
         if not host:
-            raise Refused("only a host with a certificate of this cluster can leave it", code="no_certificate")
+            raise Refused("leaving the cluster requires a host certificate of this cluster", code="no_certificate")
         current_requester.set(Requester(name=host, address=client_address(request)))
-        await door.check_certificate(request)
+        await endpoint.check_certificate(request)
         return await remove(host, field(body, "force", bool, default=False))
 
     async def witness(request: Request) -> Any:
@@ -73,9 +77,9 @@ def make_join_app(
 
     routes = [
         Call("/v1/witness", limited(witness), Permission.NONE, timeout_s=REGISTER_TIMEOUT_S, method="POST"),
-        Call("/v1/authority", limited(door.authority), Permission.NONE, timeout_s=JOIN_S),
-        Call("/v1/join", limited(door.join), Permission.NONE, timeout_s=JOIN_S, method="POST"),
-        Call("/v1/certificate", limited(door.certificate), Permission.NONE, timeout_s=JOIN_S, method="POST"),
+        Call("/v1/authority", limited(endpoint.authority), Permission.NONE, timeout_s=JOIN_S),
+        Call("/v1/join", limited(endpoint.join), Permission.NONE, timeout_s=JOIN_S, method="POST"),
+        Call("/v1/certificate", limited(endpoint.certificate), Permission.NONE, timeout_s=JOIN_S, method="POST"),
         Call("/v1/leave", limited(leave), Permission.NONE, timeout_s=LEAVE_S, method="POST"),
         *further,
     ]
@@ -83,29 +87,29 @@ def make_join_app(
 
 
 class JoinEndpoint:
-    """The handlers."""
+    """The request handlers of the join endpoint."""
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
 
     async def authority(self, request: Request) -> Any:
-        """Tell whom hosts of this cluster trust, what a host can check before it joins, and whether it was removed."""
+        """Return the CA certificate, the settings for the join preflight checks, and whether the caller was removed."""
         cluster, host = self._service.cluster, getattr(request.state, PEER)
         is_removed = bool(host) and self._service.store.synced and self._is_removed(request)
-        knows = bool(host) and not is_removed and self._service.store.synced  # its old description may lead nowhere
-        told = {
+        is_member = bool(host) and not is_removed and self._service.store.synced  # its own configuration may be stale
+        settings = {
             "time_s": time.time(),
             "underlay_mtu": cluster.underlay_mtu,
             "databases": cluster.databases,
             "datapath": cluster.datapath,
             "needs_central": self._service.store.synced and Role.CENTRAL.value in self._default_roles({}),
             "is_removed": is_removed,
-            "description": render_cluster(declared_cluster(self._service)) if knows else "",
+            "description": render_cluster(declared_cluster(self._service)) if is_member else "",
         }
-        return {"certificate": signing_ca(cluster).certificate, **told}
+        return {"certificate": signing_ca(cluster).certificate, **settings}
 
     async def join(self, request: Request) -> Any:
-        """Take a host in: its place in the description, its certificate, and on central hosts the authority's key."""
+        """Add a host to the cluster. Return the configuration, its certificate and, for a central host, the CA key."""
         body = await small_body(request)
         name, secret = claimed_host(request, body), field(body, "secret", str)
         signing_request, settings = field(body, "request", str), field(body, "settings", dict)
@@ -120,7 +124,7 @@ class JoinEndpoint:
         return {**answer, "access": self._service.cluster.access.value}
 
     async def certificate(self, request: Request) -> Any:
-        """Issue a new certificate to a host of the cluster, which proves its name by a token or its current one."""
+        """Issue a new certificate to a cluster host that authenticates with a join token or its current certificate."""
         body = await small_body(request)
         name, secret = claimed_host(request, body), field(body, "secret", str, default="")
         signing_request, shown = field(body, "request", str), getattr(request.state, PEER)
@@ -141,16 +145,16 @@ class JoinEndpoint:
         return answer
 
     async def check_certificate(self, request: Request) -> None:
-        """Raise Refused if the client's certificate is that of an earlier host of its name."""
+        """Raise Refused if the client certificate belongs to an earlier host with the same name."""
         store, name = self._service.store, getattr(request.state, PEER)
 
         def check() -> Proposal[None]:
             if joins.is_superseded(store.state, getattr(request.state, PEER_CERTIFICATE)):
-                message = f"this certificate is of a former host: {name} has joined again since"
+                message = f"this certificate is no longer valid: {name} has rejoined the cluster since it was issued"
                 raise Refused(message, code="host_left", subject=name, hint=REJOIN_HINT)
             return join_tokens.NOTHING
 
-        await store.write(check)  # writes nothing, but judges by the newest state
+        await store.write(check)  # writes nothing, but runs the check on the latest state
 
     def _is_removed(self, request: Request) -> bool:
         state = self._service.store.state
@@ -158,9 +162,10 @@ class JoinEndpoint:
         return not is_declared or joins.is_superseded(state, getattr(request.state, PEER_CERTIFICATE))
 
     def _pending_token_hash(self, name: str, request: Request) -> str:
-        """Return the secret's hash for a host that can prove nothing yet, as the cluster is only being encrypted.
+        """Return the token hash for a host that has no credentials yet because TLS is only now being enabled.
 
-        Its address has to do, once: a second key is refused. What it could change before was open to everybody.
+        The host is authenticated by its source address, and only once: a second key is refused. This is no weaker than
+        before, when the databases were open to everyone.
         """
         cluster, state = declared_cluster(self._service), self._service.store.state
         host, node = cluster.host(name), state.nodes.get(name)
@@ -171,28 +176,28 @@ class JoinEndpoint:
         return state.join_tokens[name].secret
 
     def _propose_join(self, name: str, secret: str, key: str, settings: dict[str, Any]) -> Proposal[Any]:
-        """Propose to use a token and declare the host. A repeated join changes nothing."""
+        """Propose to use a join token and declare the host. A repeated join changes nothing."""
         state, scope = self._service.store.state, Scope.of(secret)
         invitation = join_tokens.valid(state, name, hash_secret(secret), key)
         scope.check(name, Purpose.HOST)
-        there = state.inventory.spec(Host, name)
-        roles = settings.get("roles") or scope.roles or (there.roles if there else self._default_roles(settings))
+        existing = state.inventory.spec(Host, name)
+        roles = settings.get("roles") or scope.roles or (existing.roles if existing else self._default_roles(settings))
         spec = _parse_host_spec(name, {**settings, "roles": tuple(roles) if isinstance(roles, list) else roles})
         scope.check(name, Purpose.HOST, spec.roles)
-        if invitation.key and there is not None:
-            _check_repeat(name, there, spec)
+        if invitation.key and existing is not None:
+            _check_repeat(name, existing, spec)
             return join_tokens.NOTHING
         documents = [Document("Host", name, spec)]
         change = proposals.apply(state, self._service.cluster, documents, dry_run=False, joining={name})
         return join_tokens.use_to_join(state, invitation, key, change)
 
     def _propose_rejoin(self, name: str, secret_hash: str, scope: Scope, key: str) -> Proposal[Any]:
-        """Propose to use the token of a declared host, which stays as it is."""
+        """Propose to use the join token of a host that is already declared, leaving its declaration unchanged."""
         state = self._service.store.state
-        invitation, there = join_tokens.valid(state, name, secret_hash, key), state.inventory.spec(Host, name)
-        if there is None:
+        invitation, existing = join_tokens.valid(state, name, secret_hash, key), state.inventory.spec(Host, name)
+        if existing is None:
             raise _removed_error(name)
-        scope.check(name, Purpose.HOST, there.roles)
+        scope.check(name, Purpose.HOST, existing.roles)
         return join_tokens.use_to_join(state, invitation, key)
 
     def _default_roles(self, settings: dict[str, Any]) -> list[str]:
@@ -205,7 +210,7 @@ class JoinEndpoint:
     def _issue(
         self, authority: CertificateAuthority, signing_request: str, name: str, join_id: str
     ) -> tuple[Declared, dict[str, Any]]:
-        """Return a host of the cluster and what it gets; the CA key goes to central hosts alone."""
+        """Return a cluster host and its credentials. Only central hosts receive the CA key."""
         cluster = declared_cluster(self._service)
         host, keys = cluster.host(name), Path(cluster.tls)
         if host is None:
@@ -224,24 +229,24 @@ def _parse_host_spec(name: str, settings: dict[str, Any]) -> Host:
     try:
         return Host.model_validate(settings)
     except ValidationError as error:
-        told = explain(error, Host)
-        problems = [Problem(message=message, kind="Host", name=name, hint=hint) for _, message, hint in told]
-        raise UserError(f"{name} cannot join so", subject=name, problems=problems) from error
+        errors = explain(error, Host)
+        problems = [Problem(message=message, kind="Host", name=name, hint=hint) for _, message, hint in errors]
+        raise UserError(f"{name} cannot join with these settings", subject=name, problems=problems) from error
 
 
-def _check_repeat(name: str, there: Host, wanted: Host) -> None:
-    """Raise Refused if a repeated join asks for other settings than the host has."""
+def _check_repeat(name: str, existing: Host, wanted: Host) -> None:
+    """Raise Refused if a repeated join requests different settings than the first one."""
     differs = {
-        "roles": set(wanted.roles) != set(there.roles),
-        "address": wanted.address != there.address,
-        "uplinks": bool(wanted.uplinks) and wanted.uplinks != there.uplinks,
+        "roles": set(wanted.roles) != set(existing.roles),
+        "address": wanted.address != existing.address,
+        "uplinks": bool(wanted.uplinks) and wanted.uplinks != existing.uplinks,
     }
     if changed := [setting for setting, is_changed in differs.items() if is_changed]:
         raise Refused(
-            f"{name} has already joined with this token, which cannot change its {' or '.join(changed)}",
+            f"{name} has already joined with this token; repeating the join cannot change its {' or '.join(changed)}",
             code="token_used",
             subject=name,
-            hint=f"repeat the first command unchanged, or get a new token: `ovenbird host add {name}`",
+            hint=f"repeat the first command unchanged, or get a new token with `ovenbird host add {name}`",
         )
 
 
@@ -250,47 +255,49 @@ def _removed_error(name: str) -> Refused:
 
 
 def _public_key_of(signing_request: str) -> str:
-    """Return by what the key of a request is known."""
+    """Return the identifier of the public key in a certificate signing request."""
     try:
         return public_key_digest(signing_request)
     except ValueError as error:
-        raise UserError(f"the request to sign a key is not valid: {error}", code=BAD_REQUEST) from error
+        raise UserError(f"invalid certificate signing request: {error}", code=BAD_REQUEST) from error
 
 
 def _unauthenticated_error(name: str, shown: str) -> Refused:
     return Refused(
-        f"{name} has shown the certificate of {shown}" if shown else f"{name} has shown no certificate of this cluster",
+        f"{name} presented the certificate of {shown}" if shown else f"{name} presented no certificate of this cluster",
         code="no_certificate",
         subject=name,
-        hint=f"`ovenbird host add {name}` on a central host, then `ovenbird join TOKEN` on {name}",
+        hint=f"run `ovenbird host add {name}` on a central host, then `ovenbird join TOKEN` on {name}",
     )
 
 
 def signing_ca(cluster: Cluster) -> CertificateAuthority:
-    """Return the authority with which this host signs. Raises Refused where it cannot."""
+    """Return the CA that this host signs with. Raises Refused if this host cannot sign certificates."""
     if not cluster.declared:
         raise Refused(
-            "hosts join only clusters that `ovenbird init` has made",
+            "hosts can only join clusters created with `ovenbird init`",
             code="described_by_file",
             subject=cluster.name,
-            hint="this one is described in /etc/ovenbird/cluster.yaml: write the new host there, on every host",
+            hint=(
+                "this cluster is configured in /etc/ovenbird/cluster.yaml: add the new host to that file on every host"
+            ),
         )
     authority = read_ca(Path(cluster.tls))
     if authority is None:
-        hint = "ask another central host: --server, or type the command there"
-        raise Refused("this host has no key to sign with", code="no_authority", hint=hint)
+        hint = "run the command on another central host, or select one with --server"
+        raise Refused("this host does not have the CA key", code="no_authority", hint=hint)
     return authority
 
 
 def declared_cluster(service: ControllerService) -> Cluster:
-    """Return the cluster as it is declared now."""
+    """Return the cluster configuration according to the current Cluster and Host objects."""
     inventory = service.store.inventory
     hosts = {name: host.spec for name, host in inventory.of_kind("Host").items()}
     return cluster_from_objects(service.cluster.name, inventory.spec(Settings, service.cluster.name), hosts).cluster
 
 
 async def declare_initial_config(service: ControllerService) -> None:
-    """Declare hosts and settings as this host knows them, where nobody has: the cluster has just been made."""
+    """Create the Cluster and Host objects of a new cluster from this host's configuration, unless they exist."""
     cluster, store = service.cluster, service.store
     if not cluster.declared:
         return

@@ -1,8 +1,8 @@
-"""Takes a host out of the cluster: what it carries first, then its place.
+"""Removes a host from the cluster: drains its routers, then deletes its Host object.
 
-The rest follows from that: its agent ends its daemons, the others remove its members of the databases, and the acting
-controller removes its rows (`ovenbird.controller.reconcile.removed_hosts`). The agents of all hosts begin anew with each
-such change, this API included, so that nothing can be waited for here. Only force takes a workload's host away.
+The rest follows automatically. Its agent stops its daemons, the other hosts remove its database members, and the active
+controller deletes its rows (`ovenbird.controller.reconcile.removed_hosts`). Every agent restarts after such a change,
+including this API, so this module cannot wait for those steps. A host with workloads is removed only with force.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _log = logging.getLogger(__name__)
 
 
 async def remove_host(service: ControllerService, name: str, *, dry_run: bool, force: bool) -> dict[str, Any]:
-    """Take a host out; return what it carried. Raises Refused while workloads are on it, unless forced."""
+    """Remove a host and return its routers and workloads. Without `force`, raises Refused if it has workloads."""
     store = service.store
     if not force:
         _check_ca_key(service, name)
@@ -50,17 +50,19 @@ async def remove_host(service: ControllerService, name: str, *, dry_run: bool, f
     workloads = [each.port for each in service.running.now().on(name)]
     operations = GatewayOperations(service)
     gateway = next((one for one in (await operations.view()).to_json()["gateways"] if one["name"] == name), None)
-    carried = list(gateway["carries"]) if gateway is not None else []
-    told = {"host": name, "routers": carried, "workloads": workloads, "dry_run": dry_run}
+    active_routers = list(gateway["carries"]) if gateway is not None else []
+    response = {"host": name, "routers": active_routers, "workloads": workloads, "dry_run": dry_run}
     async with nullcontext() if dry_run else removing(store, name, service.node):
         if gateway is not None:
-            await operations.drain(name, force=not carried, dry_run=dry_run)  # the last one may go if nobody needs it
+            await operations.drain(
+                name, force=not active_routers, dry_run=dry_run
+            )  # an idle last gateway may be removed
         if dry_run:
-            return told
+            return response
         await wait_until_drained(operations, name)
         await store.write(lambda: _propose_host_deletion(store.state, name))
-    _log.warning(HOST_LEFT, extra={"host": name, "routers": carried})
-    return told
+    _log.warning(HOST_LEFT, extra={"host": name, "routers": active_routers})
+    return response
 
 
 def _check_ca_key(service: ControllerService, name: str) -> None:
@@ -71,22 +73,25 @@ def _check_ca_key(service: ControllerService, name: str) -> None:
             f"only {name} has the CA key, and a removed host deletes it",
             code="last_ca_key",
             subject=name,
-            hint=f"wait until `ovenbird cert list` shows another host that signs; if {name} is lost, use --force",
+            hint=(
+                f"wait until `ovenbird cert list` shows another host with the CA key; if {name} is permanently "
+                "lost, use --force"
+            ),
         )
 
 
 async def wait_until_drained(operations: GatewayOperations, name: str) -> None:
-    """Return once others carry all of a host's routers. Raises Timeout."""
+    """Wait until no router is active on the host. Raises Timeout."""
     deadline_s = time.monotonic() + DRAINED_S
     while any(router.active == name for router in (await operations.view()).routers):
         if time.monotonic() > deadline_s:
-            hint = "`ovenbird gateway list` says why; the same command goes on from here"
-            raise Timeout(f"{name} still carries routers after {DRAINED_S:g} s", subject=name, hint=hint)
+            hint = "check `ovenbird gateway list`, then run the same command to resume"
+            raise Timeout(f"routers are still active on {name} after {DRAINED_S:g} s", subject=name, hint=hint)
         await asyncio.sleep(POLL_S)
 
 
 def _propose_host_deletion(state: DeclaredState, name: str) -> Proposal[None]:
-    """Propose that the host is no part of what is declared, nor anything that was wanted of it."""
+    """Propose to delete the Host object and every record that refers to the host."""
     key = Key("Host", name)
     host = state.inventory.spec(Host, name)
     if host is None:
@@ -94,7 +99,7 @@ def _propose_host_deletion(state: DeclaredState, name: str) -> Proposal[None]:
     if (first := unpack_first(state, None, key)) is not None:
         return first
     revision = state.revision + 1
-    txn = Transaction(f"{name} leaves: revision {revision}")
+    txn = Transaction(f"remove {name}: revision {revision}")
     txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("revision", "==", state.revision)])
     txn.delete("Object", uuid=object_uuid(key))
     txn.delete("Gateway", uuid=gateway_uuid(name))
@@ -107,5 +112,5 @@ def _propose_host_deletion(state: DeclaredState, name: str) -> Proposal[None]:
         txn.mutate("Cluster", "marks", "delete", (MARK,), uuid=CLUSTER_UUID)
         removed = with_removed(marks, host.address, time.time())
         txn.mutate("Cluster", "marks", "insert", {MARK: removed}, uuid=CLUSTER_UUID)
-    deed = ChangeSummary(text=f"removed {name} from the cluster", subject=str(key), revision=revision)
-    return Proposal(None, txn, lambda: state.inventory.get(key) is None, rows=4, summary=deed)
+    summary = ChangeSummary(text=f"removed {name} from the cluster", subject=str(key), revision=revision)
+    return Proposal(None, txn, lambda: state.inventory.get(key) is None, rows=4, summary=summary)

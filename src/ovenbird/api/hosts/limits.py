@@ -1,4 +1,4 @@
-"""Limits of the join, witness and renewal endpoints, which anybody on the network can reach."""
+"""Rate and size limits of the join, witness and renewal endpoints, which anyone on the network can reach."""
 
 from __future__ import annotations
 
@@ -19,23 +19,23 @@ from ovenbird.model.names import NAME_PATTERN
 
 HOST_NOT_CERTIFIED = "host.not_certified"
 MAX_BODY_BYTES = 64 * 1024
-"""The largest real request, a witness's with two certificates, has about 4 kB."""
+"""The largest legitimate request, from a witness with two certificates, is about 4 kB."""
 LOG_RATE, LOG_BURST = 0.1, 5
-"""Refusals of one address that are logged: per second, and at once after a pause."""
+"""Rate (per second) and burst at which refused requests from one address are logged."""
 _HOST_NAME = re.compile(NAME_PATTERN)
 
 _log = logging.getLogger(__name__)
 
 
 class Limits:
-    """Limits each address's requests, and slows down and logs those that are refused."""
+    """Rate-limits requests per address, and delays and logs refused requests."""
 
     def __init__(self) -> None:
         self._requests = RateLimiter(ADDRESS_RATE, ADDRESS_BURST)
         self._logged = RateLimiter(LOG_RATE, LOG_BURST)
 
     def wrap(self, handler: Handler) -> Handler:
-        """Return a handler within the limits."""
+        """Return the handler with the limits applied."""
 
         async def limited(request: Request) -> Any:
             address = client_address(request)
@@ -59,14 +59,14 @@ class Limits:
 
 
 async def small_body(request: Request) -> dict[str, Any]:
-    """Return the JSON object of a request, which is too small to take a slot of the large ones."""
+    """Return the JSON body of a request. The size limit keeps it from using one of the slots for large requests."""
     return await json_body(request, max_bytes=MAX_BODY_BYTES)
 
 
 def claimed_host(request: Request, body: dict[str, Any]) -> str:
-    """Return the host that a request speaks for, and attribute changes to it. Raises UserError for an invalid name."""
+    """Return the host name in a request and attribute changes to that host. Raises UserError if it is invalid."""
     name: str = field(body, "host", str)
     if not _HOST_NAME.fullmatch(name):
-        raise UserError('"host" of the request is not a valid host name', code=BAD_REQUEST)
+        raise UserError('"host" in the request is not a valid host name', code=BAD_REQUEST)
     current_requester.set(Requester(name=name, address=client_address(request)))
     return name

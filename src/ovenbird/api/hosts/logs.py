@@ -1,4 +1,4 @@
-"""The ends of other hosts' logs, for `ovenbird bundle`: hosts send them when they are told to."""
+"""Collects the log tails of other hosts for `ovenbird bundle`. Hosts send them on request."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ from ovenbird.model.log_requests import MARK, LogReport, LogRequest, unpack
 
 READY_S = 4.0
 ANSWER_S = 15.0
-"""How long a host has; it needs one second."""
+"""How long a host may take to respond. It normally needs one second."""
 BATCH_SIZE = 8
-"""Hosts whose answers every central host keeps at the same time."""
+"""Number of hosts queried at a time. Every central host holds their responses in memory."""
 LOG_REQUEST = RequestKind(
     mark=MARK,
-    started_text="had hosts send their logs",
-    finished_text="hosts have sent their logs",
-    busy_message="somebody else makes a bundle just now",
+    started_text="requested logs from the hosts",
+    finished_text="collected logs from the hosts",
+    busy_message="another support bundle is being created",
 )
 
 
 def log_calls(service: ControllerService) -> list[Call]:
-    """Return the call."""
+    """Return the route of the log endpoint."""
 
     async def logs(request: Request) -> Any:
-        """Have the other hosts send the ends of their logs."""
+        """Collect the log tails of the other hosts."""
         store = service.store
         await store.ready(READY_S)
         found: dict[str, Any] = {host: {"logs": {}, "why": why} for host, why in service.gateways.unreachable().items()}
@@ -51,10 +51,10 @@ def _batches(hosts: Sequence[str]) -> Iterator[tuple[str, ...]]:
 
 
 def _logs_json(report: LogReport | None) -> dict[str, Any]:
-    """Return a host's logs by name, and why there are none."""
+    """Return a host's logs by name, or the reason why there are none."""
     if report is None:
-        return {"logs": {}, "why": "did not answer"}
+        return {"logs": {}, "why": "did not respond"}
     try:
         return {"logs": unpack(report.packed) if report.packed else {}, "why": report.trouble}
     except ValueError as error:
-        return {"logs": {}, "why": f"what it sent are no logs: {error}"}
+        return {"logs": {}, "why": f"sent invalid log data: {error}"}

@@ -1,4 +1,4 @@
-"""Asks every member of the three databases what it is, live and in parallel, each with a deadline of its own."""
+"""Probes every member of the three databases in parallel, each with its own timeout."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ SECOND_TRY_S = 1.5
 CONTROL_TIMEOUT_S = 1.0
 
 Statuses = Mapping[Database, RaftStatus]
-"""What this host's own members say; those that could not be asked are absent."""
+"""Raft status of this host's own members. Members that did not respond are absent."""
 Terms = Mapping[tuple[str, Database], tuple[int, float]]
-"""(host, database) -> (RAFT term, its age in seconds): told by control sockets and agents, as `_Server` does not."""
+"""(host, database) -> (Raft term, its age in seconds), from control sockets and agents. `_Server` has no terms."""
 
 
 async def probe_members(cluster: Cluster, timeout_s: float = PROBE_TIMEOUT_S) -> tuple[DatabaseView, ...]:
-    """Return every database with each expected member's state; takes at most `timeout_s`."""
+    """Return every database with the state of each expected member. Takes at most `timeout_s`."""
     asked = [(database, host) for database in Database for host in cluster.centrals]
     members = await asyncio.gather(*(probe_member(cluster, database, host, timeout_s) for database, host in asked))
     return tuple(
@@ -44,7 +44,7 @@ async def probe_members(cluster: Cluster, timeout_s: float = PROBE_TIMEOUT_S) ->
 async def reprobe_slow_members(
     views: tuple[DatabaseView, ...], cluster: Cluster, alive: Collection[str]
 ) -> tuple[DatabaseView, ...]:
-    """Give members that did not answer a second, longer try if their hosts are `alive`: a busy host is no fault."""
+    """Probe unresponsive members again, with a longer timeout, if their hosts are `alive` and may only be busy."""
     hosts = {host.name: host for host in cluster.centrals if host.name in alive}
 
     async def member(database: Database, one: Member) -> Member:
@@ -58,7 +58,7 @@ async def reprobe_slow_members(
 
 
 async def probe_member(cluster: Cluster, database: Database, host: Host, timeout_s: float = PROBE_TIMEOUT_S) -> Member:
-    """Return what one member says of itself."""
+    """Return the state that one member reports for itself."""
     return await _probe(cluster, database, host.name, host.address, timeout_s)
 
 
@@ -79,7 +79,7 @@ async def _probe(
 
 
 async def local_raft_statuses(layout: Layout) -> Statuses:
-    """Ask this host's own members by their control sockets, for what `_Server` does not tell: terms and lists."""
+    """Query this host's members through their control sockets for terms and member lists, which `_Server` lacks."""
 
     async def status(database: Database) -> RaftStatus | None:
         control = f"{layout.database_run(database)}.ctl"
@@ -97,7 +97,7 @@ async def local_raft_statuses(layout: Layout) -> Statuses:
 async def with_raft_membership(
     views: tuple[DatabaseView, ...], cluster: Cluster, own: Statuses
 ) -> tuple[DatabaseView, ...]:
-    """Return the databases with the members that they have by their own lists, as this host's members know them."""
+    """Return the database views with the Raft member lists of this host's members added."""
     lists = {database.short: (database, status.members) for database, status in own.items()}
 
     async def filled(view: DatabaseView) -> DatabaseView:
@@ -117,12 +117,12 @@ async def with_raft_membership(
 async def _resolve_listed_member(
     database: Database, view: DatabaseView, cluster: Cluster, listed: ListedMember
 ) -> Member:
-    """Return what a member on the list is: a declared host's, a former one of such a host, or a stranger."""
+    """Classify a listed member as a host's current member, a host's stale member, or a member on an unknown host."""
     own = next((one for one in view.members if one.sid.startswith(listed.sid)), None)
     address = _ip_of(listed.address)
     if own is not None:
         has_moved = _ip_of(own.remote) != address
-        return replace(own, why=f"is about to leave its old address {address}") if has_moved else own
+        return replace(own, why=f"about to leave its old address {address}") if has_moved else own
     host = next((each for each in cluster.centrals if each.address == address), None)
     if host is None:
         found = await _probe(cluster, database, address, address)
@@ -130,7 +130,7 @@ async def _resolve_listed_member(
     there = next(one for one in view.members if one.host == host.name)
     if not there.sid:
         return replace(there, sid=listed.sid)
-    why = "its host lost its file and joined anew"
+    why = "its host lost the database file and rejoined as a new member"
     return Member(host=host.name, remote=there.remote, state=MemberState.GONE, why=why, sid=listed.sid)
 
 
@@ -140,23 +140,26 @@ def _ip_of(remote: str) -> str:
 
 
 async def first_unsettled_member(cluster: Cluster, node: str, layout: Layout) -> str:
-    """Return which database has not exactly the declared members, all alive; "" for none. `node`: this host."""
+    """Return the first problem that keeps a database from having exactly the declared members, all up, or "".
+
+    `node` is the name of this host.
+    """
     own, views = await local_raft_statuses(layout), await probe_members(cluster)
     for database, view in zip(Database, views, strict=True):
         status = own.get(database)
         declared = {cluster.raft_remote(host, database) for host in cluster.centrals}
         if status is None or not status.is_serving or status.is_changing:
-            return f"{database.short} of {node}"
+            return f"{database.short} on {node} is not ready"
         if strange := declared ^ {member.address for member in status.members}:
-            return f"{database.short} at {min(strange)}"
+            return f"{database.short} has a missing or unexpected member at {min(strange)}"
         for member in view.members:
             if member.state not in (MemberState.LEADER, MemberState.FOLLOWER):
-                return f"{database.short} of {member.host}"
+                return f"{database.short} on {member.host} is not ready"
     return ""
 
 
 def quorum_json(view: DatabaseView) -> dict[str, Any]:
-    """Return what a database's own list of members means for its majority, as JSON."""
+    """Return a database's voter count, quorum and unexpected members as JSON."""
     strangers = [
         {"host": one.host, "remote": one.remote, "state": one.state.value, "why": one.why, "sid": one.sid}
         for one in view.stale_members
@@ -165,8 +168,8 @@ def quorum_json(view: DatabaseView) -> dict[str, Any]:
 
 
 def with_terms(views: tuple[DatabaseView, ...], terms: Terms) -> tuple[DatabaseView, ...]:
-    """Return the databases with their members' terms filled in where they are known."""
-    by_name = {(host, database.short): told for (host, database), told in terms.items()}
+    """Return the database views with the members' Raft terms filled in where they are known."""
+    by_name = {(host, database.short): term_and_age for (host, database), term_and_age in terms.items()}
 
     def filled(view: DatabaseView, member: Member) -> Member:
         term, age_s = by_name.get((member.host, view.name), (None, None))
@@ -176,10 +179,10 @@ def with_terms(views: tuple[DatabaseView, ...], terms: Terms) -> tuple[DatabaseV
 
 
 def with_inconsistent(
-    views: tuple[DatabaseView, ...], told: Collection[HostFacts], layout: Layout
+    views: tuple[DatabaseView, ...], reports: Collection[HostFacts], layout: Layout
 ) -> tuple[DatabaseView, ...]:
-    """Return the databases with the members that lack a change, by what hosts have told and this one knows itself."""
-    sids = {one.sid for facts in told for one in facts.databases.values() if one.is_consistent is False}
+    """Return the database views with the inconsistent members, according to host reports and local findings."""
+    sids = {one.sid for facts in reports for one in facts.databases.values() if one.is_consistent is False}
 
     def filled(database: Database, view: DatabaseView) -> DatabaseView:
         hosts = (one.host for one in view.members if one.sid in sids or is_inconsistent(layout, database, one.sid))
@@ -189,20 +192,20 @@ def with_inconsistent(
 
 
 def state_of(row: ServerDatabase | None, database: Database) -> tuple[MemberState, str]:
-    """Return a member's state by its row in `_Server`, and why if it is not serving."""
+    """Return a member's state from its `_Server` row, with the reason if it is not serving."""
     if row is None:
-        return MemberState.ABSENT, f"its server has no database {database.value}"
+        return MemberState.ABSENT, f"its server does not serve {database.value}"
     if not row.has_schema:
-        return MemberState.ABSENT, "it has not finished joining its cluster"
+        return MemberState.ABSENT, "it is still joining the cluster"
     if not row.connected:
-        return MemberState.DISCONNECTED, "in contact with no majority"
+        return MemberState.DISCONNECTED, "not connected to a majority"
     if row.model == "clustered" and not row.leader:
         return MemberState.FOLLOWER, ""
     return MemberState.LEADER, ""
 
 
 def is_refused(error: BaseException | None) -> bool:
-    """Whether the host itself answered that nobody listens, however the client wrapped that."""
+    """Whether the error, or any error in its chain of causes, is "connection refused"."""
     while error is not None:
         if isinstance(error, OSError) and error.errno == errno.ECONNREFUSED:
             return True

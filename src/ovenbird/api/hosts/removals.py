@@ -1,6 +1,7 @@
-"""Records which host's API is removing which host, so that of two crossed removals one is refused before it drains.
+"""Records which host is removing which, so that two hosts cannot remove each other at the same time.
 
-A removed host's API ends at once, and could not undo what it had begun.
+One of the two removals is refused before it drains anything. This is needed because a removed host's API stops at once
+and cannot undo what it has started.
 """
 
 from __future__ import annotations
@@ -19,15 +20,15 @@ from ovenbird.model.errors import OvenbirdError, Refused
 from ovenbird.model.objects import Host
 
 MARK = ":removals"
-"""Key in `Cluster.marks`; its value is a JSON list of [target, remover, Unix seconds at which the entry expires]."""
+"""Key in `Cluster.marks`. The value is a JSON list of [target, remover, expiry time in Unix seconds]."""
 EXPIRES_S = 60
-"""Longer than a removal may take; matters only if its API dies."""
+"""Longer than any removal. The expiry matters only if the removing API dies."""
 RELEASE_S = 1.0
 
 
 @asynccontextmanager
 async def removing(store: Store, target: str, remover: str) -> AsyncIterator[None]:
-    """Record a removal while it runs. Raises Refused if it crosses another one."""
+    """Record a removal while it runs. Raises Refused if it conflicts with another removal."""
     until_s = int(time.time()) + EXPIRES_S
 
     def begin() -> Proposal[None]:
@@ -58,10 +59,10 @@ def _check(state: DeclaredState, target: str, remover: str) -> None:
     for other_target, other_remover, _ in _running(state):
         if other_target == remover or other_remover == target:
             raise Refused(
-                f"{other_remover} is removing {other_target}: nothing was changed",
+                f"{other_remover} is removing {other_target}; nothing was changed",
                 code="busy",
                 subject=target,
-                hint="wait for that to finish, then check `ovenbird host list`",
+                hint="wait for that removal to finish, then check `ovenbird db members`",
             )
 
 
@@ -69,6 +70,6 @@ def _put(state: DeclaredState, target: str, remover: str, until_s: int) -> Propo
     if state.cluster is None or state.cluster.marks is None:
         return Proposal(None, None)
     others = [entry for entry in _running(state) if entry[:2] != (target, remover)]
-    # A finished removal stays as an expired entry, so that a writer with an older state fails and checks again.
+    # A finished removal stays as an expired entry, so that a writer with stale state fails and checks again.
     text = json.dumps(sorted([*others, (target, remover, until_s)]))
-    return replace(put_mark(state, MARK, text, f"removal of {target}"), is_final=False)  # no event of its own
+    return replace(put_mark(state, MARK, text, f"removal of {target}"), is_final=False)  # not recorded in the event log

@@ -1,4 +1,7 @@
-"""What hosts tell of their copies of active-backup databases: only the active ones can be asked over the network."""
+"""Replica status and switchover for active-backup databases.
+
+Only the active databases accept network connections, so the state of the replicas comes from host reports.
+"""
 
 from __future__ import annotations
 
@@ -24,21 +27,21 @@ from ovenbird.process.command import run
 
 SWITCHOVER_TIMEOUT_S = 30.0
 SCORE_TIMEOUT_S = 10.0
-"""Agents tell their hosts' scores every second."""
+"""How long to wait for updated promotion scores. Agents publish them every second."""
 POLL_S = 0.1
 
 
 def with_replicas(
     views: tuple[DatabaseView, ...], nodes: Iterable[NodeRecord], layout: Layout, now_s: float
 ) -> tuple[DatabaseView, ...]:
-    """Return the databases with the copies that follow, by the word of their hosts' agents."""
+    """Return the database views with the state of each replica filled in from the host reports."""
     held = layout.databases_held
-    why = held.read_text("utf-8") if held.exists() else "its agent knows nothing of the other hosts"
+    why = held.read_text("utf-8") if held.exists() else "its agent has no information about the other hosts"
     fresh = {node.name: node.facts.databases for node in nodes if node.age_s(now_s) <= FRESH_S}
 
     def seen(view: DatabaseView, member: Member) -> Member:
-        told = fresh.get(member.host, {}).get(view.name)
-        return member if member.state is MemberState.LEADER or told is None else _replica_member(member, told)
+        report = fresh.get(member.host, {}).get(view.name)
+        return member if member.state is MemberState.LEADER or report is None else _replica_member(member, report)
 
     return tuple(
         replace(
@@ -48,14 +51,14 @@ def with_replicas(
     )
 
 
-def _replica_member(member: Member, told: MemberReport) -> Member:
-    if told.status == MEMBER and not told.is_leader:
-        return replace(member, state=MemberState.FOLLOWER, why="", behind_s=told.behind_s)
-    return replace(member, state=MemberState.DISCONNECTED, why=told.status)
+def _replica_member(member: Member, report: MemberReport) -> Member:
+    if report.status == MEMBER and not report.is_leader:
+        return replace(member, state=MemberState.FOLLOWER, why="", behind_s=report.behind_s)
+    return replace(member, state=MemberState.DISCONNECTED, why=report.status)
 
 
 async def replica_status(service: ControllerService, layout: Layout) -> dict[str, Any]:
-    """Return who has the active databases and whose copies follow, in the form of `GET /v1/hosts`."""
+    """Return the active host and the replicas of each database, in the format of `GET /v1/hosts`."""
     views = with_replicas(await probe_members(service.cluster), service.store.nodes(), layout, time.time())
     serving = (MemberState.LEADER, MemberState.FOLLOWER)
     return {
@@ -84,37 +87,37 @@ async def replica_status(service: ControllerService, layout: Layout) -> dict[str
 
 
 async def active_hosts(service: ControllerService) -> frozenset[str]:
-    """Return the hosts that have active databases: one, but for the time in which they move."""
+    """Return the hosts whose databases are active. This is exactly one host, except during a switchover."""
     views = await probe_members(service.cluster)
     return frozenset(one.host for view in views for one in view.members_in(MemberState.LEADER))
 
 
 async def check_not_active(service: ControllerService, name: str) -> None:
-    """Raise Refused if a host has the active databases."""
+    """Raise Refused if the databases are active on this host."""
     if name in await active_hosts(service):
-        hint = f"`ovenbird move-leader {name}` has another one take them over"
-        raise Refused(f"{name} has the active databases", code="is_active", subject=name, hint=hint)
+        hint = f"run `ovenbird db move-leader {name}` first to switch over to another host"
+        raise Refused(f"the databases are active on {name}", code="is_active", subject=name, hint=hint)
 
 
 async def switch_over(service: ControllerService, layout: Layout, name: str, *, dry_run: bool) -> dict[str, Any]:
-    """Have Pacemaker make another host's copies the active ones; return who has them now."""
+    """Have Pacemaker promote the replicas on another host, and return the steps with the new active host."""
     views = with_replicas(await probe_members(service.cluster), service.store.nodes(), layout, time.time())
     ready = {one.host for one in views[0].members if all(_is_replicating(view, one.host) for view in views)}
-    told = {"host": name, "restarts": False, "dry_run": dry_run}
+    response = {"host": name, "restarts": False, "dry_run": dry_run}
     if name not in await active_hosts(service):
-        return told | {"steps": []}
+        return response | {"steps": []}
     if not ready:
         raise Refused(
-            f"no other host has complete copies of what {name} has",
+            f"no other host has an in-sync replica of the databases on {name}",
             code="no_copy",
             subject=name,
-            hint="`ovenbird status` says why; bring the other host back first",
+            hint="check `ovenbird status`, and bring a standby host back first",
         )
     steps = [
         {"database": database.short, "host": name, "arithmetic": _describe_in_sync(ready)} for database in Database
     ]
     if dry_run:
-        return told | {"steps": steps}
+        return response | {"steps": steps}
     began_s = time.monotonic()
     until = f"{datetime.now(UTC) + timedelta(seconds=SWITCHOVER_TIMEOUT_S):%Y-%m-%d %H:%M:%SZ}"
     constraint = promotion_ban(name, until)
@@ -122,18 +125,20 @@ async def switch_over(service: ControllerService, layout: Layout, name: str, *, 
     try:
         while not (there := await active_hosts(service)) or name in there:
             if time.monotonic() - began_s > SWITCHOVER_TIMEOUT_S:
-                raise Timeout(f"no host has taken over from {name}", subject=name, hint="`crm_mon -1` says why")
+                raise Timeout(
+                    f"no standby host was promoted to replace {name}", subject=name, hint="run `crm_mon -1` for details"
+                )
             await asyncio.sleep(POLL_S)
         took_ms = round(1000 * (time.monotonic() - began_s))
         await _wait_for_scores(name, there)
     finally:
         await run("crm_resource", "--resource", CLONE, "--promoted", "--node", name, "--clear")
     done = {"leader": ", ".join(sorted(there)), "took_ms": took_ms}
-    return told | {"steps": [step | done for step in steps]}
+    return response | {"steps": [step | done for step in steps]}
 
 
 async def _wait_for_scores(former: str, active: Iterable[str]) -> None:
-    """Return when the scores say who is active now: by earlier ones, Pacemaker would move the databases back."""
+    """Wait until the promotion scores favor the new active host. With the old scores, Pacemaker would fail back."""
     deadline_s = time.monotonic() + SCORE_TIMEOUT_S
     while time.monotonic() < deadline_s:
         scores = await PeerAttributes().scores()
@@ -143,7 +148,7 @@ async def _wait_for_scores(former: str, active: Iterable[str]) -> None:
 
 
 def _describe_in_sync(hosts: Iterable[str]) -> str:
-    return f"complete copies: {', '.join(sorted(hosts))}"
+    return f"in-sync replicas: {', '.join(sorted(hosts))}"
 
 
 def _is_replicating(view: DatabaseView, host: str) -> bool:

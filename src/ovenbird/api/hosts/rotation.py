@@ -1,7 +1,7 @@
-"""Replaces the cluster's authority while everything goes on: all trust both, get new certificates, then drop the old.
+"""Rotates the cluster CA without downtime: hosts trust both CAs, get new certificates, then drop the old CA.
 
-Each step is an order to all agents, which the next one waits for. The course is told first and the files of this host
-follow: an interruption leaves a cluster that works, and the same command goes on from there.
+Each step is a request to all agents and must complete before the next one starts. The rotation record is written before
+this host's files, so an interrupted rotation leaves a working cluster and the same command resumes it.
 """
 
 from __future__ import annotations
@@ -42,24 +42,24 @@ from ovenbird.pki.renewal import short_fingerprint
 from ovenbird.plan.health.certificates import CA_ROTATION_MARK, CaRotation, ca_rotation, is_rotated
 
 AUTHORITY_STEP = "authority.step"
-STEPS = {2: "both count", 1: "the old one counts no more"}
+STEPS = {2: "both CAs are trusted", 1: "the old CA is no longer trusted"}
 STEP_S = 90.0
-"""Agents look every few seconds; a host whose agent has just begun anew needs longer."""
+"""Timeout per step. Agents poll every few seconds, but an agent that has just restarted needs longer."""
 
 _log = logging.getLogger(__name__)
 
 
 async def rotate(service: ControllerService, own: CertificateAuthority | None = None) -> dict[str, Any]:
-    """Replace the authority, or go on with it; return the certificates when the old one counts nowhere any more.
+    """Start or resume a CA rotation, and return the certificates once no host trusts the old CA.
 
-    `own`: the site's, which takes its place; else a new one is made.
+    `own` is a CA supplied by the operator. Without it, a new CA is generated.
     """
     hosts = select_hosts(service, "")
     check_can_renew(service, hosts, reported_certificates(service))
-    signing_ca(service.cluster)  # which refuses on a host without the key
+    signing_ca(service.cluster)  # raises Refused on a host without the CA key
     keys = Path(service.cluster.tls)
-    now, course = await asyncio.to_thread(read_cas, keys), _rotation_record(service)
-    new = course.new if course is not None else ""
+    now, rotation = await asyncio.to_thread(read_cas, keys), _rotation_record(service)
+    new = rotation.new if rotation is not None else ""
     is_open = len(now) > 1 or _is_last_step_pending(service)
     if own is not None:
         _check_own(own, now, is_open=is_open)
@@ -73,44 +73,46 @@ async def rotate(service: ControllerService, own: CertificateAuthority | None = 
     while len(now) > 1:
         now = _next_authorities(now, new)
         await _step(service, keys, now, new)
-    people = sorted(name for name, each in service.store.state.access.items() if each.expires_s > time.time())
-    return {**list_certificates(service), "people": people}
+    users = sorted(name for name, each in service.store.state.access.items() if each.expires_s > time.time())
+    return {**list_certificates(service), "people": users}
 
 
 def _next_authorities(now: Sequence[CertificateAuthority], new: str) -> list[CertificateAuthority]:
-    """Return what counts after that: the new one signs, then the old one is gone."""
+    """Return the trusted CAs for the next step: first the new CA becomes the signer, then the old CA is dropped."""
     latest = max(now, key=lambda each: read_certificate(each.certificate).ends_s or 0)
     coming = next((each for each in now if short_fingerprint(each.certificate) == new), latest)
     return [coming, now[0]] if now[0] != coming else [coming]
 
 
 def _check_own(own: CertificateAuthority, now: Sequence[CertificateAuthority], *, is_open: bool) -> None:
-    """Raise Refused when the site's authority cannot be the next one."""
+    """Raise Refused if the operator's CA cannot be the next CA."""
     is_there = any(are_pair(own.key, each.certificate) for each in now)
     if is_open and not is_there:
-        hint = "`ovenbird cert rotate-ca` alone goes on with that; then the same command again"
-        raise Refused("another authority is taking its place just now", code="busy", hint=hint)
+        hint = "finish it with `ovenbird cert rotate-ca` without options, then repeat this command"
+        raise Refused("a rotation to a different CA is in progress", code="busy", hint=hint)
     if is_there and not is_open:
-        hint = "a renewed certificate needs a new key"
-        raise Refused("the cluster's authority has that key already", code="same_authority", hint=hint)
+        hint = "a renewed CA certificate must have a new key"
+        raise Refused("the cluster CA already uses this key", code="same_authority", hint=hint)
 
 
 def _is_last_step_pending(service: ControllerService) -> bool:
-    """Whether this host has replaced the authority, and others still trust the old one."""
-    course, told = _rotation_record(service), reported_certificates(service)
-    if course is None or course.at != service.node or len(course.trusted) > 1:
+    """Whether this host has finished the rotation while other hosts still trust the old CA."""
+    rotation, reported = _rotation_record(service), reported_certificates(service)
+    if rotation is None or rotation.at != service.node or len(rotation.trusted) > 1:
         return False
-    return not all(is_rotated(told.get(host.name), course.trusted) for host in service.cluster.hosts)
+    return not all(is_rotated(reported.get(host.name), rotation.trusted) for host in service.cluster.hosts)
 
 
 def _check_no_other_rotation(service: ControllerService) -> None:
-    """Raise Refused while another host replaces the authority, and this one has not heard of it."""
-    course = _rotation_record(service)
-    if course is None or len(course.trusted) == 1 or course.at == service.node:
+    """Raise Refused if another host is running a rotation that has not reached this host yet."""
+    rotation = _rotation_record(service)
+    if rotation is None or len(rotation.trusted) == 1 or rotation.at == service.node:
         return
-    if service.cluster.host(course.at) is not None:
-        hint = f"the same command on {course.at} goes on with it; if {course.at} is lost, first remove it"
-        raise Refused(f"{course.at} is replacing the authority", code="busy", subject=course.at, hint=hint)
+    if service.cluster.host(rotation.at) is not None:
+        hint = (
+            f"run the same command on {rotation.at} to resume it; if {rotation.at} is permanently lost, remove it first"
+        )
+        raise Refused(f"a CA rotation is in progress on {rotation.at}", code="busy", subject=rotation.at, hint=hint)
 
 
 def _rotation_record(service: ControllerService) -> CaRotation | None:
@@ -118,24 +120,28 @@ def _rotation_record(service: ControllerService) -> CaRotation | None:
 
 
 async def _step(service: ControllerService, keys: Path, now: Sequence[CertificateAuthority], new: str) -> None:
-    """Have these authorities count on every host. Raises Timeout that names who has not followed."""
-    course = CaRotation(at=service.node, trusted=tuple(short_fingerprint(each.certificate) for each in now), new=new)
-    text, store = json.dumps(asdict(course)), service.store
-    comment = f"replaced the cluster's authority: {STEPS[len(now)]}"
+    """Make every host trust exactly these CAs. Raises Timeout with the hosts that have not complied."""
+    rotation = CaRotation(at=service.node, trusted=tuple(short_fingerprint(each.certificate) for each in now), new=new)
+    text, store = json.dumps(asdict(rotation)), service.store
+    comment = f"rotated the cluster CA: {STEPS[len(now)]}"
     await store.write(lambda: put_mark(store.state, CA_ROTATION_MARK, text, comment))
     await asyncio.to_thread(write_cas, keys, *now)
 
     def behind() -> list[str]:
-        told = reported_certificates(service)
-        return [host.name for host in service.cluster.hosts if not is_rotated(told.get(host.name), course.trusted)]
+        reported = reported_certificates(service)
+        return [
+            host.name for host in service.cluster.hosts if not is_rotated(reported.get(host.name), rotation.trusted)
+        ]
 
-    hint = "everything works meanwhile; once they are well, the same command goes on from here"
-    await wait_for_hosts(service, behind, "these hosts have not followed", timeout_s=STEP_S, subject="", hint=hint)
-    _log.warning(AUTHORITY_STEP, extra={"trusted": course.trusted})
+    hint = "the cluster keeps working; once those hosts are healthy, run the same command to resume"
+    await wait_for_hosts(
+        service, behind, "hosts did not complete the CA rotation step", timeout_s=STEP_S, subject="", hint=hint
+    )
+    _log.warning(AUTHORITY_STEP, extra={"trusted": rotation.trusted})
 
 
 def certificate_routes(service: ControllerService) -> list[Call]:
-    """Return the endpoints below /v1/certificates."""
+    """Return the routes under /v1/certificates."""
 
     async def show(_: Request) -> Any:
         await service.store.ready(READY_S)
@@ -146,22 +152,22 @@ def certificate_routes(service: ControllerService) -> list[Call]:
         await service.store.ready(READY_S)
         return await renew_certificates(service, field(body, "host", str, default=""))
 
-    under_way: list[asyncio.Task[dict[str, Any]]] = []
+    running: list[asyncio.Task[dict[str, Any]]] = []
 
     async def rotated(own: CertificateAuthority | None = None) -> Any:
-        """Go on with it, whoever asked first and has gone away since."""
+        """Start a rotation or join the running one. It continues if the client disconnects."""
         await service.store.ready(READY_S)
-        if not under_way or under_way[0].done():
-            under_way[:] = [asyncio.create_task(rotate(service, own), name="rotate-authority")]
-        return await asyncio.shield(under_way[0])
+        if not running or running[0].done():
+            running[:] = [asyncio.create_task(rotate(service, own), name="rotate-authority")]
+        return await asyncio.shield(running[0])
 
     async def replace(request: Request) -> Any:
-        """Replace the cluster's authority, or go on with that."""
+        """Rotate the cluster CA, or resume an interrupted rotation."""
         await json_body(request)
         return await rotated()
 
     async def adopt(request: Request) -> Any:
-        """Put the site's own authority in the place of the present one."""
+        """Replace the cluster CA with a CA supplied by the operator."""
         body = await json_body(request)
         return await rotated(external_ca(field(body, "certificate", str), field(body, "key", str)))
 

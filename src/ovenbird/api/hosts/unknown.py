@@ -1,4 +1,4 @@
-"""What people are told who name a host that the cluster does not have."""
+"""The error for a host name that does not exist in the cluster."""
 
 from __future__ import annotations
 
@@ -10,5 +10,5 @@ from ovenbird.model.explain import did_you_mean
 
 
 def unknown_host(name: str, there: Iterable[str]) -> UserError:
-    """Return the error; `there` are those that may be meant."""
+    """Return the error. `there` holds the existing names, which are used for suggestions."""
     return UserError(f"the cluster has no host {name}", code=NOT_FOUND, subject=name, hint=did_you_mean(name, [*there]))

@@ -1,4 +1,4 @@
-"""The members that count for each database's majority, and which of them live, as one central host sees them now."""
+"""The voting members of each database and their liveness, as currently seen from one central host."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from ovenbird.plan.health.observation import DatabaseView, Member, MemberState
 from ovenbird.plan.raft.quorum import Liveness, Voter
 
 Voters = Mapping[Database, tuple[Voter, ...]]
-"""Databases whose list is not known here are absent."""
+"""Databases whose member list is unknown on this host are absent."""
 MAINTENANCE_PROBE_S = 5.0
-"""How long planned work waits for a member's answer: an overloaded host must not pass for a dead one."""
+"""Probe timeout before maintenance. It is long so that an overloaded host is not mistaken for a dead one."""
 LIVENESS = {
     MemberState.LEADER: Liveness.UP,
     MemberState.FOLLOWER: Liveness.UP,
@@ -25,7 +25,7 @@ LIVENESS = {
 
 
 async def probe_voters(cluster: Cluster, layout: Layout, timeout_s: float = PROBE_TIMEOUT_S) -> Voters:
-    """Return the members on the lists that this host's own members have."""
+    """Return the voters of each database according to the member lists of this host's own members."""
     views = await with_raft_membership(
         await probe_members(cluster, timeout_s), cluster, await local_raft_statuses(layout)
     )
@@ -33,13 +33,13 @@ async def probe_voters(cluster: Cluster, layout: Layout, timeout_s: float = PROB
     return {by_name[view.name]: _voters_of(view) for view in views if view.listed is not None}
 
 
-def check_membership_known(seats: Voters, node: str) -> None:
-    """Raise Unavailable if a database's list is not known on this host."""
-    if missing := [database.short for database in Database if database not in seats]:
+def check_membership_known(voters: Voters, node: str) -> None:
+    """Raise Unavailable if the member list of any database is unknown on this host."""
+    if missing := [database.short for database in Database if database not in voters]:
         raise Unavailable(
-            f"the members of {', '.join(missing)} are not known here",
+            f"the members of {', '.join(missing)} are unknown on this host",
             subject=node,
-            hint="ask another central host: the database servers of this one do not answer",
+            hint="use another central host: the database servers on this one are not responding",
         )
 
 
@@ -50,7 +50,7 @@ def _voters_of(view: DatabaseView) -> tuple[Voter, ...]:
 
 
 def _voter(member: Member, hosts: set[str], cut_off: Liveness) -> Voter:
-    """Return a member; one in contact with no majority lives, unless others are in contact with one."""
+    """Return a voter. A disconnected member counts as up unless other members are connected to a majority."""
     life = cut_off if member.state is MemberState.DISCONNECTED else LIVENESS[member.state]
     host = member.host if member.host in hosts else ""
     address = member.remote if host else member.host

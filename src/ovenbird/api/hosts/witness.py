@@ -1,7 +1,7 @@
-"""Takes in the machine that has the third vote between two central hosts.
+"""Registers a witness (quorum device) for a cluster with two central hosts.
 
-It comes twice with its token: with its authority, for which it gets a request to certify this cluster; then with the
-certificate. Each call may be repeated.
+The witness calls twice with its token. First it sends its CA certificate and receives a signing request for this
+cluster. Then it sends the signed certificate. Both calls can be repeated.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from ovenbird.pki.token import Purpose, Scope, hash_secret
 
 WITNESS_REGISTERED = "witness.taken_in"
 REGISTER_TIMEOUT_S = 300.0
-"""Corosync's tools may have to be installed first."""
+"""Long, because Corosync's tools may have to be installed first."""
 
 _log = logging.getLogger(__name__)
 
 
 async def register_witness(service: ControllerService, request: Request) -> Any:
-    """Take in a witness."""
+    """Register a witness."""
     body = await small_body(request)
     name, secret = claimed_host(request, body), field(body, "secret", str)
     address, authority = field(body, "address", str), field(body, "authority", str)
@@ -42,10 +42,10 @@ async def register_witness(service: ControllerService, request: Request) -> Any:
     key = hash_secret(authority)
 
     def propose() -> Proposal[None]:
-        invitation = join_tokens.valid(store.state, name, hash_secret(secret), key)
+        token = join_tokens.valid(store.state, name, hash_secret(secret), key)
         Scope.of(secret).check(name, Purpose.WITNESS)
-        _settings(service, address)  # a witness that is refused keeps its token
-        return join_tokens.use(store.state, invitation, key)
+        _settings(service, address)  # validate first, so that a refused witness keeps its token
+        return join_tokens.use(store.state, token, key)
 
     await store.ready(REGISTER_TIMEOUT_S)
     await store.write(propose)
@@ -53,7 +53,11 @@ async def register_witness(service: ControllerService, request: Request) -> Any:
         return {"request": await create_request(authority, cluster.name)}
     shared = read_shared()
     if shared is None:
-        raise Refused("this host has no key of Corosync", code="no_key", hint="ask another central host: --server")
+        raise Refused(
+            "this host does not have the cluster's Corosync key",
+            code="no_key",
+            hint="select another central host with --server",
+        )
     write_shared(await import_certificate(shared, address, authority, certificate))
     await store.apply([Document("Cluster", cluster.name, _settings(service, address))])
     _log.info(WITNESS_REGISTERED, extra={"witness": name, "address": address})
@@ -61,14 +65,16 @@ async def register_witness(service: ControllerService, request: Request) -> Any:
 
 
 def _settings(service: ControllerService, address: str) -> Settings:
-    """Return the cluster's settings with that witness. Raises Refused or UserError where it cannot be one."""
+    """Return the cluster settings with this witness. Raises Refused or UserError if it cannot be a witness."""
     cluster = service.cluster
     if not cluster.is_active_backup:
-        hint = "a third central host gives such databases a majority"
-        raise Refused("only active-backup databases have a witness", code="no_backups", subject=cluster.name, hint=hint)
+        hint = "Raft databases get their quorum from a third central host"
+        raise Refused(
+            "only active-backup databases can use a witness", code="no_backups", subject=cluster.name, hint=hint
+        )
     if address == cluster.address or any(host.address == address and host.is_central for host in cluster.hosts):
-        hint = "any other machine that both central hosts reach will do"
-        raise UserError(f"{address} is a central host's: it has a vote already", subject=address, hint=hint)
+        hint = "use any other machine that both central hosts can reach"
+        raise UserError(f"{address} belongs to a central host, which already has a vote", subject=address, hint=hint)
     before = service.store.inventory.spec(Settings, cluster.name) or Settings()
     try:
         return Settings.model_validate({**before.model_dump(exclude_unset=True), "witness": address})

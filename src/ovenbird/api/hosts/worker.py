@@ -1,6 +1,7 @@
-"""Carries out what an operator orders for this host's databases, judging each step anew: members may have gone since.
+"""Executes maintenance requests for this host's databases.
 
-A step that would cost a quorum is never begun.
+The quorum check is repeated before each step, because members may have failed since the request was accepted. A step
+that would lose quorum is never started.
 """
 
 from __future__ import annotations
@@ -24,14 +25,14 @@ from ovenbird.plan.raft.quorum import Liveness, MemberRestart, has_quorum, remed
 
 STEP_DONE = "database.planned_work"
 STEP_S = 180.0
-"""Longest time for one database: more than the sum of what `PlannedWork` waits for."""
+"""Time limit per database. It exceeds the sum of the timeouts in `DatabaseMaintenance`."""
 PROGRESS_ATTEMPTS = 3
 
 _log = logging.getLogger(__name__)
 
 
 class Worker:
-    """Carries out orders for this host."""
+    """Executes the maintenance requests for this host."""
 
     def __init__(self, service: ControllerService, layout: Layout) -> None:
         host = service.cluster.host(service.node)
@@ -41,46 +42,48 @@ class Worker:
         self._host = host
         self._work = DatabaseMaintenance(service.cluster, host, layout)
         self._begun = ""
-        """The latest order: none is carried out twice."""
+        """ID of the latest request, so that no request is executed twice."""
         self._news = asyncio.Event()
         service.store.subscribe(lambda _: self._news.set())
 
     async def run(self) -> None:
-        """Wait for orders until cancelled."""
+        """Wait for requests and execute them until cancelled."""
         while True:
             self._news.clear()
-            if (order := self._pending_request()) is not None:
-                self._begun = order.id
-                await self._execute(order)
+            if (request := self._pending_request()) is not None:
+                self._begun = request.id
+                await self._execute(request)
             await self._news.wait()
 
     def _pending_request(self) -> MaintenanceRequest | None:
-        order = latest_request(self._service.store.state)
-        if order is None or order.host != self._host.name or order.is_over or order.id == self._begun:
+        request = latest_request(self._service.store.state)
+        if request is None or request.host != self._host.name or request.is_over or request.id == self._begun:
             return None
-        return order if order.until_s > time.time() else None
+        return request if request.until_s > time.time() else None
 
-    async def _execute(self, order: MaintenanceRequest) -> None:
+    async def _execute(self, request: MaintenanceRequest) -> None:
         try:
             for database in Database:
-                if database.short in order.databases:
-                    step = await self._run_step(database, restarts=order.restarts)
-                    order = replace(order, done=(*order.done, step), until_s=int(time.time() + STEP_S))
-                    await self._record_progress(order)
-            if order.restarts:
+                if database.short in request.databases:
+                    step = await self._run_step(database, restarts=request.restarts)
+                    request = replace(request, done=(*request.done, step), until_s=int(time.time() + STEP_S))
+                    await self._record_progress(request)
+            if request.restarts:
                 await self._work.restart_northd()
         except OvenbirdError as error:
-            order = replace(order, error=error.to_json())
+            request = replace(request, error=error.to_json())
         except (OvsdbError, OSError) as error:
-            told = Unavailable(f"a database server of {order.host} does not answer: {error}", subject=order.host)
-            order = replace(order, error=told.to_json())
-        await self._record_progress(replace(order, is_over=True))
+            unavailable = Unavailable(
+                f"a database server on {request.host} is not responding: {error}", subject=request.host
+            )
+            request = replace(request, error=unavailable.to_json())
+        await self._record_progress(replace(request, is_over=True))
 
     async def _run_step(self, database: Database, *, restarts: bool) -> dict[str, Any]:
         began_s = time.monotonic()
-        seats = await probe_voters(self._service.cluster, self._layout, MAINTENANCE_PROBE_S)
-        check_membership_known(seats, self._host.name)
-        pause = check_pause(seats, database, self._host.name, restarts=restarts)
+        voters = await probe_voters(self._service.cluster, self._layout, MAINTENANCE_PROBE_S)
+        check_membership_known(voters, self._host.name)
+        pause = check_pause(voters, database, self._host.name, restarts=restarts)
         leader = await self._work.transfer_leadership(database)
         if restarts:
             await self._work.restart(database)
@@ -92,24 +95,26 @@ class Worker:
         _log.warning(STEP_DONE, extra={"restarts": restarts, **step})
         return step
 
-    async def _record_progress(self, order: MaintenanceRequest) -> None:
-        """Note how far it is; the database that keeps the note may be the one that has just begun anew."""
+    async def _record_progress(self, request: MaintenanceRequest) -> None:
+        """Record the progress, with retries: the database that stores it may be the one that has just restarted."""
         store = self._service.store
         for _ in range(PROGRESS_ATTEMPTS):
             with suppress(OvenbirdError):
-                return await store.write(lambda: propose_progress(store.state, order))
+                return await store.write(lambda: propose_progress(store.state, request))
 
 
-def check_pause(seats: Voters, database: Database, host: str, *, restarts: bool) -> MemberRestart:
-    """Return what it means for a database when a host's member pauses, or only leads no more. Raises Refused."""
-    each = seats[database]
-    own = next((seat for seat in each if seat.host == host and seat.life is Liveness.UP), None)
+def check_pause(voters: Voters, database: Database, host: str, *, restarts: bool) -> MemberRestart:
+    """Check that a database keeps quorum while a host's member restarts or steps down. Raises Refused if not."""
+    each = voters[database]
+    own = next((voter for voter in each if voter.host == host and voter.life is Liveness.UP), None)
     if own is None and host in unresponsive_members(each):
-        message = f"the member of {database.short} on {host} did not answer"
-        raise Refused(message, code="host_off", subject=host, hint=remedy(seat for seat in each if seat.host == host))
+        message = f"the {database.short} member on {host} did not respond"
+        raise Refused(
+            message, code="host_off", subject=host, hint=remedy(voter for voter in each if voter.host == host)
+        )
     if own is None:
-        hint = f"is {host} on? `ovenbird host list` shows its members"
-        raise Refused(f"{host} has no living member of {database.short}", code="host_off", subject=host, hint=hint)
+        hint = f"check that {host} is up; `ovenbird db members` shows its members"
+        raise Refused(f"{host} has no running member of {database.short}", code="host_off", subject=host, hint=hint)
     pause = MemberRestart(each, own)
     if len(each) == 1:
         raise Refused(
@@ -117,25 +122,25 @@ def check_pause(seats: Voters, database: Database, host: str, *, restarts: bool)
             code="only_member",
             subject=host,
             evidence=pause.quorum_check,
-            hint="`ovenbird host add NAME` for two more hosts: then one may be away",
+            hint="add two more central hosts with `ovenbird host add NAME`, so that one can be down",
         )
     if pause.is_safe or (not restarts and has_quorum(each)):
         return pause
-    if silent := ", ".join(unresponsive_members(pause.rest)):
-        message = f"cannot confirm that {database.short} has a quorum without {host}: {silent} did not answer"
+    if unresponsive := ", ".join(unresponsive_members(pause.rest)):
+        message = f"cannot confirm that {database.short} has quorum without {host}: {unresponsive} did not respond"
     elif has_quorum(each):
-        message = f"without {host}, {database.short} would have no quorum"
+        message = f"{database.short} would lose quorum without {host}"
     else:
-        message = f"{database.short} has no quorum, and so no leader"
+        message = f"{database.short} has no quorum and therefore no leader"
     raise Refused(
         message,
         code="quorum",
         subject=host,
         evidence=pause.quorum_check,
-        hint=remedy(pause.rest) or "a third central host makes room: `ovenbird host add NAME`",
+        hint=remedy(pause.rest) or "add a third central host with `ovenbird host add NAME`",
     )
 
 
 def step_json(database: Database, pause: MemberRestart) -> dict[str, Any]:
-    """Return what is told of a step in any case."""
+    """Return the JSON fields that every step has."""
     return {"database": database.short, "host": pause.restarting.name, "arithmetic": pause.quorum_check}

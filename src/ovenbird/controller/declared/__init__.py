@@ -1,1 +1,1 @@
-"""The declared state: its store, its changes, what is read of NB and SB."""
+"""The desired state: how it is stored and changed, and the controller's replicas of NB and SB."""

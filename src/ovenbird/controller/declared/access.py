@@ -1,4 +1,4 @@
-"""Who may work with the cluster from their own machine: a row for each person, with the hidden form of a secret."""
+"""Remote access for users: one row per user, with the hash of the login token's secret."""
 
 from __future__ import annotations
 
@@ -17,26 +17,26 @@ TABLE = "Access"
 
 
 def grant(state: DeclaredState, access: AccessRecord) -> Proposal[None]:
-    """Propose to give a person access; what the same person had counts no more."""
+    """Propose to grant a user access. This invalidates the user's previous login token."""
     uuid, before = row_uuid(TABLE, access.name), state.access.get(access.name)
-    txn = Transaction(f"access of {access.name}")
+    txn = Transaction(f"grant access to {access.name}")
     if before is None:
         txn.wait(TABLE, where=[("_uuid", "==", uuid)])
         txn.insert(TABLE, asdict(access), uuid=uuid)
     else:
         txn.wait_exists(TABLE, uuid=uuid, where=[("secret", "==", before.secret)])
         txn.update(TABLE, asdict(access), uuid=uuid)
-    deed = ChangeSummary(text=f"gave {access.name} access with the role {access.role}")
-    return Proposal(None, txn, lambda: state.access.get(access.name) == access, rows=1, summary=deed)
+    summary = ChangeSummary(text=f"granted {access.name} access with the role {access.role}")
+    return Proposal(None, txn, lambda: state.access.get(access.name) == access, rows=1, summary=summary)
 
 
 def revoke(state: DeclaredState, name: str) -> Proposal[None]:
-    """Propose that a person has access no more. Raises UserError `not_found`."""
+    """Propose to revoke a user's access. Raises UserError `not_found`."""
     if name not in state.access:
-        hint = did_you_mean(name, state.access) or "`ovenbird access list` shows who has"
-        raise UserError(f"{name} has no access that could be taken back", code="not_found", subject=name, hint=hint)
-    txn = Transaction(f"no access for {name}")
+        hint = did_you_mean(name, state.access) or "`ovenbird access list` shows the users that have access"
+        raise UserError(f"{name} has no access to revoke", code="not_found", subject=name, hint=hint)
+    txn = Transaction(f"revoke access of {name}")
     txn.delete(TABLE, uuid=row_uuid(TABLE, name))
     return Proposal(
-        None, txn, lambda: name not in state.access, rows=1, summary=ChangeSummary(text=f"took back {name}'s access")
+        None, txn, lambda: name not in state.access, rows=1, summary=ChangeSummary(text=f"revoked the access of {name}")
     )

@@ -1,4 +1,4 @@
-"""What the acting controller alone finds out, as the other central hosts read it in its host's facts."""
+"""Findings that only the active controller has. The other central hosts read them from its host report."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from ovenbird.model.facts import ActiveControllerReport, UnrealisedReport
 from ovenbird.model.objects import Key
 
 MAX_PROBLEMS = 20
-"""Problems: the facts are written with every heartbeat."""
+"""Limits the size of the host report, which is written with every heartbeat."""
 STALE_S = 15.0
-"""Three times the heartbeat's period."""
+"""Three heartbeat intervals."""
 
 
 def report_of(
     epoch: int, problems: Mapping[Key, tuple[ObjectProblem, ...]], unfit: Mapping[tuple[str, str], str]
 ) -> ActiveControllerReport:
-    """Return what the acting controller's host tells; `unfit`: by gateway and physical network."""
+    """Build the active controller's report. `unfit` has the failed health checks by gateway and physical network."""
     found = [
-        UnrealisedReport(object=str(key), code=trouble.code, detail=trouble.detail)
-        for key, troubles in problems.items()
-        for trouble in troubles
+        UnrealisedReport(object=str(key), code=problem.code, detail=problem.detail)
+        for key, object_problems in problems.items()
+        for problem in object_problems
     ]
     by_gateway: dict[str, dict[str, str]] = {}
     for (gateway, physnet), why in unfit.items():
@@ -31,19 +31,19 @@ def report_of(
 
 
 def read_active_report(state: DeclaredState, now_s: float) -> ActiveControllerReport | None:
-    """Return what the acting controller's host tells, None if that is nothing. `now_s` is unix time."""
+    """Return the active controller's report, or None if there is no current one. `now_s` is Unix time."""
     cluster = state.cluster
     node = state.nodes.get(cluster.holder) if cluster is not None else None
     if cluster is None or node is None or node.age_s(now_s) > STALE_S:
         return None
-    told = node.facts.acting
-    return told if told is not None and told.epoch == cluster.epoch else None
+    report = node.facts.acting
+    return report if report is not None and report.epoch == cluster.epoch else None
 
 
-def problems_in(told: ActiveControllerReport | None) -> dict[Key, tuple[ObjectProblem, ...]]:
+def problems_in(report: ActiveControllerReport | None) -> dict[Key, tuple[ObjectProblem, ...]]:
     """Return the problems by object."""
     found: dict[Key, tuple[ObjectProblem, ...]] = {}
-    for each in told.problems if told else ():
+    for each in report.problems if report else ():
         kind, _, name = each.object.partition("/")
         found[Key(kind, name)] = (*found.get(Key(kind, name), ()), ObjectProblem(each.code, each.detail))
     return found

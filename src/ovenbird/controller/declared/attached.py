@@ -1,4 +1,4 @@
-"""Workloads as their hosts' agents tell of them, beside what is declared of their ports."""
+"""Compares attached workloads, as their agents report them, with the desired state of their ports."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ovenbird.plan.declared.port_settings import PortSettings, declared_settings
 
 
 def where_plugged(state: DeclaredState, cluster: Cluster, port: str) -> PortLocation | None:
-    """Return where a port is attached; None: nowhere."""
+    """Return where a port is attached, or None if it is not attached."""
     each = state.attachments.get(port)
     if each is None:
         return None
@@ -20,19 +20,19 @@ def where_plugged(state: DeclaredState, cluster: Cluster, port: str) -> PortLoca
 
 
 def is_machine(each: AttachmentRecord) -> bool:
-    """Whether a machine of its own is behind the port, and sets its interface itself."""
+    """Whether the port leads to a VM or another machine that configures its own interface."""
     return each.spec.get("type") == "interface"
 
 
 def pending_settings(each: AttachmentRecord, view: InventoryView, underlay_mtu: int) -> str:
-    """Return what a workload has not taken over yet of what is declared, in words.
+    """Describe the declared settings that have not been applied to a workload yet.
 
-    "" when it has everything, when its port has never been set up, or when an older agent does not tell.
+    Returns "" if all are applied, if the port was never set up, or if the agent is too old to report its settings.
     """
     has, wanted = PortSettings.from_json(each.status.get("settings")), declared_settings(each.port, view, underlay_mtu)
     if has is None or wanted is None or has == wanted:
         return ""
     return (
         describe_differences(has, wanted)
-        or f"its place in Network/{wanted.network} (it is set up for Network/{has.network})"
+        or f"the move to Network/{wanted.network} (it is configured for Network/{has.network})"
     )

@@ -1,9 +1,9 @@
-"""Great changes as they are stored at first: many objects in one row, which is final, and laid over the objects' rows.
+"""Batches: the initial storage format of a large change, with many objects per row.
 
-A row for each object costs the servers most of a great change's time. So it is committed as a few rows of the table
-Batch, and unpacked into the objects' own rows afterwards (`controller.declared.unpacking`). What is declared is always
-the rows with the batches laid over them, so unpacking changes nothing. Objects' rows are written only where no batch is
-left, or by unpacking one; a batch never changes. Nothing here writes or waits.
+Writing one row per object takes most of the server time of a large change. The change is therefore committed as a few
+rows of the Batch table, and unpacked into Object rows later (`controller.declared.unpacking`). The desired state is
+always the Object rows with the batches overlaid, so unpacking does not change it. Object rows are written only when no
+batch is left, or by unpacking one. A batch is immutable. This module neither writes nor waits.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ from ovenbird.plan.declared.change import Change
 from ovenbird.plan.declared.rows import row_uuid
 
 MIN_OBJECTS = 500
-"""A smaller change is written as rows at once: the leader needs 0.03 s for them."""
+"""A smaller change is written directly as Object rows, which takes the leader 0.03 s."""
 PART_OBJECTS = 1000
-"""Objects of one row: unpacking them holds the server up for some 0.05 s."""
+"""Objects per Batch row. Unpacking them blocks the server for about 0.05 s."""
 
 Stored = Declared | UnreadableRow | None
-"""What a row says: an object, one that this version cannot read, or nothing."""
+"""The content of a row: an object, an object that this version cannot read, or nothing."""
 BatchId = tuple[int, int]
-"""Revision of the change, and which part of it."""
+"""Revision of the change, and part number."""
 
 
 class Operation(Enum):
-    """What a batch does to an object's row."""
+    """The operation that a batch applies to an object's row."""
 
     INSERT = "insert"
     UPDATE = "update"
@@ -38,21 +38,21 @@ class Operation(Enum):
 
 
 class Entry(NamedTuple):
-    """One object of a batch."""
+    """One object in a batch."""
 
     operation: Operation
     key: Key
     spec: str
-    """JSON, as the row holds it; "" when the object is deleted."""
+    """JSON as stored in the row, or "" if the object is deleted."""
     assigned: str
     stored: Stored
 
     def matches(self, row: Mapping[str, Any], revision: int) -> bool:
-        """Whether that row of the table Object is what this one unpacks to."""
+        """Whether an Object row equals the row that this entry unpacks to."""
         return bool((row["spec"], row["assigned"], row["revision"]) == (self.spec, self.assigned, revision))
 
     def row(self, revision: int) -> dict[str, Any]:
-        """Return that row."""
+        """Return the Object row that this entry unpacks to."""
         return {
             "kind": self.key.kind,
             "name": self.key.name,
@@ -63,16 +63,16 @@ class Entry(NamedTuple):
 
 
 class Batch(NamedTuple):
-    """One row of the table Batch."""
+    """One row of the Batch table."""
 
     id: BatchId
     entries: Sequence[Entry]
     text: str
-    """How the row holds them."""
+    """The entries in their stored form."""
 
     @property
     def revision(self) -> int:
-        """Revision of the declared state that brought it."""
+        """Revision of the desired state that created the batch."""
         return self.id[0]
 
     @property
@@ -81,7 +81,7 @@ class Batch(NamedTuple):
         return row_uuid("Batch", f"{self.id[0]} {self.id[1]}")
 
     def columns(self) -> dict[str, Any]:
-        """Return its row."""
+        """Return the columns of its row."""
         return {"revision": self.id[0], "part": self.id[1], "objects": self.text}
 
 
@@ -100,20 +100,20 @@ def _entry(change: Change) -> Entry:
 
 
 def _make_batch(identity: BatchId, entries: Sequence[Entry]) -> Batch:
-    # Neither names nor JSON have a tab or a line's end in them. JSON in JSON would be quoted once more.
+    # Names and JSON contain no tabs or newlines. Nesting JSON in JSON would need another level of quoting.
     lines = [f"{op.value}\t{key.kind}\t{key.name}\t{spec}\t{assigned}" for op, key, spec, assigned, _ in entries]
     return Batch(identity, entries, "\n".join(lines))
 
 
 def read_batch(row: Mapping[str, Any]) -> Batch:
-    """Return a stored batch; UnreadableRow says in which line something else stands than this version writes."""
+    """Parse a Batch row. Raises UnreadableRow with the number of the line that this version cannot read."""
     revision, text = row["revision"], row["objects"]
     entries = [_read_entry(number, line, revision) for number, line in enumerate(text.split("\n"), start=1)]
     return Batch(batch_id(row), entries, text)
 
 
 def batch_id(row: Mapping[str, Any]) -> BatchId:
-    """Return the id of the batch in that row."""
+    """Return the ID of the batch in a row."""
     return row["revision"], row["part"]
 
 
@@ -128,7 +128,7 @@ def _read_entry(number: int, line: str, revision: int) -> Entry:
 
 
 def read_stored(row: Mapping[str, Any]) -> Stored:
-    """Return what a row of the table Object says."""
+    """Parse an Object row, returning the error instead of raising it."""
     try:
         return read_object(row)
     except UnreadableRow as error:
@@ -136,12 +136,12 @@ def read_stored(row: Mapping[str, Any]) -> Stored:
 
 
 class Batches:
-    """The batches that are not unpacked yet, and what the rows under them say."""
+    """The batches that are not unpacked yet, and the content of the Object rows that they overlay."""
 
     def __init__(self) -> None:
         self._batches: dict[BatchId, Batch] = {}
         self._entries: dict[Key, tuple[Entry, int]] = {}
-        """With the revision."""
+        """Each entry with its revision."""
         self._rows: dict[Key, Stored] = {}
         self._expected: dict[BatchId, Batch] = {}
 
@@ -150,42 +150,42 @@ class Batches:
 
     @property
     def ids(self) -> AbstractSet[BatchId]:
-        """Which batches there are."""
+        """IDs of the batches."""
         return self._batches.keys()
 
     def __contains__(self, key: Key) -> bool:
         return key in self._entries
 
     def __iter__(self) -> Iterator[Batch]:
-        """Yield the batches, the oldest first."""
+        """Yield the batches, oldest first."""
         return (self._batches[each] for each in sorted(self._batches))
 
     def expect(self, batches: Iterable[Batch]) -> None:
-        """Say what is being written, so that it need not be parsed when it comes back."""
+        """Register the batches being written, so that they need no parsing when the server sends them back."""
         self._expected = {batch.id: batch for batch in batches}
 
     def read(self, row: Mapping[str, Any]) -> Batch:
-        """Return a batch from its row. Raises UnreadableRow."""
+        """Return the batch in a row. Raises UnreadableRow."""
         expected = self._expected.pop(batch_id(row), None)
         return expected if expected is not None and expected.text == row["objects"] else read_batch(row)
 
     def note_row(self, key: Key, row: Mapping[str, Any] | None) -> None:
-        """Take note of what the row of one of their objects says; None: it is gone."""
+        """Record the Object row of an overlaid object. None means that the row was deleted."""
         entry, revision = self._entries[key]
         if row is None:
             self._rows[key] = None
-        else:  # nearly always the row that the batch is unpacked to
+        else:  # almost always the result of unpacking the batch
             self._rows[key] = entry.stored if entry.matches(row, revision) else read_stored(row)
 
     def overlay(self, batch: Batch, rows: Iterable[Stored]) -> None:
-        """Lay a batch over what its objects' rows say."""
+        """Overlay a batch on its objects, whose rows currently contain `rows`."""
         self._batches[batch.id] = batch
         for entry, stored in zip(batch.entries, rows, strict=True):
             self._entries[entry.key] = entry, batch.revision
             self._rows[entry.key] = stored
 
     def remove(self, identity: BatchId) -> list[tuple[Key, Stored, Stored]]:
-        """Take a batch away; return its objects with what it said and what their rows say."""
+        """Remove a batch, and return each of its objects with its value in the batch and its value in its row."""
         batch = self._batches.pop(identity, None)
         found = []
         for entry in batch.entries if batch else ():

@@ -1,9 +1,9 @@
-"""Committing a transaction and being told the truth about it.
+"""Commits a transaction and determines its real outcome.
 
-A clustered server that has not seen an entry committed within two election timers, or has lost the leadership
-meanwhile, runs the transaction again by itself. What it answers is then the outcome of the second run, and "duplicate
-uuid" or a failed `wait` may only say that the first one went in. So each transaction here says how to know its work.
-It must never take work of others for that of this transaction: a trace is something that nobody else leaves.
+A clustered server reruns a transaction if the entry is not committed within two election timers, or if it loses
+leadership. It then replies with the outcome of the second run, so "duplicate uuid" or a failed `wait` may only mean
+that the first run succeeded. Each transaction therefore comes with a trace by which its effect can be recognized. A
+trace must be unique, so that another writer's change is never mistaken for this transaction.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ovenbird.ovsdb import Client, Transaction, TransactionError
 
 @dataclass(frozen=True, slots=True)
 class Trace:
-    """A row that is so only if the transaction was committed."""
+    """A row that has these column values only if the transaction was committed."""
 
     table: str
     uuid: str
@@ -26,9 +26,9 @@ class Trace:
 
 
 async def commit_traced(client: Client, txn: Transaction, trace: Trace, *, timeout_s: float) -> None:
-    """Commit a transaction that was not committed before; errors as of `Client.transact`.
+    """Commit a transaction that has not been committed before. Raises the errors of `Client.transact`.
 
-    TransactionError: nothing of it was committed, unless `is_passing` says that this is unknown.
+    TransactionError means that nothing was committed, unless `is_transient` is true and the outcome is unknown.
     """
     try:
         await client.transact(txn, timeout_s=timeout_s)

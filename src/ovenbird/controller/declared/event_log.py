@@ -1,8 +1,8 @@
-"""What has happened, and who did it: rows of the table `Event`, of which the latest are kept.
+"""The event log: the most recent events and their requesters, stored in the `Event` table.
 
-A change that somebody asks for is noted by the transaction that makes it, so that neither is there without the other.
-Whoever answers a request says on whose behalf (`asker`). What happens by itself is told by the acting controller
-(`controller.reconcile.state_events`, `controller.gateways.history`). Neither takes the other's room.
+A requested change is logged in the transaction that makes it, so the change and its event always exist together. The
+request handler sets `current_requester`. The active controller logs system events (`controller.reconcile.state_events`,
+`controller.gateways.history`). The two classes of events have separate retention limits.
 """
 
 from __future__ import annotations
@@ -19,75 +19,75 @@ from ovenbird.plan.declared.change import Change
 
 TABLE = "Event"
 CHANGE = "change"
-"""Kind of an event that somebody asked for."""
+"""Event kind of a requested change."""
 REFUSED = "refused"
-"""Kind of an event that somebody asked for, and a safety rule refused."""
+"""Event kind of a request that a safety rule refused."""
 MAX_CHANGE_EVENTS = 3000
-"""Rows of changes that somebody asked for; each central host has them in memory, with about 1 kB each."""
+"""Number of requested changes retained. Every central host keeps them in memory, at about 1 kB each."""
 MAX_OTHER_EVENTS = 2000
-"""Rows of what happened by itself."""
+"""Number of other events retained."""
 MAX_TEXT_LENGTH = 300
 _PAST = {"create": "created", "update": "updated", "delete": "deleted"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Requester:
-    """Somebody who asks for a change."""
+    """The originator of a change."""
 
     name: str
-    """A user of this host, a person with a token, or a host."""
+    """A local user, a user with a login token, or a host."""
     address: str = ""
-    """From where; "" is this host itself."""
+    """Source address, or "" for a local request."""
     may_change: bool = True
 
 
 current_requester: ContextVar[Requester | None] = ContextVar("asker", default=None)
-"""On whose behalf this task works."""
+"""The requester on whose behalf the current task runs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChangeSummary:
-    """What a change does, in words."""
+    """Describes a change for the event log."""
 
     text: str
     subject: str = ""
-    """What it is about, if that is one thing."""
+    """The affected object, if there is exactly one."""
     revision: int = 0
-    """Revision of the declared state that it makes; 0: it declares nothing."""
+    """The revision of the desired state that the change creates, or 0 if it does not change the desired state."""
     kind: str = CHANGE
 
 
 def summarize(changes: Sequence[Change], revision: int) -> ChangeSummary:
-    """Return what changes of declared objects are, in a line."""
+    """Summarize changes of declared objects in one line."""
     names = {action: [str(each.key) for each in changes if each.action == action] for action in _PAST}
     text = "; ".join(f"{_PAST[action]} {first_few(found)}" for action, found in names.items() if found)
     return ChangeSummary(text=text, subject=str(changes[0].key) if len(changes) == 1 else "", revision=revision)
 
 
 def record_change(
-    txn: Transaction, deed: ChangeSummary, by: Requester, host: str, there: Sequence[EventRecord]
+    txn: Transaction, summary: ChangeSummary, by: Requester, host: str, there: Sequence[EventRecord]
 ) -> None:
-    """Have a transaction note who makes it, through which host. The oldest of what is `there` makes room."""
+    """Add an event for a change, its requester and the host that handled it. `there` holds the existing events."""
     event = EventRecord(
         at_ms=int(1000 * time.time()),
         host=host,
-        kind=deed.kind,
-        subject=deed.subject,
-        text=deed.text,
+        kind=summary.kind,
+        subject=summary.subject,
+        text=summary.text,
         by=by.name,
         address=by.address,
-        revision=deed.revision,
+        revision=summary.revision,
     )
     append(txn, [event], there)
 
 
 def system_event(kind: str, subject: str, text: str, host: str, at_ms: int) -> EventRecord:
-    """Return something that happened by itself, as a host tells of it."""
+    """Return the record of a system event, as reported by `host`."""
     return EventRecord(at_ms=at_ms, host=host, kind=kind, subject=subject, text=text, by="", address="", revision=0)
 
 
 def append(txn: Transaction, events: Sequence[EventRecord], there: Sequence[EventRecord]) -> None:
-    """Have a transaction tell of events. The oldest of what is `there` makes room."""
+    """Add events to a transaction, and delete the oldest existing events (`there`) beyond the retention limits."""
     for event in events:
         text = event.text if len(event.text) <= MAX_TEXT_LENGTH else f"{event.text[: MAX_TEXT_LENGTH - 3]}..."
         txn.insert(TABLE, {**asdict(event), "text": text})

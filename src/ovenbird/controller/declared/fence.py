@@ -1,6 +1,7 @@
-"""The fence: the operations on our control row in NB that make a leader and that begin every transaction of one.
+"""Epoch fencing: the operations that claim leadership, and the check that starts every transaction of the leader.
 
-They must be in *every* NB transaction of ours: a lock says who should act, only these decide who can.
+*Every* NB transaction of the controller must contain the check on its control row. The lock only says which controller
+should be active; the epoch decides which one can write.
 """
 
 from __future__ import annotations
@@ -11,15 +12,15 @@ from ovenbird.plan.election.controller_election import CONTROL_NAME, CONTROL_TAB
 from ovenbird.plan.election.controller_heartbeat import ControllerHeartbeat
 
 FENCE_INDEX = 0
-"""Index of the fence among a leader's operations."""
+"""Index of the epoch check among the operations of a leader's transaction."""
 PULSE_TABLE = "Pulse"
-"""Its only row is the heartbeat of who claimed last. A database that an older version has made has no such table."""
+"""Its only row is the heartbeat of the latest leader. Older schemas do not have this table."""
 
 
 def raise_epoch(claim: Claim, holder: str, *, beats: bool, taken: str = "") -> Transaction:
     """Return the transaction that makes this candidate the holder in the Ovenbird database.
 
-    One that robs fails if the heartbeat has moved. `beats`: whether there is a place for heartbeats.
+    A forced takeover fails if the heartbeat has advanced. `beats` says whether the schema has the heartbeat table.
     """
     txn = begin_in_store(claim.store_epoch, f"{holder} claims epoch {claim.epoch}")
     if claim.preempted is not None:
@@ -32,18 +33,18 @@ def raise_epoch(claim: Claim, holder: str, *, beats: bool, taken: str = "") -> T
 
 
 def beat_in_store(epoch: int, beat: int) -> Transaction:
-    """Return the transaction of a leader's heartbeat; it fails when this epoch is over."""
+    """Return the transaction for a leader's heartbeat. It fails if the epoch has ended."""
     txn = begin_in_store(epoch, "heartbeat")
     txn.update(PULSE_TABLE, {"beat": beat}, where=[("epoch", "==", epoch)])
     return txn
 
 
 def write_probe_in_store(pulse: ControllerHeartbeat, name: str) -> Transaction:
-    """Return the transaction by which a candidate finds out whether the database takes writes at all.
+    """Return the transaction with which a candidate tests whether the database accepts writes.
 
-    It fails if the heartbeat has moved. It changes a row, for else no other member would be asked.
+    It fails if the heartbeat has advanced. It changes a row, because otherwise it would not be replicated.
     """
-    txn = begin_in_store(pulse.epoch, f"{name} doubts {pulse.holder}")
+    txn = begin_in_store(pulse.epoch, f"{name} suspects that {pulse.holder} is hung")
     _require_unchanged_pulse(txn, pulse)
     txn.mutate(PULSE_TABLE, "doubts", "+=", 1, where=[])
     return txn
@@ -55,12 +56,12 @@ def _require_unchanged_pulse(txn: Transaction, pulse: ControllerHeartbeat) -> No
 
 
 def claim_nb(claim: Claim, holder: str) -> tuple[Transaction, Control]:
-    """Return the transaction that raises the epoch in NB if our row is still as it was seen, and what it then says."""
+    """Return the transaction that raises the epoch in NB if the control row is unchanged, and the row's new value."""
     txn = Transaction(f"{holder} claims epoch {claim.epoch}")
     control = Control(epoch=claim.epoch, holder=holder, revision=claim.nb.revision, beat=claim.nb.beat + 1)
     row = {"name": CONTROL_NAME, "external_ids": control.external_ids()}
     if claim.nb.seen is None:
-        # Of two candidates that both see no row only one can insert this UUID.
+        # If two candidates both see no row, only one of them can insert this UUID.
         txn.insert(CONTROL_TABLE, row, uuid=CONTROL_UUID)
         return txn, control
     txn.wait(
@@ -74,24 +75,24 @@ def claim_nb(claim: Claim, holder: str) -> tuple[Transaction, Control]:
 
 
 def begin_fenced(epoch: int, comment: str) -> Transaction:
-    """Return a transaction that fails as a whole unless this epoch is the one in NB."""
+    """Return a transaction that fails unless this is the current epoch in NB."""
     txn = Transaction(comment)
     txn.wait_exists(CONTROL_TABLE, uuid=CONTROL_UUID, where=[("external_ids", "includes", {EPOCH: str(epoch)})])
     return txn
 
 
 def begin_in_store(epoch: int | None, comment: str) -> Transaction:
-    """Return a transaction that fails as a whole unless this epoch is the one in the Ovenbird database."""
+    """Return a transaction that fails unless this is the current epoch in the Ovenbird database."""
     txn = Transaction(comment)
     txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("epoch", "==", epoch)])
     return txn
 
 
 def stamp(txn: Transaction, control: Control) -> None:
-    """Write our row along: which revision NB then holds, and a beat, so that the commit is a round trip of RAFT."""
+    """Update the control row with the revision and a new beat, which forces the commit through Raft."""
     txn.update(CONTROL_TABLE, {"external_ids": control.external_ids()}, uuid=CONTROL_UUID)
 
 
 def is_transient(error: OvsdbError) -> bool:
-    """Whether a refusal says nothing about the transaction itself: an election of RAFT came between, or a cancel."""
+    """Whether an error was caused by a Raft election or a cancellation, rather than by the transaction's content."""
     return isinstance(error, Canceled) or (isinstance(error, TransactionError) and error.tag == "cluster error")

@@ -1,6 +1,6 @@
-"""Join tokens as the cluster stores them: a row for each host, with the hash of the token's secret.
+"""Stored join tokens: one row per host, with the hash of the token's secret.
 
-An invitation belongs to the first key that uses it. Until it expires, that key may repeat an interrupted join.
+A token is bound to the first key that uses it. Until it expires, that key may repeat an interrupted join.
 """
 
 from __future__ import annotations
@@ -24,56 +24,60 @@ TABLE = "Invitation"
 NOTHING = Proposal(None, None)
 
 
-def store_token(state: DeclaredState, invitation: JoinTokenRecord) -> Proposal[None]:
-    """Propose to invite a host; this revokes its earlier invitation."""
-    txn = Transaction(f"invited {invitation.host}")
-    _put(txn, state, invitation)
-    return Proposal(None, txn, lambda: state.join_tokens.get(invitation.host) == invitation, rows=1)
+def store_token(state: DeclaredState, token: JoinTokenRecord) -> Proposal[None]:
+    """Propose to store a join token for a host. This revokes the host's previous token."""
+    txn = Transaction(f"created a join token for {token.host}")
+    _put(txn, state, token)
+    return Proposal(None, txn, lambda: state.join_tokens.get(token.host) == token, rows=1)
 
 
 def valid(state: DeclaredState, host: str, secret_hash: str, key: str) -> JoinTokenRecord:
-    """Return the invitation of a host. Raises Refused if this key may not use it."""
+    """Return a host's join token. Raises Refused if this key may not use it."""
     found, join = state.join_tokens.get(host), joins.latest(state, host)
-    hint = f"`ovenbird host add {host}` on a central host prints a new one"
+    hint = f"run `ovenbird host add {host}` on a central host to get a new token"
     if found is None or not compare_digest(found.secret, secret_hash):
         if join is not None and join.id == joins.id_of(secret_hash):
             raise Refused(f"{host} has already joined with this token", code="token_used", subject=host, hint=hint)
-        raise Refused(f"this cluster does not know the token of {host}", code="token_unknown", subject=host, hint=hint)
+        raise Refused(
+            f"the join token of {host} is unknown to this cluster", code="token_unknown", subject=host, hint=hint
+        )
     if found.key not in ("", key):
-        raise Refused(f"another host has joined as {host} with this token", code="token_used", subject=host, hint=hint)
+        raise Refused(
+            f"another host has already joined as {host} with this token", code="token_used", subject=host, hint=hint
+        )
     if found.expires_s < time.time():
-        raise Refused(f"the token of {host} has expired", code="token_expired", subject=host, hint=hint)
+        raise Refused(f"the join token of {host} has expired", code="token_expired", subject=host, hint=hint)
     return found
 
 
-def use(state: DeclaredState, invitation: JoinTokenRecord, key: str) -> Proposal[None]:
-    """Propose to reserve a `valid` invitation for the key of a witness."""
-    if invitation.key == key:
+def use(state: DeclaredState, token: JoinTokenRecord, key: str) -> Proposal[None]:
+    """Propose to bind a token returned by `valid` to the key of a witness."""
+    if token.key == key:
         return NOTHING
-    used, txn = replace(invitation, key=key), Transaction(f"{invitation.host} used its token")
+    used, txn = replace(token, key=key), Transaction(f"{token.host} used its join token")
     _put(txn, state, used)
     return Proposal(None, txn, lambda: state.join_tokens.get(used.host) == used, rows=1)
 
 
 def use_to_join(
-    state: DeclaredState, invitation: JoinTokenRecord, key: str, change: Proposal[Any] = NOTHING
+    state: DeclaredState, token: JoinTokenRecord, key: str, change: Proposal[Any] = NOTHING
 ) -> Proposal[Any]:
-    """Propose to reserve a `valid` invitation for the key of a host, and to record the join.
+    """Propose to bind a token returned by `valid` to the key of a host, and to record the join.
 
-    `change` of the host's declaration goes into the same transaction, so a host that is refused keeps its token.
+    `change`, the host's declaration, is part of the same transaction, so a host that is refused keeps its token.
     """
-    if not change.is_final or (invitation.key == key and change.txn is None):
+    if not change.is_final or (token.key == key and change.txn is None):
         return change
-    used = replace(invitation, key=key)
-    txn = change.txn if change.txn is not None else Transaction(f"{used.host} used its token")
+    used = replace(token, key=key)
+    txn = change.txn if change.txn is not None else Transaction(f"{used.host} used its join token")
     _put(txn, state, used)
     joins.record(txn, state, used, time.time())
     return replace(change, txn=txn, is_applied=lambda: change.is_applied() and state.join_tokens.get(used.host) == used)
 
 
-def delete(state: DeclaredState, invitations: Iterable[JoinTokenRecord]) -> Proposal[None]:
-    """Propose to delete invitations, except those that have been replaced meanwhile."""
-    done = list(invitations)
+def delete(state: DeclaredState, tokens: Iterable[JoinTokenRecord]) -> Proposal[None]:
+    """Propose to delete join tokens, except those that have been replaced meanwhile."""
+    done = list(tokens)
     if not done:
         return NOTHING
     txn = Transaction(f"deleted the join tokens of {first_few([each.host for each in done])}")
@@ -83,16 +87,16 @@ def delete(state: DeclaredState, invitations: Iterable[JoinTokenRecord]) -> Prop
 
 
 def finished(state: DeclaredState) -> list[JoinTokenRecord]:
-    """Return the invitations whose hosts have reported the certificate that they got for them."""
+    """Return the tokens whose hosts have reported the certificate that they obtained with them."""
     return [each for each in state.join_tokens.values() if joins.is_reported(state, each)]
 
 
-def _put(txn: Transaction, state: DeclaredState, invitation: JoinTokenRecord) -> None:
-    """Have a transaction replace a host's row, and fail if that has changed meanwhile."""
-    uuid, before = row_uuid(TABLE, invitation.host), state.join_tokens.get(invitation.host)
+def _put(txn: Transaction, state: DeclaredState, token: JoinTokenRecord) -> None:
+    """Add operations that replace a host's row, and that fail if the row has changed meanwhile."""
+    uuid, before = row_uuid(TABLE, token.host), state.join_tokens.get(token.host)
     if before is None:
         txn.wait(TABLE, where=[("_uuid", "==", uuid)])
-        txn.insert(TABLE, asdict(invitation), uuid=uuid)
+        txn.insert(TABLE, asdict(token), uuid=uuid)
     else:
         txn.wait_exists(TABLE, uuid=uuid, where=[("secret", "==", before.secret), ("key", "==", before.key)])
-        txn.update(TABLE, asdict(invitation), uuid=uuid)
+        txn.update(TABLE, asdict(token), uuid=uuid)

@@ -1,7 +1,7 @@
-"""What an operator wants of one central host's databases, as a mark in the row `Cluster`, and how far its agent is.
+"""The current database maintenance request and its progress, stored in `Cluster.marks`.
 
-There is one order at a time for the whole cluster: two hosts that restart at once could cost a quorum. An order that
-nobody has gone on with until its time is void, so that a host that was off does not carry it out a day later.
+The cluster has one request at a time, because two hosts that restart together could lose quorum. A request expires if
+it makes no progress, so that a host that was down does not execute it a day later.
 """
 
 from __future__ import annotations
@@ -18,70 +18,70 @@ from ovenbird.model.errors import Refused
 from ovenbird.ovsdb import Transaction
 
 MARK = ":order"
-"""No host has such a name: the other marks are by host."""
+"""Not a valid host name, so it cannot collide with the keys that are host names."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MaintenanceRequest:
-    """Work on the databases of one host."""
+    """A request to restart one host's databases or to transfer their leadership."""
 
     id: str
     host: str
     restarts: bool
-    """Whether the daemons are started anew; else only the leadership goes to others."""
+    """Whether to restart the daemons. If false, only leadership is transferred."""
     databases: tuple[str, ...]
     until_s: int
-    """Unix seconds at which it is void."""
+    """Expiry time in Unix seconds."""
     done: tuple[Mapping[str, Any], ...] = ()
-    """What was done, in its order."""
+    """The completed steps, in order."""
     error: Mapping[str, Any] | None = None
     is_over: bool = False
 
 
 def latest_request(state: DeclaredState) -> MaintenanceRequest | None:
-    """Return the latest order; None where there is none that this version understands."""
+    """Return the latest request, or None if there is none that this version can parse."""
     marks = state.cluster.marks if state.cluster is not None else None
     try:
-        told = json.loads((marks or {}).get(MARK, "null"))
-        return MaintenanceRequest(**{**told, "databases": tuple(told["databases"]), "done": tuple(told["done"])})
+        stored = json.loads((marks or {}).get(MARK, "null"))
+        return MaintenanceRequest(**{**stored, "databases": tuple(stored["databases"]), "done": tuple(stored["done"])})
     except (ValueError, TypeError, KeyError):
         return None
 
 
-def propose_request(state: DeclaredState, order: MaintenanceRequest, now_s: float) -> Proposal[None]:
-    """Propose an order. Raises Refused while another one is carried out."""
-    there = latest_request(state)
+def propose_request(state: DeclaredState, request: MaintenanceRequest, now_s: float) -> Proposal[None]:
+    """Propose a request. Raises Refused while another one is in progress."""
+    current = latest_request(state)
     if state.cluster is None or state.cluster.marks is None:
         raise Refused(
-            "this cluster's Ovenbird database is of an older version, and has no place for orders",
+            "the schema of the Ovenbird database is too old to store maintenance requests",
             code="older_database",
-            subject=order.host,
-            hint=f"`systemctl reboot` on {order.host} has others lead first, too",
+            subject=request.host,
+            hint=f"`systemctl reboot` on {request.host} also transfers leadership first",
         )
-    if there is not None and there.id != order.id and not there.is_over and there.until_s > now_s:
+    if current is not None and current.id != request.id and not current.is_over and current.until_s > now_s:
         raise Refused(
-            f"the databases of {there.host} are being worked on",
+            f"database maintenance is in progress on {current.host}",
             code="busy",
-            subject=there.host,
-            hint="one host at a time: try again in a moment",
+            subject=current.host,
+            hint="only one host can be in maintenance at a time; try again shortly",
         )
-    verb = "restarted" if order.restarts else "had others lead"
-    return _put(state, order, f"{verb} {', '.join(order.databases)} of {order.host}")
+    verb = "restarted" if request.restarts else "transferred leadership of"
+    return _put(state, request, f"{verb} {', '.join(request.databases)} on {request.host}")
 
 
-def propose_progress(state: DeclaredState, order: MaintenanceRequest) -> Proposal[None]:
-    """Propose to note how far an order is, unless another one has taken its place."""
-    there = latest_request(state)
-    return _put(state, order, "") if there is not None and there.id == order.id else Proposal(None, None)
+def propose_progress(state: DeclaredState, request: MaintenanceRequest) -> Proposal[None]:
+    """Propose to record the progress of a request, unless another request has replaced it."""
+    current = latest_request(state)
+    return _put(state, request, "") if current is not None and current.id == request.id else Proposal(None, None)
 
 
-def _put(state: DeclaredState, order: MaintenanceRequest, comment: str) -> Proposal[None]:
-    comment = comment or f"databases of {order.host}: order {order.id}"
-    return put_mark(state, MARK, json.dumps(asdict(order)), comment)
+def _put(state: DeclaredState, request: MaintenanceRequest, comment: str) -> Proposal[None]:
+    comment = comment or f"database maintenance on {request.host}: request {request.id}"
+    return put_mark(state, MARK, json.dumps(asdict(request)), comment)
 
 
 def put_mark(state: DeclaredState, mark: str, text: str, comment: str) -> Proposal[None]:
-    """Propose a mark in the place of the one that is known; if that has changed, it is proposed anew."""
+    """Propose to set a key in `Cluster.marks` by compare-and-swap. On a conflict, the writer proposes it again."""
 
     def there() -> str | None:
         return (state.cluster.marks or {}).get(mark) if state.cluster is not None else None
@@ -94,13 +94,13 @@ def put_mark(state: DeclaredState, mark: str, text: str, comment: str) -> Propos
         txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("marks", "includes", {mark: before})])
         txn.mutate("Cluster", "marks", "delete", (mark,), uuid=CLUSTER_UUID)
     txn.mutate("Cluster", "marks", "insert", {mark: text}, uuid=CLUSTER_UUID)
-    # Inserting leaves a key alone that somebody else has put there meanwhile.
+    # An insert does not overwrite a key that another writer has added meanwhile, so check the result.
     txn.wait_exists("Cluster", uuid=CLUSTER_UUID, where=[("marks", "includes", {mark: text})])
     return Proposal(None, txn, lambda: there() == text)
 
 
 def drop_mark(state: DeclaredState, mark: str, comment: str) -> Proposal[None]:
-    """Propose that a mark goes, whatever it says by now."""
+    """Propose to delete a key from `Cluster.marks`, whatever its value."""
 
     def is_gone() -> bool:
         return state.cluster is None or mark not in (state.cluster.marks or {})

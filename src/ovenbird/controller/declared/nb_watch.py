@@ -1,6 +1,6 @@
-"""NB as the controller sees it: a replica of the tables that it writes, indexed by what the diff asks.
+"""The controller's replica of the NB tables that it writes, with the index that the diff needs.
 
-The index is always that of whole transactions. It must never write: see `Leadership.commit`.
+The index always reflects complete transactions. This module must never write; see `Leadership.commit`.
 """
 
 from __future__ import annotations
@@ -25,25 +25,25 @@ from ovenbird.process.keys import tls_of
 GLOBAL_COLUMNS = ("nb_cfg", "sb_cfg", "hv_cfg", "nb_cfg_timestamp", "sb_cfg_timestamp", "options")
 UPDATE_TIMEOUT_S = 10.0
 SLICE_ROWS = 500
-"""Rows that are taken in between two pauses: about 10 ms."""
+"""Rows processed before yielding to the event loop: about 10 ms."""
 SETTLE_TURNS = 8
-"""Turns of the event loop in which the pump surely had its own."""
+"""Event loop iterations after which the pump task has certainly run."""
 
 
 @dataclass(frozen=True, slots=True)
 class NbChange:
-    """What one change set of NB means to us."""
+    """The effect of one NB change set on the controller."""
 
     owners: frozenset[Key]
-    """Objects whose rows were touched."""
+    """Objects whose rows changed."""
     control: Control | None
-    """Our control row, if it changed."""
+    """The control row, if it changed."""
     is_one: bool
-    """Whether this is one transaction; else several, or what differed after a reconnect."""
+    """Whether this is a single transaction, as opposed to several or the difference after a reconnect."""
 
 
 class NbWatch(Watch[[NbChange]]):
-    """A hot copy of NB. An async context manager."""
+    """A live replica of NB. An async context manager."""
 
     def __init__(self, cluster: Cluster, events: Events, *, remotes: Sequence[str] | None = None) -> None:
         self.client = Client(
@@ -63,7 +63,7 @@ class NbWatch(Watch[[NbChange]]):
         super().__init__("nb-pump", replica, events, owned=self.client)
         self.index = NbIndex()
         self.version = 0
-        """Version of the replica that the index shows."""
+        """Version of the replica that the index reflects."""
         self._loaded = False
         self._control: Control | None = None
         self._capabilities = Capabilities()
@@ -71,54 +71,59 @@ class NbWatch(Watch[[NbChange]]):
 
     @property
     def synced(self) -> bool:
-        """Whether the index holds NB's content and is kept current just now."""
+        """Whether the index is loaded and currently in sync with NB."""
         return self._loaded and self.replica.synced
 
     @property
     def control(self) -> Control | None:
-        """Our control row; None while NB is unknown."""
+        """The control row, or None while NB is not in sync."""
         return self._control if self.synced else None
 
     @property
     def last_control(self) -> Control:
-        """Our control row as last seen, current or not."""
+        """The last known control row, which may be stale."""
         return self._control or Control()
 
     @property
     def capabilities(self) -> Capabilities:
-        """What OVN can do, by NB's schema; as last seen while NB cannot be asked."""
+        """OVN's capabilities according to the NB schema. While NB is unreachable, the last known value."""
         if self.client.connected:
             self._capabilities = Capabilities(self.client.schema.version)
         return self._capabilities
 
     async def settle(self, confirmed: Control) -> None:
-        """Return when the index holds the commit that left our control row so: else it would be planned again.
+        """Wait until the index includes the commit that wrote this control row, so that it is not planned again.
 
-        A great commit is confirmed before NB tells what it changed. Raises DeadlineExceeded when that does not come.
+        NB confirms a large commit before it sends the update. Raises DeadlineExceeded if the update does not arrive.
         """
         try:
             await self.changing.wait_for(lambda: self._shows(confirmed), timeout_s=UPDATE_TIMEOUT_S)
         except TimeoutError:
-            raise DeadlineExceeded(f"NB does not show commit {confirmed.beat} of epoch {confirmed.epoch}") from None
+            raise DeadlineExceeded(
+                f"NB has not sent the update for commit {confirmed.beat} of epoch {confirmed.epoch}"
+            ) from None
         for _ in range(SETTLE_TURNS):
             if self.version == self.replica.version:
                 return
             await asyncio.sleep(0)
-        # Rows that changed and came back are no change, and are not reported: the index is as new as can be.
+        # Rows that changed and changed back produce no change set, so the index is up to date.
 
     def _shows(self, confirmed: Control) -> bool:
         control = self.control
         return control is None or (control.epoch, control.beat) >= (confirmed.epoch, confirmed.beat)
 
     async def _pump(self) -> None:
-        # From scratch: the first change set is the whole content.
+        # Start from scratch: the first change set is the full content.
         self.index, self._loaded = NbIndex(), False
         async for changes in self.replica.changes():
             self._notify(await self._apply(changes))
             self.changing.notify()
 
     async def _apply(self, changes: ChangeSet) -> NbChange:
-        """Take in a change set in one step; only the first, which nobody reads before it is whole, in slices."""
+        """Apply a change set atomically.
+
+        Only the initial one is sliced, as the index is not read until it is loaded.
+        """
         version = self.replica.version
         touched: set[Key] = set()
         control: Control | None = None

@@ -1,6 +1,7 @@
-"""What cannot be realised of single objects, kept apart so that it never holds up the others.
+"""Tracks objects that cannot be realised, so that they never block other objects.
 
-It must never decide what is a problem: the reconciler puts in what diff, placement and the server said.
+This module must never decide what counts as a problem. The reconciler records the results of the diff, the placement
+and the server.
 """
 
 from __future__ import annotations
@@ -21,17 +22,17 @@ class ObjectProblem:
     """Why an object is not realised."""
 
     code: str
-    """"name_taken", "missing_row", "foreign_children", "foreign_holder", "unplaced"; "refused" by NB."""
+    """One of "name_taken", "missing_row", "foreign_children", "foreign_holder", "unplaced" or "refused" (by NB)."""
     detail: str
-    """For people."""
+    """Human-readable explanation."""
 
     def to_json(self) -> dict[str, Any]:
-        """Return it as the API shows it."""
+        """Return the API representation."""
         return {"code": self.code, "detail": self.detail}
 
 
 class Problems(Mapping[Key, tuple[ObjectProblem, ...]]):
-    """The present problems by object, and when each object is worth another try."""
+    """The current problems by object, with each object's next retry time."""
 
     def __init__(self, events: Events) -> None:
         self._events = events
@@ -49,31 +50,31 @@ class Problems(Mapping[Key, tuple[ObjectProblem, ...]]):
         return len(self._found)
 
     def record(self, owners: Iterable[Key], found: Mapping[Key, tuple[ObjectProblem, ...]], now_s: float) -> None:
-        """Take in what was found for these objects: nothing is a clean bill."""
+        """Record the problems found for these objects, and clear those of objects that have none."""
         for key in owners:
-            if troubles := found.get(key):
-                self._raise(key, troubles, now_s)
+            if problems := found.get(key):
+                self._raise(key, problems, now_s)
             else:
                 self._clear(key)
 
     def forget(self) -> None:
-        """Somebody else leads, and knows better."""
+        """Discard all problems, because another controller is now active."""
         self._found.clear()
         self._tries.clear()
         self._retry_at_s.clear()
 
     def due(self, now_s: float) -> set[Key]:
-        """Return the objects that are worth another try."""
+        """Return the objects that are due for a retry."""
         return {key for key, at_s in self._retry_at_s.items() if at_s <= now_s}
 
     def next_retry_s(self) -> float | None:
-        """Return when the next one is."""
+        """Return the time of the next retry."""
         return min(self._retry_at_s.values(), default=None)
 
-    def _raise(self, key: Key, troubles: tuple[ObjectProblem, ...], now_s: float) -> None:
-        if self._found.get(key) != troubles:
-            self._events.emit(PROBLEM_RAISED, object=str(key), problems=[trouble.to_json() for trouble in troubles])
-        self._found[key] = troubles
+    def _raise(self, key: Key, problems: tuple[ObjectProblem, ...], now_s: float) -> None:
+        if self._found.get(key) != problems:
+            self._events.emit(PROBLEM_RAISED, object=str(key), problems=[problem.to_json() for problem in problems])
+        self._found[key] = problems
         tries = self._tries.get(key, 0)
         self._tries[key] = tries + 1
         self._retry_at_s[key] = now_s + min(LAST_RETRY_S, FIRST_RETRY_S * 2.0**tries)

@@ -1,7 +1,7 @@
-"""What each way to change the declared state writes, given that state. Nothing here waits or sends.
+"""Builds the transaction for each kind of change to the desired state. This module neither waits nor sends.
 
-Every proposal says on what it depends (`wait`), so that it commits only if that still holds, and how to tell later
-whether it was committed. It must never depend on more than that: attachments do not make applies start over.
+Every proposal states its preconditions as `wait` operations, and provides a check of whether it was committed. It must
+never have more preconditions than it needs: for example, an attachment does not force an apply to retry.
 """
 
 from __future__ import annotations
@@ -44,16 +44,16 @@ from ovenbird.plan.declared.reachability import attachment_blocker
 from ovenbird.plan.host.attaching import why_not_interface
 
 Guard = Callable[[Admission], None]
-"""Sees a change that has been admitted, and raises to stop it."""
+"""Inspects an admitted change, and raises to reject it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observed:
-    """What exists, as far as an apply is checked against it; None: that check is left out."""
+    """Observed state that an apply is checked against. A field that is None skips its check."""
 
     probed: ProbeResults | None = None
     interfaces: Mapping[str, Collection[str] | None] | None = None
-    """By host: those that could be uplinks."""
+    """By host, the interfaces that could be uplinks."""
     guard: Guard | None = None
 
 
@@ -62,15 +62,15 @@ NOTHING_OBSERVED = Observed()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApplyOutcome:
-    """What an apply or a delete did, or would do."""
+    """The result of an apply or delete, or of its dry run."""
 
     revision: int
-    """Revision of the declared state that holds it."""
+    """Revision of the desired state that contains the changes."""
     changes: tuple[Change, ...]
     warnings: tuple[Problem, ...] = ()
 
     def to_json(self) -> dict[str, Any]:
-        """Return it as the API shows it."""
+        """Return the API representation."""
         return {"revision": self.revision, "changes": [change.to_json() for change in self.changes]}
 
 
@@ -85,9 +85,9 @@ def apply(
     capabilities: Capabilities = BASELINE,
     observed: Observed = NOTHING_OBSERVED,
 ) -> Proposal[ApplyOutcome]:
-    """Propose to declare these documents.
+    """Propose to apply these documents.
 
-    `batched`: the database can take many objects in one row; `joining`: hosts that may be new.
+    `batched` says whether the schema supports batches. `joining` names the hosts that may be new.
     """
     admission = admit(
         state.inventory,
@@ -117,7 +117,7 @@ def apply(
 def _with_attached(
     state: DeclaredState, cluster: Cluster, documents: Sequence[Document], admission: Admission
 ) -> Admission:
-    """Return the admission with what it means for attached workloads. Raises UserError where one cannot be."""
+    """Add warnings about attached workloads to an admission. Raises UserError if a change conflicts with one."""
     if admission.view is None:
         return admission
 
@@ -140,14 +140,14 @@ def _with_attached(
 
 
 def gateways_by_physnet(cluster: Cluster) -> Counter[str]:
-    """Return how many gateways the cluster's description has on each physical network."""
+    """Return the number of configured gateways on each physical network."""
     return Counter(physnet for host in cluster.hosts if Role.GATEWAY in host.roles for physnet in host.physnets)
 
 
 def delete(
     state: DeclaredState, keys: Sequence[Key], *, dry_run: bool, batched: bool = False, guard: Guard | None = None
 ) -> Proposal[ApplyOutcome]:
-    """Propose to take these objects out of what is declared."""
+    """Propose to delete these objects from the desired state."""
     admission = admit_delete(state.inventory, keys)
     if guard is not None:
         guard(admission)
@@ -158,13 +158,13 @@ def delete(
                 message=f"is attached to {each.node}",
                 kind="Port",
                 name=each.port,
-                hint=f"`ovenbird port detach {each.port}` first",
+                hint=f"run `ovenbird port detach {each.port}` first",
             )
             for each in attached
         ]
         names = first_few([f"Port/{each.port} (on {each.node})" for each in attached])
         raise Refused(
-            f"cannot be deleted while attached: {names}", code="attached", hint="detach first", problems=problems
+            f"cannot delete attached ports: {names}", code="attached", hint="detach them first", problems=problems
         )
     return _propose_objects(state, admission, dry_run=dry_run, comment="delete", batched=batched, detached=ports)
 
@@ -195,11 +195,11 @@ def _propose_objects(
         _write_batches(txn, state, changes, revision)
     else:
         _write_rows(txn, state, changes)
-    for leg in _deleted_gateway_ports(state, changes):
-        txn.delete("Home", uuid=preferred_gateway_uuid(leg))
+    for gateway_port in _deleted_gateway_ports(state, changes):
+        txn.delete("Home", uuid=preferred_gateway_uuid(gateway_port))
     txn.update("Cluster", {"revision": revision}, uuid=CLUSTER_UUID)
-    deed = event_log.summarize(changes, revision)
-    return Proposal(outcome, txn, lambda: _is_applied(state, changes, revision), rows=len(changes), summary=deed)
+    summary = event_log.summarize(changes, revision)
+    return Proposal(outcome, txn, lambda: _is_applied(state, changes, revision), rows=len(changes), summary=summary)
 
 
 def _write_rows(txn: Transaction, state: DeclaredState, changes: Sequence[Change]) -> None:
@@ -223,25 +223,27 @@ def _write_batches(txn: Transaction, state: DeclaredState, changes: Sequence[Cha
 
 
 def _deleted_gateway_ports(state: DeclaredState, changes: Sequence[Change]) -> list[str]:
-    """Return the legs for which a home was asked and that go with these changes."""
+    """Return the gateway ports that these changes delete and that have a preferred gateway."""
     routers = {change.key.name: change.new for change in changes if change.key.kind == "Router"}
     left = {
-        leg
+        gateway_port
         for name, new in routers.items()
         if new is not None and isinstance(new.spec, Router)
-        for leg in gateway_port_names(name, new.spec)
+        for gateway_port in gateway_port_names(name, new.spec)
     }
-    return sorted(leg for leg in state.homes if router_of(leg) in routers and leg not in left)
+    return sorted(
+        gateway_port for gateway_port in state.homes if router_of(gateway_port) in routers and gateway_port not in left
+    )
 
 
 def _is_applied(state: DeclaredState, changes: Sequence[Change], revision: int) -> bool:
-    """Whether the state shows these changes as made by this very revision, or gone by it."""
+    """Whether the state contains these changes, made by exactly this revision."""
     if state.revision < revision:
         return False
     for change in changes:
         there = state.inventory.get(change.key)
         if there is change.new:
-            continue  # nearly always: the state takes what was proposed for what it reads back (`DeclaredState.expect`)
+            continue  # the usual case: the state reuses the proposed object (`DeclaredState.expect`)
         if change.new is None:
             if there is not None:
                 return False
@@ -261,26 +263,28 @@ def check_attachable(inventory: InventoryView, cluster: Cluster, port: str, node
         raise UserError(f"Port/{port} is not declared", code="not_found", hint="apply it first")
     if host is None or not host.is_chassis:
         chassis = ", ".join(host.name for host in cluster.hosts if host.is_chassis)
-        raise UserError(f"{node} is not a host that runs workloads", code="not_found", hint=f"there are: {chassis}")
+        raise UserError(
+            f"{node} is not a host that runs workloads", code="not_found", hint=f"hosts that run workloads: {chassis}"
+        )
     if reason := attachment_blocker(host, port, inventory):
-        wanders = bool((spec_of := inventory.spec(Port, port)) and spec_of.holders)
+        is_virtual_ip = bool((spec_of := inventory.spec(Port, port)) and spec_of.holders)
         raise Refused(
-            f"Port/{port} cannot be on {node}: {reason[0]}",
+            f"Port/{port} cannot be attached to {node}: {reason[0]}",
             code="unfit_host",
             subject=f"Port/{port}",
             evidence=reason[1],
-            hint="attach those ports"
-            if wanders
-            else "choose another host, or change what cluster.yaml says of this one",
+            hint="attach those ports instead"
+            if is_virtual_ip
+            else "choose another host, or change the configuration of this host",
         )
     if spec.get("type") == "interface" and (why := why_not_interface(spec.get("interface"), host)):
-        raise UserError(why, code="bad_interface", subject=f"Port/{port}", hint="give the workload's own interface")
+        raise UserError(why, code="bad_interface", subject=f"Port/{port}", hint="specify the workload's own interface")
 
 
 def attach(
     state: DeclaredState, cluster: Cluster, port: str, node: str, spec: Mapping[str, Any]
 ) -> Proposal[AttachmentRecord]:
-    """Propose to want a port on a node."""
+    """Propose to attach a port to a node."""
     check_attachable(state.inventory, cluster, port, node, spec)
     wanted = AttachmentRecord(port=port, node=node, spec=dict(spec))
     there = state.attachments.get(port)
@@ -288,11 +292,11 @@ def attach(
         if (there.node, there.spec) == (node, wanted.spec):
             return Proposal(there, None)
         raise Refused(
-            f"Port/{port} is attached to {there.node}" + (" in another way" if there.node == node else ""),
+            f"Port/{port} is attached to {there.node}" + (" with different settings" if there.node == node else ""),
             code="attached",
             subject=f"Port/{port}",
             evidence=json.dumps(there.to_json()),
-            hint=f"`ovenbird port detach {port}` first",
+            hint=f"run `ovenbird port detach {port}` first",
         )
     if (first := unpack_first(state, wanted, Key("Port", port))) is not None:
         return first
@@ -310,7 +314,7 @@ def _is_attached(state: DeclaredState, wanted: AttachmentRecord) -> bool:
 
 
 def detach(state: DeclaredState, port: str) -> Proposal[None]:
-    """Propose to want a port nowhere."""
+    """Propose to detach a port."""
     if port not in state.attachments:
         raise UserError(f"Port/{port} is not attached", code="not_found")
     txn = Transaction(f"detached Port/{port}")

@@ -1,7 +1,7 @@
-"""Rows of the Ovenbird database as typed values, and back.
+"""Converts rows of the Ovenbird database to typed records and back.
 
-What is stored can be read by whoever has the row. A row that cannot be read is an error of that row alone: it must
-never stop the reading of others.
+Each row can be parsed on its own. An unreadable row is an error of that row only, and must never prevent other rows
+from being read.
 """
 
 from __future__ import annotations
@@ -26,24 +26,24 @@ CLUSTER_UUID = row_uuid("Cluster", "")
 
 
 class UnreadableRow(Exception):
-    """A stored object that this version cannot read (a newer one may have written it)."""
+    """A stored object that this version cannot read, possibly because a newer version wrote it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterRecord:
-    """The singleton."""
+    """The single row of the Cluster table."""
 
     name: str
     revision: int
     epoch: int
     holder: str
     marks: Mapping[str, str] | None = field(default=None, compare=False)
-    """By central host: the mark of the latest change that was made through it; None: an older version's database."""
+    """Cluster-wide records, including each central host's latest write ID. None if the schema lacks the column."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeRecord:
-    """What a host's agent says about its host."""
+    """A host's report, as written by its agent."""
 
     name: str
     address: str = ""
@@ -51,61 +51,61 @@ class NodeRecord:
     physnets: frozenset[str] = frozenset()
     boot_id: str = ""
     heartbeat_s: int = 0
-    """Unix seconds by that host's clock."""
+    """Unix seconds, by that host's clock."""
     facts: HostFacts = NO_FACTS
     came_s: float | None = None
-    """When that heartbeat was seen to come here, by the monotonic clock; None for one that was there before."""
+    """Monotonic time at which the heartbeat arrived here, or None if it was part of the initial content."""
     clock_ahead_s: float | None = None
-    """How far the host's clock was ahead of ours then."""
+    """How far the host's clock was ahead of ours when the heartbeat arrived."""
 
     def age_s(self, now_s: float) -> float:
-        """Return the heartbeat's age. The host's clock may be wrong: unix time counts only until one has come."""
+        """Return the heartbeat's age. The host's clock may be wrong, so it is used only until a heartbeat arrives."""
         return max(0.0, now_s - self.heartbeat_s) if self.came_s is None else time.monotonic() - self.came_s
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AttachmentRecord:
-    """A workload port wanted on a node, and what that node's agent says about it."""
+    """The attachment of a workload port to a node, with the status that the node's agent reports."""
 
     port: str
     node: str
     spec: Mapping[str, Any] = field(default_factory=dict)
     status: Mapping[str, Any] = field(default_factory=dict)
-    """`settings` are those that the agent has given the workload; `controller.declared.attached` compares them."""
+    """`settings` holds what the agent has applied to the workload. `controller.declared.attached` compares them."""
 
     def to_json(self) -> dict[str, Any]:
-        """Return it as the API shows it."""
+        """Return the API representation."""
         status = {key: value for key, value in self.status.items() if key != "settings"}
         return {"port": self.port, "node": self.node, "spec": dict(self.spec), "status": status}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PreferredGatewayRecord:
-    """The home gateway that an operator asked for."""
+    """The preferred gateway that an operator requested for a router."""
 
     router: str
     gateway: str
     cause: Cause
     request: int
-    """Grows with each request for this router: one is carried out once."""
+    """Increases with each request for this router, so that each request is executed once."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayChangeRecord:
-    """A change of the gateway that carries a router, as it was seen."""
+    """An observed change of a router's active gateway."""
 
     at_ms: int
-    """Unix milliseconds at which the acting controller saw it in SB."""
+    """Unix milliseconds at which the active controller saw the change in SB."""
     router: str
     before: str
-    """"" when none carried it, as far as is known."""
+    """The previous active gateway, or "" if none is known."""
     after: str
     cause: str
     estimate: Estimate = NO_ESTIMATE
-    """How long it was felt; filled in later."""
+    """The estimated outage, which is filled in later."""
 
     def to_json(self, *, pinned: bool = False) -> dict[str, Any]:
-        """Return it as the API shows it. `pinned`: the leg is a gateway router, which OVN never moves."""
+        """Return the API representation. `pinned` means a gateway router, which OVN never moves on its own."""
         by = _DECIDED_BY.get(self.cause, "controller" if pinned else "ovn")
         return {
             "at_ms": self.at_ms,
@@ -128,54 +128,54 @@ _DECIDED_BY = {
     "move": "operator",
     "rebalance": "operator",
 }
-"""Cause -> who decided; what is not here OVN did by itself."""
+"""Cause -> who decided the change. Any other cause is a failover by OVN."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JoinTokenRecord:
-    """A host that may join."""
+    """A join token that allows one host to join."""
 
     host: str
     secret: str
-    """As `pki.token.hidden` gives it."""
+    """Hash of the secret, from `pki.token.hidden`."""
     expires_s: int
-    """Unix seconds, by this cluster's clocks."""
+    """Unix seconds, by the cluster's clocks."""
     key: str = ""
-    """The key that has used it."""
+    """The key that has used the token."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AccessRecord:
-    """A person who may work with the cluster from elsewhere."""
+    """A user with remote access to the cluster."""
 
     name: str
     role: str
-    """`model.access.Role`; another one, of a newer version, opens nothing."""
+    """A `model.access.Role`. An unknown role from a newer version grants no permissions."""
     secret: str
-    """As `pki.token.hidden` gives it."""
+    """Hash of the secret, from `pki.token.hidden`."""
     created_s: int
     expires_s: int
-    """Unix seconds, by this cluster's clocks."""
+    """Unix seconds, by the cluster's clocks."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventRecord:
-    """Something that has happened."""
+    """An entry in the event log."""
 
     at_ms: int
-    """Unix milliseconds, by the clock of the host that tells of it."""
+    """Unix milliseconds, by the clock of the reporting host."""
     host: str
-    """The host that tells of it."""
+    """The reporting host."""
     kind: str
     subject: str
-    """What it is about, "Network/blue" for example; "" where that is no single thing."""
+    """The affected object, such as "Network/blue", or "" if there is no single one."""
     text: str
     by: str
-    """Who wanted it; "" where nobody did."""
+    """The requester, or "" for a system event."""
     address: str
-    """From where that was wanted; "" is the host itself."""
+    """Source address of the request, or "" for a local request."""
     revision: int
-    """Revision of the declared state that it made; 0 for none."""
+    """The revision of the desired state that the change created, or 0."""
 
 
 def gateway_uuid(name: str) -> str:
@@ -184,27 +184,27 @@ def gateway_uuid(name: str) -> str:
 
 
 def preferred_gateway_uuid(router: str) -> str:
-    """Return the UUID of the row of a router's home."""
+    """Return the UUID of the row with a router's preferred gateway."""
     return row_uuid("Home", router)
 
 
 @dataclass(frozen=True, slots=True)
 class HandoverRecord:
-    """What an agent says of a request to wait."""
+    """An agent's acknowledgment of a handover request."""
 
     held: bool
-    """Its ovn-controller waits."""
+    """Its ovn-controller is paused."""
     silent: bool
-    """It tells nobody outside any more of what it is about to lose."""
+    """It has stopped announcing the addresses that it is about to lose to the external network."""
 
 
 def handover_uuid(gateway: str, request: int) -> str:
-    """Return the UUID of the row that asks a gateway to go on forwarding."""
+    """Return the UUID of the row that asks a gateway to keep forwarding during a handover."""
     return row_uuid("Handover", f"{gateway} {request}")
 
 
 def gateway_change_uuid(change: GatewayChangeRecord) -> str:
-    """Return the UUID of the row of a change."""
+    """Return the UUID of a gateway change's row."""
     return row_uuid("GatewayChange", f"{change.at_ms} {change.router}")
 
 
@@ -230,7 +230,7 @@ def object_row(declared: Declared) -> dict[str, Any]:
 
 
 def read_object(row: Mapping[str, Any]) -> Declared:
-    """Return the stored object; UnreadableRow says what is wrong with it."""
+    """Parse an Object row. Raises UnreadableRow with the reason."""
     kind, name = row["kind"], row["name"]
     if kind not in KINDS:
         raise UnreadableRow(f"unknown kind {kind}")
@@ -243,21 +243,21 @@ def read_object(row: Mapping[str, Any]) -> Declared:
 
 
 def _read_assigned(stored: Any) -> Assigned:
-    """Return what was assigned. Not by the type adapter: it is read for each of many thousand objects."""
+    """Parse the assigned values. Avoids the type adapter, which is too slow for many thousands of objects."""
     if not isinstance(stored, dict):
-        raise TypeError(f"what was assigned is {type(stored).__name__}, not an object")
+        raise TypeError(f"the assigned values must be a JSON object, not {type(stored).__name__}")
     others = stored.pop("others", ())
     return Assigned(**stored, others=tuple(others))
 
 
 def read_cluster(row: Mapping[str, Any]) -> ClusterRecord:
-    """Return the singleton."""
+    """Parse the Cluster row."""
     fields = {column: row[column] for column in ("name", "revision", "epoch", "holder")}
     return ClusterRecord(**fields, marks=row.get("marks"))
 
 
 def read_node(row: Mapping[str, Any]) -> NodeRecord:
-    """Return a host's record."""
+    """Parse a Node row."""
     return NodeRecord(
         name=row["name"],
         address=row["address"],
@@ -270,7 +270,7 @@ def read_node(row: Mapping[str, Any]) -> NodeRecord:
 
 
 def read_attachment(row: Mapping[str, Any]) -> AttachmentRecord:
-    """Return an attachment; what is not a JSON object reads as none."""
+    """Parse an Attachment row. A column that is not a JSON object is read as empty."""
     return AttachmentRecord(
         port=row["port"],
         node=row["node"],
@@ -280,39 +280,39 @@ def read_attachment(row: Mapping[str, Any]) -> AttachmentRecord:
 
 
 def read_join_token(row: Mapping[str, Any]) -> JoinTokenRecord:
-    """Return an invitation."""
+    """Parse an Invitation row."""
     return JoinTokenRecord(**{column: row[column] for column in ("host", "secret", "expires_s", "key")})
 
 
 def read_access(row: Mapping[str, Any]) -> AccessRecord:
-    """Return a person's access."""
+    """Parse an Access row."""
     return AccessRecord(**{column: row[column] for column in AccessRecord.__slots__})
 
 
 def read_event(row: Mapping[str, Any]) -> EventRecord:
-    """Return an event."""
+    """Parse an Event row."""
     return EventRecord(**{column: row[column] for column in EventRecord.__slots__})
 
 
 def read_preferred_gateway(row: Mapping[str, Any]) -> PreferredGatewayRecord:
-    """Return a router's home; an unknown cause reads as a move."""
+    """Parse a Home row. An unknown cause is read as a move."""
     cause = Cause(row["cause"]) if row["cause"] in {each.value for each in Cause} else Cause.MOVE
     return PreferredGatewayRecord(router=row["router"], gateway=row["gateway"], cause=cause, request=row["request"])
 
 
 def read_handover(row: Mapping[str, Any]) -> HandoverRecord:
-    """Return what an agent says of a request; a database of an older version has no column for silence."""
+    """Parse a Handover row. Older schemas lack the `silent` column."""
     return HandoverRecord(held=row["held"], silent="silent" in row and row["silent"])
 
 
 def read_gateway_change(row: Mapping[str, Any]) -> GatewayChangeRecord:
-    """Return a change of an active gateway."""
+    """Parse a GatewayChange row."""
     return GatewayChangeRecord(
         at_ms=row["at_ms"],
         router=row["router"],
         before=row["before"],
         after=row["after"],
         cause=row["cause"],
-        # A database that an older version has made lacks the column.
+        # Older schemas lack this column.
         estimate=read_estimate(untrusted_json.read_object(row.get("estimate", ""))),
     )

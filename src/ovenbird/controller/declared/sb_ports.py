@@ -1,4 +1,4 @@
-"""SB's port bindings as the inventory of workloads needs them: hot copies, and what follows from their rows."""
+"""Replicas of the SB port bindings, and the data that the workload inventory derives from them."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ DATAPATHS = "Datapath_Binding"
 
 
 def bound_ports(client: Client) -> Replica:
-    """Return a copy of the ports that some chassis has claimed: declared ports that nobody uses cost nothing."""
+    """Return a replica of the ports that a chassis has claimed, so that unused ports cost no memory."""
     columns = ("logical_port", "type", "chassis", "additional_chassis", "up", "datapath", "options")
     claimed = [("chassis", "!=", None), ("additional_chassis", "!=", frozenset[str]())]
     return Replica(client, {BINDINGS: columns}, where={BINDINGS: claimed})
 
 
 def router_ports(client: Client) -> Replica:
-    """Return a copy of the gateway ports, and of what joins them to physical networks."""
+    """Return a replica of the gateway ports and of the ports that connect them to physical networks."""
     tables = {
         BINDINGS: ("logical_port", "type", "chassis", "datapath", "options", "external_ids"),
         DATAPATHS: ("external_ids",),
@@ -34,7 +34,7 @@ def router_ports(client: Client) -> Replica:
 
 
 def by_chassis(bound: Replica) -> dict[str, list[Row]]:
-    """Return the rows of workloads by the UUID of each chassis that has claimed them."""
+    """Return the workload rows by the UUID of each chassis that has claimed them."""
     found = defaultdict[str, list[Row]](list)
     for row in bound.table(BINDINGS).values():
         if not row["type"]:
@@ -45,7 +45,7 @@ def by_chassis(bound: Replica) -> dict[str, list[Row]]:
 
 
 def binding_of(row: Row, chassis: Row, physnets: Mapping[str, frozenset[str]]) -> Binding:
-    """Return a row as one of its chassis sees it; `physnets` as `localnets` returns them."""
+    """Return a row's binding on one of its chassis. `physnets` is the result of `localnets`."""
     needed = physnets.get(row["datapath"], NO_PHYSNETS)
     if row["chassis"] == chassis.uuid:
         return Binding(is_up=bool(row["up"]), physnets=needed)
@@ -71,7 +71,7 @@ def localnets(routers: Replica) -> dict[str, frozenset[str]]:
 
 
 def foreign_gateway_ports(routers: Replica, chassis: Mapping[str, Row]) -> Iterator[GatewayPort]:
-    """Yield the gateway ports of others' routers; `chassis`: by UUID."""
+    """Yield the gateway ports of routers that Ovenbird does not manage. `chassis` is keyed by UUID."""
     rows, datapaths = routers.table(BINDINGS).values(), routers.table(DATAPATHS)
     by_name, physnets = {row["logical_port"]: row for row in rows}, localnets(routers)
     by_router = defaultdict[str, list[tuple[Row, str]]](list)
@@ -84,7 +84,8 @@ def foreign_gateway_ports(routers: Replica, chassis: Mapping[str, Row]) -> Itera
         ids = datapaths[uuid]["external_ids"]
         if "logical-router" not in ids:
             continue
-        # Every port of a gateway router is bound to its chassis: list those that face outwards, or else one.
+        # Every port of a gateway router is bound to its chassis. List the external ones, or any one port if there are
+        # none.
         ports.sort(key=lambda each: str(each[0]["logical_port"]))
         outward = [(row, physnet) for row, physnet in ports if physnet or row["type"] == "chassisredirect"]
         for row, physnet in outward or ports[:1]:

@@ -1,6 +1,6 @@
-"""SB as the controller sees it: which chassis there are, how far each has come, and which carries which router.
+"""The controller's replica of SB: the chassis, their progress, and the active gateway of each router.
 
-Read from any member, so that losing the leader does not blind us. It must never write.
+It reads from any member, so that it keeps working without a leader. This module must never write.
 """
 
 from __future__ import annotations
@@ -25,12 +25,11 @@ TABLES: Mapping[str, tuple[str, ...]] = {
     "Service_Monitor": ("ip", "port", "protocol", "logical_port", "status"),
 }
 GATEWAY_BINDING_TYPES = ("chassisredirect", "l3gateway")
-"""Types of the port bindings that say which chassis carries a router's leg (ovn-sb(5), Port_Binding): a distributed
-gateway port's, a gateway router's."""
+"""Port_Binding types that show the active gateway: of a distributed gateway port and a gateway router (ovn-sb(5))."""
 
 
 class SbWatch(Watch[[]]):
-    """A hot copy of the few tables of SB that say what became of NB. An async context manager."""
+    """A live replica of the few SB tables that show how NB was realised. An async context manager."""
 
     def __init__(self, cluster: Cluster, events: Events, *, remotes: Sequence[str] | None = None) -> None:
         members = tuple(remotes or cluster.central_remotes(Database.SB))
@@ -39,16 +38,16 @@ class SbWatch(Watch[[]]):
         super().__init__("sb-pump", Replica(self.client, TABLES, where=where), events, owned=self.client)
         self.changing = ChangeNotifier()
         self._pending_since_s: dict[str, float] = {}
-        """By Service_Monitor row without a status: when it was first seen so."""
+        """For each Service_Monitor row without a status, when it was first seen without one."""
 
     @property
     def synced(self) -> bool:
-        """Whether the copy is kept current just now."""
+        """Whether the replica is currently in sync."""
         return self.replica.synced
 
     @property
     def nb_cfg(self) -> int | None:
-        """What every chassis should confirm; None while not known."""
+        """The nb_cfg value that every chassis should confirm, or None while it is unknown."""
         rows = self.replica.table("SB_Global").values() if self.synced else ()
         return next((int(row["nb_cfg"]) for row in rows), None)
 
@@ -61,7 +60,7 @@ class SbWatch(Watch[[]]):
         return {row["name"]: row for row in self.replica.table("Chassis_Private").values()}
 
     def carriers(self) -> dict[str, str | None]:
-        """Return, per port of a router's leg (`plan.legs.Leg.binding`), the chassis that carries it, or None."""
+        """Return the active chassis, or None, for the binding of each gateway port."""
         chassis = self.replica.table("Chassis")
         found: dict[str, str | None] = {}
         for row in self.replica.table("Port_Binding").values():
@@ -85,7 +84,7 @@ class SbWatch(Watch[[]]):
         }
 
     def senders(self, groups: Collection[str]) -> frozenset[str]:
-        """Return the chassis whose workloads may send through the gateways of these groups (ovn-sb(5), ref_chassis)."""
+        """Return the chassis whose workloads may send through these HA chassis groups (ovn-sb(5), ref_chassis)."""
         chassis = self.replica.table("Chassis")
         refs = {
             ref
@@ -96,7 +95,7 @@ class SbWatch(Watch[[]]):
         return frozenset(chassis[ref]["name"] for ref in refs if ref in chassis)
 
     def confirmed(self, chassis: Collection[str], nb_cfg: int) -> bool:
-        """Whether all these have done what NB asked for up to a number: their flows are in force."""
+        """Whether all these chassis have installed their flows up to this nb_cfg value."""
         private = self.chassis_private()
         return all(name in private and private[name]["nb_cfg"] >= nb_cfg for name in chassis)
 

@@ -1,6 +1,6 @@
-"""The declared state as this process knows it: an inventory and records, kept by deltas of the replica.
+"""The in-memory desired state: the inventory and other records, updated incrementally from the replica.
 
-It must never write, nor wait: the pump of the store feeds it one change set at a time, whole.
+It must never write or wait. The store's pump task feeds it one complete change set at a time.
 """
 
 from __future__ import annotations
@@ -41,75 +41,75 @@ RowChange = tuple[str, Mapping[str, Any] | None, Mapping[str, Any] | None]
 
 @dataclass(slots=True)
 class StateChange:
-    """What one change set changed."""
+    """The effect of one change set."""
 
     objects: dict[Key, Declared | None] = field(default_factory=dict)
-    """Changed objects as they were before; None: not there."""
+    """The previous value of each changed object, or None if it is new."""
     nodes: set[str] = field(default_factory=set)
     """Hosts whose record changed in more than its heartbeat."""
     attachments: set[str] = field(default_factory=set)
     cluster: bool = False
     gateways: bool = False
-    """Whether operators want anything else of gateways."""
+    """Whether drained gateways or preferred gateways changed."""
     events: list[EventRecord] = field(default_factory=list)
-    """New ones."""
+    """New entries in the event log."""
 
     def __bool__(self) -> bool:
         return bool(self.objects or self.nodes or self.attachments or self.cluster or self.gateways)
 
 
 class DeclaredState:
-    """Inventory, nodes, attachments and the cluster's singleton."""
+    """The inventory, nodes, attachments and other records of the cluster."""
 
     def __init__(self, version: int = 0) -> None:
         self.inventory = Inventory()
         self.version = version
-        """Grows with every change set."""
+        """Increases with every change set."""
         self.cluster: ClusterRecord | None = None
         self.nodes: dict[str, NodeRecord] = {}
         self.attachments: dict[str, AttachmentRecord] = {}
         self.join_tokens: dict[str, JoinTokenRecord] = {}
         """By host."""
         self.drained: set[str] = set()
-        """Gateways that operators want nothing carried by."""
+        """Names of the drained gateways."""
         self.homes: dict[str, PreferredGatewayRecord] = {}
-        """By router: homes that operators asked for."""
+        """The preferred gateways that operators requested, by router."""
         self.handovers: dict[tuple[str, int], HandoverRecord] = {}
-        """By gateway and request: what its agent says of going on with what it loses until that is taken over."""
+        """Agents' acknowledgments of handover requests, by gateway and request number."""
         self.gateway_changes: dict[tuple[int, str], GatewayChangeRecord] = {}
-        """By time and router: the latest changes of active gateways."""
+        """The latest changes of active gateways, by time and router."""
         self.access: dict[str, AccessRecord] = {}
-        """By person."""
+        """By user."""
         self.events: list[EventRecord] = []
-        """The latest events, in the order in which they came here."""
+        """The latest events, in order of arrival."""
         self.unreadable: dict[Key, str] = {}
-        """Stored objects that this version cannot read, and why."""
+        """Stored objects that this version cannot read, with the reason."""
         self.batches = Batches()
-        """Great changes whose objects have no rows of their own yet; they are declared all the same."""
+        """Large changes that are not unpacked into Object rows yet. Their objects are part of the desired state."""
         self._expected: dict[Key, tuple[Declared, Mapping[str, Any]]] = {}
 
     @property
     def revision(self) -> int:
-        """Revision of the declared state; 0 before anything was declared."""
+        """Revision of the desired state, or 0 if nothing has been declared yet."""
         return self.cluster.revision if self.cluster else 0
 
     @property
     def epoch(self) -> int | None:
-        """Epoch of the acting controller; None while unknown."""
+        """Epoch of the active controller, or None while it is unknown."""
         return self.cluster.epoch if self.cluster else None
 
     @property
     def marks(self) -> Mapping[str, str]:
-        """What the cluster is told; nothing where its database is of an older version, and has no place for that."""
+        """The content of `Cluster.marks`. Empty if the schema is too old to have that column."""
         return (self.cluster.marks or {}) if self.cluster else {}
 
     def expect(self, writing: Mapping[Key, tuple[Declared, Mapping[str, Any]]], batches: Iterable[Batch] = ()) -> None:
-        """Say what is being written, as object and as row, so that it need not be parsed when it comes back."""
+        """Register the objects and rows being written, so that they need no parsing when the server sends them back."""
         self._expected = dict(writing)
         self.batches.expect(batches)
 
     def feed(self, changes: Iterable[RowChange]) -> StateChange:
-        """Take in the row changes of one transaction (or of the first content); return what they changed."""
+        """Apply the row changes of one transaction, or the initial content, and return their effect."""
         change = StateChange()
         self.version += 1
         batches = list[tuple[Mapping[str, Any] | None, Mapping[str, Any] | None]]()
@@ -140,7 +140,7 @@ class DeclaredState:
             self._apply_row(_key(new), new, change)
 
     def _apply_row(self, key: Key, row: Mapping[str, Any] | None, change: StateChange) -> None:
-        """Take in what an object's row says; a batch that is laid over it counts more."""
+        """Apply an Object row. A batch that overlays the object takes precedence."""
         if key in self.batches:
             self.batches.note_row(key, row)
         else:
@@ -149,14 +149,14 @@ class DeclaredState:
     def _feed_batches(
         self, rows: Iterable[tuple[Mapping[str, Any] | None, Mapping[str, Any] | None]], change: StateChange
     ) -> None:
-        """Take batches away, then lay new ones over the rows: after all of these, whose order says nothing."""
+        """Remove deleted batches, then overlay new ones. Runs after all Object rows, whose order is arbitrary."""
         rows = list(rows)
         for old, _ in rows:
             if old is None:
                 continue
             self.unreadable.pop(_batch_key(old), None)
-            for key, said, stored in self.batches.remove(batch_id(old)):
-                if stored is not said:
+            for key, batched, stored in self.batches.remove(batch_id(old)):
+                if stored is not batched:
                     self._set_object(key, stored, change)
         for _, new in rows:
             if new is None:
@@ -175,9 +175,9 @@ class DeclaredState:
         return self.inventory.get(key) if why is None else UnreadableRow(why)
 
     def _set_object(self, key: Key, stored: Stored, change: StateChange) -> None:
-        """Have it said of an object."""
+        """Set the current value of an object."""
         if isinstance(stored, UnreadableRow):
-            # It stays as it was last understood; nobody acts until it can be read (`Leadership`).
+            # Keep the last readable value. This controller does not lead until the object is readable (`Leadership`).
             self.unreadable[key] = str(stored)
         else:
             self._put(key, stored, change)
@@ -198,7 +198,7 @@ class DeclaredState:
                 written["spec"],
                 written["assigned"],
             ):
-                return declared  # its kind and name are the key
+                return declared  # kind and name match, because they are the key
         return read_stored(row)
 
     def _feed_node(self, old: Mapping[str, Any] | None, new: Mapping[str, Any] | None, change: StateChange) -> None:
@@ -235,7 +235,7 @@ class DeclaredState:
     def _feed_tokens_and_events(
         self, table: str, old: Mapping[str, Any] | None, new: Mapping[str, Any] | None, change: StateChange
     ) -> None:
-        """Take in who may come, and what was done."""
+        """Apply a change of a join token, a user's access or an event."""
         if old is not None:
             match table:
                 case "Invitation":
@@ -275,7 +275,7 @@ def _batch_key(row: Mapping[str, Any]) -> Key:
 
 
 def _with_arrival_time(node: NodeRecord, before: NodeRecord | None) -> NodeRecord:
-    """Return a host's record with the time at which its heartbeat came."""
+    """Return a host's record with the arrival time of its heartbeat."""
     if before is None:
         return node
     if before.heartbeat_s == node.heartbeat_s:

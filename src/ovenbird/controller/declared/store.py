@@ -1,7 +1,7 @@
-"""The declared state of a cluster in its Ovenbird database: what it is, and every way to change it.
+"""Reads and changes the desired state of a cluster in its Ovenbird database.
 
-It is read from a replica, so that questions cost nothing, and written by `controller.declared.writer`, one transaction
-per change whatever its size. This module must never act on NB.
+Reads are served from a local replica. `controller.declared.writer` writes each change in one transaction, whatever its
+size. This module must never write to NB.
 """
 
 from __future__ import annotations
@@ -49,19 +49,22 @@ TABLES: Mapping[str, None] = dict.fromkeys(
 )
 INIT_TIMEOUT_S = 5.0
 FAST_BACKOFF = Backoff(cap_ms=500)
-"""Central hosts are few, and everybody waits for their controllers: they ask often for a new leader."""
+"""There are few central hosts and every request waits for them, so they look for a new leader often."""
 BULK_OPERATIONS = 500
-"""From so many operations on, a transaction's reply does not wait for the replica to be told what it changed."""
+"""With this many operations or more, a transaction's reply does not wait for the replica's update."""
 LONG_PROBE_MS = 30_000
-"""A leader that is silent while nobody else leads is busy: to leave it after 10 s would cost its locks, and a new copy
-of all that it holds. One that is lost is left within two seconds, for the next one."""
+"""A long probe interval, because an unresponsive leader without a successor is only busy.
+
+Disconnecting after 10 s would lose the locks and force a full reload. If the leader is really lost, the client moves to
+the new leader within two seconds.
+"""
 T = TypeVar("T")
 SETTLE_TURNS = 8
-"""Turns of the event loop in which the pump surely had its own."""
+"""Event loop iterations after which the pump task has certainly run."""
 
 
 class Store:
-    """The declared state. An async context manager; wait for `ready` before the first question."""
+    """The desired state. An async context manager; await `ready` before the first read."""
 
     def __init__(
         self,
@@ -71,7 +74,7 @@ class Store:
         remotes: Sequence[str] | None = None,
         capabilities: Callable[[], Capabilities] = Capabilities,
     ) -> None:
-        """`capabilities`: of the OVN that is to realise what is declared."""
+        """`capabilities` returns the capabilities of the OVN version that realises the desired state."""
         self.cluster = cluster
         self._capabilities = capabilities
         self.events = events
@@ -93,7 +96,7 @@ class Store:
         self._failure: OvenbirdError | None = None
         self._began_ms = int(1000 * time.time())
         self._fed_version = 0
-        """Version of the replica that the state shows."""
+        """Version of the replica that the state reflects."""
         self._tasks: list[asyncio.Task[None]] = []
 
     async def __aenter__(self) -> Store:
@@ -114,51 +117,51 @@ class Store:
         await self._replica.__aexit__(kind, error, trace)
         await self.client.__aexit__(kind, error, trace)
 
-    # What is declared.
+    # Reading the desired state.
 
     @property
     def inventory(self) -> Inventory:
-        """What is declared. It changes under its readers: do not keep answers across an await."""
+        """The declared objects. They can change at any await, so do not keep results across one."""
         return self.state.inventory
 
     @property
     def revision(self) -> int:
-        """Revision of the declared state."""
+        """Revision of the desired state."""
         return self.state.revision
 
     @property
     def epoch(self) -> int | None:
-        """Epoch of the acting controller; None while the state is not current."""
+        """Epoch of the active controller, or None while the state is not in sync."""
         return self.state.epoch if self.synced else None
 
     @property
     def keeps_estimates(self) -> bool:
-        """Whether the database has a place for estimates; one that an older version has made has none."""
+        """Whether the schema can store outage estimates. Older schemas cannot."""
         return self._replica.has("GatewayChange", "estimate")
 
     @property
     def asks_for_silence(self) -> bool:
-        """Whether the database has a place to ask old gateways for silence; one of an older version has none."""
+        """Whether the schema can ask a previous gateway to stop its announcements. Older schemas cannot."""
         return self._replica.has("Handover", "silence")
 
     @property
     def takes_batches(self) -> bool:
-        """Whether the database has a place for batches; one that an older version has made has none."""
+        """Whether the schema has the Batch table. Older schemas do not."""
         return self._replica.has("Batch", "objects")
 
     @property
     def keeps_access(self) -> bool:
-        """Whether the database has places for people's access and for events; one of an older version has none."""
+        """Whether the schema has the Access and Event tables. Older schemas do not."""
         return self._replica.has("Access") and self._replica.has(event_log.TABLE)
 
     @property
     def has_rbac(self) -> bool:
-        """Whether the database has a place for what hosts may write; one that an older version has made has none."""
+        """Whether the schema has the RBAC tables. Older schemas do not."""
         return self._replica.has("RBAC_Role")
 
     @property
     def objects(self) -> int:
-        """How many objects are declared, as far as is known here."""
+        """Number of declared objects in the local replica."""
         return len(self.state.inventory)
 
     @property
@@ -168,31 +171,31 @@ class Store:
 
     @property
     def mark(self) -> str | None:
-        """The mark of the latest change that was made through this host; None: an older version's database has none."""
+        """ID of the latest write made through this host, or None if the schema is too old to store it."""
         record = self.state.cluster
         return record.marks.get(self.events.node, "") if record is not None and record.marks is not None else None
 
-    def sign(self, txn: Transaction, mark: str, deed: event_log.ChangeSummary) -> None:
-        """Have a transaction leave a mark by which it is known, however its answer gets lost, and note who wants it."""
+    def sign(self, txn: Transaction, mark: str, summary: event_log.ChangeSummary) -> None:
+        """Add a write ID, by which the commit can be recognized if the reply is lost, and an event log entry."""
         if self._replica.has("Cluster", "marks"):
             txn.mutate("Cluster", "marks", "delete", (self.events.node,), uuid=CLUSTER_UUID)
             txn.mutate("Cluster", "marks", "insert", {self.events.node: mark}, uuid=CLUSTER_UUID)
         by = event_log.current_requester.get()
         if by is not None and self._replica.has(event_log.TABLE):
-            event_log.record_change(txn, deed, by, self.events.node, self.state.events)
+            event_log.record_change(txn, summary, by, self.events.node, self.state.events)
 
     @property
     def paused(self) -> bool:
-        """Whether people want everything left as it is."""
+        """Whether an operator has paused the cluster."""
         return self.state.cluster is not None and current_pause(self.state.cluster.marks, time.time()) is not None
 
     @property
     def synced(self) -> bool:
-        """Whether the state is complete and kept current just now."""
+        """Whether the state is loaded and currently in sync."""
         return self._replica.synced and self.state.cluster is not None and self._failure is None
 
     def grant(self, txn: Transaction) -> bool:
-        """Have a transaction write what hosts may do to this database, as far as it says otherwise; whether it does."""
+        """Add operations that correct the RBAC rows of this database, and return whether any were needed."""
         is_wrong = False
         for table, uuid, columns in rbac_rows() if self.has_rbac else ():
             there = self._replica.table(table).get(uuid)
@@ -206,25 +209,25 @@ class Store:
         return is_wrong
 
     def impostors(self) -> frozenset[str]:
-        """Return the rows of hosts' reports that stand in the way of other hosts' own."""
+        """Return the UUIDs of Node rows that block other hosts from writing their own reports."""
         return spoofed_nodes({uuid: row["name"] for uuid, row in self._replica.table("Node").items()})
 
     def nodes(self) -> tuple[NodeRecord, ...]:
-        """Return every host's record, by name."""
+        """Return all host records, sorted by name."""
         return tuple(self.state.nodes[name] for name in sorted(self.state.nodes))
 
     def attachments(self) -> tuple[AttachmentRecord, ...]:
-        """Return every attachment, by port."""
+        """Return all attachments, sorted by port."""
         return tuple(self.state.attachments[port] for port in sorted(self.state.attachments))
 
     def subscribe(self, subscriber: Callable[[StateChange], None]) -> None:
-        """Have a function called with each change, in the order of commits. It must not block."""
+        """Register a function to call for each change, in commit order. It must not block."""
         self._subscribers.append(subscriber)
 
     async def ready(self, timeout_s: float) -> None:
-        """Wait until the state is complete and current.
+        """Wait until the state is loaded and in sync.
 
-        Unavailable says per remote why it is not; Refused `wrong_cluster`, that it is another cluster's.
+        Raises Unavailable with the reason for each remote, or Refused `wrong_cluster` for another cluster's database.
         """
         with contextlib.suppress(TimeoutError):
             await self.wait_for(lambda: self.synced or self._failure is not None, timeout_s=timeout_s)
@@ -234,22 +237,22 @@ class Store:
             raise self._unavailable(timeout_s)
 
     async def wait_for(self, condition: Callable[[], bool], *, timeout_s: float) -> None:
-        """Wait until a condition on the state holds, or TimeoutError."""
+        """Wait until a condition on the state holds. Raises TimeoutError."""
         await self._changing.wait_for(condition, timeout_s=timeout_s)
 
     async def catch_up(self, *, timeout_s: float) -> None:
-        """Return when the state shows all that was committed before the call. Raises OvsdbError.
+        """Wait until the state includes everything committed before the call. Raises OvsdbError.
 
-        The server sends a client's pending updates before any answer to it, and both are handled here in that order.
+        The server sends pending updates before any reply, and the client handles both in that order.
         """
         await self.client.echo(timeout_s=timeout_s)
         for _ in range(SETTLE_TURNS):
             if self._fed_version == self._replica.version:
                 return
             await asyncio.sleep(0)
-        # Rows that changed and came back are no change, and are not reported: the state is as new as can be.
+        # Rows that changed and changed back produce no change set, so the state is up to date.
 
-    # Changing it. Every one of these may raise Unavailable or Timeout, and leaves nothing half done.
+    # Changing the desired state. Each method is atomic and may raise Unavailable or Timeout.
 
     async def apply(
         self,
@@ -262,9 +265,9 @@ class Store:
         guard: Guard | None = None,
         timeout_s: float = WRITE_TIMEOUT_S,
     ) -> ApplyOutcome:
-        """Declare objects: all of them or none. UserError carries all problems of all documents.
+        """Apply documents atomically. Raises UserError with all problems of all documents.
 
-        `joining`: hosts that may be new.
+        `joining` names the hosts that may be new.
         """
         return await self._writer.write(
             lambda: proposals.apply(
@@ -289,7 +292,7 @@ class Store:
         guard: Guard | None = None,
         timeout_s: float = WRITE_TIMEOUT_S,
     ) -> ApplyOutcome:
-        """Take objects out of the declared state: all of them or none. Refused says what is in use, and by what."""
+        """Delete objects atomically. Raises Refused if one is in use, naming the objects that use it."""
         wanted = tuple(keys)
         return await self._writer.write(
             lambda: proposals.delete(self.state, wanted, dry_run=dry_run, batched=self.takes_batches, guard=guard),
@@ -300,29 +303,32 @@ class Store:
     async def attach(
         self, port: str, node: str, spec: Mapping[str, Any], *, timeout_s: float = WRITE_TIMEOUT_S
     ) -> AttachmentRecord:
-        """Want a port on a node. The same again is success; elsewhere is Refused."""
+        """Attach a port to a node. Repeating the same attachment succeeds; a different one raises Refused."""
         return await self._writer.write(
             lambda: proposals.attach(self.state, self.cluster, port, node, spec), timeout_s=timeout_s
         )
 
     async def detach(self, port: str, *, timeout_s: float = WRITE_TIMEOUT_S) -> None:
-        """No longer want a port anywhere. UserError `not_attached` when it is not."""
+        """Detach a port. Raises UserError if it is not attached."""
         await self._writer.write(lambda: proposals.detach(self.state, port), timeout_s=timeout_s)
 
     async def unpack(self, *, timeout_s: float = WRITE_TIMEOUT_S) -> None:
-        """Make rows of the objects of the oldest batch; nothing that is declared changes."""
+        """Unpack the oldest batch into Object rows. The desired state does not change."""
         await self._writer.write(
             lambda: unpack_first(self.state, None, is_final=True) or Proposal(None, None), timeout_s=timeout_s
         )
 
     async def write(self, propose: Callable[[], Proposal[T]], *, timeout_s: float = WRITE_TIMEOUT_S) -> T:
-        """Commit what `propose` proposes on the newest state: for parts with proposals of their own."""
+        """Commit the proposal that `propose` makes from the latest state.
+
+        For callers that build their own proposals.
+        """
         return await self._writer.write(propose, timeout_s=timeout_s)
 
-    # Keeping it current.
+    # Keeping the state in sync.
 
     async def _pump(self) -> None:
-        # From scratch: the first change set is the whole content.
+        # Start from scratch: the first change set is the full content.
         self.state = DeclaredState(version=self.state.version)
         async for changes in self._replica.changes():
             version = self._replica.version
@@ -340,7 +346,7 @@ class Store:
             self._changing.notify()
 
     def _log_changes(self, events: Iterable[EventRecord]) -> None:
-        """Log the changes that were made through this host since it has begun."""
+        """Log the changes that were made through this host since this process started."""
         for each in events:
             if each.host == self.events.node and each.kind == event_log.CHANGE and each.at_ms >= self._began_ms:
                 by = {"by": each.by, "address": each.address or each.host}
@@ -356,28 +362,28 @@ class Store:
             code="wrong_cluster",
             subject=self.cluster.name,
             evidence=f"connected to {self.client.remote}",
-            hint="correct the name or the addresses of the central hosts in cluster.yaml",
+            hint="correct the cluster name or the addresses of the central hosts in cluster.yaml",
         )
         self.events.emit(STORE_WRONG_CLUSTER, expected=self.cluster.name, found=record.name)
 
     async def _create_cluster_row(self) -> None:
-        """Make the cluster's singleton, once; whoever comes second finds it made."""
+        """Create the Cluster row unless it exists. Several hosts may try this at the same time."""
 
         def is_there() -> bool:
             return self._replica.synced and bool(self._replica.table("Cluster"))
 
         while not is_there():
-            txn = Transaction(f"the cluster {self.cluster.name}")
+            txn = Transaction(f"create cluster {self.cluster.name}")
             txn.insert("Cluster", {"name": self.cluster.name}, uuid=CLUSTER_UUID)
             if self.cluster.access is Access.BY_ROLE:
                 txn.mutate("Cluster", "marks", "insert", {ACCESS_MARK: Access.BY_ROLE.value}, uuid=CLUSTER_UUID)
                 self.grant(txn)
-            # Refused (somebody was faster), lost or late: look, and try again if it is still not there.
+            # On a conflict, a lost connection or a timeout, retry if the row still does not exist.
             with contextlib.suppress(OvsdbError):
                 await self._replica.ready(timeout_s=INIT_TIMEOUT_S)
                 if not self._replica.table("Cluster"):
                     await self.client.transact(txn, timeout_s=INIT_TIMEOUT_S)
-            # Only what ends the loop may end this wait early: a loop that never waits stops the whole process.
+            # Wait on the loop's own exit condition: a loop that never waits would block the whole process.
             with contextlib.suppress(TimeoutError):
                 await self.wait_for(is_there, timeout_s=POLL_S)
         self.events.emit(STORE_READY, cluster=self.cluster.name)
@@ -385,9 +391,9 @@ class Store:
     def _unavailable(self, waited_s: float) -> Unavailable:
         state = self.client.state
         return Unavailable(
-            f"the Ovenbird database could not be used within {waited_s:.1f} s",
+            f"the Ovenbird database did not become available within {waited_s:.1f} s",
             code="store_unavailable",
             subject=Database.OVENBIRD.value,
-            evidence=state.reason or f"{state.remote}: connected, but its content has not arrived",
-            hint="a majority of the central hosts must run and reach each other; see `ovenbird status`",
+            evidence=state.reason or f"{state.remote}: connected, but the database content has not arrived",
+            hint="a majority of the central hosts must be up and able to reach each other; check `ovenbird status`",
         )

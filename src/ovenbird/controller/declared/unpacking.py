@@ -1,8 +1,8 @@
-"""Makes rows of the objects that a great change has stored many in a row (`ovenbird.controller.declared.batches`).
+"""Unpacks batches into one Object row per object (`ovenbird.controller.declared.batches`).
 
-The acting controller does it as soon as NB holds the change, and whoever else wants to write before that does it first:
-it changes nothing of what is declared, needs a batch that is still there, and takes that away, all in one transaction.
-So it happens once, whoever tries and however often, also one who only believes to be the acting controller.
+The active controller unpacks a batch as soon as NB contains the change. Any writer that comes earlier unpacks it first.
+Unpacking is one transaction that requires the batch to exist and deletes it, without changing the desired state. It
+therefore happens exactly once, even if several writers or a deposed controller try.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from ovenbird.ovsdb import Transaction
 T = TypeVar("T")
 
 NB_FIRST_S = 2.0
-"""For so long, and `ROW_S` more for each object, NB has the servers' time for itself."""
+"""Unpacking waits for the NB write for up to this long, plus `ROW_S` per object, to leave it the servers' time."""
 POLL_S = 0.02
 RETRY_S = 0.5
 
 
 class BatchStore(Protocol):
-    """Where there are batches."""
+    """The part of the store that unpacking needs."""
 
     state: DeclaredState
 
@@ -38,19 +38,19 @@ class BatchStore(Protocol):
 
 
 class Leader(Protocol):
-    """What is asked of the election."""
+    """The part of the election that unpacking needs."""
 
     @property
     def is_leader(self) -> bool:
-        """Whether this process acts."""
+        """Whether this process is the active controller."""
 
     @property
     def committed_revision(self) -> int:
-        """Declared revision that NB holds."""
+        """The revision of the desired state that NB contains."""
 
 
 class Unpacking:
-    """The acting controller's part. It costs nothing while there is no batch."""
+    """The active controller's unpacking task. It is idle while there are no batches."""
 
     def __init__(self, store: BatchStore, leader: Leader, events: Events) -> None:
         self._store = store
@@ -59,12 +59,12 @@ class Unpacking:
         self._woken = asyncio.Event()
 
     def wake(self) -> None:
-        """Look whether there is a batch. It does not block."""
+        """Wake the task if there is a batch. Does not block."""
         if self._store.state.batches:
             self._woken.set()
 
     async def run(self) -> None:
-        """Unpack for ever."""
+        """Unpack batches until cancelled."""
         while True:
             if not self._store.state.batches:
                 self._woken.clear()
@@ -73,10 +73,10 @@ class Unpacking:
                 try:
                     await self._unpack_all()
                 except OvenbirdError:
-                    await asyncio.sleep(RETRY_S)  # the database cannot be written to, of which others tell
+                    await asyncio.sleep(RETRY_S)  # the database is not writable, which is reported elsewhere
 
     async def _is_due(self) -> bool:
-        """Wait until NB has what the batches say, or has had its time; False when none of it is for us any more."""
+        """Wait until NB contains the batches or the delay has passed. Return False if no batch is left to unpack."""
         batches = self._store.state.batches
         objects = sum(len(batch.entries) for batch in batches)
         revision = max(batch.revision for batch in batches)
@@ -101,17 +101,17 @@ class Unpacking:
 def unpack_first(
     state: DeclaredState, outcome: T, key: Key | None = None, *, is_final: bool = False
 ) -> Proposal[T] | None:
-    """Propose to unpack a batch before anything else is written; None when there is none, or none with this object.
+    """Propose to unpack a batch before another write. Return None if there is no batch, or none contains `key`.
 
-    Raises Refused when there is one that cannot be read: what is declared is not known.
+    Raises Refused if a batch is unreadable, because the desired state is then unknown.
     """
     if unreadable := sorted(str(each) for each in state.unreadable if each.kind == "Batch"):
         raise Refused(
-            "a change that was stored cannot be read by this version",
+            "this version of Ovenbird cannot read a stored change",
             code="unreadable_batch",
             subject=unreadable[0],
             evidence="; ".join(f"{each}: {state.unreadable[Key(*each.split('/', 1))]}" for each in unreadable),
-            hint="a newer version of Ovenbird wrote it: update this host",
+            hint="a newer version wrote it; upgrade this host",
         )
     if not state.batches or (key is not None and key not in state.batches):
         return None
@@ -126,7 +126,7 @@ def unpack_first(
 
 
 def unpack(batch: Batch) -> Transaction:
-    """Return the transaction that makes a batch's rows and takes it away, if it is still there."""
+    """Return the transaction that writes a batch's Object rows and deletes the batch, if it still exists."""
     revision, part = batch.id
     txn = Transaction(f"unpack part {part} of revision {revision}")
     txn.wait_exists("Batch", uuid=batch.uuid)

@@ -1,6 +1,6 @@
-"""A hot copy of some tables that tells who subscribed of each change: what all watches of the controller share.
+"""Base class of the controller's watches: a live replica of some tables that notifies subscribers of each change.
 
-Subscribers are called in the order in which they came, before anything else is taken in. It must never write.
+Subscribers are called in the order of subscription, before the next change is processed. It must never write.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ P = ParamSpec("P")
 
 
 class Watch(ABC, Generic[P]):
-    """An async context manager. With `owned`, the client lives as long as the watch."""
+    """An async context manager. The client in `owned` is opened and closed with the watch."""
 
     def __init__(self, name: str, replica: Replica, events: Events, *, owned: Client | None = None) -> None:
         self.replica = replica
@@ -44,7 +44,7 @@ class Watch(ABC, Generic[P]):
         await self._life.__aexit__(kind, error, trace)
 
     def subscribe(self, subscriber: Callable[P, None]) -> None:
-        """Have a function called after each change. It must not block."""
+        """Register a function to call after each change. It must not block."""
         self._subscribers.append(subscriber)
 
     def _notify(self, *news: P.args, **more: P.kwargs) -> None:
@@ -53,7 +53,7 @@ class Watch(ABC, Generic[P]):
 
     @abstractmethod
     async def _pump(self) -> None:
-        """Take in the replica's changes, and tell of them, for ever."""
+        """Process the replica's changes and notify the subscribers until cancelled."""
 
 
 async def _cancel(task: asyncio.Task[None]) -> None:

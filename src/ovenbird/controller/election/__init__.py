@@ -1,1 +1,1 @@
-"""Which controller acts, and that it goes on acting."""
+"""Election of the active controller, and checks that it stays healthy."""

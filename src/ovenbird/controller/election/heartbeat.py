@@ -1,7 +1,8 @@
-"""The acting controller's heartbeat in the Ovenbird database: beaten by whoever acts, and seen by all candidates.
+"""The active controller's heartbeat in the Ovenbird database, which all candidates watch.
 
-It has a table and a monitor of its own, so that a beat wakes nothing but the elections of central hosts. Beats do not
-go the way of great transactions (`Client`'s `bulk_operations`), and one is under way at a time. It decides nothing.
+It has its own table and monitor, so that a heartbeat wakes only the election tasks of the central hosts. Heartbeats do
+not use the connection for large transactions (`bulk_operations` of `Client`), and only one is in flight at a time. This
+module makes no decisions.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ from ovenbird.ovsdb.session import Session
 from ovenbird.plan.election.controller_heartbeat import ControllerHeartbeat, HeartbeatTimers
 
 BEAT_TIMEOUT_S = 30.0
-"""A beat that waits at a busy server is carried out when a candidate's doubt is. One that was given up is missing."""
+"""Long, so that a heartbeat queued at a busy server is executed along with a candidate's test write, not cancelled."""
 
 
 class PulseWatch(Watch[[]]):
-    """What this candidate sees of the heartbeat. An async context manager."""
+    """A candidate's view of the heartbeat. An async context manager."""
 
     def __init__(
         self, client: Client, events: Events, timers: HeartbeatTimers, *, clock: Callable[[], float] = time.monotonic
@@ -42,15 +43,15 @@ class PulseWatch(Watch[[]]):
 
     @property
     def has_place(self) -> bool:
-        """Whether the database has a place for heartbeats."""
+        """Whether the schema has the heartbeat table."""
         return self.replica.has(PULSE_TABLE)
 
     @property
     def pulse(self) -> ControllerHeartbeat | None:
-        """The heartbeat; None while it is unknown, and when nobody has ever beaten."""
+        """The heartbeat, or None if it is unknown or there has never been one."""
         session = self._client.session
         if session is not self._session:
-            # Who was away does not know for how long it has stood still.
+            # After a reconnect, it is unknown how long the heartbeat has been stalled, so start counting again.
             self._session, self._session_since_s = session, self._clock()
         if self._pulse is None or not self.replica.synced:
             return None
@@ -60,11 +61,11 @@ class PulseWatch(Watch[[]]):
 
     @property
     def last(self) -> ControllerHeartbeat | None:
-        """The heartbeat as it was last seen, current or not."""
+        """The last known heartbeat, which may be stale."""
         return self._pulse
 
     def thefts(self) -> int:
-        """Return how often a place was taken of late from one who had hardly begun, as far as was seen here."""
+        """Return the number of recent forced takeovers from a leader that had only just been elected."""
         while self._thefts and self._thefts[0] < self._clock() - self._timers.memory_s:
             self._thefts.popleft()
         return len(self._thefts)
@@ -90,14 +91,14 @@ class PulseWatch(Watch[[]]):
 async def send_heartbeats(
     client: Client, watch: PulseWatch, timers: HeartbeatTimers, epoch: Callable[[], int | None]
 ) -> None:
-    """Beat while this process acts; `epoch` says in which epoch it does."""
+    """Send heartbeats while this process is the active controller. `epoch` returns its epoch, or None."""
     beat, beaten = 0, None
     while True:
         await asyncio.sleep(timers.beat_s)
-        acting = epoch()
-        if acting is None or not watch.has_place:
+        current = epoch()
+        if current is None or not watch.has_place:
             continue
-        beat, beaten = (beat + 1 if acting == beaten else 1), acting
-        # Refused or lost: the epoch is over, which the election sees for itself, or the next beat may come through.
+        beat, beaten = (beat + 1 if current == beaten else 1), current
+        # Ignore errors: either the epoch has ended, which the election detects, or the next heartbeat may succeed.
         with contextlib.suppress(OvsdbError):
-            await client.transact(beat_in_store(acting, beat), timeout_s=BEAT_TIMEOUT_S)
+            await client.transact(beat_in_store(current, beat), timeout_s=BEAT_TIMEOUT_S)

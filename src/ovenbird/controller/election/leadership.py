@@ -1,7 +1,7 @@
-"""One candidate's part in the election, and the only way in which this process writes to NB.
+"""One candidate's part in the election, and the controller's only path for writing to NB.
 
-It acts out what `plan.election.controller_election` decides. Whoever wants to write to NB goes through `commit`, so that no
-transaction can leave without the fence, and every one that comes back proves that this leader lives.
+It executes the decisions of `plan.election.controller_election`. All NB writes go through `commit`, so every
+transaction is fenced, and every confirmed transaction proves that this leader is working.
 """
 
 from __future__ import annotations
@@ -62,15 +62,18 @@ LOCK = "ovenbird_controller"
 RELEASE_TIMEOUT_S = 2.0
 REFUSED_S = 1.0
 ANSWER_TIMEOUT_S = 1.0
-"""Longest time for NB's leader to answer one who is about to rob."""
+"""How long the NB leader may take to respond before a forced takeover."""
 
 
 class LeadershipLost(Exception):
-    """Not the leader (any more); nothing of the write took effect."""
+    """The process is not, or is no longer, the leader. The write had no effect."""
 
 
 class Leadership:
-    """A candidate. `run` until cancelled; `wake` when what it sees may have changed; `watchdog`: of who acts by it."""
+    """A candidate for active controller.
+
+    Call `run` until cancelled, and `wake` when its inputs may have changed. `watchdog` monitors the reconciler.
+    """
 
     def __init__(
         self,
@@ -84,7 +87,7 @@ class Leadership:
         clock: Callable[[], float] = time.monotonic,
         is_in_place: Callable[[], bool] = lambda: True,
     ) -> None:
-        """`is_in_place`: whether the databases are active on this host, where one host has them."""
+        """With active-backup databases, `is_in_place` returns whether they are active on this host."""
         self.name = name
         self._is_in_place = is_in_place
         self._timers = timers or Timers()
@@ -97,14 +100,14 @@ class Leadership:
         self._lock = store.client.lock(LOCK)
         self._control = Control()
         self.confirmed = Control()
-        """Our row in NB as our last confirmed transaction left it."""
+        """The control row in NB after our last confirmed transaction."""
         self._tenure: Tenure | None = None
         self._failures = 0
         self._stand_from_s = 0.0
         self._drop_lock = False
         self._looked_s = clock()
         self._paused_s = 0.0
-        """Time between the two latest looks."""
+        """Time between the last two iterations of the election loop."""
         self._doubt: Suspicion | None = None
         self._woken = asyncio.Event()
         self._writing = asyncio.Lock()
@@ -113,47 +116,47 @@ class Leadership:
 
     @property
     def timers(self) -> Timers:
-        """Times of leadership, for as much as is declared."""
+        """The election timers, scaled to the number of declared objects."""
         return self._timers.scaled_for(self._store.objects)
 
     @property
     def is_leader(self) -> bool:
-        """Whether this process believes that it may act. The fence knows better."""
+        """Whether this process believes that it is the leader. The epoch check has the final say."""
         return self._tenure is not None
 
     @property
     def epoch(self) -> int | None:
-        """Epoch of this process's leadership; None when it does not lead."""
+        """Epoch of this process's leadership, or None if it is not the leader."""
         return self._tenure.epoch if self._tenure else None
 
     @property
     def holder(self) -> str:
-        """Who leads, as far as NB says; "" when unknown."""
+        """Name of the leader according to NB, or "" if it is unknown."""
         seen = self._nb.control.holder if self._nb.control else ""
         return self.name if self._tenure is not None else seen
 
     @property
     def committed_revision(self) -> int:
-        """Declared revision that this leader last wrote to NB."""
+        """The revision of the desired state that this leader last wrote to NB."""
         return self._control.revision
 
     def on_change(self, listener: Callable[[], None]) -> None:
-        """Have a function called when leadership was won or lost. It must not block."""
+        """Register a function to call when leadership is won or lost. It must not block."""
         self._listeners.append(listener)
 
     def wake(self) -> None:
-        """Look again: something that a candidate sees has changed."""
+        """Run the election logic again, because one of its inputs has changed."""
         self._woken.set()
 
     async def run(self) -> None:
-        """Stand for election, lead, give up, and so on."""
+        """Take part in the election until cancelled."""
         watcher = asyncio.create_task(self._watch_lock(), name="election-lock")
         try:
             while True:
                 self._woken.clear()
-                sight = self._observe()
-                self._paused_s, self._looked_s = sight.now_s - self._looked_s, sight.now_s
-                await self._act(decide(sight, self.timers))
+                view = self._observe()
+                self._paused_s, self._looked_s = view.now_s - self._looked_s, view.now_s
+                await self._act(decide(view, self.timers))
                 if self._drop_lock:
                     await self._release()
         finally:
@@ -173,16 +176,16 @@ class Leadership:
         rows: int = 0,
         revision: int | None = None,
     ) -> None:
-        """Write to NB what `fill` puts into a fenced transaction, about so many rows; say which revision NB then holds.
+        """Commit a fenced NB transaction that `fill` populates with about `rows` rows, and record `revision` in NB.
 
-        LeadershipLost: nothing was written. TransactionError: refused, nothing was written (`operation_index` counts
-        the fence). ConnectionLost and DeadlineExceeded: look before writing again.
+        After LeadershipLost or TransactionError, nothing was written (`operation_index` includes the epoch check).
+        After ConnectionLost or DeadlineExceeded, check the outcome before writing again.
         """
         async with self._writing:
             tenure = self._tenure
             if tenure is None:
                 raise LeadershipLost("not the leader")
-            # Counted even if the outcome stays unknown: a repeated beat would change nothing, and so prove nothing.
+            # Increment even if the outcome stays unknown: a repeated value would change nothing and so prove nothing.
             self._control = control = replace(self._control, beat=self._control.beat + 1)
             if revision is not None:
                 control = replace(control, revision=revision)
@@ -194,7 +197,7 @@ class Leadership:
             try:
                 await self._send(txn, _trace(control), rows)
             except BaseException:
-                # The time that a great write was allowed is not held against its leader once it has failed.
+                # If a large write fails, the extra time that it was allowed does not count against the leader.
                 allowed_s = min(self._clock() - sent_s, self.timers.row_s * rows)
                 self._set_tenure(tenure.epoch, in_flight_rows=None, confirmed_s=tenure.confirmed_s + allowed_s)
                 raise
@@ -242,7 +245,7 @@ class Leadership:
             case Resign(why=why):
                 self._resign(why)
             case Beat():
-                # A job of its own: while NB does not answer, a lost lock must still be noticed.
+                # Run it as a separate job, so that a lost lock is noticed even while NB does not respond.
                 self._start("beat", self._beat())
                 await self._sleep(None)
             case Queue(until_s=until_s):
@@ -256,10 +259,10 @@ class Leadership:
 
     async def _sleep(self, until_s: float | None) -> None:
         if self._tenure is not None:
-            # Who acts looks often enough to know afterwards when it was not run.
+            # The leader wakes often enough to detect afterwards that it was suspended.
             latest_s = self._clock() + self.timers.pulse.beat_s
             until_s = latest_s if until_s is None else min(until_s, latest_s)
-        # Not wait_for: in Python 3.11 it loses a cancellation that comes together with the result.
+        # Avoid wait_for: in Python 3.11 it loses a cancellation that arrives together with the result.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(None if until_s is None else max(0.0, until_s - self._clock())):
                 await self._woken.wait()
@@ -288,7 +291,7 @@ class Leadership:
             await self._lock.acquire()
 
     async def _probe_writes(self, pulse: ControllerHeartbeat) -> None:
-        """Find out whether the database takes writes though the heartbeat stands still."""
+        """Test whether the database accepts writes while the leader's heartbeat is stalled."""
         try:
             await self._store.client.transact(write_probe_in_store(pulse, self.name), timeout_s=self.timers.deadline_s)
         except OvsdbError:
@@ -313,7 +316,7 @@ class Leadership:
             self._events.emit(LEADERSHIP_CLAIM_FAILED, epoch=claim.epoch, error=str(error))
             self._back_off(why)
         except OvsdbError as error:
-            # What was seen is out of date, somebody else was faster, or a server has just gone: look again.
+            # The view was stale, another candidate was faster, or a server has just failed. Try again.
             self._events.emit(LEADERSHIP_CLAIM_FAILED, epoch=claim.epoch, error=str(error))
             await _pause_if_persistent(error)
             await self._sleep(self._clock() + self.timers.holdoff_s)
@@ -325,28 +328,28 @@ class Leadership:
             self._notify()
 
     async def _raise_epoch(self, claim: Claim) -> bool:
-        """Become the holder in the Ovenbird database, with the lock; whether it came to that."""
-        robbed = claim.preempted
-        if robbed is not None and not await self._nb_answers():
+        """Become the holder in the Ovenbird database and take the lock. Return whether that succeeded."""
+        stalled = claim.preempted
+        if stalled is not None and not await self._nb_answers():
             return False
-        taken = takeover_evidence(robbed, self._clock()) if robbed is not None else ""
+        taken = takeover_evidence(stalled, self._clock()) if stalled is not None else ""
         txn = raise_epoch(claim, self.name, beats=self._pulses.has_place, taken=taken)
         try:
             trace = Trace("Cluster", CLUSTER_UUID, {"epoch": claim.epoch, "holder": self.name})
             await commit_traced(self._store.client, txn, trace, timeout_s=self.timers.deadline_s)
         except WaitFailed:
-            if robbed is None:
+            if stalled is None:
                 raise
-            # It lives, or another candidate was faster.
+            # The leader is alive, or another candidate was faster.
             await self._sleep(self._clock() + self.timers.retry_s)
             return False
-        if robbed is not None:
+        if stalled is not None:
             self._events.emit(LEADERSHIP_TAKEN, epoch=claim.epoch, evidence=taken)
             await self._lock.steal()
         return True
 
     async def _nb_answers(self) -> bool:
-        """Whether NB's leader answers: who cannot write there does not rob."""
+        """Whether the NB leader responds. A candidate that cannot write to NB must not force a takeover."""
         try:
             await self._nb.client.echo(timeout_s=ANSWER_TIMEOUT_S)
         except OvsdbError:
@@ -387,11 +390,11 @@ class Leadership:
 
 
 async def _pause_if_persistent(error: Exception) -> None:
-    """Wait after a refusal that the next try would meet, too: each try is itself news that wakes a candidate."""
+    """Pause after an error that would recur. Each attempt is itself a change that wakes the candidates."""
     if isinstance(error, TransactionError) and INCONSISTENT in error.details:
         await asyncio.sleep(REFUSED_S)
 
 
 def _trace(control: Control) -> Trace:
-    """Return by what a write of a leader is known: no two say the same of our row."""
+    """Return the trace of a leader's write. No two writes leave the same values in the control row."""
     return Trace(CONTROL_TABLE, CONTROL_UUID, {"external_ids": control.external_ids()})

@@ -1,4 +1,4 @@
-"""What a controller candidate needs to see of the databases, by whomever they are watched."""
+"""Protocols for the database state that a controller candidate reads."""
 
 from __future__ import annotations
 
@@ -10,47 +10,47 @@ from ovenbird.plan.election.controller_heartbeat import ControllerHeartbeat
 
 
 class StoreView(Protocol):
-    """What a candidate needs to see of the Ovenbird database."""
+    """A candidate's view of the Ovenbird database."""
 
     client: Client
 
     @property
     def epoch(self) -> int | None:
-        """Epoch there; None while unknown."""
+        """The stored epoch, or None while it is unknown."""
 
     @property
     def objects(self) -> int:
-        """How many objects are declared, as far as is known here."""
+        """Number of declared objects in the local replica."""
 
     @property
     def is_readable(self) -> bool:
-        """Whether this version can read everything that is declared."""
+        """Whether this version can read every declared object."""
 
 
 class NbView(Protocol):
-    """What a candidate needs to see of NB."""
+    """A candidate's view of NB."""
 
     client: Client
 
     @property
     def control(self) -> Control | None:
-        """Our row there; None while unknown."""
+        """The control row, or None while it is unknown."""
 
 
 class PulseView(Protocol):
-    """What a candidate needs to see of the acting controller's heartbeat."""
+    """A candidate's view of the active controller's heartbeat."""
 
     @property
     def has_place(self) -> bool:
-        """Whether the database has a place for heartbeats."""
+        """Whether the schema has the heartbeat table."""
 
     @property
     def pulse(self) -> ControllerHeartbeat | None:
-        """The heartbeat; None while unknown."""
+        """The heartbeat, or None while it is unknown."""
 
     @property
     def last(self) -> ControllerHeartbeat | None:
-        """The heartbeat as it was last seen, current or not."""
+        """The last known heartbeat, which may be stale."""
 
     def thefts(self) -> int:
-        """Return how often a place was taken of late from one who had hardly begun."""
+        """Return the number of recent forced takeovers from a leader that had only just been elected."""

@@ -1,7 +1,8 @@
-"""Whether the reconciler gets anywhere: a leader may live, beat and write its heartbeat, and yet reconcile no more.
+"""Tracks the reconciler's progress. A leader can keep sending heartbeats although its reconciler is stuck.
 
-The reconciler tells when a turn begins, when part of it is done, and when it is over. What follows from it is decided
-in `plan.election.controller_election`. It must never take waiting for work for a turn: who has nothing to do is not stuck.
+The reconciler signals the start of an iteration, its progress, and its end.
+`ovenbird.plan.election.controller_election` decides when to resign. Waiting for work must never count as an iteration,
+because an idle reconciler is not stuck.
 """
 
 from __future__ import annotations
@@ -13,12 +14,12 @@ from typing import Self
 
 
 class Watchdog:
-    """Since when the reconciler has been at one thing; a context manager around each of its turns."""
+    """Records when the reconciler last made progress. Use it as a context manager around each iteration."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self.busy_since_s: float | None = None
-        """Since a turn began, or part of it was done, by that clock; None between two turns."""
+        """Time at which the iteration started or last made progress, or None between iterations."""
 
     def __enter__(self) -> Self:
         self.busy_since_s = self._clock()
@@ -30,6 +31,6 @@ class Watchdog:
         self.busy_since_s = None
 
     def mark(self) -> None:
-        """Note that part of a turn is done; between two turns it says nothing."""
+        """Record progress in the current iteration. Has no effect between iterations."""
         if self.busy_since_s is not None:
             self.busy_since_s = self._clock()

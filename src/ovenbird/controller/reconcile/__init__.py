@@ -1,1 +1,1 @@
-"""Makes NB hold what is declared."""
+"""Reconciles NB with the desired state."""

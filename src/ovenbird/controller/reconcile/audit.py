@@ -1,6 +1,6 @@
-"""Comparing all of NB with all that is declared, slice by slice, so that others get a turn between two slices.
+"""Compares all of NB with the desired state, in slices so that other tasks can run in between.
 
-It must never write, nor hold the event loop for longer than one slice takes.
+It must never write, nor block the event loop for longer than one slice.
 """
 
 from __future__ import annotations
@@ -13,16 +13,16 @@ from ovenbird.model.objects import Key
 from ovenbird.plan.declared.rows import Conflict, Plan, Step
 
 SLICE = 100
-"""Objects that are compared between two turns of the event loop."""
+"""Objects compared before yielding to the event loop."""
 SHOWN = 20
-"""At most so many steps of a repair are written into its event."""
+"""Maximum number of repair steps included in an event."""
 
 Planner = Callable[[Collection[Key]], Plan]
-"""Returns what would make NB as some objects want it."""
+"""Returns the plan that reconciles NB for some objects."""
 
 
 async def whole_plan(keys: Iterable[Key], planner: Planner) -> Plan:
-    """Return what would make NB as all these want it."""
+    """Return the plan that reconciles NB for all these objects."""
     steps: list[Step] = []
     conflicts: list[Conflict] = []
     async for _part, plan in _slices(keys, planner):
@@ -32,7 +32,7 @@ async def whole_plan(keys: Iterable[Key], planner: Planner) -> Plan:
 
 
 async def differing(keys: Iterable[Key], planner: Planner) -> set[Key]:
-    """Return those among which some have rows in NB that are not as they should be."""
+    """Return the objects that have conflicts, and all objects of each slice whose NB rows differ."""
     found: set[Key] = set()
     async for part, plan in _slices(keys, planner):
         if plan.steps:
@@ -50,7 +50,7 @@ async def _slices(keys: Iterable[Key], planner: Planner) -> AsyncIterator[tuple[
 
 
 def drift(repairs: Plan, repaired: Sequence[Key]) -> dict[str, Any]:
-    """Return what is told of a repair."""
+    """Return the event fields for a drift repair."""
     return {
         "objects": [str(key) for key in repaired[:SHOWN]],
         "steps": [f"{type(step).__name__} {step.table} {step.uuid}: {step.reason}" for step in repairs.steps[:SHOWN]],

@@ -1,8 +1,4 @@
-"""Takes load balancer targets out of rotation that no host can probe: the port is unbound, or its host is dead.
-
-Only the host that binds a port probes it, and ovn-northd treats a Service_Monitor without a status as online
-(ovn-sb(5)). A running ovn-controller overwrites the status with its own result, so nothing has to be undone here.
-"""
+"""Marks load balancer targets offline if no host can probe them because the port is unbound or its host is dead."""
 
 from __future__ import annotations
 
@@ -19,7 +15,7 @@ WRITE_S = 5.0
 
 
 class DeadTargets:
-    """Acts while this process leads; `run` until cancelled."""
+    """Runs until cancelled, and acts only while this process is the active controller."""
 
     def __init__(
         self,
@@ -31,7 +27,11 @@ class DeadTargets:
         bound: Callable[[], Mapping[str, str] | None],
         is_declared: Callable[[str], bool],
     ) -> None:
-        """`dead`: hosts that forward no packets, with the evidence; `bound`: each port's host, None if unknown."""
+        """Set up the task.
+
+        `dead` returns the hosts that forward no packets, with the evidence. `bound` returns the host of each port, or
+        None if that is unknown.
+        """
         self._sb = sb
         self._events = events
         self._is_leader = is_leader
@@ -39,7 +39,7 @@ class DeadTargets:
         self._bound = bound
         self._is_declared = is_declared
         self._marked: dict[str, str] = {}
-        """Row -> dead host for which it was set offline. Only once: a host that is in fact up would write it back."""
+        """Row -> dead host for which it was set offline. Done only once, because a host that is up would revert it."""
 
     async def run(self) -> None:
         """Check periodically, and at once when a target is added."""

@@ -1,6 +1,6 @@
-"""The few keys of NB_Global.options that the cluster's description decides: the timers of the tunnels' BFD.
+"""The keys of NB_Global.options that come from the cluster configuration: the BFD timers of the tunnels.
 
-Other keys of that map are northd's and other people's: they must never be written.
+All other keys belong to ovn-northd or to operators, and must never be written.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ TABLE = "NB_Global"
 
 
 def wanted_options(bfd: Bfd) -> dict[str, str]:
-    """Return the keys that are ours and their values (ovn-nb(5), NB_Global, BFD)."""
+    """Return the keys that Ovenbird manages, with their values (ovn-nb(5), NB_Global, BFD)."""
     return {"bfd-min-rx": str(bfd.min_rx_ms), "bfd-min-tx": str(bfd.min_tx_ms), "bfd-mult": str(bfd.mult)}
 
 
 def missing_options(replica: Replica, bfd: Bfd) -> dict[str, dict[str, str]]:
-    """Return, by row, the pairs that differ. Without a row there is nothing to do: northd makes it when it starts."""
+    """Return the options that differ, by row. If there is no row yet, ovn-northd creates it when it starts."""
     wanted = wanted_options(bfd)
     found = {}
     for uuid, row in replica.table(TABLE).items():
@@ -27,7 +27,7 @@ def missing_options(replica: Replica, bfd: Bfd) -> dict[str, dict[str, str]]:
 
 
 def write_options(txn: Transaction, options: dict[str, dict[str, str]]) -> None:
-    """Write these pairs and nothing else."""
+    """Add operations that write only these options."""
     for uuid, pairs in options.items():
         txn.mutate(TABLE, "options", "delete", frozenset(pairs), uuid=uuid)
         txn.mutate(TABLE, "options", "insert", pairs, uuid=uuid)

@@ -1,8 +1,8 @@
-"""Has what is declared reached every chassis? Waits, and says who is late or dead and how that is known.
+"""Waits until the desired state has reached every chassis, and reports lagging or dead chassis with evidence.
 
-NB must hold the declared revision; then `NB_Global.nb_cfg` is raised and followed through SB to each chassis. Callers
-who wait at the same time share one raise, because each makes northd compute everything once. It must never wait
-without end, and never call a chassis dead without evidence (`ovenbird.plan.health.realised`).
+Once NB contains the revision, `NB_Global.nb_cfg` is incremented and tracked through SB to each chassis. Concurrent
+callers share one increment, because each makes ovn-northd recompute everything. This module must never wait without a
+deadline, nor report a chassis as dead without evidence (`ovenbird.plan.health.realised`).
 """
 
 from __future__ import annotations
@@ -30,25 +30,25 @@ from ovenbird.plan.health.realised import (
 )
 
 RECHECK_S = 0.5
-"""Ages grow without notice: the verdict is renewed at least this often."""
+"""Maximum time between evaluations, because heartbeats age without any notification."""
 RAISE_TIMEOUT_S = 5.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WaitReport:
-    """How far a declared revision has come."""
+    """The progress of one revision of the desired state."""
 
     revision: int
     nb_cfg: int
     state: Realised
-    """DONE; DEAD: all that live are done, the others will not be; LAGGING: time ran out."""
+    """DONE; DEAD if all live chassis are done and the rest are dead; LAGGING if the wait timed out."""
     detail: str
     chassis: tuple[ChassisProgress, ...] = ()
     took_ms: Mapping[str, int] = field(default_factory=dict)
-    """Chassis -> from the question whether it has that until its answer was seen."""
+    """Chassis -> time from the nb_cfg increment until its confirmation was seen."""
 
     def to_json(self) -> dict[str, Any]:
-        """Return it as the API shows it."""
+        """Return the API representation."""
         return {
             "revision": self.revision,
             "nb_cfg": self.nb_cfg,
@@ -62,7 +62,7 @@ class WaitReport:
 
 
 class Realisation:
-    """Waits for chassis. Any central host may ask, leader or not."""
+    """Waits for chassis. Works on any central host, not only on the active controller."""
 
     def __init__(
         self,
@@ -84,10 +84,10 @@ class Realisation:
         self._sending = asyncio.Lock()
 
     async def wait(self, revision: int | None, timeout_s: float) -> WaitReport:
-        """Wait until a declared revision (None: the present one) is realised on every chassis that lives.
+        """Wait until a revision (None for the current one) is realised on every live chassis.
 
-        Returns early when all that live are done; at the deadline says who is not. Unavailable: not even the declared
-        state can be read.
+        At the deadline, the report names the chassis that are not done. Raises Unavailable if the desired state cannot
+        be read.
         """
         deadline_s = self._clock() + timeout_s
         if revision is None:
@@ -97,7 +97,7 @@ class Realisation:
             return WaitReport(revision=revision, nb_cfg=0, state=Realised.LAGGING, detail=self._why_not_in_nb(revision))
         target, error = await self._raise_nb_cfg(deadline_s)
         if target is None:
-            detail = f"NB holds revision {revision}, but nb_cfg could not be raised: {error}"
+            detail = f"NB has revision {revision}, but nb_cfg could not be incremented: {error}"
             return WaitReport(revision=revision, nb_cfg=0, state=Realised.LAGGING, detail=detail)
         verdict, took_ms = await self._follow(target, deadline_s)
         return WaitReport(
@@ -109,18 +109,18 @@ class Realisation:
             took_ms=took_ms,
         )
 
-    # Until NB holds it.
+    # Waiting for NB.
 
     def _in_nb(self, revision: int) -> bool:
         return self._nb.synced and self._nb.last_control.revision >= revision
 
     def _why_not_in_nb(self, revision: int) -> str:
         if not self._nb.synced:
-            return f"NB cannot be read: {self._nb.client.state.reason or 'its content has not arrived'}"
+            return f"cannot read NB: {self._nb.client.state.reason or 'its content has not arrived'}"
         control = self._nb.last_control
         holder = f"controller {control.holder}, epoch {control.epoch}" if control.holder else "no controller yet"
-        declared = f"; only {self._store.revision} is declared" if revision > self._store.revision else ""
-        return f"NB holds revision {control.revision}, not yet {revision} ({holder}){declared}"
+        declared = f"; the latest revision is {self._store.revision}" if revision > self._store.revision else ""
+        return f"NB has revision {control.revision}, not yet {revision} ({holder}){declared}"
 
     async def _until(self, condition: Callable[[], bool], deadline_s: float) -> bool:
         try:
@@ -129,18 +129,18 @@ class Realisation:
             return condition()
         return True
 
-    # Raising nb_cfg.
+    # Incrementing nb_cfg.
 
     async def raised(self, timeout_s: float) -> int:
-        """Have every chassis confirm that it works; return the number that shows it. Raises TimeoutError."""
+        """Increment nb_cfg and return the value that every chassis must confirm. Raises TimeoutError."""
         number, problem = await self._raise_nb_cfg(self._clock() + timeout_s)
         if number is None:
             raise TimeoutError(problem)
         return number
 
     async def _raise_nb_cfg(self, deadline_s: float) -> tuple[int | None, str]:
-        """Return nb_cfg as raised after this call began, or why it could not be."""
-        problem = "no time was left"
+        """Return an nb_cfg value that was set after this call began, or the reason for the failure."""
+        problem = "the timeout had already expired"
         while (left_s := deadline_s - self._clock()) > 0:
             if self._pending is None:
                 self._pending = asyncio.create_task(self._raise_once(), name="raise nb_cfg")
@@ -148,21 +148,21 @@ class Realisation:
                 async with asyncio.timeout(left_s):
                     return await asyncio.shield(self._pending), ""
             except TimeoutError:
-                problem = "NB did not answer in time"
+                problem = "NB did not respond in time"
             except (OvsdbError, Unavailable) as error:
                 problem = str(error)
                 await asyncio.sleep(min(RECHECK_S, max(0.0, deadline_s - self._clock())))
         return None, problem
 
     def prompt(self) -> None:
-        """Have every chassis confirm that it works, and do not wait for it. What fails is tried by who asks again."""
+        """Increment nb_cfg without waiting, so that every chassis confirms it. Failures are left to the next call."""
         if self._pending is None:
             self._pending = asyncio.create_task(self._raise_once(), name="prompt chassis")
             self._pending.add_done_callback(lambda task: task.cancelled() or task.exception())
 
     async def _raise_once(self) -> int:
         async with self._sending:
-            # Who comes from here on may wait for something that NB got later: they need the next one.
+            # Later callers may be waiting for a later NB change, so they need the next increment.
             self._pending = None
             txn = Transaction("wait for chassis")
             txn.mutate("NB_Global", "nb_cfg", "+=", 1, where=())
@@ -170,13 +170,13 @@ class Realisation:
             result = await self._nb.client.transact(txn, timeout_s=RAISE_TIMEOUT_S)
             rows = result.rows(1)
             if not rows:
-                raise Unavailable("NB has no row NB_Global: no northd has started yet", subject=Database.NB.value)
+                raise Unavailable("NB has no NB_Global row: ovn-northd has not started yet", subject=Database.NB.value)
             return int(rows[0]["nb_cfg"])
 
-    # Until chassis have it.
+    # Waiting for the chassis.
 
     async def _follow(self, target: int, deadline_s: float) -> tuple[ClusterProgress, dict[str, int]]:
-        """Return how far the target has come, and how long each chassis took."""
+        """Wait for the chassis to confirm `target`, and return the result and the time that each chassis took."""
         reached_s: float | None = None
         began_s, took_ms = self._clock(), dict[str, int]()
         while True:
@@ -198,7 +198,7 @@ class Realisation:
             await self._wait_for_update(min(left_s, RECHECK_S))
 
     async def _wait_for_update(self, timeout_s: float) -> None:
-        """Return when NB or SB changed, or after the time."""
+        """Wait until NB or SB changes, or until the timeout."""
         waits = {asyncio.ensure_future(each.changing.next_change()) for each in (self._nb, self._sb)}
         try:
             await asyncio.wait(waits, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
@@ -232,23 +232,23 @@ class Realisation:
         return found
 
     def _workloads_behind(self) -> dict[str, list[str]]:
-        """Return, by host, the workloads that it has not set up as declared yet; machines set themselves up."""
+        """Return, by host, the workloads with pending settings. VMs are skipped, because they configure themselves."""
         found: dict[str, list[str]] = {}
         for each in self._store.attachments():
             if is_machine(each):
                 continue
             if what := pending_settings(each, self._store.inventory, self._cluster.underlay_mtu):
-                found.setdefault(each.node, []).append(f"workload {each.port} has not taken {what}")
+                found.setdefault(each.node, []).append(f"workload {each.port} has not applied {what}")
         return found
 
     @property
     def clock_ahead_s(self) -> dict[str, float]:
-        """By host: how far its clock was ahead of ours when its latest sign came."""
+        """By host, how far its clock was ahead of ours when its latest heartbeat arrived."""
         nodes = self._store.state.nodes.values()
         return {node.name: node.clock_ahead_s for node in nodes if node.clock_ahead_s is not None}
 
     def heartbeat_age_s(self, name: str) -> float | None:
-        """Return for how long a host has been silent; None for one without a row, and while nobody can be heard."""
+        """Return the age of a host's heartbeat, or None if it has no report or the store is not in sync."""
         node = self._store.state.nodes.get(name) if self._store.synced else None
         return node.age_s(self._wall_clock()) if node is not None else None
 

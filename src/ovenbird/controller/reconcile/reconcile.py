@@ -1,9 +1,9 @@
-"""The loop that makes NB say what is declared, by the acting controller only.
+"""The loop with which the active controller reconciles NB with the desired state.
 
-What changed (declared objects, hosts, foreign hands in NB) is gathered while the last commit is under way; then a turn
-compiles what it made dirty, compares with NB as it is, and commits the difference in one fenced transaction. The work
-is that of the change. Behind it a slow audit compares everything, slice by slice; to find something is an event.
-It must never write but through `Leadership.commit`, and never hold up many objects for the sake of one.
+Changes to declared objects, hosts and NB are collected while the previous commit is in flight. Each iteration compiles
+the affected objects, compares them with NB, and commits the difference in one fenced transaction, so the work is
+proportional to the change. A slow background audit compares everything in slices, and any drift that it finds is an
+event. The reconciler must write only through `Leadership.commit`, and must never let one object block others.
 """
 
 from __future__ import annotations
@@ -45,13 +45,13 @@ from ovenbird.plan.northbound.diff import diff
 
 AUDIT_EVERY_S = 60.0
 IDLE_S = 1.0
-"""Longest time after which the loop looks again by itself."""
+"""Maximum time between iterations."""
 RETRY_S = 0.5
-"""After NB did not take a commit, for whatever reason that may pass."""
+"""Delay after a transient failure of an NB commit."""
 
 
 class Reconciler:
-    """Keeps NB as declared while this process leads."""
+    """Reconciles NB while this process is the active controller."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class Reconciler:
     ) -> None:
         self.problems = Problems(events)
         self.drift_repaired = 0
-        """Objects whose rows had to be repaired since this process started."""
+        """Number of objects whose rows were repaired since this process started."""
         self._store = store
         self._nb = nb
         self._leadership = leadership
@@ -83,10 +83,10 @@ class Reconciler:
         self._place_again = False
         self._look_again = False
         self._epoch: int | None = None
-        """Epoch for which NB was taken over."""
+        """The epoch for which the takeover of NB has been done."""
         self._woken = asyncio.Event()
         self._held_back: frozenset[Key] = frozenset()
-        """Routers that were declared anew while they waited for a planned move, so that NB lacks what they are now."""
+        """Routers that changed while they were waiting for a planned move, so that NB is out of date for them."""
         store.subscribe(self._on_store)
         nb.subscribe(self._on_nb)
         leadership.on_change(self._woken.set)
@@ -94,7 +94,7 @@ class Reconciler:
     def _bfd(self) -> Bfd:
         return bfd_timers(self._store.cluster, self._sight.cpu_pressure(), time.time())
 
-    # What changed.
+    # Collecting changes.
 
     def _on_store(self, change: StateChange) -> None:
         if self._epoch is not None:
@@ -112,31 +112,31 @@ class Reconciler:
             self._woken.set()
 
     def recheck_gateways(self) -> None:
-        """Look soon: another gateway may carry a router."""
+        """Schedule a placement check, because a router's active gateway may have changed."""
         self._look_again = True
         self._woken.set()
 
     @property
     def knows(self) -> bool:
-        """Whether NB's order was taken over for this epoch."""
+        """Whether the gateway priorities in NB have been taken over for the current epoch."""
         return self._epoch is not None and self._epoch == self._leadership.epoch
 
     def moved_to(self, router: str, gateway: str) -> Cause | None:
-        """Return why we moved a router to a gateway, once; None when we did not."""
+        """Return why the controller moved a router to a gateway, or None if it did not. Each cause is returned once."""
         return self._placing.cause(router, gateway, time.monotonic())
 
     def between(self, one: str, other: str) -> PairFault | None:
-        """Return what is wrong between two gateways, or may be."""
+        """Return the known or suspected connectivity problem between two gateways."""
         return self.partition_watch.between(one, other)
 
     def first_gateway(self, router: str) -> str:
-        """Return the gateway that should carry a router; "" when it has none."""
+        """Return the gateway on which a router should be active, or "" if it has none."""
         return self._placing.placement.first(router)
 
-    # Turns.
+    # The main loop.
 
     async def run(self) -> None:
-        """Reconcile for ever."""
+        """Reconcile until cancelled."""
         self._step_down()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._audits())
@@ -149,13 +149,13 @@ class Reconciler:
                     self._step_down()
                     self.problems.forget()
                 except OvsdbError as error:
-                    # The outcome is unknown, or NB is gone: what to do follows from what NB then holds.
+                    # The outcome is unknown or NB is unreachable. The next iteration works from NB's actual content.
                     self._events.emit(NB_UNREACHABLE, error=str(error))
                     await asyncio.sleep(RETRY_S)
                     self._woken.set()
 
     async def _sleep(self) -> None:
-        retry_s = self.problems.next_retry_s() if self._epoch is not None else None  # in a pause nothing is tried
+        retry_s = self.problems.next_retry_s() if self._epoch is not None else None  # no retries while paused
         timeout_s = math.inf if retry_s is None else max(0.0, retry_s - time.monotonic())
         timeout_s = min(timeout_s, IDLE_S, self._look_again_s)
         with contextlib.suppress(TimeoutError):
@@ -172,7 +172,7 @@ class Reconciler:
         if not (self._leadership.is_leader and self._nb.synced and self._store.synced):
             return
         if self._store.paused:
-            self._step_down()  # afterwards everything is compared, as by a new leader
+            self._step_down()  # on resume, compare everything like a new leader
             return
         await self._nb.settle(self._leadership.confirmed)
         if self._epoch != self._leadership.epoch:
@@ -182,7 +182,7 @@ class Reconciler:
         await self._process_worklist()
 
     def _place(self) -> None:
-        """Look where routers' gateways should be, if that may have changed."""
+        """Recompute the placement of routers on gateways if it may have changed."""
         if self._place_again or self._work.may_move_routers(self._store.state.inventory):
             self._place_again = self._look_again = False
             self._work.again(self._placing.update(self._store.state, self._observe(anew=True)))
@@ -191,7 +191,7 @@ class Reconciler:
             self._work.again(self._placing.reevaluate(self._store.state, self._observe()))
 
     async def _process_worklist(self) -> None:
-        """Do the work there is. Of many planned moves only a few: the other routers' turn comes when these are over."""
+        """Process the worklist. Planned moves are done a few at a time, and the other routers wait for their turn."""
         moves, later = self._placing.take_waiting_moves(), self._placing.waiting_moves.routers
         taken = self._work.take(self._store.inventory)
         batch, new = taken.without(later), self._held_back | taken.changed
@@ -232,7 +232,7 @@ class Reconciler:
         self.fitness.reset()
 
     async def _take_over(self) -> None:
-        """Find out what the leader before left undone; nothing is written to NB before that."""
+        """Find the work that the previous leader left undone. Nothing is written to NB before that."""
         epoch = self._leadership.epoch
         self._work.clear()
         self._place_again = False
@@ -241,10 +241,10 @@ class Reconciler:
         self._placing.take_over(self._store.state, self._nb.index, self._observe(anew=True))
         complete = self._nb.last_control.revision == self._store.revision
         found = await self._audit()
-        # Differences are drift only if NB was said to hold this very revision.
+        # Differences count as drift only if NB claims to contain exactly this revision.
         (self._work.suspect if complete else self._work.again)(found)
 
-    # Making NB so.
+    # Writing to NB.
 
     def _context(self) -> CompileContext:
         return CompileContext(placement=self._placing.placement, underlay_mtu=self._store.cluster.underlay_mtu)
@@ -255,7 +255,7 @@ class Reconciler:
         return diff(owners, {key: compile_object(key, inventory, context) for key in owners}, self._nb.index)
 
     async def _realise(self, owners: Collection[Key], suspects: Collection[Key], revision: int | None) -> None:
-        """Commit what these objects need, and say that NB holds the revision, if that is known."""
+        """Commit the changes that these objects need, and record `revision` in NB unless it is None."""
         repairs = self._plan(suspects) if suspects else Plan()
         repaired = [key for key in sorted(suspects) if self._plan((key,))] if repairs else []
         try:
@@ -263,7 +263,7 @@ class Reconciler:
         except (TransactionError, SchemaError) as error:
             if is_transient(error):
                 raise
-            # One of them is refused. Its problem must not be that of the others: they go in parts, the revision last.
+            # NB rejects one of the objects. Bisect so that the others are committed, and record the revision last.
             for part in halves(owners):
                 await self._isolate(part)
             await self._leadership.commit("revision", revision=revision)
@@ -281,14 +281,14 @@ class Reconciler:
                 for part in halves(owners):
                     await self._isolate(part)
             else:
-                trouble = ObjectProblem("refused", str(error))
-                self.problems.record(owners, {key: (trouble,) for key in owners}, time.monotonic())
+                problem = ObjectProblem("refused", str(error))
+                self.problems.record(owners, {key: (problem,) for key in owners}, time.monotonic())
 
     async def _commit(self, owners: Collection[Key], revision: int | None) -> None:
         plan = self._plan(owners)
         if not (self._store.synced and self._nb.synced):
-            # Since this turn began one of both was lost. What is not known must not be taken for not declared.
-            raise NotConnected("the declared state or NB is not current")
+            # A replica lost sync during this iteration. Unknown objects must not be treated as deleted.
+            raise NotConnected("the replica of the desired state or of NB is not in sync")
         due = missing_options(self._nb.replica, self._bfd())
         if plan or due or revision not in (None, self._leadership.committed_revision):
             await self._write(plan, due, revision)
@@ -309,18 +309,18 @@ class Reconciler:
     def _record_problems(self, owners: Collection[Key], plan: Plan) -> None:
         found: dict[Key, tuple[ObjectProblem, ...]] = {}
         for conflict in plan.conflicts:
-            trouble = ObjectProblem(conflict.kind.value, conflict.detail)
-            found[conflict.owner] = (*found.get(conflict.owner, ()), trouble)
-        for key, troubles in self._placing.troubles.items():
+            problem = ObjectProblem(conflict.kind.value, conflict.detail)
+            found[conflict.owner] = (*found.get(conflict.owner, ()), problem)
+        for key, problems in self._placing.troubles.items():
             if key in owners:
-                found[key] = (*found.get(key, ()), *troubles)
+                found[key] = (*found.get(key, ()), *problems)
         self.problems.record(owners, found, time.monotonic())
 
     def _report(self, repairs: Plan, repaired: Sequence[Key]) -> None:
         self.drift_repaired += len(repaired)
         self._events.emit(DRIFT_REPAIRED, **drift(repairs, repaired))
 
-    # Comparing everything.
+    # Auditing.
 
     async def _audits(self) -> None:
         while True:
@@ -330,19 +330,19 @@ class Reconciler:
                 self._woken.set()
 
     async def audit(self) -> Plan:
-        """Return what a full audit would do to NB, and do none of it. LeadershipLost: only the acting controller knows.
+        """Return the plan of a full audit without executing it. Raises LeadershipLost on a standby controller.
 
-        What was declared but not yet written counts too; wait for the revision first.
+        The plan includes changes that are declared but not written yet, so wait for the revision first.
         """
         if not (self.knows and self._nb.synced and self._store.synced):
-            raise LeadershipLost("not the acting controller, or not up to date")
+            raise LeadershipLost("not the active controller, or not in sync")
         await self._nb.settle(self._leadership.confirmed)
         return await whole_plan(self._everything(), self._plan)
 
     async def _audit(self) -> set[Key]:
-        """Return the objects whose rows in NB are not as they should be."""
+        """Return the objects whose NB rows may differ from the desired state."""
         return await differing(self._everything(), self._plan)
 
     def _everything(self) -> set[Key]:
-        """Return what is declared, and what has rows in NB."""
+        """Return all objects that are declared or have rows in NB."""
         return {declared.key for declared in self._store.inventory} | set(self._nb.index.owners())

@@ -1,7 +1,7 @@
-"""Takes away what hosts have left behind that are no part of the cluster any more: their chassis, then their report.
+"""Deletes what removed hosts have left behind: first their chassis, then their host report.
 
-A host that lives does it itself when it leaves. Only the acting controller writes, and only about hosts of ours: a
-chassis of somebody else has no report.
+A running host cleans up after itself when it leaves. Only the active controller writes, and only for Ovenbird's own
+hosts: a chassis managed by other software has no host report.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from ovenbird.plan.declared.rows import row_uuid
 
 CHECK_INTERVAL_S = 2.0
 GRACE_S = 15.0
-"""Three heartbeats: until then the host may be about to leave by itself."""
+"""Three heartbeats, during which the host may still clean up after itself."""
 WRITE_S = 5.0
 
 
 class RemovedHostCleanup:
-    """Looks while this process leads; `run` until cancelled."""
+    """Runs until cancelled, and acts only while this process is the active controller."""
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class RemovedHostCleanup:
         is_leader: Callable[[], bool],
         silent_s: Callable[[str], float | None],
     ) -> None:
-        """`silent_s`: how long ago a host's agent was heard; None when that is not known."""
+        """`silent_s` returns the age of a host's last heartbeat, or None if it is unknown."""
         self._store = store
         self._sb = sb
         self._events = events
@@ -41,7 +41,7 @@ class RemovedHostCleanup:
         self._silent_s = silent_s
 
     async def run(self) -> None:
-        """Look for ever."""
+        """Check periodically until cancelled."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             if self._is_leader() and self._store.synced and self._sb.synced:
@@ -50,10 +50,10 @@ class RemovedHostCleanup:
 
     def _removed_hosts(self) -> list[str]:
         declared = self._store.inventory.of_kind("Host")
-        if not declared:  # the cluster is described by files
+        if not declared:  # the cluster is configured with cluster files
             return []
-        silent = {node.name: self._silent_s(node.name) for node in self._store.nodes() if node.name not in declared}
-        return [name for name, age_s in silent.items() if age_s is not None and age_s > GRACE_S]
+        ages_s = {node.name: self._silent_s(node.name) for node in self._store.nodes() if node.name not in declared}
+        return [name for name, age_s in ages_s.items() if age_s is not None and age_s > GRACE_S]
 
     async def _delete_rows(self, host: str) -> None:
         chassis, report = Transaction(f"{host} has left"), Transaction(f"{host} has left")
@@ -64,5 +64,5 @@ class RemovedHostCleanup:
             await self._sb.client.transact(chassis, timeout_s=WRITE_S)
             await self._store.client.transact(report, timeout_s=WRITE_S)
         except OvsdbError:
-            return  # the next look finds what is left to do
+            return  # the next check retries
         self._events.emit(HOST_FORGOTTEN, host=host)

@@ -1,8 +1,8 @@
-"""Tells in the journal what has changed by itself: who leads and acts, which hosts are lost, what was put right.
+"""Writes system events to the event log: leader changes, unreachable hosts, repairs and other state changes.
 
-The acting controller sees all of that in copies that it has anyway. It looks from time to time, and writes when
-something differs from what was told (`plan.health.state_changes`), which is stored in the same transaction. Routers'
-changes of gateways are told by `controller.gateways.history`. It must never hold up anything.
+The active controller sees all of this in the replicas that it already has. It periodically compares the current state
+with the last logged state (`plan.health.state_changes`), and writes the events and the new state in one transaction.
+`controller.gateways.history` logs changes of active gateways. This task must never block anything else.
 """
 
 from __future__ import annotations
@@ -50,23 +50,29 @@ from ovenbird.plan.health.state_changes import (
 )
 
 MARK = ":told"
-"""Mark in the row `Cluster`: the state of which changes were told. No host has such a name."""
+"""Key in `Cluster.marks` for the last logged state. It is not a valid host name."""
 CHECK_INTERVAL_S = 2.0
 HOST_REPAIRED = "host.repaired"
 CHANGES_LOST = "changes.lost"
 REPAIRS_EVERY_S = 60.0
-"""Who fights over rows with us is told of once a minute."""
+"""Drift repairs are logged at most once a minute, in case another writer keeps changing our rows."""
 _EVENT_TEXTS: Mapping[str, Callable[[Mapping[str, Any]], tuple[str, str]]] = {
-    HOST_FORGOTTEN: lambda told: (told["host"], f"{told['host']} has left, and what it left in the databases is gone"),
-    HOST_UPGRADED: lambda told: (told["host"], f"{told['host']} has booted for its upgrade, and is back in service"),
-    DATABASE_CONVERTED: lambda told: ("", f"{told['database']} has schema {told['now']}, no longer {told['was']}"),
-    ACCESS_CHANGED: lambda told: ("", f"what hosts may write is now decided {told['now']}, no longer {told['was']}"),
+    HOST_FORGOTTEN: lambda told: (
+        told["host"],
+        f"{told['host']} has left the cluster, and its database rows were deleted",
+    ),
+    HOST_UPGRADED: lambda told: (told["host"], f"{told['host']} has rebooted for its upgrade and is back in service"),
+    DATABASE_CONVERTED: lambda told: (
+        "",
+        f"the schema of {told['database']} was upgraded from {told['was']} to {told['now']}",
+    ),
+    ACCESS_CHANGED: lambda told: ("", f"database access control for hosts changed from {told['was']} to {told['now']}"),
 }
-"""Event -> what it is about, and its text."""
+"""Event name -> function that returns the subject and the text."""
 
 
 class StateEvents:
-    """Tells while this process leads; `run` until cancelled."""
+    """Runs until cancelled, and logs events only while this process is the active controller."""
 
     def __init__(
         self,
@@ -78,7 +84,7 @@ class StateEvents:
         *,
         silent_s: Callable[[str], float | None],
     ) -> None:
-        """`silent_s`: how long ago a host's agent was heard; None when that is not known."""
+        """`silent_s` returns the age of a host's last heartbeat, or None if it is unknown."""
         self._store = store
         self._leadership = leadership
         self._gateways = gateways
@@ -86,7 +92,7 @@ class StateEvents:
         self._silent_s = silent_s
         self._since_s: Mapping[object, float] = {}
         self._news: list[EventRecord] = []
-        """What happened at one time, and is not written yet."""
+        """One-time events that have not been written yet."""
         self._repairs: list[Mapping[str, Any]] = []
         self._repaired_s = -math.inf
         self._node = events.node
@@ -100,14 +106,14 @@ class StateEvents:
             self._news.append(event_log.system_event(event.name, subject, text, self._node, int(1000 * event.at_s)))
 
     async def run(self) -> None:
-        """Look for ever."""
+        """Check periodically until cancelled."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             if self._reconciler.knows and self._store.synced and self._store.keeps_access:
                 try:
                     await self._check()
                 except OvenbirdError:
-                    continue  # the next look finds it again
+                    continue  # the next check retries
             elif not self._leadership.is_leader:
                 self._since_s = {}
                 self._news.clear()
@@ -123,7 +129,7 @@ class StateEvents:
             holders=self._holders(hosts), troubles=limit_per_kind(self._problems()), members=self._members()
         )
         known = read_reported_state(before)
-        found, told, self._since_s = changes(known, now, hosts, self._since_s, now_s)
+        found, logged, self._since_s = changes(known, now, hosts, self._since_s, now_s)
         at_ms = int(1000 * time.time())
         news, repairs = tuple(self._news), len(self._repairs)
         events = [event_log.system_event(each.kind, each.subject, each.text, self._node, at_ms) for each in found]
@@ -146,7 +152,7 @@ class StateEvents:
         else:
             repairs = 0
         if events:
-            await self._write(before, told.to_text(), events)
+            await self._write(before, logged.to_text(), events)
             del self._news[: len(news)], self._repairs[:repairs]
             self._repaired_s = now_s if repairs else self._repaired_s
 
@@ -154,8 +160,8 @@ class StateEvents:
         def propose() -> Proposal[None]:
             state = self._store.state
             if _logged_state(state) != before or not self._leadership.is_leader:
-                return Proposal(None, None)  # another controller has told it
-            proposal = put_mark(state, MARK, text, "changes of state")
+                return Proposal(None, None)  # another controller has logged it
+            proposal = put_mark(state, MARK, text, "state changes")
             if proposal.txn is not None:
                 event_log.append(proposal.txn, events, state.events)
             return proposal
@@ -176,34 +182,34 @@ class StateEvents:
         return found if epoch is None else {**found, CONTROLLER: Holder(self._node, epoch)}
 
     def _problems(self) -> Iterator[tuple[tuple[str, str], str]]:
-        """Yield what is wrong, as far as it concerns hosts, gateways and what is declared."""
+        """Yield the current problems of hosts, gateways and declared objects."""
         away = self._gateways.unreachable()
         for host in self._store.cluster.hosts:
             age_s = self._silent_s(host.name)
             if host.name in away:
                 yield ("host.lost", host.name), away[host.name]
             elif age_s is not None and age_s > HEARTBEAT_STALE_S:
-                yield ("host.lost", host.name), f"its agent is silent for {age_s:.0f} s"
+                yield ("host.lost", host.name), f"no heartbeat from its agent for {age_s:.0f} s"
             elif (node := self._store.state.nodes.get(host.name)) is not None and node.facts.disks:
                 yield ("disk.bad", host.name), "; ".join(f"{where}: {why}" for where, why in node.facts.disks.items())
         for (gateway, physnet), verdict in self._reconciler.fitness.statuses.items():
             if not verdict.is_healthy:
                 yield (GATEWAY_UNFIT, f"{gateway} ({physnet})"), verdict.why
         for pair, partition in self._reconciler.partition_watch.partitions.items():
-            why = f"{partition.lost} is dead" if partition.lost else "both work, and do not see each other"
+            why = f"{partition.lost} is down" if partition.lost else "both are up but cannot reach each other"
             yield (GATEWAYS_APART, " and ".join(sorted(pair))), why
-        for key, troubles in self._reconciler.problems.items():
-            yield (PROBLEM_RAISED, str(key)), "; ".join(each.detail for each in troubles)
+        for key, problems in self._reconciler.problems.items():
+            yield (PROBLEM_RAISED, str(key)), "; ".join(each.detail for each in problems)
 
 
 def _logged_state(state: DeclaredState) -> str | None:
-    """Return the state of which changes were told, as it is stored; None where there is no room for it."""
+    """Return the last logged state in its stored form, or None if the schema cannot store it."""
     marks = state.cluster.marks if state.cluster is not None else None
     return None if marks is None else marks.get(MARK, "")
 
 
 def _describe_repairs(repairs: Sequence[Mapping[str, Any]]) -> str:
-    """Return what was put right in NB."""
+    """Return the event text for drift repairs in NB."""
     objects = sorted({name for each in repairs for name in each["objects"]})
     rows = sum(each["count"] for each in repairs)
-    return f"put right in NB what was not as declared: {rows} rows of {first_few(objects)}"
+    return f"repaired drift in NB: {rows} rows of {first_few(objects)}"

@@ -1,6 +1,6 @@
-"""From the plan's steps to the operations of an OVSDB transaction, and from a failed operation back to its step.
+"""Translates plan steps into OVSDB operations, and maps a failed operation back to its step.
 
-It must never reorder steps, nor add to them.
+It must never reorder or add steps.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from ovenbird.plan.declared.rows import Delete, Insert, Mutate, Step, Update
 
 
 def add_step(txn: Transaction, step: Step) -> int:
-    """Add a step's operations; return how many there are."""
+    """Add a step's operations and return their number."""
     match step:
         case Insert(table=table, uuid=uuid, columns=columns):
             txn.insert(table, columns, uuid=uuid)
@@ -21,7 +21,7 @@ def add_step(txn: Transaction, step: Step) -> int:
         case Delete(table=table, uuid=uuid):
             txn.delete(table, uuid=uuid)
         case Mutate(table=table, uuid=uuid, column=column):
-            # Removal first, so that a column with a maximum size never holds both old and new.
+            # Delete first, so that a column with a maximum size never holds both the old and the new elements.
             if step.delete:
                 txn.mutate(table, column, "delete", step.delete, uuid=uuid)
             if step.insert:
@@ -42,7 +42,7 @@ def _add_update(txn: Transaction, step: Update) -> int:
 
 
 def add_steps(txn: Transaction, steps: Iterable[Step]) -> list[int]:
-    """Add steps in order; return for each operation added which step it belongs to."""
+    """Add steps in order, and return the step index of each operation added."""
     owners: list[int] = []
     for position, step in enumerate(steps):
         owners.extend([position] * add_step(txn, step))

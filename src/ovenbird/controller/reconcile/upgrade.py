@@ -1,8 +1,8 @@
-"""Brings a cluster up to date that an older version has made, once all hosts that this concerns can follow.
+"""Upgrades a cluster created by an older version, as soon as all affected hosts support each step.
 
-The acting controller converts the databases, says in Ovenbird's own what hosts may write, and tells them the next step
-by which each of them writes only what is its own (`operations.access`). A host that was made ready for newer packages
-(`ovenbird upgrade host`) is put back in service after its reboot, whoever began and whether he still looks.
+The active controller converts the database schemas, writes the RBAC rows of the Ovenbird database, and advances the
+hosts through the stages that restrict each one to its own rows (`plan.operations.rbac`). It also returns a host to
+service after its upgrade reboot (`ovenbird upgrade host`), even if the command that started the upgrade has exited.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ from ovenbird.process.schemas import packaged_schema, packaged_version
 
 CHECK_INTERVAL_S = 2.0
 REPORT_TIMEOUT_S = 12.0
-"""Who was not heard for longer may be another version by now."""
+"""A host with an older report may be running a different version by now."""
 WRITE_S = 5.0
 CONVERT_S = 60.0
 
 
 class Upgrade:
-    """Looks while this process leads; `run` until cancelled."""
+    """Runs until cancelled, and acts only while this process is the active controller."""
 
     def __init__(
         self,
@@ -55,9 +55,10 @@ class Upgrade:
         is_leader: Callable[[], bool],
         silent_s: Callable[[str], float | None],
     ) -> None:
-        """`ovns`: clients of OVN's databases; `undrain` lets a gateway carry routers again.
+        """Set up the task.
 
-        `silent_s`: how long ago a host's agent was heard, None if not known.
+        `ovns` are the clients of NB and SB. `undrain` undrains a gateway. `silent_s` returns the age of a host's last
+        heartbeat, or None if it is unknown.
         """
         self._cluster = cluster
         self._node = node
@@ -69,16 +70,16 @@ class Upgrade:
         self._silent_s = silent_s
 
     async def run(self) -> None:
-        """Look for ever."""
+        """Check periodically until cancelled."""
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
             if self._is_leader() and self._store.synced:
-                for look in (self._return_to_service, self._check):
-                    with suppress(OvsdbError, OvenbirdError):  # the next look finds what is left to do
-                        await look()
+                for step in (self._return_to_service, self._check):
+                    with suppress(OvsdbError, OvenbirdError):  # the next check retries
+                        await step()
 
     async def _return_to_service(self) -> None:
-        """Put a host back in service that has booted for its upgrade."""
+        """Return a host to service once it has rebooted for its upgrade."""
         state = self._store.state
         there = read_upgrading(state.cluster.marks) if state.cluster is not None else None
         node = state.nodes.get(there.host) if there is not None else None
@@ -94,7 +95,7 @@ class Upgrade:
 
     async def _check(self) -> None:
         facts = {host.name: self._recent_facts(host.name) for host in self._cluster.centrals}
-        read = {name: told.reads_schema or "" for name, told in facts.items()}
+        read = {name: report.reads_schema or "" for name, report in facts.items()}
         there, own = self._store.client.schema.version, packaged_version(Database.OVENBIRD)
         is_old, behind = may_convert_schema(there, own, read), self.behind()
         if (is_old or behind) and not any(self.blockers()):
@@ -105,7 +106,7 @@ class Upgrade:
                 await self._convert(database, self._ovns[database])
         if not (self._cluster.has_host_identities and self._store.has_rbac):
             return
-        txn = Transaction("what hosts may write")
+        txn = Transaction("update RBAC permissions of hosts")
         is_wrong = self._store.grant(txn)
         for uuid in self._store.impostors():
             txn.delete("Node", uuid=uuid)
@@ -117,16 +118,16 @@ class Upgrade:
 
     async def _advance_access(self, facts: dict[str, HostFacts]) -> None:
         state = self._store.state
-        told = access_stage(state.marks)
+        current = access_stage(state.marks)
         wanted = next_access_stage(
-            later_stage(told, self._cluster.access), {name: one.access for name, one in facts.items()}
+            later_stage(current, self._cluster.access), {name: one.access for name, one in facts.items()}
         )
-        if wanted is not told:
+        if wanted is not current:
             await self._store.write(lambda: put_mark(state, ACCESS_MARK, wanted.value, f"access: {wanted.value}"))
-            self._events.emit(ACCESS_CHANGED, was=told.value, now=wanted.value)
+            self._events.emit(ACCESS_CHANGED, was=current.value, now=wanted.value)
 
     def behind(self) -> list[Database]:
-        """Return OVN's databases that lack what this host's ovn-northd writes: it waits for them."""
+        """Return the OVN databases whose schema is too old for this host's ovn-northd, which waits for them."""
         return [
             database
             for database, client in self._ovns.items()
@@ -134,20 +135,20 @@ class Upgrade:
         ]
 
     def blockers(self) -> Iterator[str]:
-        """Yield what keeps databases from being converted."""
-        heard = {
+        """Yield the reasons why the schemas cannot be converted yet."""
+        versions = {
             name: node.facts.versions for name, node in self._store.state.nodes.items() if self._is_reporting(name)
         }
-        return schema_upgrade_blockers(self._cluster, self._node, heard)
+        return schema_upgrade_blockers(self._cluster, self._node, versions)
 
     async def _convert(self, database: Database, client: Client) -> None:
-        """Bring a database to the schema of this host's packages, with all that is in it."""
+        """Convert a database, with its content, to the schema in this host's packages."""
         was = client.schema.version
         await client.call("convert", [database.value, packaged_schema(database)], timeout_s=CONVERT_S)
         self._events.emit(DATABASE_CONVERTED, database=database.value, was=was, now=packaged_version(database))
 
     def _recent_facts(self, host: str) -> HostFacts:
-        """Return what a host tells; nothing of one that was not heard lately."""
+        """Return a host's report, or an empty one if the host has not reported recently."""
         node = self._store.state.nodes.get(host)
         return node.facts if node is not None and self._is_reporting(host) else HostFacts()
 

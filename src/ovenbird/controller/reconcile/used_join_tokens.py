@@ -1,4 +1,4 @@
-"""Deletes a host's invitation once the host has reported: from then on no join needs to be repeated."""
+"""Deletes a host's join token once the host has reported, because the join will not have to be repeated."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ CHECK_INTERVAL_S = 1.0
 
 
 async def delete_used_join_tokens(store: Store, is_leader: Callable[[], bool]) -> None:
-    """Delete them while this process leads, until cancelled."""
+    """Delete used join tokens while this process is the active controller, until cancelled."""
     while True:
         await asyncio.sleep(CHECK_INTERVAL_S)
         if is_leader() and store.synced and join_tokens.finished(store.state):

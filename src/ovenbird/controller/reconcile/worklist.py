@@ -1,4 +1,4 @@
-"""What has changed since the last turn of the reconciler: bookkeeping only, no judgement and no waiting."""
+"""Tracks what has changed since the reconciler's last iteration. It makes no decisions and never waits."""
 
 from __future__ import annotations
 
@@ -15,34 +15,34 @@ _PLACED_KINDS = frozenset({"Router", "ExternalNetwork"})
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """The objects to look at in one turn."""
+    """The objects to reconcile in one iteration."""
 
     declared: frozenset[Key]
-    """Because of what people or hosts changed."""
+    """Objects affected by a change of the desired state or of the hosts."""
     suspects: frozenset[Key]
-    """Only because their rows in NB were touched, or the audit found them different."""
+    """Objects included only because their NB rows were modified or the audit found a difference."""
     changed: frozenset[Key] = frozenset()
-    """Those of the declared ones whose rows follow from a declaration that is new since the last turn."""
+    """The subset of `declared` whose rows depend on an object that changed since the last iteration."""
 
     @property
     def owners(self) -> frozenset[Key]:
-        """All of them."""
+        """All objects in the batch."""
         return self.declared | self.suspects
 
     def without(self, owners: Collection[Key]) -> Batch:
-        """Return it without some objects."""
+        """Return the batch without these objects."""
         if not owners:
             return self
         return Batch(*(keys.difference(owners) for keys in (self.declared, self.suspects, self.changed)))
 
 
 def _is_provider_network(declared: Declared | None) -> bool:
-    """Whether it is a Network that a physical network carries: its router's gateways must have an uplink there."""
+    """Whether the object is a provider (VLAN) Network, for which its router's gateways need an uplink."""
     return declared is not None and isinstance(declared.spec, Network) and declared.spec.physnet is not None
 
 
 class Worklist:
-    """Changed objects as they were before, and objects to look at for other reasons."""
+    """The previous values of changed objects, and the objects to reconcile for other reasons."""
 
     def __init__(self) -> None:
         self._before: dict[Key, Declared | None] = {}
@@ -53,33 +53,33 @@ class Worklist:
         return bool(self._before or self._again or self._suspects)
 
     def clear(self) -> None:
-        """Forget everything: a full comparison follows."""
+        """Discard everything, because a full comparison follows."""
         self._before.clear()
         self._again.clear()
         self._suspects.clear()
 
     def change(self, objects: dict[Key, Declared | None]) -> None:
-        """Take note of changed objects, as they were; the oldest word counts."""
+        """Record changed objects with their previous values. The oldest value is kept."""
         for key, old in objects.items():
             self._before.setdefault(key, old)
 
     def again(self, owners: Iterable[Key]) -> None:
-        """Look at these because something that their rows follow from has changed, or was not done."""
+        """Queue objects because an input of their rows has changed, or because their write did not happen."""
         self._again.update(owners)
 
     def suspect(self, owners: Iterable[Key]) -> None:
-        """Look at these because NB may not be as we left it."""
+        """Queue objects because their NB rows may have drifted."""
         self._suspects.update(owners)
 
     def may_move_routers(self, inventory: Inventory) -> bool:
-        """Whether what was declared anew may change the placement of routers."""
+        """Whether the changed objects may affect the placement of routers."""
         return any(
             key.kind in _PLACED_KINDS or _is_provider_network(old) or _is_provider_network(inventory.get(key))
             for key, old in self._before.items()
         )
 
     def take(self, inventory: Inventory) -> Batch:
-        """Return what to look at, with everything that depends on it, and start anew."""
+        """Return the queued objects and their dependents, and clear the worklist."""
         changed = self._dirty(inventory)
         declared = frozenset(self._again) | changed
         batch = Batch(declared, frozenset(self._suspects) - declared, changed)
@@ -99,12 +99,12 @@ class Worklist:
 
 
 def _is_most(changed: int, declared: int) -> bool:
-    """Whether working out what depends on the changed objects would cost more than looking at everything."""
+    """Whether computing the dependents of the changed objects would cost more than reconciling everything."""
     return 2 * changed >= declared
 
 
 def halves(owners: Collection[Key]) -> tuple[list[Key], ...]:
-    """Return two halves, what others hang under first; one alone stays one."""
+    """Split objects into two halves, with parents before children. A single object yields one half."""
     ordered = sorted(owners, key=lambda key: (_ORDER.get(key.kind, len(_ORDER)), key))
     middle = len(ordered) // 2
     return tuple(half for half in (ordered[:middle], ordered[middle:]) if half)

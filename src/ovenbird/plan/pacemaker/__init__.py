@@ -1,1 +1,1 @@
-"""What Corosync and Pacemaker are told, and what their answers mean. Pure."""
+"""Generates the Corosync and Pacemaker configuration and parses their output. Pure."""

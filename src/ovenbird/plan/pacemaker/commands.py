@@ -1,4 +1,4 @@
-"""The same resources as commands of pcs(8) and crm(8), for people who set them up by hand."""
+"""The Pacemaker resources as pcs(8) and crm(8) commands, for operators who configure them manually."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ovenbird.plan.pacemaker.site import Site
 
 
 def pcs(site: Site, *, agent: str = r.AGENT, alone: bool) -> list[str]:
-    """Return the commands of pcs 0.11; `alone` as in `resources.merged`."""
+    """Return the commands for pcs 0.11. For `alone`, see `resources.merged`."""
     words = [["resource", "create", r.DATABASES, agent, *_pcs_operations(r.DATABASE_OPERATIONS)]]
     words[0] += ["meta", *_settings(r.DATABASE_META), "promotable", r.CLONE, *_settings(_without_promotable())]
     if site.address:
@@ -28,7 +28,7 @@ def pcs(site: Site, *, agent: str = r.AGENT, alone: bool) -> list[str]:
 
 
 def crm(site: Site, *, agent: str = r.AGENT, alone: bool) -> list[str]:
-    """Return the command of crmsh 4; `alone` as in `resources.merged`. All at once: one by one it refuses the clone."""
+    """Return a single command for crmsh 4, which rejects the clone if it is added separately. See `pcs` for `alone`."""
     words = [
         ["primitive", r.DATABASES, agent, *_crm_operations(r.DATABASE_OPERATIONS), "meta", *_settings(r.DATABASE_META)],
         ["clone", r.CLONE, r.DATABASES, "meta", *_settings(r.CLONE_META)],
@@ -51,7 +51,7 @@ def _settings(values: Mapping[str, str]) -> list[str]:
 
 
 def _without_promotable() -> dict[str, str]:
-    """`pcs ... promotable` says that already."""
+    """Return the clone's meta attributes without the one that `pcs ... promotable` sets itself."""
     return {key: value for key, value in r.CLONE_META.items() if key != "promotable"}
 
 

@@ -1,4 +1,4 @@
-"""corosync.conf(5): how the hosts hear each other, and who counts for the majority."""
+"""Generates corosync.conf(5): the transport, the nodes and the quorum settings."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ import re
 from ovenbird.plan.pacemaker.site import Site, node_number
 
 HEADER = "# Written by Ovenbird from the declared hosts; what others change here is lost.\n"
-"""First line of each corosync.conf that is ours."""
+"""First line of every corosync.conf that Ovenbird writes."""
 TOKEN_MS = 1500
-"""A host that is silent for so long is on its way out; the others then agree on that for 1.2 times as long."""
+"""Time after which an unresponsive host is declared lost. Consensus then takes 1.2 times as long."""
 _WITNESS_MS = 3000
 
-# Of two hosts, who is left has nobody to agree with (corosync.conf(5)). Not so with a witness, which must not give its
-# vote to one host much sooner than the other one hears that it has lost it.
+# With two hosts, the survivor needs no consensus (corosync.conf(5)). A witness changes that: it must not give its vote
+# to one host long before the other host learns that it has lost quorum.
 _CONSENSUS = "    consensus: 500\n"
 _TOTEM = """\
 totem {{
@@ -52,7 +52,7 @@ _NODE = """\
 
 
 def corosync_conf(site: Site, *, token_ms: int = TOKEN_MS) -> str:
-    """Return the file for all central hosts: the same text on each."""
+    """Return the file content, which is identical on all central hosts."""
     return "".join(
         (
             HEADER,
@@ -72,7 +72,7 @@ def corosync_conf(site: Site, *, token_ms: int = TOKEN_MS) -> str:
 def _votes(site: Site) -> list[str]:
     if len(site.hosts) != 2:
         return []
-    # After all were off, one host alone cannot know whether the other one has newer data: it waits for it.
+    # After a full shutdown, one host cannot know whether the other has newer data, so it waits for it.
     wait = "    wait_for_all: 1\n"
     if site.uses_witness:
         return [wait, _DEVICE.format(witness=site.witness, timeout_ms=_WITNESS_MS)]
@@ -80,11 +80,11 @@ def _votes(site: Site) -> list[str]:
 
 
 def is_ours(text: str) -> bool:
-    """Whether Ovenbird has written this corosync.conf."""
+    """Whether Ovenbird wrote this corosync.conf."""
     return text.startswith(HEADER)
 
 
 def is_unconfigured(text: str) -> bool:
-    """Whether this corosync.conf makes no cluster: it is missing, or the sample that comes with the package."""
+    """Whether this corosync.conf defines no real cluster: it is empty, or it is the package's sample."""
     addresses = re.findall(r"^\s*ring0_addr:\s*(\S+)", text, re.M)
     return not text.strip() or (bool(addresses) and all(address.startswith("127.") for address in addresses))

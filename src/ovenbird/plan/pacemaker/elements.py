@@ -1,4 +1,4 @@
-"""Elements of Pacemaker's database (the CIB): how they are made, and put where others have some, too. Pure."""
+"""Builds XML elements of Pacemaker's CIB and merges them with existing ones. Pure."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
 
 OPTIONS = "cib-bootstrap-options"
-"""Where Pacemaker's tools keep its common settings."""
+"""The property set in which Pacemaker's tools store the cluster properties."""
 
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """How often Pacemaker does something, and how long it may take. Seconds."""
+    """A resource operation with its timeout and interval in seconds."""
 
     name: str
     timeout_s: int
@@ -21,7 +21,7 @@ class Operation:
 
 
 def changed(cib: str, change: Callable[[Element], None]) -> str:
-    """Return a CIB with a change of its configuration; the same text if that changes nothing."""
+    """Return a CIB with a change applied to its configuration, or the identical text if nothing changes."""
     root = fromstring(cib)
     before, configuration = tostring(root), root.find("configuration")
     assert configuration is not None
@@ -32,7 +32,7 @@ def changed(cib: str, change: Callable[[Element], None]) -> str:
 def primitive_of(
     name: str, agent: str, options: Mapping[str, str], meta: Mapping[str, str], operations: tuple[Operation, ...]
 ) -> Element:
-    """Return a resource that an agent runs, such as `ocf:heartbeat:IPaddr2` or `stonith:fence_ipmilan`."""
+    """Return a primitive resource for an agent such as `ocf:heartbeat:IPaddr2` or `stonith:fence_ipmilan`."""
     standard, *provider, kind = agent.split(":")
     by = {"provider": provider[0]} if provider else {}
     primitive = Element("primitive", {"id": name, "class": standard, **by, "type": kind})
@@ -47,7 +47,7 @@ def primitive_of(
 
 
 def add_pairs(parent: Element, kind: str, values: Mapping[str, str]) -> None:
-    """Give an element a set of names and values, unless it is empty."""
+    """Add a set of name-value pairs to an element, unless the set is empty."""
     if values:
         name = f"{parent.get('id')}-{kind}"
         pairs = SubElement(parent, kind, id=name)
@@ -56,13 +56,13 @@ def add_pairs(parent: Element, kind: str, values: Mapping[str, str]) -> None:
 
 
 def section_of(configuration: Element, name: str) -> Element:
-    """Return a part of the configuration; it is made where there is none."""
+    """Return a section of the configuration, creating it if needed."""
     found = configuration.find(name)
     return found if found is not None else SubElement(configuration, name)
 
 
 def set_properties(section: Element, values: Mapping[str, str]) -> None:
-    """Set common settings of Pacemaker, wherever they stand in `crm_config`."""
+    """Set cluster properties, in whichever property set of `crm_config` they already are."""
     there = {pair.get("name"): pair for pair in section.iter("nvpair")}
     wanted = Element("cluster_property_set", id=OPTIONS)
     for key, value in values.items():
@@ -75,7 +75,7 @@ def set_properties(section: Element, values: Mapping[str, str]) -> None:
 
 
 def put(parent: Element, wanted: Element) -> None:
-    """Make an element as wanted. Meta attributes that people have added, such as `is-managed`, stay."""
+    """Create or update an element. Meta attributes added by operators, such as `is-managed`, are kept."""
     there = next((each for each in parent if _same(each, wanted)), None)
     if there is None:
         parent.append(wanted)
@@ -91,7 +91,7 @@ def put(parent: Element, wanted: Element) -> None:
 
 
 def _same(one: Element, other: Element) -> bool:
-    """Whether both are for the same thing. Those who type commands get other identifiers than we give."""
+    """Whether two elements configure the same thing. Elements created with pcs or crm have different IDs than ours."""
     if one.tag != other.tag:
         return False
     keys = {"nvpair": ("name",), "op": ("name", "interval"), "primitive": ("id",), "clone": ("id",)}

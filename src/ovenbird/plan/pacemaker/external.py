@@ -1,4 +1,4 @@
-"""Whether a Pacemaker that others have set up may run our databases: it needs what ours would have."""
+"""Checks that an externally managed Pacemaker meets the same requirements as one that Ovenbird sets up."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from ovenbird.plan.pacemaker.site import RISK, Site
 
 
 def check_external_pacemaker(site: Site, report: PacemakerReport, conf: str) -> None:
-    """Raise Refused with all that speaks against it; `conf` is its corosync.conf."""
+    """Raise Refused with all problems of this Pacemaker. `conf` is the content of its corosync.conf."""
     if problems := list(_blockers(site, report, conf)):
         raise Refused(
-            "the Pacemaker of this host cannot keep the databases as it is; nothing was changed",
+            "the existing Pacemaker cluster on this host cannot run the databases safely; nothing was changed",
             code="unsafe_site",
             subject=site.cluster,
             problems=problems,
@@ -24,9 +24,12 @@ def check_external_pacemaker(site: Site, report: PacemakerReport, conf: str) -> 
 def _blockers(site: Site, report: PacemakerReport, conf: str) -> Iterator[Problem]:
     hosts = {*report.online, *report.offline}
     if unknown := sorted(set(site.hosts) - hosts):
-        message = f"it does not know {', '.join(unknown)}, only {', '.join(sorted(hosts))}"
-        yield Problem(message=message, hint="add them there first; names must be those of Ovenbird")
+        message = f"Pacemaker does not know {', '.join(unknown)}; its nodes are {', '.join(sorted(hosts))}"
+        yield Problem(message=message, hint="add them to Pacemaker first, with the same names as in Ovenbird")
     has_device = re.search(r"^\s*device\s*\{", conf, re.M)
     if len(hosts) == 2 and not (report.is_fencing or has_device or site.accepted_risk == RISK):
-        message = "it has two hosts, no fencing and no quorum device: both hosts could become active"
-        yield Problem(message=message, hint=f"set up either of them there; `--accept-risk {RISK}` goes on without")
+        message = "Pacemaker has two nodes, no fencing and no quorum device, which allows split brain"
+        yield Problem(
+            message=message,
+            hint="configure fencing or a quorum device, or continue without them with `--accept-risk split-brain`",
+        )

@@ -1,8 +1,8 @@
-"""Fences: how central hosts switch each other off by their management cards, before they take over.
+"""Fencing (STONITH) resources, with which a central host powers another off through its BMC before taking over.
 
-Each is a resource of Pacemaker that never runs on the host that it ends. They count once every host has one: until then
-Pacemaker would wait for ever for a host that nothing can switch off. Fences that people have set up by themselves are
-never touched. Pure.
+Each device is a Pacemaker resource that never runs on its own target. Fencing is enabled only once every host has a
+device, because otherwise Pacemaker would wait forever for a host that it cannot fence. Fencing devices configured by
+operators are never modified. Pure.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ovenbird.plan.pacemaker.site import Site
 
 IPMI = "fence_ipmilan"
 IPMI_OPTIONS = {"lanplus": "1"}
-"""What all cards of the last twenty years speak."""
+"""IPMI 2.0, which all BMCs of the last twenty years support."""
 _PACKAGED_UNDER = {
     "ipmilan": ("idrac", "ilo3", "ilo4", "ilo5", "imm", "ipmilanplus"),
     "apc-snmp": ("tripplite_snmp",),
@@ -27,37 +27,37 @@ _PACKAGED_UNDER = {
     "lindy-pdu": ("lindypdu",),
     "zvm": ("zvmip",),
 }
-"""Debian 13's packages fence-agents-*, with their agents of another name. Most of those are aliases."""
+"""Debian 13's fence-agents-* packages that contain agents with other names, most of which are aliases."""
 _PREFIX = "ovenbird-fence-"
 _META = {"failure-timeout": "60s"}
-"""A card that did not answer is asked again."""
+"""A BMC that did not respond is retried."""
 _OPERATIONS = (Operation("start", 60), Operation("monitor", 60, 60))
 _DELAY = {"priority-fencing-delay": "3s"}
-"""Without a witness, two hosts that lose sight of each other both shoot: the active one is shot later."""
+"""Without a witness, both hosts try to fence each other in a partition. The delay lets the active host win."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fence:
-    """How a host is switched off."""
+    """The fencing device of one host."""
 
     host: str
     agent: str = IPMI
-    """A program of Debian's packages fence-agents."""
+    """A program from Debian's fence-agents packages."""
     options: Mapping[str, str] = field(repr=False)
-    """Its parameters, the card's password among them."""
+    """The agent's parameters, including the BMC password."""
 
 
 def packages_of(agent: str, release: str) -> dict[str, str]:
-    """Return a fence agent and the tool that it calls, each with its package in a release of Debian."""
+    """Return the package, in a Debian release, of a fence agent and of the tool that it calls."""
     name = agent.removeprefix("fence_")
     part = next((part for part, agents in _PACKAGED_UNDER.items() if name in agents), name.replace("_", "-"))
     own = "fence-virt" if name in ("virt", "xvm") else f"fence-agents-{part}"
-    package = "fence-agents" if release == "12" else own  # in Debian 13 all of them together are a gigabyte
+    package = "fence-agents" if release == "12" else own  # in Debian 13 the full set needs a gigabyte
     return {agent: package, "ipmitool": "ipmitool"} if part == "ipmilan" else {agent: package}
 
 
 def fenced(cib: str, site: Site, fence: Fence) -> str:
-    """Return a CIB with a host's fence; the same text if nothing is to be changed."""
+    """Return the CIB with a host's fencing device, or the identical text if nothing changes."""
     options = {**fence.options, "pcmk_host_list": fence.host}
     name = f"{_PREFIX}{fence.host}"
     away = {"rsc": name, "node": fence.host, "score": "-INFINITY"}
@@ -72,7 +72,7 @@ def fenced(cib: str, site: Site, fence: Fence) -> str:
 
 
 def without_fence(cib: str, site: Site, host: str) -> str:
-    """Return a CIB without a host's fence; the same text if it had none of ours."""
+    """Return the CIB without a host's fencing device, or the identical text if Ovenbird configured none."""
 
     def remove(configuration: Element) -> None:
         _remove(configuration, host)
@@ -82,13 +82,13 @@ def without_fence(cib: str, site: Site, host: str) -> str:
 
 
 def fenced_hosts(cib: str) -> frozenset[str]:
-    """Return the hosts that have a fence of ours."""
+    """Return the hosts that have a fencing device configured by Ovenbird."""
     configuration = fromstring(cib).find("configuration")
     return _hosts(configuration) if configuration is not None else frozenset()
 
 
 def reconcile_fencing(configuration: Element, site: Site) -> None:
-    """Take away the fences of hosts that have left, and have the others count if none is missing."""
+    """Remove the fencing devices of departed hosts, and enable fencing if every remaining host has one."""
     had = _hosts(configuration)
     for host in had - site.hosts.keys():
         _remove(configuration, host)

@@ -1,4 +1,4 @@
-"""What Pacemaker says of itself, read from crm_mon(8)."""
+"""Parses Pacemaker's status from the output of crm_mon(8)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ovenbird.plan.pacemaker.resources import ADDRESS, DATABASES
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Failure:
-    """Something that Pacemaker tried in vain, and that nobody has cleaned up."""
+    """A failed resource action that has not been cleaned up."""
 
     what: str
     """Such as `ovenbird-databases_promote_0`."""
@@ -22,41 +22,41 @@ class Failure:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PacemakerReport:
-    """How Pacemaker sees its hosts and our databases, from one of them."""
+    """Pacemaker's view of its nodes and of the databases, from one host."""
 
     has_quorum: bool
     online: tuple[str, ...]
     offline: tuple[str, ...]
-    """Among them are those that nobody knows to be off (`unclean`)."""
+    """Includes the `unclean` hosts, which are not known to be powered off."""
     unclean: tuple[str, ...]
-    """Hosts that have to be switched off before others take over."""
+    """Hosts that must be fenced before another host takes over."""
     standby: tuple[str, ...]
     promoted: tuple[str, ...]
-    """Where the databases are active: never more than one host."""
+    """Hosts on which the databases are active. There is never more than one."""
     address_at: str
-    """The host that has the common address, or ""."""
+    """The host that has the virtual IP, or ""."""
     is_fencing: bool
-    """Whether hosts are switched off that may still be active."""
+    """Whether fencing is enabled."""
     failed_fencing: str
-    """The last attempt to switch a host off, if it failed: host, time and reason. "" else."""
+    """Host, time and reason of the last fencing attempt if it failed, otherwise ""."""
     in_maintenance: bool
-    """Whether Pacemaker leaves everything as it is."""
+    """Whether Pacemaker is in maintenance mode."""
     failures: tuple[Failure, ...]
     idle_fences: tuple[str, ...] = ()
-    """Those that nobody could use now, as their cards do not answer."""
+    """Fencing devices that are currently unusable because their BMCs do not respond."""
     missing_votes: int = 0
-    """Of hosts that are off, and of a witness that does not answer."""
+    """Votes of offline hosts and of an unreachable witness."""
 
 
 def read_report(text: str) -> PacemakerReport:
-    """Read the answer of `crm_mon --one-shot --output-as=xml`. Raises ValueError when it is none."""
+    """Parse the output of `crm_mon --one-shot --output-as=xml`. Raises ValueError if it is invalid."""
     try:
         root = fromstring(text)
     except SyntaxError as error:
-        raise ValueError(f"no answer of crm_mon: {error}") from error
+        raise ValueError(f"invalid crm_mon output: {error}") from error
     center, options = root.find("summary/current_dc"), root.find("summary/cluster_options")
     if center is None or options is None:
-        raise ValueError("no answer of crm_mon: it has no summary")
+        raise ValueError("invalid crm_mon output: the summary is missing")
     nodes = root.findall("nodes/node")
     address = [each for each in root.iter("resource") if each.get("id") == ADDRESS and _is(each, "active")]
     return PacemakerReport(
@@ -87,7 +87,7 @@ def read_report(text: str) -> PacemakerReport:
 
 
 def read_missing_votes(text: str) -> int:
-    """Read how many votes corosync-quorumtool(8) waits for."""
+    """Return the number of missing votes in the output of corosync-quorumtool(8)."""
     expected, total = (re.search(rf"^{name} votes:\s+(\d+)", text, re.M) for name in ("Expected", "Total"))
     return int(expected[1]) - int(total[1]) if expected and total else 0
 
@@ -103,15 +103,18 @@ def _names(nodes: list[Element], state: str) -> tuple[str, ...]:
 def _promoted(root: Element) -> Iterator[str]:
     for each in root.iter("resource"):
         is_database = each.get("id", "").partition(":")[0] == DATABASES
-        if is_database and each.get("role") in {"Promoted", "Master"}:  # its name before Pacemaker 2.1
+        if is_database and each.get("role") in {"Promoted", "Master"}:  # "Master" before Pacemaker 2.1
             yield from (node.get("name", "") for node in each.iter("node"))
 
 
 def _failed_fencing(root: Element) -> str:
-    """Events are listed from the latest to the earliest; Pacemaker tries again and again."""
+    """Describe the last finished fencing attempt if it failed.
+
+    Events are listed newest first, and Pacemaker retries.
+    """
     events = (event for event in root.findall("fence_history/fence_event") if event.get("status") != "pending")
     event = next(events, None)
     if event is None or event.get("status") != "failed":
         return ""
-    reason = event.get("exit-reason") or "its fence failed"
+    reason = event.get("exit-reason") or "the fencing device failed"
     return f"{event.get('target')} at {event.get('completed')}: {reason}"

@@ -1,7 +1,7 @@
-"""What Pacemaker is to run, as the elements of its database (the CIB).
+"""Ovenbird's Pacemaker resources and constraints, as CIB elements.
 
-`merged` puts them into a CIB that may have resources of others: those are never touched, nor are settings that people
-have added to ours. Applied twice, it changes nothing.
+`merged` adds them to a CIB that may contain other resources. It is idempotent, and never modifies those resources or
+settings that operators have added to ours.
 """
 
 from __future__ import annotations
@@ -38,24 +38,24 @@ DATABASE_OPERATIONS = (
 )
 ADDRESS_OPERATIONS = (Operation("start", 20), Operation("stop", 20), Operation("monitor", 20, 5))
 
-# A failure counts for a minute: without that, one failed start bars a host from the databases until somebody comes.
+# Failures expire after a minute. Otherwise one failed start would ban a host until an operator cleans it up.
 DATABASE_META = {"failure-timeout": "60s", "priority": "1", "resource-stickiness": "100"}
 CLONE_META = {"promotable": "true", "promoted-max": "1", "interleave": "true"}
 ADDRESS_META = {"failure-timeout": "60s"}
 
 PROPERTIES = {"no-quorum-policy": "stop", "stonith-enabled": "false"}
-"""Settings of a Pacemaker that has nothing but our databases; what people have set of them stays."""
+"""Default cluster properties of a Pacemaker that runs only Ovenbird. Values set by operators are kept."""
 
 
 def address_options(site: Site) -> dict[str, str]:
-    """Return the parameters of IPaddr2. It finds the interface by itself: names of interfaces differ between hosts."""
+    """Return the IPaddr2 parameters. The agent detects the interface, because its name differs between hosts."""
     return {"ip": site.address, "cidr_netmask": str(site.prefix_length)}
 
 
 def merged(cib: str, site: Site, *, agent: str = AGENT, alone: bool) -> str:
-    """Return a CIB with what is ours; the same text if nothing is to be changed.
+    """Return the CIB with Ovenbird's resources, or the identical text if nothing changes.
 
-    `alone`: this Pacemaker was set up for our databases, so that its common settings are ours, too.
+    `alone` means that Pacemaker was set up only for Ovenbird, which then also manages the cluster properties.
     """
 
     def add(configuration: Element) -> None:
@@ -71,10 +71,10 @@ def merged(cib: str, site: Site, *, agent: str = AGENT, alone: bool) -> str:
 
 
 def promotion_ban(host: str, until: str) -> str:
-    """Return the constraint that lets a host follow, and not act, until then (`2026-12-24 10:00:00Z`).
+    """Return a constraint that bans a host from the promoted role until a time such as `2026-12-24 10:00:00Z`.
 
-    That of `crm_resource --ban --promoted --lifetime` also stops the copy that could follow, because Pacemaker does not
-    look at the role of a constraint that has a rule, but at the rule's. `crm_resource --clear` takes away either.
+    The constraint from `crm_resource --ban --promoted --lifetime` would also stop the replica, because for a constraint
+    with a rule Pacemaker uses the rule's role, not the constraint's. `crm_resource --clear` removes either kind.
     """
     name = f"cli-ban-{CLONE}-on-{host}"
     constraint = Element("rsc_location", {"id": name, "rsc": CLONE})
@@ -87,7 +87,7 @@ def promotion_ban(host: str, until: str) -> str:
 
 
 def without_our_resources(cib: str) -> str:
-    """Return a CIB without anything of ours; the same text if there was nothing."""
+    """Return the CIB without Ovenbird's resources, or the identical text if it has none."""
 
     def remove(configuration: Element) -> None:
         for section in (section for name in ("constraints", "resources") for section in configuration.iter(name)):
@@ -109,7 +109,7 @@ def _address(site: Site) -> Element:
 
 
 def _address_constraints() -> Iterator[Element]:
-    """Yield what keeps the address where the databases are active."""
+    """Yield the constraints that keep the virtual IP on the active host."""
     there = {"rsc": ADDRESS, "with-rsc": CLONE, "with-rsc-role": "Promoted", "score": "INFINITY"}
     yield Element("rsc_colocation", {"id": WITH_ACTIVE, **there})
     then = {"first": CLONE, "first-action": "promote", "then": ADDRESS, "then-action": "start"}
@@ -121,7 +121,7 @@ def _is_ours(element: Element) -> bool:
 
 
 def _reconcile_section(section: Element, wanted: list[Element]) -> None:
-    """Make those elements of a section that are ours the wanted ones."""
+    """Make Ovenbird's elements in a section match `wanted`."""
     names = {each.get("id") for each in wanted}
     for each in [each for each in section if _is_ours(each) and each.get("id") not in names]:
         section.remove(each)

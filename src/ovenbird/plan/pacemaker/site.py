@@ -1,7 +1,7 @@
-"""What Corosync and Pacemaker must know of a cluster, and whether it may run so.
+"""The cluster settings that Corosync and Pacemaker need, and the checks that they are safe.
 
-Two hosts that lose sight of each other cannot tell who is to go on: a third vote has to. `obstacles` is the rule that
-refuses two hosts without it. Fences, which switch the other host off, are for people to set up in Pacemaker.
+Two partitioned hosts cannot decide which one stays active without a third vote. `site_problems` therefore rejects two
+hosts without a witness unless the risk is accepted. Fencing is configured separately by the operator.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from ovenbird.model.cluster import Cluster
 from ovenbird.model.errors import Problem, Refused, UserError
 
 RISK = "two-actives"
-"""By this name people accept that two hosts without a witness may both become active."""
+"""The stored value with which an operator accepts the risk of split brain between two hosts without a witness."""
 MAX_HOSTS = 3
 
 
@@ -27,26 +27,26 @@ class Site:
     hosts: Mapping[str, str]
     """Name -> underlay address."""
     address: str = ""
-    """Follows the active databases; "": a load balancer has it."""
+    """The virtual IP of the active databases, or "" if a load balancer provides the address."""
     prefix_length: int = 0
-    """Of the network in which `address` lies."""
+    """Prefix length of the network that contains `address`."""
     witness: str = ""
-    """Address of the machine with the third vote."""
+    """Address of the witness."""
     accepted_risk: str = ""
 
     @property
     def uses_witness(self) -> bool:
-        """Whether the witness has a vote: three hosts have a majority among themselves."""
+        """Whether the witness has a vote. Three hosts have quorum without it."""
         return bool(self.witness) and len(self.hosts) == 2
 
     @property
     def is_two_node(self) -> bool:
-        """Whether two hosts have nobody between them."""
+        """Whether there are two hosts and no witness."""
         return len(self.hosts) == 2 and not self.witness
 
 
 def site_of(cluster: Cluster, *, prefix_length: int = 0) -> Site:
-    """Return what a cluster's description says of this."""
+    """Return the site of a cluster configuration."""
     return Site(
         cluster=cluster.name,
         hosts={host.name: host.address for host in cluster.centrals},
@@ -58,16 +58,16 @@ def site_of(cluster: Cluster, *, prefix_length: int = 0) -> Site:
 
 
 def node_number(address: str) -> int:
-    """Return the number of a host in Corosync, 1 to 65535.
+    """Return a host's Corosync node ID, from 1 to 65535.
 
-    Each host writes its own corosync.conf, and all must agree, whatever they have missed. So the number follows from
-    the address alone.
+    Each host writes its own corosync.conf, and all must agree even if they have missed updates. The ID therefore
+    depends only on the address.
     """
     return int.from_bytes(hashlib.sha256(address.encode()).digest()[:4]) % 65535 + 1
 
 
 def site_on(cluster: Cluster, own: Iterable[str]) -> Site:
-    """Return the same with the prefix of the common address; `own` and errors as in `prefix_length`."""
+    """Return the site including the prefix length of the virtual IP. For `own` and errors, see `prefix_length`."""
     if cluster.load_balancer:
         return site_of(cluster)
     hosts = [host.address for host in cluster.centrals]
@@ -75,28 +75,30 @@ def site_on(cluster: Cluster, own: Iterable[str]) -> Site:
 
 
 def prefix_length(address: str, hosts: Iterable[str], own: Iterable[str]) -> int:
-    """Return how long the prefix of the network is in which a common address lies.
+    """Return the prefix length of the network that contains a virtual IP.
 
-    `hosts`: addresses of the central hosts; `own`: those of one of them with their prefixes, such as `10.0.0.1/24`.
-    Raises UserError where the address cannot move between them.
+    `hosts` are the addresses of the central hosts. `own` are the addresses of one of them with their prefixes, such as
+    `10.0.0.1/24`. Raises UserError if the virtual IP cannot move between the hosts.
     """
     message = ""
     if address in hosts:
-        message = f"{address} is the address of a host, and cannot move to another one"
+        message = f"{address} is the address of a host and cannot be used as a virtual IP"
     networks = [ip_interface(each).network for each in own]
     around = [each for each in networks if ip_address(address) in each and each.num_addresses > 2]
     if not message and not around:
         there = ", ".join(map(str, networks)) or "none"
-        message = f"{address} is in no network of this host ({there}): nobody would reach it here"
+        message = f"{address} is not in any network of this host ({there}), so it would be unreachable"
     if not message and all(ip_address(address) in {each[0], each[-1]} for each in around):
-        message = f"{address} is no address of a host in {around[0]}"
+        message = f"{address} is not a usable host address in {around[0]}"
     if message:
-        raise UserError(message, subject=address, hint="choose a free one in the network that the central hosts share")
+        raise UserError(
+            message, subject=address, hint="choose a free address in the network that the central hosts share"
+        )
     return max(each.prefixlen for each in around)
 
 
 def check(site: Site) -> None:
-    """Raise Refused with all that speaks against running databases so."""
+    """Raise Refused with all problems of this site."""
     if problems := list(site_problems(site)):
         first, *others = problems
         raise Refused(
@@ -109,19 +111,24 @@ def check(site: Site) -> None:
 
 
 def site_problems(site: Site) -> Iterator[Problem]:
-    """Yield what speaks against running databases so."""
+    """Yield the reasons why the databases cannot run safely on this site."""
     if len(site.hosts) > MAX_HOSTS:
-        message = f"{len(site.hosts)} hosts would keep active-backup databases: {', '.join(site.hosts)}"
-        yield Problem(message=message, hint="two or three do; give the others roles without `central`")
+        message = f"active-backup databases cannot run on {len(site.hosts)} hosts: {', '.join(site.hosts)}"
+        yield Problem(
+            message=message, hint="use two or three central hosts, and remove the role `central` from the others"
+        )
     numbers: dict[int, str] = {}
     for name, address in site.hosts.items():
         if (other := numbers.setdefault(node_number(address), name)) != name:
-            message = f"Corosync cannot tell {address} of {name} from {site.hosts[other]} of {other}"
+            message = f"{name} ({address}) and {other} ({site.hosts[other]}) would get the same Corosync node ID"
             yield Problem(message=message, hint="give one of them another address")
     if len(site.hosts) == 2 and not (site.witness or site.accepted_risk == RISK):
-        message = f"when {' and '.join(site.hosts)} lose sight of each other, two could be active"
+        message = (
+            f"a network partition between {' and '.join(site.hosts)} could cause split brain, with both hosts active"
+        )
         hint = (
-            "any third machine can decide then: `ovenbird host add NAME --witness` prints what to type there. "
-            f"Who has none accepts the risk: `ovenbird init --accept-risk {RISK}`, or accepted_risk of the cluster"
+            "add any third machine as a witness: `ovenbird host add NAME --witness` prints the command to run there. "
+            "To run without one, use `ovenbird init --accept-risk split-brain`, "
+            f"or set `accepted_risk: {RISK}` in the Cluster object"
         )
         yield Problem(message=message, hint=hint)
