@@ -1,8 +1,8 @@
-"""Every alert by a real fault: Debian's Prometheus scrapes a lab, with the rules of examples/alerts.yaml.
+"""Triggers every alert with a real fault: Debian's Prometheus scrapes a lab, using the rules of examples/alerts.yaml.
 
-Metrics are the product's own. Only waiting is shorter: see `hastened`. A case is over when all alerts that are due
-fire and none is about to; one that begins to wait and goes away again, as it would in real life, is no alert.
-`scripts/alerts` runs this.
+The metrics are the product's own; only the waiting times are shorter (see `shorten_waits`). A case ends when all
+expected alerts fire and no other is pending. An alert that is pending for a while and then clears, as it would in
+production, does not count. `scripts/alerts` runs these tests.
 """
 
 from __future__ import annotations
@@ -38,16 +38,16 @@ from ovenbird_lab.lab.topology import LabSpec
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 FASTER, LONGEST_S = 15, 40
-"""40 s are more than the 30 s after which a silent host is gone: until then its faults are not told apart."""
+"""40 s exceeds the 30 s after which a host counts as unreachable. Before that, its faults cannot be distinguished."""
 SOON_S = 10
 NOT_BY_HOSTS = ("GatewayDrained", "Paused", "BackupOld", "Clock")
-"""Alerts that no silent host could raise: they wait for `SOON_S`."""
+"""Alerts that an unreachable host cannot cause. They wait only `SOON_S`."""
 CENTRALS = ("c1", "c2", "c3")
 BACKUPS = "/var/lib/ovenbird/backups"
 NBCTL = ("ovn-nbctl", "--timeout=20")
 SBCTL = ("ovn-sbctl", "--timeout=20")
 LATER = {"kind": "Gizmo", "name": "later", "spec": "{}", "assigned": "{}", "revision": 1}
-"""An object as a later version may store it."""
+"""An object of a kind that only a later version knows."""
 NETWORK = """
 kind: Network
 name: blue
@@ -73,11 +73,11 @@ name: web
 spec: {network: public, health_check: {}, ports: [{port: 80, targets: [{port: TARGET}]}]}
 """
 CATCH_ALL_S = 90
-"""The catch-all alerts wait longer than `LONGEST_S` and the 30 s after which a silent host is gone, together."""
+"""The catch-all alerts must wait longer than `LONGEST_S` plus the 30 s after which a host counts as unreachable."""
 
 
 def hastened(alerts: str) -> str:
-    """Have alerts wait a fifteenth of their time, 40 s at most; a disk's next three days are its next five minutes."""
+    """Cut waiting times to a fifteenth, at most 40 s, and the disk forecast from three days to five minutes."""
     for name in NOT_BY_HOSTS:
         alerts = re.sub(rf"(Ovenbird{name}\n.*?)for: \d+[mh]", rf"\1for: {SOON_S}s", alerts, count=1, flags=re.DOTALL)
     alerts = re.sub(
@@ -96,17 +96,17 @@ def hastened(alerts: str) -> str:
 
 
 class Watched:
-    """A lab, and the host with the Prometheus that scrapes it."""
+    """A lab, and the host whose Prometheus scrapes it."""
 
     def __init__(self, lab: Lab, watcher: str) -> None:
         self.lab = lab
         self.watcher = lab.node(watcher)
         self._authority = CertificateAuthority.new(lab.name)
         self.over = threading.Event()
-        """Set when a fault that goes on is to end."""
+        """Set to end the ongoing faults."""
         self._going_on: list[threading.Thread] = []
         self.short_lived = set[str]()
-        """Hosts whose certificates end soon."""
+        """Hosts whose certificates expire soon."""
 
     @property
     def api(self) -> Client:
@@ -119,7 +119,7 @@ class Watched:
         KINDS[kind](lab=self.lab, **parameters).inject()
 
     def certify(self, name: str, life: timedelta = timedelta(days=365)) -> None:
-        """Give a host a key and a certificate of this lab's own authority."""
+        """Issue a host a key and a certificate from this lab's own CA."""
         host, key = self.lab.spec.cluster().host(name), new_key()
         assert host is not None
         certificate = self._authority.sign(request(key, name), name, host.address, life=life)
@@ -127,7 +127,7 @@ class Watched:
         write_host(keys, key=key, certificate=certificate, trusted=self._authority.certificate)
 
     def store(self, operation: dict[str, object]) -> bool:
-        """Change the table of declared objects past Ovenbird; whether there was a database that took it."""
+        """Change the table of declared objects directly. Return whether a database accepted the write."""
         cluster = self.lab.spec.cluster()
         asked = json.dumps([Database.OVENBIRD.value, {"table": "Object", **operation}])
         words = ["transact", ",".join(cluster.central_remotes(Database.OVENBIRD)), asked]
@@ -143,20 +143,20 @@ class Watched:
         return "g2" if active == "g1" else "g1"
 
     def go_on(self, fault: Callable[[], None]) -> None:
-        """Let a fault go on; it has to end once `over` is set."""
+        """Run an ongoing fault in a thread. It must end once `over` is set."""
         self._going_on.append(threading.Thread(target=fault))
         self._going_on[-1].start()
 
     def end(self) -> None:
-        """End what goes on."""
+        """End the ongoing faults."""
         self.over.set()
         while self._going_on:
             self._going_on.pop().join()
 
     def mend(self) -> None:
-        """Have the cluster whole, with backups."""
+        """Restore the cluster to a healthy state, with backups."""
         self.end()
-        heal(self.lab)  # first: an agent that hangs answers nothing
+        heal(self.lab)  # first, because a hung agent does not respond
         with suppress(Unavailable):
             self.api.delete("/v1/pause")
         self.lab.up()
@@ -175,16 +175,16 @@ class Watched:
                 self.lab.node(name).run(["ovenbird", "backup", "create"], timeout_s=60).checked(subject="backup")
 
     def is_seen_well(self) -> bool:
-        """Whether every central host says that all is well, and no alert waits."""
+        """Whether every central host reports HEALTHY and no alert is pending."""
         seen, found = query_labels(self.watcher, "ovenbird_verdict == 0"), self.alerts()
         assert (len(seen), found) == (len(self.lab.spec.cluster().centrals), {}), (seen, self.told())
         return True
 
     def told(self) -> list[str]:
-        """What speaks against the cluster by now."""
+        """Return the current health reasons."""
         with suppress(Unavailable):
             return [one["message"] for one in self.api.get("/v1/status")["reasons"]]
-        return ["no central host answers"]
+        return ["no central host responds"]
 
     def alerts(self) -> dict[str, str]:
         """Alert and host -> pending or firing."""
@@ -192,7 +192,7 @@ class Watched:
         return {" ".join(filter(None, (one["alertname"], one.get("host", "")))): one["alertstate"] for one in found}
 
 
-# Faults: each makes one happen, and returns the alerts that are due.
+# Each function below injects one fault and returns the expected alerts.
 
 
 def name_taken(site: Watched) -> set[str]:
@@ -241,7 +241,7 @@ def underlay_mtu_small(site: Watched) -> set[str]:
 
 
 def stray_chassis(site: Watched) -> set[str]:
-    """A reason that has no alert of its own."""
+    """Cause a health reason that has no alert of its own."""
     site.lab.node("c1").run([*SBCTL, "chassis-add", "stray", "geneve", "192.0.2.99"]).checked(subject="sb")
     return {"Degraded"}
 
@@ -276,7 +276,7 @@ def paused(site: Watched) -> set[str]:
 
 
 def backups_lost(site: Watched) -> set[str]:
-    """Their folder is gone, and no new one can be made."""
+    """Delete the backup directory and prevent its recreation."""
     folder = site.lab.node("c1").path(BACKUPS)
     shutil.rmtree(folder)
     folder.touch()
@@ -284,13 +284,13 @@ def backups_lost(site: Watched) -> set[str]:
 
 
 def gone_back(site: Watched) -> set[str]:
-    """Somebody went back to an older Ovenbird, which cannot read what the newer one has stored."""
+    """Simulate a downgrade to an Ovenbird that cannot read what the newer one has stored."""
     assert site.store({"op": "insert", "row": LATER})
     return {"ControllerNotActive"}
 
 
 def controller_hangs(site: Watched) -> set[str]:
-    """Another one acts."""
+    """Freeze the active controller's agent, so that another controller takes over."""
     acting = site.api.get("/v1/status")["controller"]["leader"]
     site.fault("stop", node=acting, daemon="agent")
     return {f"HostGone {acting}"}
@@ -310,7 +310,7 @@ def members_hang(site: Watched) -> set[str]:
 
 
 def northds_paused(site: Watched) -> set[str]:
-    """By somebody who has forgotten it; those that hang are ended."""
+    """Pause every ovn-northd, as a forgetful operator might. A hung one would be restarted instead."""
     over = site.over
 
     def tell(word: str) -> None:
@@ -332,7 +332,7 @@ def disk_full(site: Watched) -> set[str]:
 
 
 def disk_fills(site: Watched) -> set[str]:
-    """50 MB a second, on a disk of 8 GB."""
+    """Write 50 MB per second to a disk of 8 GB."""
     file = site.lab.node("c2").path("/var/lib/somebody.log")
 
     def write() -> None:
@@ -359,7 +359,7 @@ def clock_wrong(site: Watched) -> set[str]:
 
 
 def leaders_die(site: Watched) -> set[str]:
-    """Each once Prometheus has seen it lead: elections between two of its looks count as one."""
+    """Kill each leader once Prometheus has seen it: elections between two scrapes count as one."""
     steady = 'min by (host) (min_over_time(ovenbird_database_member_leader{database="nb"}[6s])) == 1'
 
     def seen_leading() -> str:
@@ -381,7 +381,7 @@ def everything_off(site: Watched) -> set[str]:
 
 
 def two_clusters(site: Watched) -> set[str]:
-    """What `ovenbird recover` warns of: hosts that it left behind run again while the one that went on is off."""
+    """Cause the split brain that `ovenbird db recover` warns of: the excluded hosts start while the survivor is off."""
     for name in ("c1", "c2"):
         site.lab.power_off(name)
     site.fault("recover", node="c3")
@@ -423,7 +423,7 @@ FAULTS = {
         two_clusters,
     ),
 }
-"""By the lab that they happen in."""
+"""The faults, by the lab in which they are injected."""
 
 
 @contextmanager
@@ -452,7 +452,7 @@ def watched(spec: LabSpec, watcher: str, declared: str) -> Iterator[Watched]:
 
 @pytest.fixture(scope="module")
 def site(request: pytest.FixtureRequest) -> Iterator[Watched]:
-    """One lab at a time: the other's daemons would only make this one slower."""
+    """Run one lab at a time, because the other's daemons would slow it down."""
     if request.param == "gateways":
         spec, watcher = sized(f"alerts-g-{os.getpid()}", central=1, computes=1), "c1"
         declared = ROUTER + NETWORK.replace("ROUTER", ", router: r1")
@@ -469,7 +469,7 @@ def site(request: pytest.FixtureRequest) -> Iterator[Watched]:
     indirect=["site"],
     scope="module",
 )
-def test_a_fault_fires_its_alerts_and_no_others(
+def test_fault_fires_its_alerts_and_no_others(
     site: Watched, fault: Callable[[Watched], set[str]], tmp_path: Path
 ) -> None:
     site.mend()

@@ -1,4 +1,4 @@
-"""The alerts of examples/alerts.yaml, judged by Debian's promtool: each by its fault, and not by its near miss."""
+"""Tests examples/alerts.yaml with Debian's promtool: each alert fires for its fault and not for a near miss."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ ALERTS: dict[str, dict[str, Any]] = {
     rule["alert"]: rule for group in yaml.safe_load(RULES.read_text())["groups"] for rule in group["rules"]
 }
 VERDICT = {'verdict{instance="a"}': "0x2000"}
-"""Some host tells something, in every case but one."""
+"""In every case but one, some central host is being scraped."""
 TERM = 'database_term{instance="a",database="nb"}'
 LATELY = "0x2 1x2000"
-"""What has not lasted long enough when it is looked."""
+"""A condition that has not lasted long enough at evaluation time."""
 NO_NORTHD = {'northd_active{instance="a",host="c1"}': "0x2000", 'northd_active{instance="a",host="c2"}': "0x2000"}
 MEMBER = 'database_member_{}{{instance="{}",database="nb",host="{}"}}'
 REASON = 'reasons{{instance="a",rule="{}"}}'
@@ -34,9 +34,9 @@ def reasons(*rules: str) -> dict[str, str]:
     return {'verdict{instance="a"}': "1x2000"} | {REASON.format(rule): "1x2000" for rule in rules}
 
 
-def leaders(*told: str) -> dict[str, str]:
-    """Who says to whom that it leads NB: `a:c1` is heard by a."""
-    claims = [one.split(":") for one in told]
+def leaders(*seen: str) -> dict[str, str]:
+    """Return leadership claims for NB: `a:c1` means that instance a sees c1 as the leader."""
+    claims = [one.split(":") for one in seen]
     return {
         MEMBER.format("leader", instance, host): f"{int([instance, host] in claims)}x2000"
         for instance in ("a", "b")
@@ -45,7 +45,7 @@ def leaders(*told: str) -> dict[str, str]:
 
 
 CASES: dict[str, tuple[int, dict[str, str], dict[str, str]]] = {
-    # Minute at which it is looked; the fault; what is nearly one.
+    # The minute of evaluation, the fault, and a near miss.
     "StatusUnknown": (3, {}, {'verdict{instance="b"}': "2x2000"}),
     "NoLeader": (6, leaders() | {MEMBER.format("up", "a", "c1"): "0x2000"}, leaders("b:c2")),
     "SeveralLeaders": (3, leaders("a:c1", "a:c2"), leaders("a:c1", "b:c2")),
@@ -57,7 +57,7 @@ CASES: dict[str, tuple[int, dict[str, str], dict[str, str]]] = {
     "Elections": (
         60,
         {TERM: "3x9 4x9 5x9 6x9 7x9 8x99", MEMBER.format("leader", "a", "c1"): "1x2000"},
-        {  # the last but one was nobody's
+        {  # the second to last term had no leader
             TERM: "3x9 4x9 5x9 6x9 7x9 8x99",
             MEMBER.format("leader", "a", "c1"): "1x39 0x9 1x99",
         },
@@ -111,7 +111,7 @@ CASES: dict[str, tuple[int, dict[str, str], dict[str, str]]] = {
     "Down": (
         7,
         {'verdict{instance="a"}': "2x2000", 'verdict{instance="b"}': "2x2000"},
-        {'verdict{instance="a"}': "2x2000", 'verdict{instance="b"}': "1x2000"},  # a is cut off
+        {'verdict{instance="a"}': "2x2000", 'verdict{instance="b"}': "1x2000"},  # a is partitioned
     ),
     "Degraded": (16, reasons("agent.task_failed"), {REASON.format("agent.task_failed"): "1x9 stale"}),
     "NoStandby": (
@@ -166,7 +166,7 @@ CASES: dict[str, tuple[int, dict[str, str], dict[str, str]]] = {
 
 
 def case(minute: int, series: dict[str, str], firing: set[str]) -> dict[str, Any]:
-    """What promtool is to find: these alerts fire, and no others."""
+    """Return a promtool test case in which exactly these alerts fire."""
     return {
         "interval": "1m",
         "input_series": [{"series": f"ovenbird_{name}", "values": values} for name, values in series.items()],
@@ -201,19 +201,19 @@ def test_each_alert_fires_for_its_fault_and_not_for_its_near_miss(tmp_path: Path
     check(tests, tmp_path)
 
 
-def test_every_rule_of_the_verdict_leads_to_exactly_one_alert(tmp_path: Path) -> None:
+def test_every_health_rule_leads_to_exactly_one_alert(tmp_path: Path) -> None:
     manual = (RULES.parents[1] / "docs/health.md").read_text(encoding="utf-8")
     rules = set(re.findall(r"^\| `([a-z_.]+)` \|", manual, re.M))
     assert {"chassis.dead", "gateway.bad", "router.no_gateway", "database.no_quorum"} <= rules
     rules.add("not.yet_written")
-    # One cluster for each rule, told apart by its job.
+    # One cluster for each rule, distinguished by its job label.
     series = {name.replace("{", f'{{job="{rule}",'): "1x16" for rule in rules for name in reasons(rule)}
     ones = [{"labels": f'{{job="{rule}"}}', "value": 1} for rule in rules]
     expected = {"expr": 'count by (job) (ALERTS{alertstate="firing"})', "eval_time": "16m", "exp_samples": ones}
     check([case(16, series, set()) | {"promql_expr_test": [expected]}], tmp_path)
 
 
-def test_the_catch_all_is_silent_beside_a_fault_or_planned_work_but_not_beside_a_reminder(tmp_path: Path) -> None:
+def test_catch_all_is_suppressed_by_faults_and_planned_work_but_not_by_reminders(tmp_path: Path) -> None:
     paused, other = {'paused{instance="a"}': "1x2000"}, reasons("gateway.unknown")
     down, ending = {'verdict{instance="a"}': "2x2000"}, CASES["CertificateEnds"][1]
     found = [
@@ -233,7 +233,7 @@ def test_the_catch_all_is_silent_beside_a_fault_or_planned_work_but_not_beside_a
 
 
 @pytest.mark.parametrize("name", ALERTS)
-def test_an_alert_says_what_to_type_and_names_a_page(name: str) -> None:
+def test_alert_names_a_command_and_its_runbook(name: str) -> None:
     told = ALERTS[name]["annotations"]
     commands = re.findall(r"`ovenbird ([a-z-]+)", told["summary"])
     assert commands
@@ -244,12 +244,12 @@ def test_an_alert_says_what_to_type_and_names_a_page(name: str) -> None:
     assert not anchor or anchor in {title.replace(" ", "-") for title in titles}
 
 
-def test_the_manual_has_every_alert() -> None:
+def test_manual_lists_every_alert() -> None:
     page = (RULES.parents[1] / "docs/alerts.md").read_text(encoding="utf-8")
     assert set(re.findall(r"^\| `(Ovenbird\w+)` \|", page, re.M)) == ALERTS.keys()
 
 
-def test_the_dashboard_asks_what_prometheus_understands(tmp_path: Path) -> None:
+def test_dashboard_queries_are_valid_promql(tmp_path: Path) -> None:
     panels = json.loads((RULES.parent / "grafana.json").read_text(encoding="utf-8"))["panels"]
     asked = [target["expr"] for panel in panels for target in panel["targets"]]
     rules = [{"record": f"panel:{number}", "expr": each} for number, each in enumerate(asked)]
@@ -258,7 +258,7 @@ def test_the_dashboard_asks_what_prometheus_understands(tmp_path: Path) -> None:
     promtool("check", "rules", str(file))
 
 
-def test_the_configuration_is_one_for_prometheus(tmp_path: Path) -> None:
+def test_example_configuration_is_valid_and_matches_the_manual(tmp_path: Path) -> None:
     text = examples()["prometheus"].read_text(encoding="utf-8")
     (tmp_path / "ovenbird-alerts.yaml").write_text(RULES.read_text(encoding="utf-8"), encoding="utf-8")
     for name in ("ovenbird-token", "ovenbird-ca.pem"):

@@ -1,1 +1,1 @@
-"""The process on every host: wires the parts of the host's roles together and keeps them going."""
+"""The agent, which runs on every host: it starts and supervises the tasks that the host's roles need."""

@@ -1,6 +1,6 @@
 """Probes addresses once, before they are allocated (`api/free_addresses.py`).
 
-Probes enter the provider bridge by its own port, so routers of others on this same gateway hear them too.
+Probes enter the provider bridge through its local port, so foreign routers on the same gateway receive them too.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ from ovenbird.plan.host.switch import provider_bridge
 
 BURST = 25
 REPLY_WAIT_S = 0.15
-"""Waited after each pass."""
+"""Time to wait for replies after each pass."""
 
 Replies = dict[tuple[str, Target], set[str]]
-"""Physical network and target -> MAC addresses that answered."""
+"""Physical network and target -> MAC addresses that replied."""
 
 
 class AddressSurvey(RequestHandler[SurveyRequest, SurveyReport]):
-    """The surveys of one gateway."""
+    """Runs the address surveys that are requested of one gateway."""
 
     def __init__(self, host: str, news: asyncio.Event) -> None:
         super().__init__(SurveyRequest, news)
@@ -86,7 +86,7 @@ async def _probe(targets: Sequence[tuple[str, Target]]) -> Replies:
 
 
 def _addresses_in_use(network: SurveyedNetwork, addresses: Sequence[str], answers: Replies) -> dict[str, str]:
-    """Return who has answered for which address, without ARP proxies."""
+    """Return the MAC address that replied for each address, ignoring ARP proxies."""
 
     def macs(address: str) -> set[str]:
         return answers.get((network.physnet, Target(address, network.vlan)), set())

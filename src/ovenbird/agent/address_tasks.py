@@ -1,4 +1,4 @@
-"""Wires the tasks that check a gateway's external addresses."""
+"""Creates the tasks that check a gateway's external addresses."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from ovenbird.ovsdb import Client, Replica
 def address_section(
     host: Host, chassis: Chassis, client: Client, announcer: Announcer, may_probe: Callable[[], bool]
 ) -> Section:
-    """Return the tasks that probe external addresses, and what they report. A routed network has no link to probe."""
+    """Return the tasks that probe external addresses, with their report. Routed networks have no link to probe."""
     if not host.uplinks:
         return Section({}, lambda facts: facts)
     probing = AddressProbing(host, announcer, may_probe, chassis.news)

@@ -1,7 +1,7 @@
-"""Looks after this host's certificate: renews it long before it ends, and says what to do when that cannot be done.
+"""Renews this host's certificate long before it expires, and logs what to do if renewal fails.
 
-Also has a central host get the key of the cluster's authority, and a host that is none any more give it up. Where
-people keep the cluster's description in a file they keep its keys, too: there it only looks.
+Also fetches the CA key on a central host, and deletes it from a host that is no longer central. With a static cluster
+file the operator manages the keys, and this module only reports on them.
 """
 
 from __future__ import annotations
@@ -43,13 +43,13 @@ _log = logging.getLogger(__name__)
 
 
 class CertificateRenewer:
-    """One host's certificate."""
+    """Maintains one host's certificate."""
 
     def __init__(
         self, cluster: Cluster, host: Host, marks: Mapping[str, str], news: asyncio.Event, layout: Layout
     ) -> None:
         self.report: CertificateReport | None = None
-        """None until the first look."""
+        """None until the first check."""
         self._cluster = cluster
         self._host = host
         self._keys = Path(cluster.tls)
@@ -57,14 +57,14 @@ class CertificateRenewer:
         self._news = news
         self._layout = layout
         self._pending_reason = ""
-        """Why it should have been renewed the last time that this did not help."""
+        """The renewal reason that the last attempt did not resolve."""
         self._retry_delay_s = 0.0
-        """Until it is tried again for the same reason; grows with each time."""
+        """Delay before the next attempt for the same reason; it doubles with each attempt."""
         self._tried_s = 0.0
         self._logged_error = ""
 
     async def run(self) -> None:
-        """Look after it until cancelled."""
+        """Check and renew the certificate until cancelled."""
         while True:
             found = await asyncio.to_thread(self._inspect)
             if self._cluster.declared:
@@ -78,14 +78,14 @@ class CertificateRenewer:
             await asyncio.sleep(POLL_S)
 
     async def _reconnect_clients(self) -> None:
-        """Have all clients of this host's databases connect anew: who has only an old certificate cannot."""
+        """Force all clients of this host's databases to reconnect, which locks out those with an old certificate."""
         for database in Database:
-            with suppress(OvsdbError, OSError):  # one that does not run has none
+            with suppress(OvsdbError, OSError):  # a server that is not running has no clients
                 control = f"{self._layout.database_run(database)}.ctl"
                 await unixctl(control, "ovsdb-server/reconnect", timeout_s=RECONNECT_S)
 
     def _inspect(self) -> CertificateReport:
-        """Return what there is now, with the trouble that it had while it is the same one."""
+        """Return the current certificate's report. The last error is kept while the serial number is unchanged."""
         try:
             found = inspect_certificate(self._keys)
         except OvenbirdError as error:
@@ -96,7 +96,7 @@ class CertificateRenewer:
         return replace(found, signs=(self._keys / CA_KEY).exists())
 
     async def _maintain(self, found: CertificateReport) -> CertificateReport:
-        """Return the certificate as it is after what had to be done."""
+        """Renew the certificate or delete the CA key if necessary, and return the resulting report."""
         now_s = time.time()
         course, order = ca_rotation(self._marks), requested_serial(self._marks, self._host.name)
         why = renewal_reason(found, self._host, now_s, ordered=order, course=course)
@@ -116,38 +116,38 @@ class CertificateRenewer:
         renewed = replace(await asyncio.to_thread(self._inspect), trouble="")
         if why:
             self._logged_error = ""
-            # Something is left when the authority itself ends soon.
+            # A reason remains if the CA itself expires soon.
             self._schedule_retry(renewal_reason(renewed, self._host, now_s, course=course))
             _log.warning(CERTIFICATE_RENEWED, extra={"why": why, "now": describe_expiry(renewed, now_s)})
         return renewed
 
     def _schedule_retry(self, why: str) -> None:
-        """Try for this reason again only after a time."""
+        """Delay the next attempt for this reason, with exponential backoff."""
         self._retry_delay_s = (
             min(MAX_RETRY_DELAY_S, 2 * self._retry_delay_s or POLL_S) if why == self._pending_reason else POLL_S
         )
         self._pending_reason, self._tried_s = why, time.monotonic()
 
     def _record_failure(self, found: CertificateReport, error: Exception, now_s: float) -> CertificateReport:
-        told = error.message if isinstance(error, OvenbirdError) else str(error)
-        has_ended = remaining_validity_s(found, now_s) < 0
-        if self._logged_error != f"{has_ended} {told}":  # once, and again when it has ended
-            self._logged_error = f"{has_ended} {told}"
+        message = error.message if isinstance(error, OvenbirdError) else str(error)
+        has_expired = remaining_validity_s(found, now_s) < 0
+        if self._logged_error != f"{has_expired} {message}":  # log once, and again on expiry
+            self._logged_error = f"{has_expired} {message}"
             fields = {
                 "certificate": describe_expiry(found, now_s),
-                "error": told,
+                "error": message,
                 "evidence": getattr(error, "evidence", ""),
             }
             clock = time.strftime("%F %T UTC", time.gmtime(now_s))
-            hint = rejoin_hint(self._host.name) if has_ended else getattr(error, "hint", "")
+            hint = rejoin_hint(self._host.name) if has_expired else getattr(error, "hint", "")
             level = (
                 logging.ERROR if is_renewal_overdue(found, now_s) else logging.INFO
-            )  # there may be months left to try again
+            )  # months may be left for retries
             _log.log(level, CERTIFICATE_NOT_RENEWED, extra={**fields, "clock": clock, "hint": hint})
-        return replace(found, trouble=told)
+        return replace(found, trouble=message)
 
     def _delete_ca_key(self) -> None:
-        """Remove the authority's key from a host that is not central any more, once another one has it."""
+        """Delete the CA key from a host that is no longer central, once another host has it."""
         if other_host_has_ca_key(self._cluster, self._host, self._keys):
             (self._keys / CA_KEY).unlink()
             _log.warning(CA_KEY_DELETED)

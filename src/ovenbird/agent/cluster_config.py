@@ -1,7 +1,7 @@
-"""What this host knows of its cluster: a file that people keep, or its own copy of what is declared.
+"""The host's cluster configuration: a static cluster file, or a local copy of the declared hosts and settings.
 
-A host must know its cluster before it can ask anybody, so it keeps a copy of what it heard last, and follows what is
-declared: `run` returns when that has changed and the copy is renewed.
+A host needs the configuration before it can connect to any database, so it keeps a copy of the last one it saw. `run`
+watches the database, and returns after it has saved a changed configuration.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ CONFIG_INVALID = "description.odd"
 DELETE_REPORT_TIMEOUT_S = 5.0
 POLL_S = 10.0
 REMOVAL_CONFIRMATIONS = 2
-"""Answers in a row that say that this host was removed."""
+"""Consecutive responses that must confirm that this host was removed."""
 _TABLES = {"Object": ("kind", "name", "spec")}
 _WHERE = {"Object": [("kind", "==", "Host"), ("kind", "==", "Cluster")]}
 
@@ -46,19 +46,22 @@ _log = logging.getLogger(__name__)
 
 
 def read_cluster_config(layout: Layout, given: Path | None = None) -> ClusterFile:
-    """Return the cluster that this host belongs to. Raises UserError without one, or with all that is wrong with it."""
+    """Return this host's cluster configuration. Raises UserError if it is missing or invalid."""
     declared = given is None and not uses_cluster_file(layout) and layout.cached_cluster_file.exists()
     path = layout.cached_cluster_file if declared else given or layout.cluster_file
     try:
         text = decoded(path.read_bytes(), str(path))
     except FileNotFoundError:
         raise UserError(
-            "this host belongs to no cluster",
+            "this host is not a member of a cluster",
             subject=str(path),
-            hint="`ovenbird init` makes one, `ovenbird join TOKEN` joins one; or write the description to that file",
+            hint=(
+                "create a cluster with `ovenbird init`, join one with `ovenbird join TOKEN`, or write a cluster "
+                "configuration to that file"
+            ),
         ) from None
     except OSError as error:
-        message = f"cannot read the cluster description {path}: {error.strerror}"
+        message = f"cannot read the cluster configuration {path}: {error.strerror}"
         hint = "run the command with sudo" if isinstance(error, PermissionError) else ""
         raise UserError(message, subject=str(path), hint=hint) from error
     found = parse_cluster(text, file=str(path))
@@ -69,15 +72,16 @@ def read_cluster_config(layout: Layout, given: Path | None = None) -> ClusterFil
 
 
 async def leave(cluster: Cluster, host: Host, layout: Layout) -> None:
-    """End this host's part in a cluster that has let it go; `cluster` still has it.
+    """Shut down this host's roles after it was removed from the cluster; `cluster` still includes it.
 
-    Open vSwitch goes on: the host's own address may be on it. Databases serve until the others do without them.
+    Open vSwitch keeps running, because the host's own address may be on one of its bridges. The databases keep serving
+    until the other members no longer need them.
     """
     if delete_ca_key(layout.keys):  # first: the rest may take long, or be interrupted
         _log.warning(CA_KEY_DELETED)
     controller = replace(ovn_controller(cluster, layout, is_gateway=False), exit_command=("exit",))
     with suppress(Timeout):
-        await daemon.stop(controller)  # which takes the chassis and its tunnels away (ovn-controller(8))
+        await daemon.stop(controller)  # this also removes the chassis and its tunnels (ovn-controller(8))
         await _delete_host_report(cluster, host)
     await asyncio.gather(*(end() for end in retirement_tasks(cluster, host, layout).values()))
     if host.is_central and cluster.has_host_identities:
@@ -87,7 +91,7 @@ async def leave(cluster: Cluster, host: Host, layout: Layout) -> None:
 
 
 async def _delete_host_report(cluster: Cluster, host: Host) -> None:
-    """Take back this host's last report, for which the others would wait; the controller does it after a time."""
+    """Delete this host's report so that nothing waits for it. The controller would delete it only after a delay."""
     txn = Transaction(f"{host.name} has left")
     txn.delete("Node", uuid=row_uuid("Node", host.name))
     with suppress(OvsdbError):
@@ -97,20 +101,20 @@ async def _delete_host_report(cluster: Cluster, host: Host) -> None:
 
 
 class ConfigWatcher:
-    """Follows what is declared of hosts and settings."""
+    """Watches the declared hosts and cluster settings."""
 
     def __init__(self, cluster: Cluster, host: str, client: Client, layout: Layout) -> None:
         self.has_host = True
-        """Whether this host is still part of it."""
+        """Whether this host is still part of the cluster."""
         self._cluster = cluster
         self._host = host
         self._client = client
         self._layout = layout
 
     async def run(self) -> None:
-        """Return when another cluster is declared than the one that this agent runs for, and the copy says so.
+        """Return when the declared configuration differs from the agent's and the local copy has been updated.
 
-        The copy of a host that has been let go stays as it is: it says where the others are.
+        A removed host keeps its old copy, which has the addresses of the other hosts.
         """
         tasks = [asyncio.create_task(self._watch_database())]
         if self._cluster.tls:
@@ -124,9 +128,9 @@ class ConfigWatcher:
                 each.cancel()
 
     async def _poll_central_hosts(self) -> None:
-        """Return once they say that this host was removed, or that the databases are elsewhere now.
+        """Return when the central hosts report that this host was removed, or that the databases have moved.
 
-        One that was off meanwhile is let to no database that could tell it, or finds none.
+        A host that was down during such a change cannot learn of it from a database: it is rejected or finds none.
         """
         times = 0
         while times < REMOVAL_CONFIRMATIONS:
@@ -144,7 +148,7 @@ class ConfigWatcher:
         self.has_host = False
 
     def _save_if_changed(self, found: Cluster) -> bool:
-        """Whether that is another cluster than this agent runs for; then the copy says so."""
+        """Save `found` as the local copy if it differs from the agent's configuration; return whether it did."""
         if found == self._cluster:
             return False
         write_secret(self._layout.cached_cluster_file, render_cluster(found))
@@ -162,7 +166,7 @@ class ConfigWatcher:
                     return
 
     def _read(self, replica: Replica) -> Cluster | None:
-        """Return what is declared; None where nothing is, or nothing that this version understands."""
+        """Return the declared configuration; None if there is none or this version cannot parse it."""
         rows = replica.table("Object").values()
         try:
             specs: dict[Key, Spec] = {

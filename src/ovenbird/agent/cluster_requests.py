@@ -1,4 +1,4 @@
-"""Follows what the whole cluster is told, on every host: the marks of the row `Cluster`."""
+"""Watches the cluster-wide flags and requests in `Cluster.marks`, on every host."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _log = logging.getLogger(__name__)
 
 
 class ClusterRequests:
-    """What one host does of it."""
+    """Executes the cluster-wide requests on one host."""
 
     def __init__(
         self,
@@ -39,7 +39,7 @@ class ClusterRequests:
         marks: dict[str, str],
         news: asyncio.Event,
     ) -> None:
-        """Take in `marks`, which are kept as they are in the database; `news` is set when there is an answer."""
+        """Keep `marks` in sync with the database, and set `news` when a response is ready."""
         self._client = client
         self._marks = marks
         self._echoing = EchoSender(node, chassis, layout) if chassis is not None else None
@@ -47,30 +47,30 @@ class ClusterRequests:
         self._log_sending = LogSender(node, layout, news)
 
     def add_responses(self, facts: HostFacts) -> HostFacts:
-        """Return the facts with the answers to what the host was asked."""
+        """Return the host report with the responses to the requests added."""
         facts = replace(facts, logs=self._log_sending.report)
         if self._echoing is None or self._counting is None:
             return facts
         return replace(facts, echoes=self._echoing.report, flow_counts=self._counting.report)
 
     async def run(self) -> None:
-        """Leave everything as it is in a pause, and do what all hosts are told, until cancelled."""
+        """Apply pauses and execute requests until cancelled."""
         wanted = {
             echoes.MARK: self._echoing,
             flow_counts.MARK: self._counting,
             log_requests.MARK: self._log_sending,
         }
-        obeying: Mapping[str, RequestHandler[Any, Any]] = {
+        handlers: Mapping[str, RequestHandler[Any, Any]] = {
             mark: each for mark, each in wanted.items() if each is not None
         }
         async with Replica(self._client, {"Cluster": ("marks",)}) as replica:
             async for _ in replica.changes():
                 if not replica.has("Cluster", "marks"):
-                    continue  # a database of an older version
+                    continue  # the database has an older schema
                 self._marks.clear()
                 self._marks.update(next((row["marks"] for row in replica.table("Cluster").values()), {}))
                 _apply_pause(self._marks)
-                for mark, each in obeying.items():
+                for mark, each in handlers.items():
                     await each.handle(self._marks.get(mark, ""))
 
 

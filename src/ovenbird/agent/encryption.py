@@ -1,4 +1,4 @@
-"""Has this host follow when its cluster, which a file describes, is given keys (`plan.operations.encryption`)."""
+"""Fetches this host's keys when a static cluster migrates to TLS (`ovenbird.plan.operations.encryption`)."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ _log = logging.getLogger(__name__)
 
 
 class TlsEnrollment:
-    """One host's part of it."""
+    """Enrolls one host during the migration to TLS."""
 
     def __init__(
         self, cluster: Cluster, host: Host, marks: Mapping[str, str], news: asyncio.Event, layout: Layout
     ) -> None:
         self.report: CertificateReport | None = None
-        """Only why there are no keys although they are offered."""
+        """Set only if fetching the offered keys has failed, with the error."""
         self._cluster = cluster
         self._host = host
         self._marks = marks
@@ -35,7 +35,7 @@ class TlsEnrollment:
         self._layout = layout
 
     async def run(self) -> None:
-        """Return once this host has keys, and another description."""
+        """Return once this host has its keys and the new cluster configuration."""
         while uses_cluster_file(self._layout) or not self._layout.cached_cluster_file.exists():
             offer = tls_migration(self._marks)
             if offer is not None and offer.at != self._host.name:
@@ -49,8 +49,8 @@ class TlsEnrollment:
             await asyncio.sleep(POLL_S)
 
     def _report_error(self, error: Exception) -> None:
-        told = f"{error.message}; {error.hint}" if isinstance(error, OvenbirdError) and error.hint else str(error)
-        if self.report is None or self.report.trouble != told:
-            _log.error(KEYS_NOT_RECEIVED, extra={"error": told})
-            self.report = CertificateReport(host=self._host.name, trouble=told)
+        message = f"{error.message}; {error.hint}" if isinstance(error, OvenbirdError) and error.hint else str(error)
+        if self.report is None or self.report.trouble != message:
+            _log.error(KEYS_NOT_RECEIVED, extra={"error": message})
+            self.report = CertificateReport(host=self._host.name, trouble=message)
             self._news.set()

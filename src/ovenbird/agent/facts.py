@@ -1,4 +1,4 @@
-"""Asks this host's daemons how they are, for the host's facts. "Could not ask" is not known, never down."""
+"""Queries this host's daemons for the host report. A failed query means unknown, never down."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 _VERSION = re.compile(r"\d+(\.\d+)+")
 _known_versions: dict[Path, tuple[Running, str]] = {}
-"""Pid file of a daemon -> the process that was asked, and its version."""
+"""Pid file of a daemon -> the process that was queried, and its version."""
 
 
 async def gather_facts(
@@ -57,7 +57,7 @@ async def gather_facts(
     *,
     leaving: bool = False,
 ) -> HostFacts:
-    """Return the facts of a host; sections that its roles do not have are empty."""
+    """Return the host report. Sections that do not apply to the host's roles are empty."""
     specs: list[DaemonSpec] = []
     facts, answered = HostFacts(), set[str]()
     if tier is not None:
@@ -92,7 +92,9 @@ async def gather_facts(
         ),
         versions={"ovenbird": __version__, **_versions(specs, [version for _, version in answers])},
         daemons=daemons | ({"bird": bird.report_daemon()} if bird is not None else {}),
-        held=chassis.held if chassis is not None else False,  # after the pids: a new ovs-vswitchd is told with its hold
+        held=chassis.held
+        if chassis is not None
+        else False,  # read after the pids, so a new ovs-vswitchd is reported as held
         southbound=southbound.report() if southbound is not None else None,
         bgp=bird.report() if bird is not None else (),
         fitness=fitness.report() if fitness is not None else GatewayHealthReport(),
@@ -102,9 +104,9 @@ async def gather_facts(
 
 
 async def _daemon_report(spec: DaemonSpec, *, answered: bool) -> tuple[DaemonReport, str]:
-    """Return the daemon and its version.
+    """Return the daemon's state and version.
 
-    One that has `answered` another question just now is asked for its version only once.
+    If the daemon has just `answered` another query, its cached version is used.
     """
     running = daemon.find(spec)
     if running is None:

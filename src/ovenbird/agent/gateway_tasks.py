@@ -1,6 +1,6 @@
-"""Wires the parts of an agent that only a gateway has: what it carries, says outside, hands over and lets go of.
+"""Creates the gateway-only tasks of an agent: address announcements, handover and release of gateway ports.
 
-Imported late: nothing of it is needed to start daemons.
+This module is imported late, because starting the daemons does not need it.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class GatewayTasks:
-    """What to run, by name, and whom to ask what the outside knows and what is carried."""
+    """The tasks by name, and the sources of the gateway's report."""
 
     tasks: dict[str, Callable[[], Awaitable[None]]]
     next_hops: NextHopConfirmation
     active_ports: Callable[[], int]
-    """How many routers' ports this gateway carries, or still forwards for."""
+    """Counts the gateway ports that are active on this gateway, or for which it still forwards."""
     addresses: Section
 
 
@@ -53,7 +53,7 @@ def gateway_tasks(
     client: Client,
     bird: Bird | None,
 ) -> GatewayTasks:
-    """Return what announces what this gateway carries, hands it over without a gap, and sees that it lets go."""
+    """Return the tasks that announce active gateway ports, hand them over without an outage, and release them."""
     gateways = [each.name for each in cluster.hosts if Role.GATEWAY in each.roles]
     rows = SouthboundRows(cluster)
     outside = NextHopConfirmation(host, chassis, fitness.upstreams, gateways)
@@ -75,8 +75,8 @@ def gateway_tasks(
     if host.bgp is not None and bird is not None:
         from ovenbird.host.gateway.routed import Routed
 
-        whom = (host.bgp, cluster, chassis, layout, client)
-        routed = Routed(*whom, may_add=may_add, is_silent=lambda: isolated.is_blocked)
+        arguments = (host.bgp, cluster, chassis, layout, client)
+        routed = Routed(*arguments, may_add=may_add, is_silent=lambda: isolated.is_blocked)
         parts |= {"routed": routed.run, "bird": bird.run}
     parts |= {
         "southbound-rows": rows.run,

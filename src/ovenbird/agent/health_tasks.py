@@ -1,4 +1,4 @@
-"""Wires what an agent reports about its own health: its tasks, its switch, and the measurements that are missing."""
+"""Creates the section in which an agent reports its own health: its tasks, its switch and missing measurements."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from ovenbird.process.task_health import task_health
 
 
 def health_section(host: Host, layout: Layout, chassis: Chassis | None, client: Client, news: asyncio.Event) -> Section:
-    """Return the tasks, and what they report. This section comes last: it judges the others."""
-    # An interface that a script has just created is reported before that script's `apply` names it.
+    """Return the tasks and their report. This section must come last, because it evaluates the others."""
+    # Report a new interface at once, before the script that created it refers to it in an `apply`.
     parts: dict[str, Callable[[], Awaitable[None]]] = {"links": lambda: watch_links(news)}
     checks, upstream, grace = None, None, Grace(UNKNOWN_GRACE_S)
     if chassis is not None:

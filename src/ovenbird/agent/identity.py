@@ -1,6 +1,6 @@
-"""Which host is this? Name and address must be those of the cluster description, or nothing is started.
+"""Identifies this host. Nothing is started unless its name and address match the cluster configuration.
 
-A host that guesses its identity could take another one's place in a database cluster, so every doubt is a refusal.
+A host that guessed its identity could take another host's place in a database cluster, so any mismatch is an error.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ovenbird.model.layout import Layout
 
 
 def node_name(layout: Layout, override: str = "") -> str:
-    """Return this host's name: as told, else /etc/ovenbird/node, else the hostname."""
+    """Return this host's name: `override`, else the content of /etc/ovenbird/node, else the hostname."""
     if override:
         return override
     try:
@@ -27,12 +27,12 @@ def node_name(layout: Layout, override: str = "") -> str:
 
 
 def find_host(cluster: Cluster, name: str) -> Host:
-    """Return this host's entry. Raises `UserError` naming the hosts there are."""
+    """Return this host's entry. Raises `UserError`, which lists the configured hosts."""
     host = cluster.host(name)
     if host is None:
         there = ", ".join(f"{one.name} ({one.address})" for one in cluster.hosts)
         raise UserError(
-            f"this host's name {name!r} is not in the cluster description",
+            f"this host's name {name!r} is not in the cluster configuration",
             code="unknown_node",
             subject=name,
             evidence=f"hosts of cluster {cluster.name}: {there}",
@@ -42,10 +42,10 @@ def find_host(cluster: Cluster, name: str) -> Host:
 
 
 async def check_address(cluster: Cluster, host: Host, remembered: Path, *, wait_s: float = 5.0) -> None:
-    """Make sure that the host carries its address, waiting a little for the network to come up.
+    """Check that the host has its configured address, waiting briefly for the network to come up.
 
-    `remembered` names the address of an underlay that Open vSwitch carries: it may be away until ovs-vswitchd is back.
-    Raises `Refused` naming the hosts there are.
+    `remembered` records an underlay address that was moved to Open vSwitch, and may be missing until ovs-vswitchd is
+    running again. Raises `Refused`, which lists the configured hosts.
     """
     deadline = time.monotonic() + wait_s
     while not is_local(host.address):
@@ -54,11 +54,11 @@ async def check_address(cluster: Cluster, host: Host, remembered: Path, *, wait_
         if time.monotonic() > deadline:
             there = ", ".join(f"{one.name} {one.address}" for one in cluster.hosts)
             raise Refused(
-                f"this host is {host.name}, but no interface of it carries {host.address}",
+                f"this host is {host.name}, but none of its interfaces has the address {host.address}",
                 code="wrong_address",
                 subject=host.name,
                 evidence=f"hosts of cluster {cluster.name}: {there}",
-                hint=f"correct cluster.yaml or /etc/ovenbird/node; the description has {there}",
+                hint=f"correct cluster.yaml or /etc/ovenbird/node; the configured hosts are {there}",
             )
         await asyncio.sleep(0.1)
 
@@ -75,10 +75,10 @@ def is_local(address: str) -> bool:
 
 
 def source_address_to(address: str) -> str:
-    """Return the address from which this host would send to another one; "" when it has no way there."""
-    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as asked:
+    """Return the source address that this host would use to reach an address; "" if there is no route."""
+    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
-            asked.connect((address, 9))  # which sends nothing
+            probe.connect((address, 9))  # connecting a UDP socket sends nothing
         except OSError:
             return ""
-        return str(asked.getsockname()[0])
+        return str(probe.getsockname()[0])

@@ -1,4 +1,4 @@
-"""One agent per host: a locked pid file, as OVS daemons have; the kernel frees it however its holder dies."""
+"""Ensures one agent per host with a locked pid file, as OVS daemons do. The kernel releases the lock on any exit."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ovenbird.model.errors import Refused
 
 
 def is_agent_running(path: Path) -> bool:
-    """Whether another process holds the lock. Never for the agent: who closes the file loses its lock."""
+    """Whether another process holds the lock. The agent must not call this: closing the file releases its lock."""
     try:
         with path.open("rb") as file:
             try:
@@ -26,7 +26,7 @@ def is_agent_running(path: Path) -> bool:
 
 @contextmanager
 def agent_lock(path: Path) -> Iterator[None]:
-    """Hold the lock. Raises `Refused` naming the pid of the agent that holds it already."""
+    """Hold the lock. Raises `Refused` with the pid of the agent that already holds it."""
     path.parent.mkdir(parents=True, exist_ok=True)
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
     try:
@@ -35,10 +35,10 @@ def agent_lock(path: Path) -> Iterator[None]:
         except OSError:
             holder = os.read(fd, 20).decode(errors="replace").strip()
             raise Refused(
-                f"an agent already runs on this host (pid {holder or 'unknown'})",
+                f"an agent is already running on this host (pid {holder or 'unknown'})",
                 code="agent_runs",
                 subject=str(path),
-                hint="end it first: the daemons will go on",
+                hint="stop that agent first; the daemons keep running",
             ) from None
         os.ftruncate(fd, 0)
         os.pwrite(fd, f"{os.getpid()}\n".encode(), 0)

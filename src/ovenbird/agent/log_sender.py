@@ -1,4 +1,4 @@
-"""Sends the ends of this host's logs when it is told to; secrets are taken out before."""
+"""Sends the last lines of this host's logs on request, with secrets redacted."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from ovenbird.process.local_secrets import local_secrets
 from ovenbird.process.log_files import SYSTEMD, journalctl_command, log_files, read_tail
 
 MAX_PACKED_CHARS = 64 * 1024
-"""Characters: all that hosts say is kept by every central host."""
+"""The limit is low because every central host stores all host reports."""
 MAX_LOG_BYTES = 64 * 1024
-"""Bytes of one log; half of it, and half again, until all fit."""
+"""Per log. It is halved until all logs together fit `MAX_PACKED_CHARS`."""
 JOURNAL = "journal.txt"
 JOURNAL_LINES = 1000
 
 
 class LogSender(RequestHandler[LogRequest, LogReport]):
-    """The logs of one host."""
+    """Responds to the log requests for one host."""
 
     def __init__(self, node: str, layout: Layout, news: asyncio.Event) -> None:
         super().__init__(LogRequest, news)
@@ -33,18 +33,18 @@ class LogSender(RequestHandler[LogRequest, LogReport]):
         if self._node not in order.hosts:
             return None
         try:
-            told = await run(*journalctl_command(JOURNAL_LINES)) if SYSTEMD.exists() else ""
-            return LogReport(id=order.id, packed=await asyncio.to_thread(packed_logs, self._layout, told))
+            journal_text = await run(*journalctl_command(JOURNAL_LINES)) if SYSTEMD.exists() else ""
+            return LogReport(id=order.id, packed=await asyncio.to_thread(packed_logs, self._layout, journal_text))
         except (OvenbirdError, OSError) as error:
             return LogReport(id=order.id, trouble=str(error) or type(error).__name__)
 
 
-def packed_logs(layout: Layout, told: str) -> str:
-    """Return the ends of all logs, as great as may be; `told` is what the journal has."""
+def packed_logs(layout: Layout, journal_text: str) -> str:
+    """Return as much of the end of each log as fits. `journal_text` is the output of journalctl."""
     known = set(local_secrets(layout))
-    # Whole lines were read, so what is cut off below is no half of a secret.
+    # Whole lines are redacted first, so the truncation below cannot leave part of a secret.
     texts = {path.name: redacted(read_tail(path, MAX_LOG_BYTES), known) for path in log_files(layout)}
-    texts |= {JOURNAL: redacted(told, known)} if told else {}
+    texts |= {JOURNAL: redacted(journal_text, known)} if journal_text else {}
     most = MAX_LOG_BYTES
     while len(packed := pack({name: text[-most:] for name, text in texts.items()})) > MAX_PACKED_CHARS:
         most //= 2

@@ -1,4 +1,4 @@
-"""The agent's log: one JSON object per line on standard error, the event's name first, then its fields."""
+"""The agent's log format: one JSON object per line on standard error, with the event name and its fields."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", 
 
 
 class JsonLines(logging.Formatter):
-    """Renders a record; whatever the caller gave as `extra` are the event's fields."""
+    """Formats a log record. The caller's `extra` values become the event's fields."""
 
     def __init__(self, node: str) -> None:
         super().__init__()
@@ -28,7 +28,7 @@ class JsonLines(logging.Formatter):
 
 
 def start_logging(node: str, *, verbose: bool = False) -> None:
-    """Send everything of ours to standard error; other packages from warnings up."""
+    """Log to standard error: Ovenbird's own events, and warnings and errors of other packages."""
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(JsonLines(node))
     root = logging.getLogger()

@@ -1,7 +1,7 @@
-"""The life of an agent: wires the parts of the host's roles, runs them until told to end, leaves the daemons running.
+"""The agent's life cycle: it starts the tasks for the host's roles and runs them until it is stopped.
 
-Parts start in the order in which a network becomes useful; what needs slow imports (controller, API, reporter) is
-imported only after the daemons are under way. Ending the agent never ends a daemon.
+Tasks start in the order in which the network needs them. Modules that are slow to import (controller, API, reporter)
+are loaded only after the daemons are starting. Stopping the agent never stops a daemon.
 """
 
 from __future__ import annotations
@@ -54,17 +54,17 @@ AGENT_STOPPED = "agent.stopped"
 HOST_WITHOUT_ADDRESS = "host.without_address"
 ADDRESS_POLL_S = 2.0
 STOP_TIMEOUT_S = 1.5
-"""After SIGTERM the parts get this long to end; then the process leaves anyway."""
+"""Time that the tasks get to finish after SIGTERM, before the process exits anyway."""
 
 _log = logging.getLogger(__name__)
 
 
 class ExitReason(Enum):
-    """Why an agent has ended."""
+    """Why an agent has exited."""
 
-    REQUESTED = "asked to"
-    CONFIG_CHANGED = "the cluster's description has changed"
-    HOST_REMOVED = "the host is no part of the cluster any more"
+    REQUESTED = "stop requested"
+    CONFIG_CHANGED = "the cluster configuration has changed"
+    HOST_REMOVED = "the host was removed from the cluster"
 
 
 class Agent:
@@ -77,7 +77,7 @@ class Agent:
         self._tasks: list[asyncio.Task[None]] = []
         self.tier: CentralTier | ActiveBackupTier | None = None
         self._marks: dict[str, str] = {}
-        """What the whole cluster is told."""
+        """The cluster-wide flags and requests (`Cluster.marks`)."""
         self.chassis: Chassis | None = None
         self.southbound: Southbound | None = None
         self._service: ControllerService | None = None
@@ -85,9 +85,9 @@ class Agent:
         self.encryption: TlsEnrollment | None = None
 
     async def run(self) -> ExitReason:
-        """Run until SIGTERM or SIGINT, or until another description of the cluster is in force.
+        """Run until SIGTERM or SIGINT, or until the cluster configuration changes.
 
-        Raises `Refused` when this host is not what the description says.
+        Raises `Refused` if this host does not match the configuration.
         """
         began = time.monotonic()
         cpu_priority.set_session_niceness(os.getpid(), cpu_priority.AGENT)
@@ -101,7 +101,7 @@ class Agent:
             if not self._cluster.declared:
                 raise
             return await self._wait_for_address(error, ended)
-        # Whatever may be refused comes before anything is started.
+        # Run every check that can refuse before starting anything.
         chassis = await Chassis.prepare(self._cluster, self._host, self._layout) if self._host.is_chassis else None
         if self._host.is_central:
             make = ActiveBackupTier if self._cluster.is_active_backup else CentralTier
@@ -120,7 +120,7 @@ class Agent:
         remotes, tls = self._cluster.remotes(Database.OVENBIRD), tls_of(self._cluster)
         async with Client(Database.OVENBIRD.value, remotes, tls=tls) as client:
             try:
-                # Slow imports, beside the daemons' start and not before it.
+                # Run the slow imports while the daemons start, not before.
                 await asyncio.to_thread(
                     _import_slow_modules, central=self._host.is_central, encrypted=bool(self._cluster.tls)
                 )
@@ -134,8 +134,11 @@ class Agent:
                 await self._stop()
 
     async def _wait_for_address(self, why: Refused, ended: asyncio.Event) -> ExitReason:
-        """Start nothing until this host has the address that is declared of it, or another one is declared."""
-        hint = f"its new address is declared on another central host: `ovenbird apply` of Host/{self._host.name}"
+        """Start nothing until this host has its declared address, or the declaration changes."""
+        hint = (
+            f"if the address has changed, declare the new one: run `ovenbird apply` for Host/{self._host.name} on "
+            "another central host"
+        )
         _log.error(HOST_WITHOUT_ADDRESS, extra={"error": str(why), "hint": hint})
         remotes, tls = self._cluster.remotes(Database.OVENBIRD), tls_of(self._cluster)
         async with Client(Database.OVENBIRD.value, remotes, tls=tls) as client:
@@ -148,28 +151,28 @@ class Agent:
             return ExitReason.CONFIG_CHANGED
 
     async def _wait_for_exit(self, ended: asyncio.Event, client: Client) -> ExitReason:
-        """Return when this agent is to end, with the reason."""
-        told = asyncio.create_task(ended.wait())
+        """Wait until the agent must exit, and return the reason."""
+        stop = asyncio.create_task(ended.wait())
         if not self._cluster.declared:
             changed = (
                 [asyncio.create_task(supervise_task("encryption", self.encryption.run))] if self.encryption else []
             )
-            await asyncio.wait((told, *changed), return_when=asyncio.FIRST_COMPLETED)
-            for each in (told, *changed):
+            await asyncio.wait((stop, *changed), return_when=asyncio.FIRST_COMPLETED)
+            for each in (stop, *changed):
                 each.cancel()
             return ExitReason.REQUESTED if ended.is_set() else ExitReason.CONFIG_CHANGED
         from ovenbird.agent.cluster_config import ConfigWatcher
 
-        following = ConfigWatcher(self._cluster, self._host.name, client, self._layout)
-        changed = [asyncio.create_task(supervise_task("description", following.run))]
+        watcher = ConfigWatcher(self._cluster, self._host.name, client, self._layout)
+        changed = [asyncio.create_task(supervise_task("description", watcher.run))]
         if self.access is not None:
             changed.append(asyncio.create_task(supervise_task("access", self.access.run)))
-        await asyncio.wait((told, *changed), return_when=asyncio.FIRST_COMPLETED)
-        for each in (told, *changed):
+        await asyncio.wait((stop, *changed), return_when=asyncio.FIRST_COMPLETED)
+        for each in (stop, *changed):
             each.cancel()
         if ended.is_set():
             return ExitReason.REQUESTED
-        return ExitReason.CONFIG_CHANGED if following.has_host else ExitReason.HOST_REMOVED
+        return ExitReason.CONFIG_CHANGED if watcher.has_host else ExitReason.HOST_REMOVED
 
     def _add(self, name: str, run: Callable[[], Awaitable[None]]) -> None:
         self._tasks.append(asyncio.create_task(supervise_task(name, run), name=name))
@@ -191,7 +194,7 @@ class Agent:
             self._add(name, run)
 
     async def _run_converted(self, parts: Mapping[str, Callable[[], Awaitable[None]]]) -> None:
-        """Run the parts of a central host once its databases are of the declared model."""
+        """Convert the databases to the declared service model, then run the tasks of a central host."""
         await convert(self._cluster, self._host, self._layout)
         async with asyncio.TaskGroup() as group:
             for name, run in parts.items():
@@ -224,7 +227,7 @@ class Agent:
         self._add("southbound", self.southbound.run)
 
     async def _run_controller(self) -> None:
-        """Stand for election as controller and serve the API, whichever of the centrals wins."""
+        """Take part in the controller election, and serve the API whichever central host wins."""
         from ovenbird.api.hosts.worker import Worker
         from ovenbird.api.server import load_calls, serve, serve_network
         from ovenbird.controller.service import ControllerService
@@ -239,7 +242,7 @@ class Agent:
                 group.create_task(supervise_task("planned-work", Worker(service, self._layout).run))
 
     def _may_lead(self) -> bool:
-        """Whether this host's controller may act: the one beside the active databases, where one host has them."""
+        """Whether this host's controller may become active. In active-backup mode, only on the active host."""
         return not self._cluster.is_active_backup or self._layout.databases_active.exists()
 
     def _add_reporting(self, client: Client) -> None:
@@ -272,8 +275,8 @@ class Agent:
         own_health = self._add_section(health_section(self._host, self._layout, self.chassis, client, news))
 
         async def look() -> HostFacts:
-            whom = (self.tier, self.chassis, fitness, self.southbound, strain, outside, bird)
-            facts = await gather_facts(*whom, leaving=shutdown.is_pending)
+            sources = (self.tier, self.chassis, fitness, self.southbound, strain, outside, bird)
+            facts = await gather_facts(*sources, leaving=shutdown.is_pending)
             if self.access is not None and isinstance(self.tier, CentralTier):
                 facts = replace(facts, access=self.access.report(self.tier.open_to_all))
             facts = orders.add_responses(facts)
@@ -289,7 +292,7 @@ class Agent:
         self._add_metrics_server(client, reporter.latest)
 
     def _add_metrics_server(self, client: Client, facts: Callable[[], HostFacts]) -> None:
-        """Answer monitors, where no API does."""
+        """Serve metrics on a host that does not run the API."""
         if self._host.is_central:
             return
         from ovenbird.agent.metrics_server import MetricsServer
@@ -300,7 +303,7 @@ class Agent:
             self._add("monitors", monitored.run_port)
 
     def _add_sections(self, client: Client) -> list[Section]:
-        """Look after this chassis' workloads and tunnels."""
+        """Add the tasks for this chassis' workloads and tunnels."""
         if self.chassis is None:
             return []
         from ovenbird.agent.tunnel_tasks import tunnel_section
@@ -315,7 +318,7 @@ class Agent:
         return section
 
     def _add_certificate(self, client: Client, news: asyncio.Event) -> CertificateRenewer | TlsEnrollment:
-        """Look after this host's certificate; where the databases speak plain TCP, wait for one."""
+        """Maintain this host's certificate, or wait for one if the cluster uses plain TCP."""
         if not self._cluster.tls:
             from ovenbird.agent.encryption import TlsEnrollment
 
@@ -328,7 +331,7 @@ class Agent:
         return certificate
 
     def _add_cpu_pressure(self) -> CpuPressureMonitor | None:
-        """Measure how busy the host is, where BFD depends on it."""
+        """Measure CPU pressure on a chassis, because the BFD timers depend on it."""
         if self.chassis is None:
             return None
         from ovenbird.host.gateway.cpu_pressure import CpuPressureMonitor
@@ -343,7 +346,7 @@ class Agent:
         await stop_leftover(self._layout)
 
     def _bird(self) -> Bird | None:
-        """Return BIRD, on gateways that route."""
+        """Return the BIRD manager on a gateway that uses BGP."""
         if self._host.bgp is None:
             return None
         from ovenbird.host.gateway.bird import Bird
@@ -351,7 +354,7 @@ class Agent:
         return Bird(self._cluster, self._host, self._host.bgp, self._layout)
 
     def _add_gateway_health(self, client: Client, bird: Bird | None) -> GatewayHealthChecks | None:
-        """Measure what BFD cannot see, on hosts that may carry routers."""
+        """Run the gateway health checks, which detect failures that BFD cannot."""
         if self.chassis is None or Role.GATEWAY not in self._host.roles:
             return None
         from ovenbird.host.gateway.health_checks import GatewayHealthChecks
@@ -368,13 +371,13 @@ class Agent:
         shutdown: Shutdown,
         sections: list[Section],
     ) -> NextHopConfirmation:
-        """Announce what this gateway carries, hand it over without a gap, and let go of what it should not carry."""
+        """Add the tasks that announce, hand over and release this gateway's ports."""
         from ovenbird.agent.gateway_tasks import gateway_tasks
 
         assert self.chassis is not None
         assert self.southbound is not None
-        whom = (self.chassis, self.southbound, fitness, client, bird)
-        found = gateway_tasks(self._cluster, self._host, self._layout, *whom)
+        sources = (self.chassis, self.southbound, fitness, client, bird)
+        found = gateway_tasks(self._cluster, self._host, self._layout, *sources)
         for name, run in found.tasks.items():
             self._add(name, run)
         sections.append(self._add_section(found.addresses))

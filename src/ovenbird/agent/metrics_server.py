@@ -1,4 +1,4 @@
-"""Has a host that is not central answer monitors. It loads nothing, and opens no port, until somebody wants that."""
+"""Serves metrics on a host that is not central. Modules are loaded and the port is opened only on demand."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ DISCONNECTED_S = 8.0
 
 
 class MetricsServer:
-    """Two parts of such a host's agent."""
+    """The agent's two metrics tasks: one for the TLS port and one for the local socket."""
 
     def __init__(
         self, cluster: Cluster, host: Host, layout: Layout, client: Client, facts: Callable[[], HostFacts]
@@ -36,7 +36,7 @@ class MetricsServer:
         self._facts = facts
 
     async def run_port(self) -> None:
-        """Serve over TLS, from the moment that this host has the monitors' token."""
+        """Serve over TLS once this host has the monitoring token."""
         connected_s = time.monotonic()
         while not self._layout.monitor_token.exists():
             if self._client.connected:
@@ -49,9 +49,9 @@ class MetricsServer:
         await serve_tls(app, self._host.address, Path(self._cluster.tls))
 
     async def _serve_handshakes(self) -> None:
-        """While the databases cannot be reached, complete TLS handshakes and nothing else.
+        """While the databases are unreachable, complete TLS handshakes and nothing else.
 
-        That lets a central host see whether this host's certificate is the cause.
+        This lets a central host check whether this host's certificate is the cause.
         """
         try:
             context = server_context(Path(self._cluster.tls))
@@ -63,7 +63,7 @@ class MetricsServer:
                 await asyncio.sleep(TOKEN_POLL_S)
 
     async def run_socket(self) -> None:
-        """Write the metrics to whoever connects on this host: `ovenbird metrics`."""
+        """Write the metrics to every client of the local socket, for `ovenbird metrics`."""
         path = self._layout.metrics_socket
         server = await asyncio.start_unix_server(self._write, sock=listen(path))
         try:

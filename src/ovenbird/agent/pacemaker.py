@@ -1,4 +1,4 @@
-"""Tells Corosync and Pacemaker of the central hosts of a cluster with active-backup databases, and what to run."""
+"""Configures Corosync and Pacemaker on the central hosts of an active-backup cluster."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ POLL_S = 0.5
 
 
 async def set_up(cluster: Cluster, host: Host) -> None:
-    """Bring this host to what the description says; where it is so, nothing is done."""
+    """Make this host's Corosync and Pacemaker match the cluster configuration. Idempotent."""
     site = site_on(cluster, await own_addresses())
     if is_externally_managed():
         check_external_pacemaker(site, await _first_report(host), CONF.read_text("utf-8"))
@@ -31,14 +31,14 @@ async def set_up(cluster: Cluster, host: Host) -> None:
         return
     shared = read_shared() or await _fetch_shared(cluster, host)
     if shared is None:
-        hint = f"`ovenbird host add {host.name}` on another central host, then `ovenbird join TOKEN` here"
-        raise Refused("this host has no key of the others' Corosync", code="no_key", subject=host.name, hint=hint)
-    if site.uses_witness and shared.witness != site.witness:  # another central host has taken it in
+        hint = f"run `ovenbird host add {host.name}` on another central host, then `ovenbird join TOKEN` on this one"
+        raise Refused("this host does not have the cluster's Corosync key", code="no_key", subject=host.name, hint=hint)
+    if site.uses_witness and shared.witness != site.witness:  # another central host has registered the witness
         shared = SharedSecrets.from_json(
             await asyncio.to_thread(fetch_corosync_secrets, cluster, host, Path(cluster.tls))
         )
         if shared.witness != site.witness:
-            raise Unavailable("no central host can prove itself to the witness yet", subject=site.witness)
+            raise Unavailable("no central host has a certificate for the witness yet", subject=site.witness)
     await configure_host(site, shared)
     await apply_resources(site, alone=True)
     for line in (await run("crm_node", "--list")).splitlines():
@@ -47,18 +47,18 @@ async def set_up(cluster: Cluster, host: Host) -> None:
 
 
 async def _first_report(host: Host) -> PacemakerReport:
-    """Return how a Pacemaker of others is, which at boot starts beside this agent. Raises `Unavailable`."""
+    """Return the state of an externally managed Pacemaker, which may still be starting. Raises `Unavailable`."""
     deadline_s = time.monotonic() + STARTUP_TIMEOUT_S
     while (report := await query_pacemaker()) is None:
         if time.monotonic() > deadline_s:
-            raise Unavailable("Pacemaker does not answer", subject=host.name, hint="`systemctl status pacemaker`")
+            raise Unavailable("Pacemaker is not responding", subject=host.name, hint="run `systemctl status pacemaker`")
         await asyncio.sleep(POLL_S)
     return report
 
 
 async def _fetch_shared(cluster: Cluster, host: Host) -> SharedSecrets | None:
-    """Return what the other central hosts share, for one that gets this role later than by joining."""
+    """Fetch the shared Corosync settings, for a host that gets the central role after it has joined."""
     if cluster.centrals == (host,):
         return None
-    told = await asyncio.to_thread(fetch_corosync_secrets, cluster, host, Path(cluster.tls))
-    return SharedSecrets.from_json(told) if told.get("key") else None
+    response = await asyncio.to_thread(fetch_corosync_secrets, cluster, host, Path(cluster.tls))
+    return SharedSecrets.from_json(response) if response.get("key") else None

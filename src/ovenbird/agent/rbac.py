@@ -1,6 +1,6 @@
-"""Takes the steps by which each host comes to write only what is its own (`ovenbird.plan.operations.rbac`).
+"""Applies the stages of the migration to per-host database permissions (`ovenbird.plan.operations.rbac`).
 
-A host remembers the last one: it must know at which ports its databases listen before it can ask any.
+A host stores the current stage locally, because it must know the databases' ports before it can query them.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _log = logging.getLogger(__name__)
 
 
 def read_access(layout: Layout) -> Access:
-    """Return the last step that this host has heard of."""
+    """Return the last migration stage that this host has stored."""
     try:
         return Access(layout.access_file.read_text("ascii").strip())
     except (FileNotFoundError, ValueError):
@@ -34,13 +34,13 @@ def read_access(layout: Layout) -> Access:
 
 
 class AccessMigration:
-    """One host's part of it."""
+    """Applies the migration on one host."""
 
     def __init__(
         self, cluster: Cluster, host: Host, marks: Mapping[str, str], layout: Layout, news: asyncio.Event
     ) -> None:
         self._unreached: tuple[str, ...] | None = None
-        """Ports of central hosts; None: not known yet."""
+        """Ports of central hosts that this host cannot reach; None: not checked yet."""
         self._cluster = cluster
         self._host = host
         self._marks = marks
@@ -48,30 +48,30 @@ class AccessMigration:
         self._news = news
 
     def report(self, trouble: str) -> AccessReport | None:
-        """Return what a central host tells; `trouble`: why others may write more than they should."""
+        """Return a central host's report. `trouble` says why other hosts may have more write access than intended."""
         known = self._cluster.access
         if known is Access.SHARED and self._unreached is None:
             return None
         return AccessReport(access=known, unreached=self._unreached or (), trouble=trouble)
 
     async def run(self) -> None:
-        """Return once this host is to listen or connect elsewhere, which its agent does when it begins anew."""
+        """Return when this host must listen on or connect to other ports, which takes an agent restart."""
         known = self._cluster.access
         while True:
             if known is not Access.BY_ROLE:
-                told = later_stage(known, access_stage(self._marks))
-                if told is not known:
-                    write_public(self._layout.access_file, f"{told.value}\n")
-                    _log.info(ACCESS_FOLLOWED, extra={"was": known.value, "now": told.value})
+                stage = later_stage(known, access_stage(self._marks))
+                if stage is not known:
+                    write_public(self._layout.access_file, f"{stage.value}\n")
+                    _log.info(ACCESS_FOLLOWED, extra={"was": known.value, "now": stage.value})
                     if self._host.is_central:
                         return
-                    known = told
+                    known = stage
             if self._host.is_central:
                 await self._check_central_hosts()
             await asyncio.sleep(POLL_S)
 
     async def _check_central_hosts(self) -> None:
-        """See whether this host reaches the other central hosts as they let it in."""
+        """Check that this host reaches the other central hosts from the address and on the ports that they allow."""
         found = [text for host in self._cluster.centrals for text in self._wrong_source_address(host)]
         if self._cluster.access is Access.SHARED:
             closed = await asyncio.gather(*(self._closed_ports(host) for host in self._cluster.centrals))
@@ -81,13 +81,13 @@ class AccessMigration:
             self._news.set()
 
     def _wrong_source_address(self, host: Host) -> Iterator[str]:
-        """Yield a host to which this one comes from an address that is not the declared one."""
+        """Yield `host` if connections to it would not use this host's declared address as their source."""
         source = source_address_to(host.address) if host.name != self._host.name else ""
         if source and source != self._host.address:
-            yield f"{host.name} from {self._host.address} (it comes from {source})"
+            yield f"{host.name} from {self._host.address} (the source address is {source})"
 
     async def _closed_ports(self, host: Host) -> list[str]:
-        """Return the ports of a central host that central hosts are to use, and that do not answer."""
+        """Return the ports that are reserved for central hosts and do not respond on `host`."""
         closed = []
         for database in (Database.SB, Database.OVENBIRD):
             remote = self._cluster.central_remote(host, database)

@@ -1,7 +1,7 @@
-"""Writes this host's row of the table Node, and no other: who it is, what it sees, and a heartbeat.
+"""Writes this host's own row in the Node table: its identity, its host report and a heartbeat.
 
-Each write is an entry in a replicated, synced log, so the row is written when the facts changed and otherwise at the
-heartbeat's pace.
+Each write is an entry in a replicated log that is synced to disk, so the row is written only when the report changes or
+a heartbeat is due.
 """
 
 from __future__ import annotations
@@ -21,24 +21,24 @@ from ovenbird.plan.raft.peer_reports import FRESH_S
 from ovenbird.process.task_health import task_health
 
 REPORTER = "reporter"
-"""Name of the task that runs it."""
+"""Name of the task that runs the reporter."""
 REPORT_FAILED = "report.failed"
 WARN_AFTER_REFUSALS = 10
-"""A new cluster says only after a moment what hosts may write."""
+"""The first refusals are expected: a new cluster takes a moment to set up the hosts' permissions."""
 HEARTBEAT_S = 5.0
 POLL_S = 1.0
 STARTUP_POLL_S = 0.25
-"""While the host comes up much changes, and others wait for it."""
+"""While a host starts, its state changes quickly and other hosts are waiting for it."""
 STARTUP_S = 30.0
 MIN_INTERVAL_S = 0.1
-"""At least this from one look to the next: several things change at once, but what comes alone is told at once."""
+"""Minimum time between two polls. It batches simultaneous changes without delaying a single one."""
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 _log = logging.getLogger(__name__)
 
 
 class Reporter:
-    """Reports one host."""
+    """Reports the state of one host."""
 
     def __init__(
         self,
@@ -48,23 +48,23 @@ class Reporter:
         *,
         news: asyncio.Event | None = None,
     ) -> None:
-        """`look` gathers the facts; `news` is set by whoever knows that they changed."""
+        """`look` gathers the host report. `news` is set by any task that knows that the report has changed."""
         self._host = host
         self._client = client
         self._gather = look
         self._news = news or asyncio.Event()
         self._refusals = 0
-        """In a row."""
+        """Consecutive refused writes."""
         self._boot_id = BOOT_ID.read_text(encoding="ascii").strip()
         self._latest = 0.0, NO_FACTS
 
     def latest(self) -> HostFacts:
-        """Return what was seen last, reported or not; nothing if that is old."""
+        """Return the last report gathered, whether or not it was written; an empty one if it is stale."""
         looked_s, facts = self._latest
         return facts if time.monotonic() - looked_s <= FRESH_S else NO_FACTS
 
     async def run(self) -> None:
-        """Look and report until cancelled."""
+        """Gather and write reports until cancelled."""
         began = time.monotonic()
         written, written_at = "", 0.0
         await self._report_own_failure()
@@ -74,7 +74,7 @@ class Reporter:
             self._latest, facts = (looked, seen), seen.to_text()
             now = time.monotonic()
             if self._client.connected and (facts != written or now - written_at >= HEARTBEAT_S):
-                written = ""  # a write that is not confirmed may have come about: what stands there is not known
+                written = ""  # an unconfirmed write may have succeeded, so the row's content is unknown
                 try:
                     await self._write(facts)
                     written, written_at, self._refusals = facts, now, 0
@@ -87,20 +87,20 @@ class Reporter:
             self._news.clear()
 
     async def _report_own_failure(self) -> None:
-        """While gathering the facts keeps failing, report that error: silence would look like a dead agent."""
+        """If gathering the report keeps failing, report that error. Otherwise the agent would appear to be dead."""
         tasks = task_health.report()
         if REPORTER in tasks and self._client.connected:
             with suppress(OvsdbError):
                 await self._write(HostFacts(tasks=tasks, held=None).to_text())
 
     def _log_failure(self, why: str, *, is_refused: bool) -> None:
-        """Log why a report was not written; loudly once it seems that none will be, as with a wrong certificate."""
+        """Log a failed write. Warn once the refusals look permanent, as with a wrong certificate."""
         self._refusals = self._refusals + 1 if is_refused else 0
         level = logging.WARNING if self._refusals == WARN_AFTER_REFUSALS else logging.DEBUG
         _log.log(level, REPORT_FAILED, extra={"host": self._host.name, "error": why})
 
     async def _write(self, facts: str) -> None:
-        """Update the row, or insert it the first time. Its UUID follows from the name: a repeat is harmless."""
+        """Update the row, or insert it the first time. Its UUID is derived from the name, so retries are harmless."""
         uuid = row_uuid("Node", self._host.name)
         columns = {
             "name": self._host.name,

@@ -1,4 +1,4 @@
-"""A group of an agent's tasks that fills in one section of the host's facts."""
+"""A group of an agent's tasks that fills in one section of the host report."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ovenbird.model.facts import HostFacts
 
 @dataclass(frozen=True, slots=True)
 class Section:
-    """Tasks to run, by name, and a function that adds their results to the facts."""
+    """Tasks to run, by name, and a function that adds their results to the host report."""
 
     tasks: Mapping[str, Callable[[], Awaitable[None]]]
     add_facts: Callable[[HostFacts], HostFacts]

@@ -1,7 +1,7 @@
-"""Before a host is switched off in order, it hands over what it carries and leads, while all others still hear it.
+"""Hands over a host's gateway ports and database leadership before a clean shutdown, while it is still reachable.
 
-The order is a file below /run, so that it ends with the host; a shutdown that is called off takes it away. That the
-host is about to leave is one of its facts: the acting controller then treats it as a drained gateway.
+The request is a file below /run, so it does not survive a reboot; cancelling the shutdown removes it. The host report
+announces the shutdown, and the active controller then treats the host as a drained gateway.
 """
 
 from __future__ import annotations
@@ -18,25 +18,25 @@ from ovenbird.model.layout import Layout
 HANDED_OVER = "host.handed_over"
 POLL_S = 0.2
 HANDOVER_TIMEOUT_S = 5.0
-"""Routers that nobody takes for so long stay here to the end."""
+"""If no router moves for this long, the remaining ones stay on this host until it shuts down."""
 HANDOVER_SETTLE_S = 0.6
-"""The last of them has left so long ago: hosts send to its new gateway by now."""
+"""Time to wait after the last router has moved, so that all hosts send to its new gateway."""
 
 _log = logging.getLogger(__name__)
 
 
 class Shutdown:
-    """Watches for the order, and carries it out."""
+    """Watches for a shutdown request and performs the handover."""
 
     def __init__(self, layout: Layout, tier: CentralTier | ActiveBackupTier | None, news: asyncio.Event) -> None:
-        """`news` has the facts looked at anew."""
+        """Take the `news` event, which triggers a new host report."""
         self._layout = layout
         self._tier = tier
         self._news = news
         self.active_ports: Callable[[], int] = lambda: 0
-        """How many routers this host carries; set by a gateway's parts."""
+        """Counts the gateway ports that are active on this host; set by the gateway tasks."""
         self.is_pending = False
-        """Whether the host is about to be switched off."""
+        """Whether the host is about to shut down."""
 
     async def run(self) -> None:
         """Watch until cancelled."""
@@ -58,7 +58,7 @@ class Shutdown:
             await asyncio.sleep(POLL_S)
 
     async def _wait_for_handover(self) -> int:
-        """Wait until others carry this host's routers, or nobody takes any more of them; return how many are left."""
+        """Wait until this host's routers have moved, or stop moving. Return how many remain."""
         left = self.active_ports()
         changed_s = time.monotonic()
         while time.monotonic() - changed_s < (HANDOVER_TIMEOUT_S if left else HANDOVER_SETTLE_S):

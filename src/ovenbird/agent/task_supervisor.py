@@ -20,14 +20,14 @@ _log = logging.getLogger(__name__)
 
 
 async def supervise_task(name: str, run: Callable[[], Awaitable[None]]) -> None:
-    """Run a task until it returns. After a failure it is restarted with a growing delay."""
+    """Run a task until it returns. After a failure, restart it with exponential backoff."""
     delay_s, logged = FIRST_DELAY_S, ""
     with task_health.supervising(name) as task:
         while True:
             began = time.monotonic()
             try:
                 await task.attempt(run)
-            except Exception as error:  # a supervisor: whatever a task fails with must not affect the others
+            except Exception as error:  # no failure of one task may affect the others
                 # An error that an operator must fix is the same at every attempt: log it once.
                 if describe(error) != logged:
                     logged = describe(error)

@@ -1,4 +1,4 @@
-"""Wires the tasks that check a chassis' tunnels."""
+"""Creates the tasks that check a chassis' tunnels."""
 
 from __future__ import annotations
 
@@ -13,6 +13,6 @@ from ovenbird.ovsdb import Client
 
 
 def tunnel_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
-    """Return the tasks, and what they report."""
+    """Return the tasks and their report."""
     probes = TunnelProbes(host, chassis, layout, cluster.underlay_mtu)
     return Section({"tunnel-probes": probes.run}, lambda facts: replace(facts, tunnels=probes.report()))

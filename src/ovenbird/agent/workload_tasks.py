@@ -1,4 +1,4 @@
-"""Wires the tasks that look after a chassis' workloads."""
+"""Creates the tasks that manage a chassis' workloads."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ovenbird.ovsdb import Client
 
 
 def workload_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis, client: Client) -> Section:
-    """Return the tasks, and what they report."""
+    """Return the tasks and their report."""
     hops, strays = WorkloadHops(chassis, client, cluster.underlay_mtu), UnboundGuests(chassis)
     attachments = Attachments(cluster, host.name, chassis, client, layout)
     parts = {

@@ -1,7 +1,7 @@
-"""Yes or no for load balancers and scripts: 200 or 503, with the reason in the body.
+"""Health check endpoints for load balancers and scripts: 200 or 503, with the reason in the body.
 
-What concerns this host is asked of its own daemons, within a second: a load balancer does not wait for the whole look
-that `status` takes.
+Checks about this host query its own daemons and finish within a second, because a load balancer would not wait for the
+full snapshot that `status` takes.
 """
 
 from __future__ import annotations
@@ -26,58 +26,64 @@ READ_S = 5.0
 
 
 class HealthChecks:
-    """The handlers, over one service."""
+    """The handlers of the health check endpoints."""
 
     def __init__(self, service: ControllerService, reporter: StatusReporter) -> None:
         self._service = service
         self._reporter = reporter
 
     async def live(self, _request: Request) -> Response:
-        """Tell that the agent answers."""
-        return health_response(True, f"the agent of {self._service.node} answers")
+        """Report that the agent is responding."""
+        return health_response(True, f"the agent on {self._service.node} is responding")
 
     async def ready(self, _request: Request) -> Response:
-        """Tell whether this host can answer questions and take changes."""
+        """Report whether this host can serve reads and writes."""
         service = self._service
         reached = {"ovenbird": service.store.synced, "nb": service.nb.synced, "sb": service.sb.synced}
         lost = [name for name, is_reached in reached.items() if not is_reached]
-        reason = f"{service.node} does not reach {', '.join(lost)}" if lost else f"{service.node} reaches all databases"
+        reason = (
+            f"{service.node} is not connected to {', '.join(lost)}"
+            if lost
+            else f"{service.node} is connected to all databases"
+        )
         return health_response(not lost, reason)
 
     async def leader(self, request: Request) -> Response:
-        """Tell whether this host's member leads a database."""
+        """Report whether this host's member is the leader of a database."""
         database = next(one for one in Database if one.short == request.url.path.split("/")[2])
         host = self._service.cluster.host(self._service.node)
         assert host is not None
         member = await probe_member(self._service.cluster, database, host)
-        reason = f"the member of {host.name} in {database.short} is {member.state.value}{because(member.why)}"
+        reason = f"the {database.short} member on {host.name} is {member.state.value}{because(member.why)}"
         return health_response(member.state is MemberState.LEADER, reason)
 
     async def northd(self, _request: Request) -> Response:
-        """Tell whether this host's ovn-northd is active."""
+        """Report whether this host's ovn-northd is active."""
         seen = await self._reporter.local_northd()
         return health_response(
             seen.state is NorthdState.ACTIVE, f"ovn-northd on {seen.host} is {seen.state.value}{because(seen.why)}"
         )
 
     async def gateway(self, request: Request) -> Response:
-        """Answer whether a working gateway is active for all gateway ports of a router, or for the one named."""
+        """Report whether all gateway ports of a router, or the one named, are active on a working gateway."""
         name = request.path_params["router"]
         snapshot, health = await self._reporter.cached_status()
         if snapshot.routers is None:
-            return health_response(False, f"who carries {name} is not known{because(snapshot.routers_why)}")
+            return health_response(False, f"the active gateway of {name} is unknown{because(snapshot.routers_why)}")
         legs = [one for one in snapshot.routers if name in (one.name, router_of(one.name))]
         if not legs:
-            hint = "`ovenbird gateway list` names the routers that gateways carry"
-            raise UserError(f"no gateway carries a router {name}", code=NOT_FOUND, subject=f"Router/{name}", hint=hint)
+            hint = "`ovenbird gateway list` shows the routers that have a gateway port"
+            raise UserError(
+                f"there is no router {name} with a gateway port", code=NOT_FOUND, subject=f"Router/{name}", hint=hint
+            )
         conditions = Conditions(snapshot, health)
         wrong = [why for leg in legs if (why := conditions.why_not_forwarding(leg))]
-        carried = ", ".join(f"{leg.name} is carried by {leg.active}" for leg in legs)
-        return health_response(not wrong, "; ".join(wrong) or carried)
+        active = ", ".join(f"{leg.name} is active on {leg.active}" for leg in legs)
+        return health_response(not wrong, "; ".join(wrong) or active)
 
 
 def health_routes(checks: HealthChecks) -> list[Call]:
-    """Return the routes; each answers HEAD, too."""
+    """Return the routes. Each also supports HEAD."""
     handlers = {
         "live": checks.live,
         "ready": checks.ready,

@@ -1,7 +1,7 @@
-"""What `status` sees, as Prometheus reads it: names, units and labels of every metric (docs/metrics.md).
+"""The status as Prometheus metrics: the name, unit and labels of every metric (docs/metrics.md).
 
-What is not known is left out: a missing sample is "could not ask", never 0. Labels are names of hosts, routers, load
-balancers and databases, and fixed words. This module takes 0.2 s to import: load it in a thread.
+Unknown values are omitted: a failed query gives no sample, never 0. Label values are fixed words or the names of hosts,
+routers, load balancers and databases. This module takes 0.2 s to import, so load it in a thread.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from ovenbird.plan.health.rules.load_balancers import TargetState, load_balancer
 from ovenbird.plan.workloads.workload_inventory import State
 
 Samples = Iterable[tuple[tuple[str, ...], float]]
-"""Values of the labels, and the number."""
+"""Label values and the sample's value."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CentralCollector(Collector):
-    """All that one answer is made of."""
+    """The data for one scrape of a central host."""
 
     snapshot: Snapshot
     health: Health
@@ -42,12 +42,12 @@ class CentralCollector(Collector):
     versions: Mapping[str, Mapping[str, str]]
     """By host and package."""
     paused: bool | None
-    """Whether somebody has paused the cluster; None: not known."""
+    """Whether the cluster is paused; None: unknown."""
 
     def collect(self) -> Iterator[Metric]:
         """Yield every metric."""
         yield from _health_status(self.snapshot, self.health)
-        yield _scalar("paused", "Whether somebody has paused the cluster", self.paused)
+        yield _scalar("paused", "Whether the cluster is paused (maintenance mode)", self.paused)
         yield from _databases(self.snapshot)
         yield from _daemons(self.snapshot)
         yield from _progress(self.snapshot)
@@ -64,7 +64,7 @@ class CentralCollector(Collector):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChassisCollector(Collector):
-    """All that an answer of a host is made of that is not central."""
+    """The data for one scrape of a host that is not central."""
 
     cluster: str
     name: str
@@ -76,8 +76,8 @@ class ChassisCollector(Collector):
     def collect(self) -> Iterator[Metric]:
         """Yield every metric."""
         yield _info(self.cluster, self.name)
-        yield _gauge("daemon_up", "Whether a daemon runs", ("host", "daemon"), self._known(self.facts.running))
-        what = "Whether a host's agent reaches Ovenbird's database, and its ovn-controller SB or the host's copy of it"
+        yield _gauge("daemon_up", "Whether a daemon is running", ("host", "daemon"), self._known(self.facts.running))
+        what = "Whether the agent is connected to the Ovenbird database, and ovn-controller to SB or its local replica"
         yield _gauge("host_connected", what, ("host", "database"), self._known(self.reached))
         yield _bfd(self._known(self.facts.bfd_up))
         yield from _agent(self.name, self.expiry_s)
@@ -87,7 +87,7 @@ class ChassisCollector(Collector):
 
 
 def render_metrics(seen: CentralCollector | ChassisCollector) -> bytes:
-    """Return the answer of `GET /metrics`."""
+    """Return the body of `GET /metrics`."""
     return generate_latest(seen)
 
 
@@ -103,18 +103,25 @@ def _scalar(name: str, what: str, number: float | None) -> Metric:
 
 
 def _info(cluster: str, host: str) -> Metric:
-    return _gauge("info", "The host that answers", ("cluster", "host", "version"), [((cluster, host, __version__), 1)])
+    return _gauge(
+        "info", "The scraped host and its version", ("cluster", "host", "version"), [((cluster, host, __version__), 1)]
+    )
 
 
 def _health_status(snapshot: Snapshot, health: Health) -> Iterator[Metric]:
     yield _info(snapshot.cluster, snapshot.observer)
-    yield _scalar(
-        "verdict", "Verdict of `ovenbird status`: 0 healthy, 1 degraded, 2 down", SEVERITY.index(health.verdict)
-    )
+    yield _scalar("verdict", "Cluster health status: 0 healthy, 1 degraded, 2 down", SEVERITY.index(health.verdict))
     rules = Counter(reason.rule for reason in health.reasons)
-    yield _gauge("reasons", "Reasons of that verdict", ("rule",), [((rule,), count) for rule, count in rules.items()])
+    yield _gauge(
+        "reasons",
+        "Current reasons for the health status, by rule",
+        ("rule",),
+        [((rule,), count) for rule, count in rules.items()],
+    )
     missing = Counter((reason.rule,) for reason in health.reasons if reason.is_unknown)
-    yield _gauge("reasons_unknown", "Those of the reasons that are missing evidence", ("rule",), missing.items())
+    yield _gauge(
+        "reasons_unknown", "Current reasons that are due to missing evidence, by rule", ("rule",), missing.items()
+    )
 
 
 def _databases(snapshot: Snapshot) -> Iterator[Metric]:
@@ -124,20 +131,20 @@ def _databases(snapshot: Snapshot) -> Iterator[Metric]:
         return _gauge(f"database_member_{name}", what, ("database", "host"), samples)
 
     taking_part = (MemberState.LEADER, MemberState.FOLLOWER)
-    yield members("up", "Whether a member says that it takes part; 0 also when it does not answer", *taking_part)
-    yield members("leader", "Whether a member says that it leads", MemberState.LEADER)
+    yield members("up", "Whether a member reports being leader or follower; 0 if it does not respond", *taking_part)
+    yield members("leader", "Whether a member reports being the leader", MemberState.LEADER)
     late = [
         ((view.name, member.host), member.behind_s)
         for view in snapshot.databases
         for member in view.members
         if member.behind_s is not None
     ]
-    what = "How late the copy of an active-backup database gets changes: so much a failover would lose"
+    what = "Replication lag of an active-backup standby, which is the data that a failover would lose"
     yield _gauge("database_copy_behind_seconds", what, ("database", "host"), late)
     counted = [((view.name,), len(view.voters)) for view in snapshot.databases]
-    yield _gauge("database_members", "Members by the database's own list, dead ones included", ("database",), counted)
+    yield _gauge("database_members", "Members in the Raft configuration, including failed ones", ("database",), counted)
     terms = [((view.name,), term) for view in snapshot.databases if (term := _term(view))]
-    yield _gauge("database_term", "RAFT term: grows with each election", ("database",), terms)
+    yield _gauge("database_term", "Raft term, which increases with each election", ("database",), terms)
 
 
 def _term(view: DatabaseView) -> int:
@@ -146,10 +153,10 @@ def _term(view: DatabaseView) -> int:
 
 def _daemons(snapshot: Snapshot) -> Iterator[Metric]:
     northds = [((one.host,), one.state is NorthdState.ACTIVE) for one in snapshot.northds]
-    yield _gauge("northd_active", "Whether a host's ovn-northd says that it is active", ("host",), northds)
+    yield _gauge("northd_active", "Whether a host's ovn-northd reports being active", ("host",), northds)
     holder = active_controller(snapshot.controller)
     controllers = [] if holder is None else [((one.host,), one.host == holder) for one in snapshot.northds]
-    yield _gauge("controller_active", "Whether a host's controller acts", ("host",), controllers)
+    yield _gauge("controller_active", "Whether a host has the active controller", ("host",), controllers)
 
 
 def _progress(snapshot: Snapshot) -> Iterator[Metric]:
@@ -157,17 +164,17 @@ def _progress(snapshot: Snapshot) -> Iterator[Metric]:
     behind = None
     if seen.declared_revision is not None and seen.nb_revision is not None:
         behind = max(0, seen.declared_revision - seen.nb_revision)
-    yield _scalar("nb_behind_revisions", "Declared revisions that NB does not hold yet", behind)
+    yield _scalar("nb_behind_revisions", "Revisions of the desired state that have not been written to NB yet", behind)
     is_known = snapshot.nb_cfg is not None and snapshot.sb_has is not None
     owed_s = (snapshot.northd_silent_s or 0.0) if is_known else None
-    yield _scalar("sb_behind_seconds", "For how long ovn-northd has owed SB what NB asks for, without progress", owed_s)
+    yield _scalar("sb_behind_seconds", "Time for which ovn-northd has made no progress on pending NB changes", owed_s)
     wanted = snapshot.sb_cfg
     lags = [
         ((one.name,), max(0, wanted - (one.nb_cfg or 0)))
         for one in snapshot.chassis
         if wanted is not None and one.declared and one.registered
     ]
-    what = "Requests to confirm what is in SB (nb_cfg) that a host has not answered"
+    what = "Configuration sequence numbers (nb_cfg) that a host has not confirmed yet"
     yield _gauge("host_behind_requests", what, ("host",), lags)
     problems = None if snapshot.problems is None else len(snapshot.problems)
     yield _scalar("problems", "Declared objects that cannot be realised", problems)
@@ -176,11 +183,11 @@ def _progress(snapshot: Snapshot) -> Iterator[Metric]:
 def _hosts(snapshot: Snapshot) -> Iterator[Metric]:
     silent_s = {one.host: 0.0 if one.host == snapshot.observer else one.age_s for one in snapshot.northds}
     silent_s |= {one.name: one.heartbeat_age_s for one in snapshot.chassis if one.declared}
-    told = [((name,), age_s) for name, age_s in silent_s.items() if age_s is not None and snapshot.is_store_readable]
-    yield _gauge("host_silent_seconds", "Time since a host's agent gave a sign", ("host",), told)
+    ages = [((name,), age_s) for name, age_s in silent_s.items() if age_s is not None and snapshot.is_store_readable]
+    yield _gauge("host_silent_seconds", "Time since the last heartbeat of a host's agent", ("host",), ages)
     ahead = [((name,), ahead_s) for name, ahead_s in snapshot.clock_ahead_s.items()]
     yield _gauge(
-        "clock_ahead_seconds", "How far a host's clock is ahead of that of the host that answers", ("host",), ahead
+        "clock_ahead_seconds", "Offset of a host's clock from the scraped host's; positive is ahead", ("host",), ahead
     )
     sessions = [
         ((one.host, one.peer), one.up)
@@ -191,34 +198,32 @@ def _hosts(snapshot: Snapshot) -> Iterator[Metric]:
 
 
 def _bfd(sessions: Samples) -> Metric:
-    return _gauge("bfd_up", "Whether a host hears a peer by BFD", ("host", "peer"), sessions)
+    return _gauge("bfd_up", "Whether a host's BFD session to a peer is up", ("host", "peer"), sessions)
 
 
 def _gateways(conditions: Conditions) -> Iterator[Metric]:
     snapshot = conditions.snapshot
     names = [one.name for one in snapshot.autonomy] if snapshot.is_store_readable else []
     drained = [((name,), name in snapshot.drained) for name in names]
-    yield _gauge("gateway_drained", "Whether an operator wants a gateway to carry nothing", ("host",), drained)
+    yield _gauge("gateway_drained", "Whether an operator has drained a gateway", ("host",), drained)
     unfit = [((name,), not is_fit) for name in names if (is_fit := conditions.is_gateway_healthy(name)) is not None]
-    yield _gauge("gateway_unfit", "Whether something speaks against a gateway, or did until lately", ("host",), unfit)
+    yield _gauge("gateway_unfit", "Whether a gateway is unhealthy or in hold-down after a failure", ("host",), unfit)
 
 
 def _routers(conditions: Conditions, failovers: Mapping[str, int]) -> Iterator[Metric]:
     snapshot = conditions.snapshot
     routers = [one for one in snapshot.routers or () if one.active is not None]
-    carriers = [
+    active = [
         ((router.name, name), name == router.active and not conditions.without_gateway(router))
         for router in routers
         for name in dict.fromkeys((*(name for name, _ in router.gateways), *filter(None, [router.active])))
     ]
-    yield _gauge(
-        "router_gateway_active", "Gateways of a router: 1 carries it, 0 stands by", ("router", "host"), carriers
-    )
+    yield _gauge("router_gateway_active", "Gateways of a router: 1 active, 0 standby", ("router", "host"), active)
     ready = [((one.name,), len(conditions.standbys(one))) for one in routers if snapshot.is_store_readable]
     yield _gauge(
-        "router_standbys", "Standby gateways that are known to be fit, and are not drained", ("router",), ready
+        "router_standbys", "Standby gateways that are known to be healthy and are not drained", ("router",), ready
     )
-    what = "Times that a router had to change gateways, since the agent that answers started"
+    what = "Unplanned gateway changes of a router since the scraped agent started"
     family = CounterMetricFamily("ovenbird_router_failovers", what, labels=("router",))
     for router in snapshot.routers or ():
         family.add_metric((router.name,), failovers.get(router.name, 0))
@@ -230,9 +235,9 @@ def _workloads(snapshot: Snapshot) -> Iterator[Metric]:
     is_known = snapshot.is_store_readable and not running.unreadable
     counts = Counter(State.FAILED if each.fault else each.state for each in running.workloads())
     states = [((state.value,), counts[state]) for state in State if is_known]
-    yield _gauge("workloads", "Attachments, guests and others' ports on the hosts", ("state",), states)
+    yield _gauge("workloads", "Attachments, guests and foreign ports on the hosts, by state", ("state",), states)
     ports = Counter((each.host,) for each in running.gateway_ports if is_known)
-    what = "Gateway ports of others' routers, by the host that has claimed them; no host: unclaimed"
+    what = "Gateway ports of foreign routers, by the host that has claimed them; the host is empty if unclaimed"
     yield _gauge("foreign_gateway_ports", what, ("host",), ports.items())
 
 
@@ -243,21 +248,19 @@ def _load_balancers(snapshot: Snapshot) -> Iterator[Metric]:
         targets += [((name, state.value), counts[state]) for state in TargetState]
         dead = {"cluster": each.dead_listeners(by_cluster=True), "guests": each.dead_listeners(by_cluster=False)}
         down += [((name, cause), bool(found)) for cause, found in dead.items() if found or each.is_serving]
-    yield _gauge("load_balancer_targets", "Targets of a load balancer", ("load_balancer", "state"), targets)
-    what = "Whether a listener of a load balancer has no live target, because of the cluster or of its guests alone"
+    yield _gauge("load_balancer_targets", "Targets of a load balancer, by state", ("load_balancer", "state"), targets)
+    what = "Whether a load balancer has a listener with no live target, by cause: the cluster or only the guests"
     yield _gauge("load_balancer_down", what, ("load_balancer", "cause"), down)
 
 
 def _outages_and_versions(outage_ms: Mapping[str, int], versions: Mapping[str, Mapping[str, str]]) -> Iterator[Metric]:
-    what = (
-        "Estimated time for which routers that changed gateways carried nothing, since the agent that answers started"
-    )
+    what = "Estimated traffic outage of routers during gateway changes since the scraped agent started"
     family = CounterMetricFamily("ovenbird_outage_seconds", what, labels=("cause",))
     for cause, total_ms in outage_ms.items():
         family.add_metric((cause,), total_ms / 1000)
     yield family
-    found = [((host, package, one), 1) for host, told in versions.items() for package, one in told.items()]
-    yield _gauge("installed", "What each host runs", ("host", "package", "version"), found)
+    found = [((host, package, one), 1) for host, packages in versions.items() for package, one in packages.items()]
+    yield _gauge("installed", "Package versions that each host runs", ("host", "package", "version"), found)
 
 
 def _local_host(snapshot: Snapshot, own: LocalStats) -> Iterator[Metric]:
@@ -265,15 +268,15 @@ def _local_host(snapshot: Snapshot, own: LocalStats) -> Iterator[Metric]:
         samples = [((database, own.name), number) for database, number in found.items()]
         return _gauge(f"database_{name}", what, ("database", "host"), samples)
 
-    yield each("file_bytes", "Size of a database's file on the host that answers", own.file_bytes)
-    yield each("disk_free_bytes", "Room on the disk of that file", own.free_bytes)
-    yield each("log_entries", "Changes in that file since it was last compacted", snapshot.log_entries)
-    what = "When the newest backup on the host that answers was made; 0: there is none"
+    yield each("file_bytes", "Size of a database file on the scraped host", own.file_bytes)
+    yield each("disk_free_bytes", "Free space on the file system of a database file", own.free_bytes)
+    yield each("log_entries", "Log entries in a database file since its last compaction", snapshot.log_entries)
+    what = "Creation time of the newest backup on the scraped host; 0 if there is none"
     yield _gauge("backup_newest_timestamp_seconds", what, ("host",), [((own.name,), own.backup_s)])
 
 
 def _agent(host: str, expiry_s: Mapping[str, int]) -> Iterator[Metric]:
-    what = "When a certificate ends: the authority's (ca), or that of the host that answers (host)"
+    what = "Expiry time of the CA certificate (ca) or the scraped host's certificate (host)"
     ends = [((host, which), at_s) for which, at_s in expiry_s.items()]
     yield _gauge("certificate_expiry_timestamp_seconds", what, ("host", "certificate"), ends)
     yield from ProcessCollector(namespace="ovenbird", registry=None).collect()

@@ -1,6 +1,6 @@
-"""A judged snapshot as JSON: the answer of `GET /v1/status` and of `ovenbird status -o json`.
+"""Renders an evaluated snapshot as JSON, for `GET /v1/status` and `ovenbird status -o json`.
 
-None is "could not be asked" everywhere, with the reason beside it (`why`).
+None always means that the query failed, and the adjacent `why` gives the reason.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ovenbird.plan.health.rules.gateways import is_gateway_healthy
 
 
 def render_status(snapshot: Snapshot, health: Health) -> dict[str, Any]:
-    """Return the whole answer."""
+    """Return the response body."""
     return {
         "verdict": health.verdict.value,
         "cluster": snapshot.cluster,
@@ -59,23 +59,23 @@ def render_status(snapshot: Snapshot, health: Health) -> dict[str, Any]:
 
 
 def render_diagnoses(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> list[dict[str, Any]]:
-    """Return the same reasons put together, and what to do. `addresses` of hosts by name."""
+    """Return the reasons grouped by cause, with the steps to take. `addresses` maps host names to addresses."""
     return [
         {
-            "verdict": matter.verdict.value,
-            "title": matter.title,
-            "steps": list(matter.steps),
-            "effects": list(matter.effects),
-            "signs": list(matter.signs),
+            "verdict": diagnosis.verdict.value,
+            "title": diagnosis.title,
+            "steps": list(diagnosis.steps),
+            "effects": list(diagnosis.effects),
+            "signs": list(diagnosis.signs),
         }
-        for matter in advise(snapshot, health, addresses)
+        for diagnosis in advise(snapshot, health, addresses)
     ]
 
 
 def works_without_central(snapshot: Snapshot) -> bool | None:
-    """Return whether every gateway fails over with the central tier away; None when one is not known to."""
-    told = [gateway.works_alone for gateway in snapshot.autonomy]
-    return False if False in told else None if None in told or not told else True
+    """Return whether every gateway can fail over while the central hosts are down; None if that is unknown."""
+    results = [gateway.works_alone for gateway in snapshot.autonomy]
+    return False if False in results else None if None in results or not results else True
 
 
 def _database(view: DatabaseView, health: Health) -> dict[str, Any]:

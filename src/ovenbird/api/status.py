@@ -1,7 +1,7 @@
-"""Looks at the cluster from one central host, has `ovenbird.plan.health.assessment` judge it, and renders the answer.
+"""Takes a snapshot of the cluster from one central host, passes it to the health rules, and renders the result.
 
-Everything is asked at the same time, each question with its own deadline; whatever does not answer is unknown, with the
-reason. This module must never judge, and never let one part that cannot be asked spoil the others.
+All queries run concurrently, each with its own deadline. Anything that does not respond is recorded as unknown, with
+the reason. This module must not evaluate health itself, and one failed query must not affect the others.
 """
 
 from __future__ import annotations
@@ -83,13 +83,13 @@ NO_BINDING = Binding()
 
 
 class StatusReporter:
-    """Reports the status as one host sees it. It remembers when the controller's mark in NB last moved."""
+    """Reports the status as one host sees it, and tracks when the controller's row in NB last changed."""
 
     def __init__(self, service: ControllerService, layout: Layout) -> None:
         self._service = service
         self.layout = layout
         self._confirmed_s = time.monotonic()
-        """Or when this began to look."""
+        """Time of the last change seen, or of this object's creation."""
         self._northd = NorthdProgress(service)
         self._pacemaker = StatusCache()
         self._cache_lock = asyncio.Lock()
@@ -97,13 +97,13 @@ class StatusReporter:
         service.nb.subscribe(self._on_nb_change)
 
     def _on_nb_change(self, change: NbChange) -> None:
-        # What a reconnect brings was written at an unknown time: only single transactions are timed.
+        # Updates after a reconnect were written at an unknown time, so only single transactions are timed.
         if change.control is not None and change.is_one:
             self._confirmed_s = time.monotonic()
         self._northd.on_nb_change(change)
 
     async def report(self) -> dict[str, Any]:
-        """Return the answer of `GET /v1/status`."""
+        """Return the response to `GET /v1/status`."""
         snapshot = await self.take_snapshot()
         health = evaluate_health(snapshot)
         answer = render_status(snapshot, health)
@@ -124,12 +124,12 @@ class StatusReporter:
         return answer
 
     def newest_backup(self) -> dict[str, Any]:
-        """Return when this host made its newest backup; None if it has none."""
+        """Return the time of this host's newest backup; `made_s` is None if it has none."""
         backups = Backups(self._service.cluster.name, self._service.node, self.layout)
         return {"host": self._service.node, "made_s": max(backups.times(), default=None)}
 
     async def cached_status(self) -> tuple[Snapshot, Health]:
-        """Return what was to be seen within the last `GLANCE_S`: those who ask at the same time share a look."""
+        """Return a status that is at most `CACHE_S` old, so that concurrent requests share one snapshot."""
         async with self._cache_lock:
             if self._cache is None or time.monotonic() - self._cache[0] > CACHE_S:
                 snapshot = await self.take_snapshot()
@@ -137,7 +137,7 @@ class StatusReporter:
             return self._cache[1:]
 
     async def take_snapshot(self) -> Snapshot:
-        """Return what is to be seen now; takes 4.5 s at most, when half of what is asked hangs."""
+        """Return a snapshot of the cluster. This takes at most 4.5 s, even if half of the queries hang."""
         service = self._service
         views, own, local_northd, contacts = await asyncio.gather(
             probe_members(service.cluster), local_raft_statuses(self.layout), self.local_northd(), self._contacts()
@@ -163,7 +163,7 @@ class StatusReporter:
         } | {(service.node, database): (one.term, 0.0) for database, one in own.items() if one.term}
         sb_cfg, sb_cfg_age_s = self._sb_cfg()
         sb_has, silent_s = self._northd.progress()
-        told = service.active_report()
+        active_report = service.active_report()
         reports = {
             name: Report(facts=node.facts, host_now_s=node.heartbeat_s + node.age_s(now_s))
             for name, node in heard.items()
@@ -205,13 +205,13 @@ class StatusReporter:
             bfd_detect_ms=bfd_timers(service.cluster, service.gateways.cpu_pressure(), now_s).detect_ms,
             routers=self._routers(seen, why),
             routers_why=why,
-            fitness=tuple(self._gateway_health(nodes, now_s, told)),
+            fitness=tuple(self._gateway_health(nodes, now_s, active_report)),
             autonomy=tuple(self._autonomy(heard)),
             unlearned=tuple(self._unlearned_addresses(heard)),
             clock_ahead_s=service.realisation.clock_ahead_s,
             drained=frozenset(service.store.state.drained),
             apart=partitions_in_nb(service.store.inventory, service.nb.index) if service.nb.synced else frozenset(),
-            problems=self._problems() if told else None,
+            problems=self._problems() if active_report else None,
             warnings=(
                 *warnings(service.cluster, service.gateways.cpu_pressure(), now_s),
                 *conversion_warnings(service.store.state.marks),
@@ -251,7 +251,7 @@ class StatusReporter:
         )
 
     async def local_northd(self) -> Northd:
-        """Return what this host's ovn-northd is."""
+        """Return the state of this host's ovn-northd."""
         if self._service.cluster.is_active_backup and not self.layout.databases_active.exists():
             return Northd(host=self._service.node, state=NorthdState.STANDBY)
         control = self.layout.ovn_run / "ovn-northd.ctl"
@@ -283,19 +283,25 @@ class StatusReporter:
                 yield Northd(host=host.name, why="its agent has not reported")
                 continue
             age_s = node.age_s(now_s)
-            told = Northd(host=host.name, state=node.facts.northd_state, age_s=age_s)
+            reported = Northd(host=host.name, state=node.facts.northd_state, age_s=age_s)
             if age_s > HEARTBEAT_STALE_S:
-                told = replace(told, state=NorthdState.UNKNOWN, why=f"its agent has been silent for {age_s:.0f} s")
-            elif told.state is NorthdState.UNKNOWN:
+                reported = replace(
+                    reported, state=NorthdState.UNKNOWN, why=f"its agent has not reported for {age_s:.0f} s"
+                )
+            elif reported.state is NorthdState.UNKNOWN:
                 process = node.facts.daemons.get(NORTHD)
                 hangs = process is not None and process.alive is None
-                told = replace(told, why="it does not answer" if hangs else "its agent does not tell", hangs=hangs)
-            yield told
+                reported = replace(
+                    reported,
+                    why="it is not responding" if hangs else "its agent does not report its state",
+                    hangs=hangs,
+                )
+            yield reported
 
     def _controller(self) -> Controller:
         service = self._service
         if not service.store.synced:
-            return Controller(why="the Ovenbird database cannot be reached")
+            return Controller(why="the Ovenbird database is unreachable")
         record = service.store.state.cluster
         control, pulse = service.nb.control, service.pulses.pulse
         return Controller(
@@ -306,16 +312,16 @@ class StatusReporter:
             nb_revision=control.revision if control else None,
             confirmed_age_s=time.monotonic() - self._confirmed_s,
             taken=pulse.taken if pulse and record and pulse.epoch == record.epoch else "",
-            why=self._why_idle() if control else "NB cannot be reached",
+            why=self._why_idle() if control else "NB is unreachable",
         )
 
     def _why_idle(self) -> str:
-        """Return what keeps this host's controller, and so likely all, from acting: an object that it cannot read."""
+        """Describe an unreadable object that blocks this host's controller, and probably all others; "" if none."""
         unreadable = self._service.store.state.unreadable
         return next((f"this version of Ovenbird cannot read {key}: {why}" for key, why in unreadable.items()), "")
 
     def _sb_cfg(self) -> tuple[int | None, float | None]:
-        """Return the nb_cfg that northd has put before the chassis, and for how long it has been there."""
+        """Return the nb_cfg that ovn-northd has written to SB, and its age."""
         if not self._service.nb.synced:
             return None, None
         for row in self._service.nb.replica.table("NB_Global").values():
@@ -334,9 +340,9 @@ class StatusReporter:
                 declared=name in declared,
                 registered=None if seen is None else name in seen.chassis,
                 nb_cfg=seen.nb_cfg.get(name) if seen else None,
-                # Cut off from the database, it is we who are silent, not they.
+                # If this host is disconnected from the database, old heartbeats say nothing about the others.
                 heartbeat_age_s=node.age_s(now_s) if node and synced else None,
-                heartbeat_why="it has never reported" if synced else "the Ovenbird database cannot be reached",
+                heartbeat_why="it has never reported" if synced else "the Ovenbird database is unreachable",
                 dead_daemons=tuple(each for each, alive in node.facts.running.items() if not alive) if node else (),
                 connected=node.facts.is_connected if node else None,
                 why=why,
@@ -348,12 +354,12 @@ class StatusReporter:
                 yield Bfd(host=node.name, peer=peer, up=is_up, age_s=node.age_s(now_s))
 
     def _gateway_health(
-        self, nodes: dict[str, Node], now_s: float, told: ActiveControllerReport | None
+        self, nodes: dict[str, Node], now_s: float, active_report: ActiveControllerReport | None
     ) -> Iterable[GatewayHealthView]:
         for sight in gateway_measurements(self._service.cluster, nodes, now_s):
             for physnet, findings in sight.physnets.items():
                 bad = [f"{what}: {each.evidence}" for what, each in findings.items() if each.state is State.BAD]
-                unfit = told.unfit.get(sight.name, {}).get(physnet, "") if told else None
+                unfit = active_report.unfit.get(sight.name, {}).get(physnet, "") if active_report else None
                 if (sight.is_fresh and bad) or unfit:
                     heard = tuple(bad) if sight.is_fresh else ()
                     yield GatewayHealthView(name=sight.name, physnet=physnet, bad=heard, unfit=unfit)
@@ -362,11 +368,11 @@ class StatusReporter:
         for host in self._service.cluster.hosts:
             if Role.GATEWAY in host.roles:
                 if (node := heard.get(host.name)) is None:
-                    yield Autonomy(name=host.name, why="its agent is not heard")
-                elif (told := node.facts.southbound) is None:
-                    yield Autonomy(name=host.name, why="its agent does not tell")
+                    yield Autonomy(name=host.name, why="its agent is not reporting")
+                elif (reported := node.facts.southbound) is None:
+                    yield Autonomy(name=host.name, why="its agent does not report this")
                 else:
-                    yield Autonomy(name=host.name, **asdict(told))
+                    yield Autonomy(name=host.name, **asdict(reported))
 
     def _unlearned_addresses(self, heard: dict[str, Node]) -> Iterable[UnlearnedAddress]:
         for node in heard.values():
@@ -375,26 +381,26 @@ class StatusReporter:
                     yield UnlearnedAddress(gateway=node.name, address=claim.address, mac=mac, next_hop=claim.next_hop)
 
     def _routers(self, seen: Southbound | None, why: str) -> tuple[RouterView, ...] | None:
-        """Return the routers with an external leg; None when what is declared is not known."""
+        """Return the routers' gateway ports; None if the desired state is unknown."""
         if not self._service.store.synced and not self._service.store.revision:
             return None
         inventory = self._service.store.inventory
-        legs = [
-            leg for _, declared in sorted(inventory.of_kind("Router").items()) for leg in gateway_ports_of(declared)
+        ports = [
+            port for _, declared in sorted(inventory.of_kind("Router").items()) for port in gateway_ports_of(declared)
         ]
         lacking = self._service.lacking()
-        return tuple(self._router(leg, seen, why, lacking.get(leg.name, {})) for leg in legs)
+        return tuple(self._router(port, seen, why, lacking.get(port.name, {})) for port in ports)
 
-    def _router(self, leg: GatewayPort, seen: Southbound | None, why: str, lacking: Mapping[str, str]) -> RouterView:
+    def _router(self, port: GatewayPort, seen: Southbound | None, why: str, lacking: Mapping[str, str]) -> RouterView:
         inventory = self._service.store.inventory
-        spec, external = inventory.spec(Router, leg.router), inventory.spec(ExternalNetwork, leg.network)
+        spec, external = inventory.spec(Router, port.router), inventory.spec(ExternalNetwork, port.network)
         bindings = seen.bindings if seen is not None else {}
-        binding, group = bindings.get(leg.binding, NO_BINDING), bindings.get(leg.group_binding, NO_BINDING)
-        need = self._service.fitness.requirements(self._service.store.state).get(leg.name)
+        binding, group = bindings.get(port.binding, NO_BINDING), bindings.get(port.group_binding, NO_BINDING)
+        need = self._service.fitness.requirements(self._service.store.state).get(port.name)
         return RouterView(
-            name=leg.name,
+            name=port.name,
             mode=spec.gateways.mode if spec is not None else "",
-            binding=leg.binding,
+            binding=port.binding,
             active=binding.active if seen is not None else None,
             gateways=group.gateways,
             physnet=external.physnet if external is not None else "",

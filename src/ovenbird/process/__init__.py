@@ -1,5 +1,5 @@
-"""Processes of this host: short commands with a deadline, and daemons that are started, adopted and kept.
+"""Processes on this host: short commands with a deadline, and daemons that are started, adopted and supervised.
 
-Stands below `host`, `central` and `agent`, which say which daemons there are. Must never know a database, a bridge or
-a role.
+`host`, `central` and `agent` build on this package and define which daemons exist. It must not know about databases,
+bridges or roles.
 """

@@ -1,6 +1,6 @@
 """The files that record which moves of the host's addresses to a bridge were refused or rolled back.
 
-While such a file exists the move is not tried again, so the host is cut off at most once.
+A move is not retried while its file exists, so a failing move disconnects the host at most once.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from pathlib import Path
 from ovenbird.model.layout import Layout
 
 OWN_UPLINK = "uplink-given-up.json"
-"""For the uplink with the host's address in the cluster. Other files are named after their bridge."""
+"""For the uplink that has the host's cluster address. The other files are named after their bridge."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AbandonedMove:
-    """One move that was given up."""
+    """One move that was refused or rolled back."""
 
     file: Path
     interface: str
@@ -26,13 +26,13 @@ class AbandonedMove:
 
     @property
     def message(self) -> str:
-        """What happened."""
-        return f"{self.interface} is no port of {self.bridge}: {self.reason}"
+        """The problem, for the operator."""
+        return f"{self.interface} was not added to {self.bridge}: {self.reason}"
 
     @property
     def hint(self) -> str:
-        """What to do next."""
-        return f"correct the cause, then `rm {self.file}` tries again"
+        """The next step, for the operator."""
+        return f"correct the cause, then run `rm {self.file}` to retry"
 
     def to_json(self) -> str:
         """Return the content of its file."""
@@ -40,7 +40,7 @@ class AbandonedMove:
 
 
 def read_abandoned_move(file: Path, interface: str = "", bridge: str = "") -> AbandonedMove | None:
-    """Return what a file records. An unreadable one (the disk was full) counts, for the interface and bridge given."""
+    """Return the move that a file records. A corrupt file (after a full disk) counts for the given interface."""
     try:
         stored = json.loads(file.read_text(encoding="utf-8"))
     except FileNotFoundError:
@@ -54,6 +54,6 @@ def read_abandoned_move(file: Path, interface: str = "", bridge: str = "") -> Ab
 
 
 def all_abandoned_moves(layout: Layout) -> list[AbandonedMove]:
-    """Return every move that was given up."""
+    """Return every abandoned move."""
     files = sorted(layout.state_dir.glob("*-given-up.json"))
     return [found for file in files if (found := read_abandoned_move(file, "an interface", "a bridge"))]

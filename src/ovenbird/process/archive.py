@@ -1,7 +1,7 @@
-"""The one reader of tar archives (backups and bundles): in one pass, in constant memory, and within stated limits.
+"""Reads tar archives (backups and support bundles) in one pass, in constant memory and within fixed limits.
 
-A few kilobytes can unpack to more than fits on a disk, and `tarfile` reads extended headers whole, whatever size they
-declare. Every size is therefore checked before the bytes that it announces are read.
+A few kilobytes can unpack to more than fits on a disk, and `tarfile` reads extended headers completely, whatever size
+they declare. Every declared size is therefore checked before the data is read.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ LIMIT_MIB = 2048
 LIMIT_VARIABLE = "OVENBIRD_UNPACK_LIMIT_MIB"
 MAX_MEMBERS = 10_000
 MAX_HEADER_BYTES = 4096
-"""Of one member, with its extended headers. Ours have at most 1,536."""
+"""Per member, including extended headers. Ovenbird's own archives need at most 1,536."""
 _DECOMPRESSORS: dict[bytes, Callable[[IO[bytes]], Any]] = {
     b"\x1f\x8b": gzip.open,
     b"BZh": bz2.open,
@@ -35,7 +35,7 @@ _READ_ERRORS = (tarfile.TarError, zlib.error, lzma.LZMAError, OSError, EOFError,
 
 
 class BadArchive(Exception):
-    """A file is not an intact archive of ours; the text says why."""
+    """A file is not an intact Ovenbird archive; the message says why."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +74,7 @@ def members(file: Path, limit_mib: int | None = None) -> Iterator[Member]:
         with tarfile.open(fileobj=cast("IO[bytes]", window), mode="r:") as archive:
             for count, entry in enumerate(iter(archive.next, None), 1):
                 _check(archive, entry, count)
-                if archive.offset > limit_mib * MIB:  # where the next header is
+                if archive.offset > limit_mib * MIB:  # the offset of the next header
                     raise _too_large(file, entry.name, archive.offset, limit_mib)
                 window.end = archive.offset + MAX_HEADER_BYTES
                 if entry.isreg():
@@ -112,7 +112,7 @@ def _check(archive: tarfile.TarFile, entry: tarfile.TarInfo, count: int) -> None
         raise BadArchive(f"it exceeds the limit of {MAX_MEMBERS} members")
     if entry.issparse():
         raise BadArchive(f"{entry.name} is a sparse file")
-    if archive.pax_headers:  # they add up, and are copied for each member
+    if archive.pax_headers:  # they accumulate, and are copied for each member
         raise BadArchive("it has global extended headers")
     if entry.isreg() and not 0 <= entry.size <= archive.offset - entry.offset_data:
         raise BadArchive(f"the size of {entry.name} is invalid")

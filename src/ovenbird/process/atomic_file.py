@@ -1,4 +1,4 @@
-"""Writes a file so that readers never see half of it."""
+"""Writes files atomically, so that readers never see partial content."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from pathlib import Path
 
 
 def write_atomically(file: Path, text: str) -> None:
-    """Replace a file in one step, and create its directory."""
+    """Replace a file atomically, creating its directory if necessary."""
     file.parent.mkdir(parents=True, exist_ok=True)
-    half = file.with_suffix(".new")
-    half.write_text(text, encoding="utf-8")
-    half.rename(file)
+    temporary = file.with_suffix(".new")
+    temporary.write_text(text, encoding="utf-8")
+    temporary.rename(file)

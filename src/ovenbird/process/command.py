@@ -14,7 +14,7 @@ OUTPUT_LIMIT = 2000
 
 
 class CommandFailed(Down):
-    """A command ended with a status other than 0; `evidence` is the end of what it wrote."""
+    """A command exited with a nonzero status; `evidence` is the end of its output."""
 
     default_code = "command_failed"
 
@@ -33,11 +33,11 @@ async def run(
     env: Mapping[str, str] | None = None,
     most_bytes: int = 0,
 ) -> str:
-    """Run a command to its end and return its standard output.
+    """Run a command to completion and return its standard output.
 
-    `env` is added to this process's environment. With `most_bytes`, a command that writes as much is ended, and what
-    it wrote until then is returned. Raises `CommandFailed`, `Timeout` (the command was ended) or
-    `Down` when there is no such program.
+    `env` is added to this process's environment. If the output reaches `most_bytes`, the command is killed and the
+    output so far is returned. Raises `CommandFailed`, `Timeout` (the command was killed), or `Down` if the program does
+    not exist.
     """
     try:
         process = await asyncio.create_subprocess_exec(
@@ -60,7 +60,7 @@ async def run(
             else:
                 out, err = await process.communicate(stdin.encode() if stdin else None)
     except TimeoutError:
-        raise Timeout(f"{' '.join(argv)[:300]}: not done in {timeout_s:g} s", subject=argv[0]) from None
+        raise Timeout(f"{' '.join(argv)[:300]}: timed out after {timeout_s:g} s", subject=argv[0]) from None
     finally:
         if process.returncode is None:
             with suppress(ProcessLookupError):
@@ -72,22 +72,22 @@ async def run(
 
 
 async def _read_limited_output(process: asyncio.subprocess.Process, most_bytes: int) -> tuple[bytes, bytes]:
-    """Return what a command writes, and end it once that is too much: it would wait for its reader for ever."""
-    said = asyncio.ensure_future(_read_at_most(process.stderr, most_bytes))
+    """Return a command's output, and kill the command at the limit: it would otherwise block on the pipe."""
+    errors = asyncio.ensure_future(_read_at_most(process.stderr, most_bytes))
     try:
         out = await _read_at_most(process.stdout, most_bytes)
         if len(out) == most_bytes:
             with suppress(ProcessLookupError):
                 process.kill()
             while await _read_at_most(process.stdout, most_bytes):
-                pass  # a pipe that is not read to its end stays open
-        return out, await said
+                pass  # a pipe stays open until it is drained
+        return out, await errors
     finally:
-        said.cancel()
+        errors.cancel()
 
 
 async def _read_at_most(stream: asyncio.StreamReader | None, most_bytes: int) -> bytes:
-    """Return what comes until the end, and no more than so much."""
+    """Read until the end of the stream, but no more than `most_bytes`."""
     found = bytearray()
     while stream is not None and len(found) < most_bytes and (more := await stream.read(most_bytes - len(found))):
         found += more

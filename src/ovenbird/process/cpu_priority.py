@@ -1,10 +1,10 @@
-"""Which processes come first when they are more than the processors: the switch, daemons, the agent, then others.
+"""CPU priorities under contention: first ovs-vswitchd, then the other daemons, the agent, and everything else.
 
-The threads of the switch that send BFD and forward are real-time ones besides: they wait for nobody's turn to end.
+The ovs-vswitchd threads that send BFD and forward packets also get real-time scheduling, so they preempt other work.
 
-A kernel with autogroups (sched(7); on by default) shares processors among *sessions* first, and nice(2) counts only
-within one. A daemon that detached has a session of its own, in which there is nobody that it could come before: its
-niceness alone does nothing. That of the session is set here. Must never touch a session that others are in as well.
+A kernel with autogroups (sched(7); on by default) first divides CPU time among *sessions*, and nice(2) applies only
+within a session. A detached daemon is alone in its session, so its own nice value has no effect. This module therefore
+sets the nice value of the session. It must not change a session that is shared with other processes.
 """
 
 from __future__ import annotations
@@ -16,37 +16,46 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 NICENESS = -10
-"""Of a daemon within its session: what OVN's and Open vSwitch's own start scripts give (ovn-ctl(8), ovs-ctl(8))."""
+"""A daemon's nice value within its session, as set by the upstream start scripts (ovn-ctl(8), ovs-ctl(8))."""
 DAEMON = -5
-"""Of a daemon's session: three times the weight of others. A late BFD packet, or vote of a database's member, is taken
-for a death. More is worse where hosts share processors: at -10 whatever is no daemon stood still for seconds."""
+"""For a daemon's session: three times the default weight.
+
+A late BFD packet or Raft vote is mistaken for a failure. More is worse where hosts share CPUs: at -10, processes other
+than the daemons stalled for seconds.
+"""
 SWITCH = -10
-"""Of ovs-vswitchd's session: three times the weight of other daemons. Who computes flows must not keep the one that
-forwards, and answers BFD, from a processor; its own work is bounded by the traffic."""
+"""For the session of ovs-vswitchd: three times the weight of other daemons.
+
+Flow computation must not starve the process that forwards packets and answers BFD, whose own work is bounded by the
+traffic.
+"""
 GATEWAY = -7
-"""Of a gateway's ovn-controller: a router is carried by nobody while it computes; other hosts go on meanwhile."""
+"""For a gateway's ovn-controller: a router has no active gateway while it computes, whereas other hosts still forward.
+"""
 AGENT = -2
-"""Of the agent's session: behind its daemons, before what else a host does. It announces what moved, and starts what
-died."""
+"""For the agent's session: below the daemons and above other work.
+
+It announces moved addresses and restarts daemons.
+"""
 REALTIME = 1
-"""Of threads that must not wait: the least of real-time priorities (sched(7)); any is before all that is not."""
+"""For latency-critical threads: the lowest real-time priority (sched(7)), which still preempts all normal threads."""
 WATCHER = 4
-"""Of who only measures: it must not take from what it measures."""
+"""For measurement processes, which must not take CPU time from the system that they measure."""
 PRIORITY_NOT_SET = "precedence.not_given"
 
 _log = logging.getLogger(__name__)
 
 
 def set_session_niceness(pid: int, niceness: int) -> None:
-    """Give a process' session a niceness (-20 to 19); not one that it shares with this process and does not lead.
+    """Set the nice value (-20 to 19) of a process's session, unless it is the caller's and `pid` is not its leader.
 
-    What the kernel refuses is told, and nothing else: a host that is not busy works without it.
+    If the kernel refuses, this only logs a warning: a host that is not busy works without it.
     """
     try:
         session = os.getsid(pid)
         if session == os.getsid(0) and session != pid:
-            return  # a terminal's, perhaps
-        with suppress(FileNotFoundError):  # a kernel without autogroups, or a process that has just ended
+            return  # probably a terminal's session
+        with suppress(FileNotFoundError):  # a kernel without autogroups, or the process has just exited
             Path(f"/proc/{pid}/autogroup").write_text(f"{niceness}\n", encoding="ascii")
     except ProcessLookupError:
         return
@@ -55,11 +64,11 @@ def set_session_niceness(pid: int, niceness: int) -> None:
 
 
 def set_realtime(pid: int, threads: frozenset[str]) -> bool:
-    """Make threads of a process real-time ones, by their names without the number; what they start is none.
+    """Give real-time scheduling to the named threads of a process. Their children do not inherit it.
 
-    Only where there is another processor: on the only one, a thread that never rests would leave others a twentieth
-    (sched(7), "Limiting the CPU usage of real-time and deadline processes"). Returns whether to ask again for threads
-    that are made later; what the kernel refuses is told.
+    This is skipped on a single CPU, where a busy real-time thread would leave only 5% to everything else (sched(7),
+    "Limiting the CPU usage of real-time and deadline processes"). Return whether to call again for threads that are
+    created later. A refusal by the kernel is logged.
     """
     if len(os.sched_getaffinity(0)) < 2:
         return False
@@ -70,7 +79,7 @@ def set_realtime(pid: int, threads: frozenset[str]) -> bool:
                 how = os.SCHED_RR | os.SCHED_RESET_ON_FORK
                 os.sched_setscheduler(int(task.name), how, os.sched_param(REALTIME))
     except (FileNotFoundError, ProcessLookupError):
-        return True  # a thread that has just ended
+        return True  # a thread has just exited
     except OSError as error:
         _log.warning(PRIORITY_NOT_SET, extra={"pid": pid, "error": str(error)})
         return False
@@ -79,13 +88,13 @@ def set_realtime(pid: int, threads: frozenset[str]) -> bool:
 
 @contextmanager
 def low_priority() -> Iterator[None]:
-    """Give way to everybody for as long as this lasts: `WATCHER` for this process' session, then what it had before.
+    """Lower this process's session to the `WATCHER` nice value for the duration of the block.
 
-    The session may be a terminal's, whose other processes give way as well meanwhile.
+    If the session is a terminal's, its other processes are lowered as well.
     """
     file = Path("/proc/self/autogroup")
     before = None
-    with suppress(OSError, ValueError, IndexError):  # a kernel without autogroups, or not ours to change
+    with suppress(OSError, ValueError, IndexError):  # a kernel without autogroups, or no permission
         before = int(file.read_text(encoding="ascii").split()[-1])
         file.write_text(f"{WATCHER}\n", encoding="ascii")
     try:

@@ -1,9 +1,9 @@
-"""One daemon of the OVS family: how to start it, recognise it, ask it and stop it.
+"""Starts, finds, queries and stops one daemon of the OVS family.
 
-Daemons are detached and watched by their own `--monitor` (ovs daemon.man: it restarts after SIGSEGV and the like, but
-not after SIGKILL), so they outlive the agent. A daemon is recognised by its pid file *and* by what /proc says about
-that pid: a pid file alone may name a stranger after a reboot. Must never decide whether a daemon should run: see
-`supervisor.py`.
+Daemons are detached and watched by their own `--monitor`, so they outlive the agent. The monitor restarts a daemon
+after SIGSEGV and similar signals, but not after SIGKILL (ovs daemon.man). A daemon is identified by its pid file *and*
+by that pid's entry in /proc, because a pid file may name an unrelated process after a reboot. Whether a daemon should
+run is decided in `supervisor.py`, not here.
 """
 
 from __future__ import annotations
@@ -30,27 +30,27 @@ STOP_TIMEOUT_S = 10.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DaemonSpec:
-    """What to run. `argv` is without the options that OVS's daemons get (see `command_line`)."""
+    """How to run a daemon. `argv` excludes the options common to all OVS daemons (see `command_line`)."""
 
     name: str
     argv: tuple[str, ...]
     pidfile: Path
     control: str
-    """Control socket; "{pid}" stands for the pid, where the daemon chooses the name itself."""
+    """Path of the control socket. "{pid}" is replaced by the pid, for daemons that choose the name themselves."""
     log: Path
     env: Mapping[str, str] = field(default_factory=dict)
     exit_command: tuple[str, ...] = ("exit",)
-    """Control command that ends it without undoing its work."""
+    """The control command that stops the daemon without undoing its work."""
     niceness: int = cpu_priority.NICENESS
-    """nice(2), which counts within its session."""
+    """The nice(2) value, which applies within the daemon's session."""
     session_niceness: int = cpu_priority.DAEMON
-    """Of its session, which counts among sessions."""
+    """The autogroup nice value of its session, which applies between sessions."""
     realtime_threads: frozenset[str] = frozenset()
-    """Names, without their number, of threads that wait for no other process (`precedence.hasten`)."""
+    """Names of the threads to schedule as real-time, without their numbers (`cpu_priority.set_realtime`)."""
     restart_on_change: bool = False
-    """Whether one that runs with another command line is started anew: for those whose absence nobody feels."""
+    """Whether to restart the daemon if its command line has changed. Only for daemons whose restart has no impact."""
     is_ovs: bool = True
-    """Whether it takes the options, and speaks the control protocol, of Open vSwitch's daemons."""
+    """Whether it supports the options and the control protocol of the Open vSwitch daemons."""
 
     @property
     def program(self) -> str:
@@ -77,7 +77,7 @@ class DaemonSpec:
 
 @dataclass(frozen=True, slots=True)
 class Running:
-    """A live process of a daemon. `started` (clock ticks since boot) tells it from a later process of the same pid."""
+    """A running daemon process. `started` (clock ticks since boot) guards against pid reuse."""
 
     pid: int
     started: int
@@ -85,7 +85,7 @@ class Running:
 
 
 def find(spec: DaemonSpec) -> Running | None:
-    """Return the daemon's process if the pid file names a live process that was started with this very pid file."""
+    """Return the daemon's process if the pid file names a live process that was started with this pid file."""
     try:
         pid = int(read_small_file(spec.pidfile))
         words = read_small_file(f"/proc/{pid}/cmdline").split("\0")
@@ -98,7 +98,7 @@ def find(spec: DaemonSpec) -> Running | None:
 
 
 def matches_spec(spec: DaemonSpec, running: Running) -> bool:
-    """Whether a process was started by the command that its description has now; True where that cannot be read."""
+    """Whether a process was started with the spec's current command line; True if that cannot be read."""
     try:
         words = read_small_file(f"/proc/{running.pid}/cmdline").split("\0")
     except OSError:
@@ -107,7 +107,7 @@ def matches_spec(spec: DaemonSpec, running: Running) -> bool:
 
 
 def is_outdated(pid: int) -> bool:
-    """Whether the process runs a program that was replaced on disk since (proc(5), /proc/pid/exe)."""
+    """Whether the process's executable has been replaced on disk since it started (proc(5), /proc/pid/exe)."""
     try:
         return str(Path(f"/proc/{pid}/exe").readlink()).endswith(" (deleted)")
     except OSError:
@@ -126,7 +126,7 @@ def process_of(pid: int) -> Running | None:
 
 
 def read_small_file(path: str | Path) -> str:
-    """Return a file of /proc or the like: by system calls alone, since it is done all the time. Raises OSError."""
+    """Read a small file, as in /proc, with raw system calls because this is called very often. Raises OSError."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return os.read(fd, _MAX_READ_BYTES).decode(errors="replace")
@@ -135,7 +135,7 @@ def read_small_file(path: str | Path) -> str:
 
 
 async def wait_for_exit(running: Running) -> None:
-    """Return as soon as the process has ended."""
+    """Return as soon as the process has exited."""
     try:
         fd = os.pidfd_open(running.pid)
     except ProcessLookupError:
@@ -156,18 +156,18 @@ async def wait_for_exit(running: Running) -> None:
 
 
 stopped_on_purpose: deque[Running] = deque(maxlen=50)
-"""Processes that were ended on purpose."""
+"""Processes that the agent has stopped or killed."""
 
 
 def exit_reason(spec: DaemonSpec, running: Running) -> str:
-    """Return how a process has ended, as its monitor has logged it: `killed (Killed)`; "" when that is not known."""
+    """Return why a process exited according to its monitor's log, such as `killed (Killed)`; "" if unknown."""
     try:
         with spec.log.open("rb") as log:
             log.seek(-min(log.seek(0, os.SEEK_END), _MAX_READ_BYTES), os.SEEK_END)
-            told = log.read().decode(errors="replace")
+            tail = log.read().decode(errors="replace")
     except OSError:
         return ""
-    found = re.findall(rf"pid {running.pid} died, (.*?)(?:, (?:exiting|restarting|waiting)[^,]*)?$", told, re.M)
+    found = re.findall(rf"pid {running.pid} died, (.*?)(?:, (?:exiting|restarting|waiting)[^,]*)?$", tail, re.M)
     return str(found[-1]) if found else ""
 
 
@@ -190,16 +190,16 @@ async def start(spec: DaemonSpec) -> Running:
 
 
 def _stop_command(spec: DaemonSpec) -> tuple[str, ...]:
-    """Return the command that ends the daemon as `stop` does; () where a signal does."""
+    """Return the command that stops the daemon as `stop` does; () if it is stopped by a signal."""
     if not spec.is_ovs:
         return ()
     package = "ovn" if spec.program.startswith("ovn") else "ovs"
-    target = spec.program if "{pid}" in spec.control else spec.control  # it finds the pid by the program's name
+    target = spec.program if "{pid}" in spec.control else spec.control  # appctl finds the pid by program name
     return (f"{package}-appctl", "--timeout=5", f"--target={target}", *spec.exit_command)
 
 
 async def appctl(spec: DaemonSpec, command: str, *args: str, timeout_s: float = 2.0) -> str:
-    """Send a control command and return the answer. Raises `OvsdbError` or `OSError` when it cannot be asked."""
+    """Send a control command and return the response. Raises `OvsdbError` or `OSError` if that fails."""
     control = spec.control
     if "{pid}" in control:
         running = find(spec)
@@ -208,7 +208,7 @@ async def appctl(spec: DaemonSpec, command: str, *args: str, timeout_s: float = 
 
 
 async def is_responsive(spec: DaemonSpec) -> bool:
-    """Whether the daemon's main loop turns: its control socket answers."""
+    """Whether the daemon's main loop is running, that is, its control socket responds."""
     try:
         await appctl(spec, "version")
     except (OvsdbError, OSError):
@@ -217,7 +217,7 @@ async def is_responsive(spec: DaemonSpec) -> bool:
 
 
 async def kill(spec: DaemonSpec) -> None:
-    """End the daemon and its monitor at once: for one whose next step would do harm. Raises `Timeout`."""
+    """Kill the daemon and its monitor immediately, to keep the daemon from doing harm. Raises `Timeout`."""
     running = find(spec)
     if running is None:
         return
@@ -228,11 +228,11 @@ async def kill(spec: DaemonSpec) -> None:
         async with asyncio.timeout(STOP_TIMEOUT_S):
             await wait_for_exit(running)
     except TimeoutError:
-        raise Timeout(f"{spec.name} (pid {running.pid}) does not die", subject=spec.name) from None
+        raise Timeout(f"{spec.name} (pid {running.pid}) did not exit after SIGKILL", subject=spec.name) from None
 
 
 async def stop(spec: DaemonSpec, *, timeout_s: float = STOP_TIMEOUT_S) -> None:
-    """End the daemon in an orderly way (control command, then SIGTERM) and wait until it is gone. Raises `Timeout`."""
+    """Stop the daemon gracefully (control command, else SIGTERM) and wait for it to exit. Raises `Timeout`."""
     running = find(spec)
     if running is None:
         return
@@ -249,4 +249,6 @@ async def stop(spec: DaemonSpec, *, timeout_s: float = STOP_TIMEOUT_S) -> None:
         async with asyncio.timeout(timeout_s):
             await wait_for_exit(running)
     except TimeoutError:
-        raise Timeout(f"{spec.name} (pid {running.pid}) did not end in {timeout_s:g} s", subject=spec.name) from None
+        raise Timeout(
+            f"{spec.name} (pid {running.pid}) did not exit within {timeout_s:g} s", subject=spec.name
+        ) from None

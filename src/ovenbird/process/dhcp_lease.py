@@ -18,7 +18,7 @@ _FOREVER_S = 0xFFFFFFFF
 
 
 class Client(Enum):
-    """DHCP clients that receive no replies on a port of Open vSwitch. dhclient does: it reads all frames."""
+    """DHCP clients that receive no replies on an Open vSwitch port. dhclient does, because it reads all frames."""
 
     NETWORKD = "systemd-networkd"
     NETWORK_MANAGER = "NetworkManager"
@@ -46,7 +46,7 @@ def read_lease(interface: str, root: Path = Path("/")) -> Lease | None:
     device = _settings(root / "run/NetworkManager/devices" / index)
     if {"dhcp4.ip_address", "dhcp4.dhcp_client_identifier"} <= device.keys():
         return Lease(Client.NETWORK_MANAGER, device["dhcp4.ip_address"], _hex(device["dhcp4.dhcp_client_identifier"]))
-    if (root / f"run/udhcpc.{interface}.pid").exists():  # it stores no address; the server goes by the identifier
+    if (root / f"run/udhcpc.{interface}.pid").exists():  # udhcpc stores no address; the server matches the client ID
         return Lease(Client.UDHCPC, "", f"01{mac}")
     if (root / f"run/dhcpcd/{interface}.pid").exists() and "DEVTYPE=vlan" not in _read(link / "uevent"):
         return _dhcpcd_lease(interface, mac, root)

@@ -1,8 +1,8 @@
-"""Is a daemon not only alive but working? One that hangs keeps its pid, its sockets and, for ovn-controller, its flows.
+"""Detects hung daemons. A hung daemon keeps its pid, its sockets and, in the case of ovn-controller, its flows.
 
-Hung is one that is stopped, or that answers nothing on its control socket and uses no processor time meanwhile. One
-that does not answer but computes is busy, not hung: a great recomputation takes seconds, and starting it again would
-only begin it anew. Must never end anything but the process that it looked at.
+A daemon is hung if it is stopped, or if it neither responds on its control socket nor uses CPU time. One that uses CPU
+time without responding is busy, not hung: a large recomputation takes seconds, and a restart would only repeat it. This
+module must never kill any process other than the one that it checked.
 """
 
 from __future__ import annotations
@@ -18,36 +18,36 @@ from ovenbird.process.daemon import DaemonSpec, Running
 from ovenbird.process.repair_pause import repair_pause
 
 TRIES = 3
-"""Looks without an answer and without progress, in a row, until it counts as hung."""
+"""Consecutive checks without a response or CPU use after which a daemon counts as hung."""
 TRIES_STOPPED = 2
-"""The same for one that the kernel says is stopped."""
+"""The same for a process in the stopped state."""
 RESPONSE_TIMEOUT_S = 0.5
 MAX_BUSY_CHECKS = 30
-"""A daemon that computes without an answer for so many looks does not get anywhere."""
+"""A daemon that uses CPU time without responding for this many checks is reported as failed."""
 
 
 @dataclass(slots=True)
 class _CheckState:
     running: Running
     ticks: int
-    """Processor time used, in clock ticks."""
+    """CPU time used, in clock ticks."""
     silent: int = 0
     idle: int = 0
 
 
 class HangDetector:
-    """Looks at one daemon, again and again."""
+    """Checks one daemon repeatedly."""
 
     def __init__(self, spec: DaemonSpec) -> None:
         self.spec = spec
         self._last: _CheckState | None = None
 
     async def check(self) -> Finding:
-        """Return what it is now; takes at most half a second."""
+        """Check the daemon once; this takes at most half a second."""
         running = daemon.find(self.spec)
         if running is None:
             self._last = None
-            return Finding(State.BAD, "it does not run")
+            return Finding(State.BAD, "it is not running")
         state, ticks = _process(running)
         last = self._last if self._last is not None and self._last.running == running else _CheckState(running, ticks)
         self._last = last
@@ -62,13 +62,13 @@ class HangDetector:
             last.silent += 1
             last.idle = last.idle + 1 if now == last.ticks else 0
             last.ticks = now
-            return self._unresponsive(last, "no answer on its control socket", TRIES)
+            return self._unresponsive(last, "no response on its control socket", TRIES)
         self._last = _CheckState(running, ticks)
         return Finding(State.OK)
 
     @property
     def hung(self) -> Running | None:
-        """The process, if it hangs: it has not only not answered but done nothing."""
+        """The process if it is hung, that is, it has neither responded nor used CPU time."""
         last = self._last
         if last is None:
             return None
@@ -76,7 +76,7 @@ class HangDetector:
         return last.running if last.idle >= enough else None
 
     def kill_if_hung(self) -> bool:
-        """Kill the process if it hangs; its supervisor starts another. Returns whether it was killed."""
+        """Kill the process if it is hung, so that its supervisor restarts it. Return whether it was killed."""
         hung = self.hung
         if hung is None or repair_pause.is_active:
             return False
@@ -98,14 +98,14 @@ class HangDetector:
     @staticmethod
     def _unresponsive(last: _CheckState, what: str, tries: int) -> Finding:
         if last.idle >= tries:
-            return Finding(State.BAD, f"it hangs: {what}, pid {last.running.pid}")
+            return Finding(State.BAD, f"it is hung: {what}, pid {last.running.pid}")
         if last.silent >= MAX_BUSY_CHECKS:
-            return Finding(State.BAD, f"it has been too busy to answer for long, pid {last.running.pid}")
+            return Finding(State.BAD, f"it has been too busy to respond for a long time, pid {last.running.pid}")
         return Finding(State.UNKNOWN, what)
 
 
 def _process(running: Running) -> tuple[str, int]:
-    """Return state letter and used processor time of a process (proc(5), stat fields 3, 14 and 15)."""
+    """Return the state letter and CPU time of a process (proc(5), stat fields 3, 14 and 15)."""
     try:
         stat = daemon.read_small_file(f"/proc/{running.pid}/stat")
     except OSError:

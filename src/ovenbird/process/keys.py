@@ -1,6 +1,6 @@
-"""The keys by which this host proves to others who it is, as our own clients and as OVN's daemons take them.
+"""The host's TLS credentials, in the forms that Ovenbird's clients and the OVN daemons need.
 
-Both read the files again when they change. This module must never make or change a key.
+Both reload the files when they change. This module must not create or change a key.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from ovenbird.ovsdb import Tls
 
 
 def tls_of(cluster: Cluster) -> Tls | None:
-    """Return what our own clients need; None where the databases speak plain TCP."""
+    """Return the TLS settings for Ovenbird's own clients; None if the cluster uses plain TCP."""
     if not cluster.tls:
         return None
     trusted, certificate, key = (Path(cluster.tls, name) for name in KEY_FILES)
@@ -20,7 +20,7 @@ def tls_of(cluster: Cluster) -> Tls | None:
 
 
 def tls_options(cluster: Cluster) -> tuple[str, ...]:
-    """Return the options by which a daemon of OVN gets the same files; none where the databases speak plain TCP."""
+    """Return the TLS command-line options for an OVN daemon; none if the cluster uses plain TCP."""
     tls = tls_of(cluster)
     if tls is None:
         return ()
@@ -28,5 +28,5 @@ def tls_options(cluster: Cluster) -> tuple[str, ...]:
 
 
 def command_options(cluster: Cluster, database: Database) -> tuple[str, ...]:
-    """Return the options by which ovn-nbctl or ovn-sbctl on any host of the cluster asks all members."""
+    """Return the options that connect ovn-nbctl or ovn-sbctl on any host to all members of a database."""
     return (f"--db={','.join(cluster.remotes(database))}", *tls_options(cluster))

@@ -16,7 +16,7 @@ from ovenbird.process.dhcp_lease import lease_problems
 
 SYSCTL = Path("/proc/sys/net")
 _NOT_COPIED = {"addr_gen_mode", "stable_secret", "mc_forwarding", "base_reachable_time", "retrans_time", "unres_qlen"}
-"""Read-only, deprecated names of others, or only for addresses that are copied anyway."""
+"""Settings that are read-only, deprecated aliases, or apply only to addresses that are copied anyway."""
 _QUERIES = ("route show table all", "rule show", "neighbour show nud permanent", "neighbour show proxy")
 _TRIES = 5
 
@@ -27,10 +27,10 @@ async def read_links() -> dict[str, dict[str, Any]]:
 
 
 async def read_state() -> KernelState:
-    """Return the IP configuration. It is read again if addresses changed meanwhile: the routes would not match them."""
+    """Return the IP configuration. It is reread if addresses change meanwhile, so that the routes match them."""
     links = await read_links()
     for _ in range(_TRIES):
-        answers = await asyncio.gather(*(_query(family, question) for question in _QUERIES for family in (4, 6)))
+        answers = await asyncio.gather(*(_query(family, query) for query in _QUERIES for family in (4, 6)))
         routes, rules, permanent, proxies = ({4: answers[i], 6: answers[i + 1]} for i in range(0, len(answers), 2))
         nexthops = {}
         with suppress(CommandFailed):  # Linux before 5.3
@@ -48,14 +48,14 @@ def _addresses(links: dict[str, dict[str, Any]]) -> set[tuple[str, str]]:
     return {(name, one["local"]) for name, link in links.items() for one in link.get("addr_info", ())}
 
 
-async def _query(family: int, question: str) -> str:
+async def _query(family: int, query: str) -> str:
     if family == 6 and not (SYSCTL / "ipv6").exists():
         return ""
-    return await run("ip", "-oneline", "-details", *([f"-{family}"] if family else []), *question.split())
+    return await run("ip", "-oneline", "-details", *([f"-{family}"] if family else []), *query.split())
 
 
 async def has_addresses(state: KernelState, link: str) -> bool:
-    """Return whether the host would miss a link's addresses: they were configured, or a connection uses one."""
+    """Return whether a link's addresses are in use: they were configured, or a TCP connection uses one."""
     config = config_of(state, link)
     if configured_addresses(config):
         return True
@@ -64,7 +64,7 @@ async def has_addresses(state: KernelState, link: str) -> bool:
 
 
 def read_sysctls(link: str) -> dict[str, str]:
-    """Return a link's settings by their paths below `SYSCTL`, which have `{}` for its name."""
+    """Return a link's settings by path below `SYSCTL`, with `{}` in place of the link's name."""
     found = {}
     for folder in ("ipv4/conf", "ipv4/neigh", "ipv6/conf", "ipv6/neigh"):
         for file in sorted((SYSCTL / folder / link).glob("*")):
@@ -75,7 +75,7 @@ def read_sysctls(link: str) -> dict[str, str]:
 
 
 async def find_obstacles(state: KernelState, interface: str, bridge: str, *, in_userspace: bool) -> list[Problem]:
-    """Return what keeps an interface's configuration from moving to a bridge."""
+    """Return the problems that prevent moving an interface's configuration to a bridge."""
     ruleset = ""
     with suppress(Down):  # nft is not installed yet
         ruleset = await run("nft", "--stateless", "--terse", "list", "ruleset")

@@ -1,4 +1,4 @@
-"""The secrets in this host's files: kept from other users, and listed so that they can be redacted."""
+"""Protects the secrets in this host's files from other users, and lists them for redaction."""
 
 from __future__ import annotations
 
@@ -18,17 +18,19 @@ def restrict_old_files(layout: Layout) -> None:
     copies = database.parent.glob(f"{database.name}.former-*")
     left = layout.cached_cluster_file.with_suffix(".left")
     for path in (layout.cached_cluster_file, left, layout.former_cluster_file, *copies):
-        with suppress(OSError):  # missing, or on a read-only file system: no reason not to start
+        with suppress(OSError):  # a missing file or read-only file system must not prevent the start
             path.chmod(0o600)
 
 
 def local_secrets(layout: Layout) -> Iterator[str]:
-    """Yield them. A description that cannot be read has those that its fields show (`redacted`)."""
+    """Yield the secrets. For a configuration that cannot be parsed, `redacted` finds them by field name."""
     for path in (layout.cluster_file, layout.cached_cluster_file):
         if path.is_file():
             try:
                 text = path.read_text(encoding="utf-8", errors="replace")
-                for document in yaml.load_all(text, yaml.BaseLoader):  # as written: 0123 is not 83, nor `yes` True
+                for document in yaml.load_all(
+                    text, yaml.BaseLoader
+                ):  # keep the text: 0123 is not 83, `yes` is not True
                     yield from secrets_in(document)
             except yaml.YAMLError:
                 pass

@@ -1,4 +1,4 @@
-"""The logs of this host: files of its daemons, and what systemd's journal has of them."""
+"""Locates and reads this host's logs: the daemons' log files and the systemd journal."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ UNITS = ("-u", "ovenbird.service", "-u", "ovenbird-*.service")
 
 
 def log_files(layout: Layout) -> list[Path]:
-    """Return the files."""
+    """Return the daemons' log files."""
     directories = (layout.ovn_log, layout.ovs_log, layout.bird_log.parent)
     return [path for directory in directories for path in sorted(directory.glob("*.log"))]
 

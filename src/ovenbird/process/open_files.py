@@ -1,7 +1,7 @@
-"""Lets daemons have as many open files as Open vSwitch's own start script does: ovs-ctl(8) raises their limit too.
+"""Raises the daemons' limit of open files to the value that ovs-ctl(8) uses.
 
-A database's server needs one for each client, ovs-vswitchd with the userspace datapath one for each port. The usual
-limit of 1024 would end there, in the middle of work.
+A database server needs one file for each client, and ovs-vswitchd with the userspace datapath one for each port. The
+usual limit of 1024 is too low for that.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _log = logging.getLogger(__name__)
 
 
 def raise_limit(pid: int) -> None:
-    """Raise the limit of a process, and of what it starts from now on; one that has more keeps it."""
+    """Raise the limit of a process and its future children. A higher limit is left unchanged."""
     try:
         soft, hard = resource.prlimit(pid, resource.RLIMIT_NOFILE)
         if _is_enough(soft):

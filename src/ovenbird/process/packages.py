@@ -1,4 +1,4 @@
-"""Whether this host's packages are half upgraded: dpkg(1) has begun with some and not finished."""
+"""Detects whether dpkg(1) has started to upgrade this host's packages and has not finished."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from pathlib import Path
 
 STATUS = Path("/var/lib/dpkg/status")
 CHANGES = Path("/var/lib/dpkg/updates")
-"""What dpkg has not taken over into its status yet; empty unless it runs, or was ended."""
+"""Updates that dpkg has not merged into its status file; empty unless dpkg is running or was interrupted."""
 _HALF = re.compile(rb"^Status: \S+ \S+ (half-|unpacked|triggers-)", re.MULTILINE)
 
 
 def are_half_upgraded() -> bool:
-    """Whether some package waits for dpkg; False where there is no dpkg."""
+    """Whether any package is partly installed; False on hosts without dpkg."""
     try:
         return any(CHANGES.iterdir()) or _is_half(STATUS, STATUS.stat().st_mtime_ns)
     except OSError:

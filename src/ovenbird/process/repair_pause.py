@@ -1,6 +1,6 @@
-"""Whether this host's agent is to leave alone what somebody works on. One for the process, which is one host's agent.
+"""Whether automatic repairs are suspended because the cluster is paused. There is one instance per agent process.
 
-It ends by the clock, also when nobody can be asked any more.
+The pause expires by the local clock, even if the databases are unreachable.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ POLL_S = 0.5
 
 
 class RepairPause:
-    """A time in which nothing is put right."""
+    """A period during which the agent repairs nothing."""
 
     def __init__(self) -> None:
         self.until_s = 0
@@ -20,11 +20,11 @@ class RepairPause:
 
     @property
     def is_active(self) -> bool:
-        """Whether it lasts."""
+        """Whether the pause is in effect."""
         return time.time() < self.until_s
 
     async def wait_until_over(self) -> None:
-        """Return when it does not."""
+        """Return when the pause is over."""
         while self.is_active:
             await asyncio.sleep(POLL_S)
 

@@ -1,7 +1,6 @@
-"""Keeps our tables of the kernel's packet filter, which a reload of nftables takes away.
+"""Maintains Ovenbird's nftables tables, which a reload of the nftables service deletes.
 
-The kernel tells each change to whoever listens (netlink, group NFNLGRP_NFTABLES), so that a host on which nothing
-changes starts no process to find that out.
+The kernel announces every change over netlink (group NFNLGRP_NFTABLES), so no process is started to poll the ruleset.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ _MAX_READ_BYTES = 1 << 16
 
 
 class RulesetMonitor:
-    """What the kernel told of its packet filter. Use as a context manager."""
+    """Receives the kernel's nftables change notifications. Use as a context manager."""
 
     def __init__(self) -> None:
         self._socket = socket.socket(
@@ -35,29 +34,29 @@ class RulesetMonitor:
         self._socket.close()
 
     def has_changed(self) -> bool:
-        """Whether anything was changed since the last question; the first time it is not known, and so True."""
+        """Whether the ruleset has changed since the last call. The first call returns True."""
         found, self._is_new = self._is_new, False
         while True:
             try:
                 self._socket.recv(_MAX_READ_BYTES)
             except BlockingIOError:
                 return found
-            except OSError:  # ENOBUFS: there was more than the socket could hold
+            except OSError:  # ENOBUFS: notifications overflowed the socket buffer
                 pass
             found = True
 
 
 class ManagedTable:
-    """One table that is ours as a whole."""
+    """An nftables table that Ovenbird owns entirely."""
 
     def __init__(self, family: str, name: str) -> None:
         self._table = (family, name)
         self._wanted = self._listed = ""
 
     async def ensure(self, chains: str) -> bool:
-        """Have exactly these chains, as nft(8) reads them; return whether anything was changed.
+        """Make the table contain exactly these chains, in nft(8) syntax. Return whether anything changed.
 
-        They are replaced in one step: no packet finds the table half made. Raises `OvenbirdError`.
+        The chains are replaced atomically, so no packet sees a partial table. Raises `OvenbirdError`.
         """
         if chains == self._wanted and self._listed and await self._list() == self._listed:
             return False
@@ -68,7 +67,7 @@ class ManagedTable:
         return True
 
     async def drop(self) -> None:
-        """Have none. Raises `OvenbirdError`."""
+        """Delete the table. Raises `OvenbirdError`."""
         name = " ".join(self._table)
         await run("nft", "-f", "-", stdin=f"add table {name}\ndelete table {name}\n")
         self._wanted = self._listed = ""
@@ -76,5 +75,5 @@ class ManagedTable:
     async def _list(self) -> str:
         try:
             return await run("nft", "--stateless", "list", "table", *self._table)
-        except CommandFailed:  # there is none
+        except CommandFailed:  # the table does not exist
             return ""

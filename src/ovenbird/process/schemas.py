@@ -1,4 +1,4 @@
-"""The schemas of databases that the packages of this host bring. A running database may still have an older one."""
+"""The database schemas that are installed on this host. A running database may still have an older one."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ SCHEMAS = {
 
 
 def packaged_schema(database: Database) -> dict[str, Any]:
-    """Return a database's schema as RFC 7047 has it, in the form that clusters take: with nothing ephemeral.
+    """Return a database's RFC 7047 schema with all ephemeral columns made persistent, as clustered databases need.
 
-    `ovsdb-client convert` changes that by itself. A clustered server that gets an ephemeral column hangs for ever.
+    `ovsdb-client convert` does this automatically. A clustered server that receives an ephemeral column hangs forever.
     """
     file = SCHEMAS[database]
     return _read(file, file.stat().st_mtime_ns)
 
 
 def packaged_version(database: Database) -> str:
-    """Return its version."""
+    """Return the version of a database's installed schema."""
     return str(packaged_schema(database)["version"])
 
 

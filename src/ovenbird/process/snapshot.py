@@ -1,6 +1,6 @@
-"""Writes what an ovsdb-server holds into a file: a database that another server can serve alone.
+"""Writes a snapshot of an ovsdb-server's database to a file, in standalone format.
 
-Whoever calls it gives the file its name only when it is whole.
+The caller must give the file its final name only after it is complete.
 """
 
 from __future__ import annotations
@@ -11,6 +11,6 @@ from ovenbird.process.command import run
 
 
 async def write_snapshot(remote: str, database: str, file: Path, *, timeout_s: float) -> None:
-    """Write it, for root's eyes alone. Raises `CommandFailed` or `Timeout`."""
+    """Write the snapshot, readable only by root. Raises `CommandFailed` or `Timeout`."""
     script = f'umask 077; exec ovsdb-client --timeout={timeout_s:.0f} backup "$0" "$1" > "$2"'
     await run("sh", "-c", script, remote, database, str(file), timeout_s=timeout_s)

@@ -1,7 +1,7 @@
-"""How long a virtual machine's own host has kept each of its processors from it: what the kernel calls stolen time.
+"""Reads CPU steal time: how long the hypervisor has withheld each CPU from this virtual machine.
 
-Whatever runs there, real-time or not, stands still meanwhile, and nothing in the machine sees it but by this number
-(proc(5), /proc/stat, "steal"). Must never do more than read it.
+All threads on that CPU stall meanwhile, including real-time ones, and this counter is the only evidence inside the
+machine (proc(5), /proc/stat, "steal"). This module only reads it.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from collections.abc import Mapping
 _STAT = "/proc/stat"
 _STEAL = 8
 _CPU_LINES_BYTES = 1 << 17
-"""The lines of processors come first: so much is enough for a thousand."""
+"""The per-CPU lines come first in the file; this is enough for a thousand CPUs."""
 
 
 def stolen_ms() -> Mapping[str, float]:
-    """Return, by processor ("cpu0"), how long it has been away since the machine started. Raises OSError."""
+    """Return the steal time since boot of each CPU ("cpu0"). Raises OSError."""
     fd = os.open(_STAT, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return parse_steal_ms(os.read(fd, _CPU_LINES_BYTES).decode("ascii"))
@@ -25,7 +25,7 @@ def stolen_ms() -> Mapping[str, float]:
 
 
 def parse_steal_ms(stat: str) -> dict[str, float]:
-    """Return what the whole lines of that file say; {} if they do not say it. The kernel counts in steps of 10 ms."""
+    """Parse the complete lines of /proc/stat; {} if they have no steal column. The resolution is 10 ms."""
     tick_ms = 1000 / os.sysconf("SC_CLK_TCK")
     lines = stat[: stat.rfind("\n") + 1].splitlines()
     each = (line.split() for line in lines if line.startswith("cpu") and not line.startswith("cpu "))
@@ -33,6 +33,6 @@ def parse_steal_ms(stat: str) -> dict[str, float]:
 
 
 def steal_delta_ms(before: Mapping[str, float], now: Mapping[str, float]) -> dict[str, float]:
-    """Return what was taken of each processor between two looks, where something was."""
+    """Return the steal time between two readings, for each CPU that had any."""
     taken = {name: stolen - before.get(name, stolen) for name, stolen in now.items()}
     return {name: ms for name, ms in taken.items() if ms > 0}

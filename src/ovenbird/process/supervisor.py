@@ -1,7 +1,7 @@
-"""Keeps one daemon running: adopts it, starts it when it is missing, and notices its death at once (pidfd, no polling).
+"""Keeps one daemon running: adopts it, starts it if it is missing, and detects its exit at once through a pidfd.
 
-Ending the supervisor does not end the daemon. Must never kill a daemon: one that hangs is reported by the agent, not
-shot.
+Stopping the supervisor does not stop the daemon. The supervisor must never kill a daemon: the agent reports one that
+hangs.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ DAEMON_RENEWED = "daemon.renewed"
 DAEMON_STARTED = "daemon.started"
 DAEMON_DIED = "daemon.died"
 DAEMON_RETURNED = "daemon.returned"
-"""One that ended by itself, or by somebody else's hand, runs again."""
+"""A daemon that crashed or was killed externally is running again."""
 DAEMON_START_FAILED = "daemon.start_failed"
 
 FIRST_DELAY_S = 0.2
 MAX_DELAY_S = 10.0
 STABLE_S = 30.0
-"""A daemon that lived this long is started again at once."""
+"""A daemon that ran for at least this long is restarted without delay."""
 THREADS_POLL_S = 2.0
-"""How often is looked for new threads that must be real-time ones."""
+"""How often to check for new threads that need real-time scheduling."""
 PAUSED_POLL_S = 0.5
-"""How often is looked whether somebody has started a daemon, while that is left to people."""
+"""How often to check whether an operator has started the daemon, while the cluster is paused."""
 MONITOR_TIMEOUT_S = 15.0
 """OVS's monitor restarts a crashed child at most every 10 s."""
 
@@ -41,10 +41,10 @@ _log = logging.getLogger(__name__)
 
 
 class DaemonSupervisor:
-    """A daemon and the loop that keeps it.
+    """Supervises one daemon.
 
-    `before_start` runs before every start (not before an adoption), `on_up` after every start or adoption and before
-    `up` is set.
+    `before_start` runs before every start, but not before an adoption. `on_up` runs after every start or adoption,
+    before `up` is set.
     """
 
     def __init__(
@@ -61,12 +61,12 @@ class DaemonSupervisor:
         self._on_up = on_up
         self._delay_s = 0.0
         self._lost: tuple[Running, float] | None = None
-        """Who ended without being told to, and when (monotonic), until another one runs."""
+        """The process that exited unexpectedly and the monotonic time of its exit, until it is replaced."""
         self.failure = ""
-        """Why the last start failed, with `#` for every number; "" after one that did not."""
+        """Why the last start failed, with every number replaced by `#`; "" after a successful start."""
 
     async def run(self) -> None:
-        """Keep the daemon until cancelled."""
+        """Supervise the daemon until cancelled."""
         while True:
             running = await self._adopt_or_start()
             if running is None:
@@ -74,7 +74,7 @@ class DaemonSupervisor:
             self.running = running
             self._log_restart(running)
             cpu_priority.set_session_niceness(running.pid, self.spec.session_niceness)
-            hastening = asyncio.create_task(self._keep_threads_realtime(running), name=f"hasten-{self.spec.name}")
+            realtime = asyncio.create_task(self._keep_threads_realtime(running), name=f"hasten-{self.spec.name}")
             up_since = time.monotonic()
             try:
                 if self._on_up is not None:
@@ -82,7 +82,7 @@ class DaemonSupervisor:
                 self.up.set()
                 await daemon.wait_for_exit(running)
             finally:
-                hastening.cancel()
+                realtime.cancel()
             self.up.clear()
             self.running = None
             lived_s = time.monotonic() - up_since
@@ -105,16 +105,16 @@ class DaemonSupervisor:
         _log.info(DAEMON_RETURNED, extra=fields | {"why": daemon.exit_reason(self.spec, before)})
 
     async def _keep_threads_realtime(self, running: Running) -> None:
-        """Make threads real-time ones, also those that the daemon starts later."""
+        """Give real-time scheduling to the daemon's threads, including those that it starts later."""
         while self.spec.realtime_threads and cpu_priority.set_realtime(running.pid, self.spec.realtime_threads):
             await asyncio.sleep(THREADS_POLL_S)
 
     async def _adopt_or_start(self) -> Running | None:
-        """Adopt or start; None after a failed start (having waited)."""
+        """Adopt or start the daemon. Return None if the start fails; the next attempt is delayed."""
         running = daemon.find(self.spec)
         if running is not None and self.spec.restart_on_change and not daemon.matches_spec(self.spec, running):
             _log.info(DAEMON_RENEWED, extra={"daemon": self.spec.name, "pid": running.pid})
-            with suppress(Timeout):  # one that hangs is kept as it is
+            with suppress(Timeout):  # if it hangs, adopt it as it is
                 await daemon.stop(self.spec)
             running = daemon.find(self.spec)
         if running is not None:
@@ -129,7 +129,7 @@ class DaemonSupervisor:
             running = await daemon.start(self.spec)
         except (OvenbirdError, TimeoutError) as error:
             self._back_off()
-            reason = re.sub(r"\d+", "#", str(error))  # without its time stamps: the same failure is told once
+            reason = re.sub(r"\d+", "#", str(error))  # drop timestamps, to log the same failure once
             if reason != self.failure:
                 _log.error(DAEMON_START_FAILED, extra={"daemon": self.spec.name, "error": str(error)})
                 self.failure = reason
@@ -143,7 +143,7 @@ class DaemonSupervisor:
         self._delay_s = 0.0 if reset else min(MAX_DELAY_S, max(FIRST_DELAY_S, self._delay_s * 2))
 
     async def _let_monitor_restart(self, dead: Running) -> None:
-        """Give the daemon's own monitor the first chance: return when it started a new child, or is gone itself."""
+        """Give the daemon's own monitor the first chance: return when it has started a new child or has exited."""
         monitor = daemon.process_of(dead.parent)
         deadline = time.monotonic() + MONITOR_TIMEOUT_S
         while monitor is not None and dead.parent > 1 and time.monotonic() < deadline:

@@ -1,7 +1,7 @@
-"""Which of this process's tasks keep failing or are stuck, for the host's facts. One per process, which is one agent.
+"""Tracks which of the agent's tasks keep failing or are stuck, for the host report. There is one instance per process.
 
-Supervisors record attempts and failures. A task marks the steps that must finish with `step`; nothing is cancelled
-when one takes too long, it is only reported.
+Supervisors record attempts and failures. A task wraps the steps that must finish in `step`. A step that takes too long
+is only reported, not cancelled.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ovenbird.process.tasks import in_own_task
 STEP_S = 20.0
 """A step that takes longer is stuck. With the reporter's delay, the status shows it within 30 s."""
 RECOVERED_S = (5.0, 60.0)
-"""Least and most time for which a restarted task must run before it counts as working again."""
+"""Minimum and maximum time that a restarted task must run before it counts as recovered."""
 MAX_TEXT_LENGTH = 300
 
 
@@ -41,19 +41,19 @@ class SupervisedTask:
         self.steps: list[_Step] = []
         self._clock = clock
         self._failures = 0
-        """Since it last worked."""
+        """Failures since the task last worked."""
         self._error = ""
         self._started_s: float | None = None
         """None between two attempts."""
         self._proof_s = 0.0
-        """How long the present attempt must last to prove that the task works."""
+        """How long the current attempt must run before the task counts as recovered."""
 
     async def attempt(self, run: Callable[[], Awaitable[None]]) -> None:
         """Run the task once. Its errors are recorded and raised."""
         self._started_s = began_s = self._clock()
         try:
             await _unless_cancelled(run())
-        except Exception as error:  # for a supervisor
+        except Exception as error:  # recorded, then re-raised for the supervisor
             self._failures = 1 if self._has_recovered() else self._failures + 1
             self._error, self._started_s = describe(error), None
             # A task that fails by a timeout needs that long to fail again.
@@ -64,7 +64,7 @@ class SupervisedTask:
         return self._started_s is not None and self._clock() - self._started_s >= self._proof_s
 
     def report(self) -> TaskReport | None:
-        """Return what is wrong with it. One failure that a restart cures is only logged."""
+        """Return the task's problem, if any. A single failure that a restart fixes is only logged."""
         if self._failures > 1 and not self._has_recovered():
             return TaskReport(error=self._error[:MAX_TEXT_LENGTH])
         late = next((step for step in reversed(self.steps) if self._clock() > step.due_s), None)
@@ -81,7 +81,7 @@ class TaskHealth:
 
     @contextmanager
     def supervising(self, name: str) -> Iterator[SupervisedTask]:
-        """Keep a record for as long as a supervisor runs; steps of the tasks that it starts belong to it."""
+        """Keep a record while a supervisor runs. The steps of the tasks that it starts are attributed to it."""
         task = SupervisedTask(name, self._clock)
         self._tasks.append(task)
         self._current.set(task)
@@ -107,7 +107,7 @@ class TaskHealth:
 
 
 async def _unless_cancelled(work: Awaitable[None]) -> None:
-    """Await the work. A cancellation that came from inside it would end the supervisor silently: it is an error."""
+    """Await the work, and turn an internal cancellation into an error. It would stop the supervisor silently."""
     try:
         await in_own_task(work)
     except asyncio.CancelledError:

@@ -1,7 +1,7 @@
-"""Runs work whose failure the caller outlives.
+"""Runs work in a separate task, so that the caller can continue after it fails.
 
-In Debian 12's Python (3.11.2) a `TaskGroup` that fails leaves its task marked as cancelled. The next `asyncio.timeout`
-there raises `CancelledError` in place of `TimeoutError`, and the task ends without a word.
+In Debian 12's Python (3.11.2), a failed `TaskGroup` leaves its task marked as cancelled. The next `asyncio.timeout` in
+that task raises `CancelledError` instead of `TimeoutError`, and the task exits silently.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from collections.abc import Awaitable, Callable, Coroutine
 
 
 async def in_own_task(work: Awaitable[None]) -> None:
-    """Await it in a task that nobody uses afterwards. Its errors come out, and a cancellation goes in."""
+    """Await the work in a disposable task. Its errors propagate out, and cancellation propagates in."""
     await asyncio.ensure_future(work)
 
 
 async def run_together(*loops: Callable[[], Coroutine[None, None, None]]) -> None:
-    """Run them until all are done or one fails. Raises `ExceptionGroup`, as a `TaskGroup` does."""
+    """Run the loops until all finish or one fails. Raises `ExceptionGroup`, as a `TaskGroup` does."""
 
     async def grouped() -> None:
         async with asyncio.TaskGroup() as group:

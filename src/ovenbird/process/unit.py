@@ -1,8 +1,8 @@
-"""Runs a daemon in a systemd unit of its own: `ovenbird-ovn-northd.service` and the like.
+"""Runs each daemon in its own systemd unit, such as `ovenbird-ovn-northd.service`.
 
-So systemctl(1) shows it, the journal has its log, and nothing that is done to the agent's unit touches it. The unit
-files are installed with Ovenbird (`packaging/daemon.unit`) and run a script that is written here before each start.
-The supervisor restarts a daemon, here as elsewhere. The agent's own unit enables this, by an environment variable.
+This way systemctl(1) shows the daemon, the journal has its log, and actions on the agent's unit do not affect it. The
+unit files are installed with Ovenbird (`packaging/daemon.unit`) and run a script that this module writes before each
+start. Restarts are still done by the supervisor. The agent's own unit enables this with an environment variable.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from ovenbird.process.command import CommandFailed, run
 
 ENABLE_VARIABLE = "OVENBIRD_DAEMON_UNITS"
 JOURNAL = ("-vsyslog:info", "--syslog-method=unix:/dev/log")
-"""Options of Open vSwitch's daemons: syslog(3) would make them wait for a journal that hangs."""
+"""Logging options for the Open vSwitch daemons. With syslog(3) they would block if the journal hangs."""
 STARTED_AT_BOOT = frozenset({"ovsdb-server", "ovs-vswitchd"})
 """Daemons that start before the agent, and whose unit files therefore contain the command."""
 SCRIPTS = Path("/run/ovenbird/daemons")
@@ -38,13 +38,13 @@ class State:
 
     is_loaded: bool
     is_transient: bool
-    """Made by systemd-run(1), as earlier versions did. It hides the unit file for as long as it is loaded."""
+    """Created by systemd-run(1), as earlier versions did. It hides the unit file for as long as it is loaded."""
     is_active: bool
     is_changing: bool
 
 
 def are_enabled(environ: Mapping[str, str] = os.environ) -> bool:
-    """Whether daemons are to have units of their own."""
+    """Whether daemons run in their own units."""
     return bool(environ.get(ENABLE_VARIABLE))
 
 
@@ -74,34 +74,34 @@ async def start(
     runs: Callable[[], bool],
     timeout_s: float,
 ) -> bool:
-    """Run a command that leaves a daemon behind, in the daemon's unit. Return False if that unit is not installed.
+    """Start a forking daemon in its unit. Return False if that unit is not installed.
 
-    `runs` returns whether the daemon is there by now: somebody may have had systemd restart it. Raises `CommandFailed`
-    with the command's output, `Timeout` or `TimeoutError`.
+    `runs` returns whether the daemon is running by now, since an operator may have restarted the unit. Raises
+    `CommandFailed` with the command's output, `Timeout` or `TimeoutError`.
     """
     unit, began_s = unit_of(daemon), time.time()
     async with asyncio.timeout(timeout_s):
         while (state := await _state(unit)).is_active or state.is_changing:
             if runs():
                 return True
-            if not state.is_changing:  # some process is left
+            if not state.is_changing:  # a leftover process keeps the unit active
                 await run("systemctl", "stop", unit, timeout_s=STOP_S)
             await asyncio.sleep(POLL_S)
     if daemon not in STARTED_AT_BOOT:
         write_atomically(SCRIPTS / daemon, script(command, env, stop))
         if state.is_transient:
             write_atomically(RUNTIME_UNITS / f"{unit}.d" / "ovenbird.conf", _commands_of(daemon))
-    if state.is_transient or not state.is_loaded:  # systemd remembers the file of a transient unit that is gone
+    if state.is_transient or not state.is_loaded:  # systemd caches the file of a transient unit that is gone
         await run("systemctl", "daemon-reload", timeout_s=timeout_s)
         if not (await _state(unit)).is_loaded:
             return False
     try:
         await run("systemctl", "start", unit, timeout_s=timeout_s)
     except CommandFailed as error:
-        while await _is_host_stopping():  # systemd starts nothing any more
+        while await _is_host_stopping():  # systemd starts nothing during shutdown
             await asyncio.sleep(HOST_STOPS_S)
-        said = f"{await _last_log_lines(unit, began_s)}{error.evidence}"
-        raise CommandFailed(tuple(command), error.status, said) from None
+        output = f"{await _last_log_lines(unit, began_s)}{error.evidence}"
+        raise CommandFailed(tuple(command), error.status, output) from None
     return True
 
 
@@ -115,7 +115,7 @@ async def _state(unit: str) -> State:
     shown = await run("systemctl", "show", "--property=LoadState,Transient,ActiveState,Job", unit)
     values = dict(line.split("=", 1) for line in shown.splitlines())
     return State(
-        is_loaded=values["LoadState"] in ("loaded", "masked"),  # a masked unit fails to start, as its author wants
+        is_loaded=values["LoadState"] in ("loaded", "masked"),  # a masked unit fails to start, as the operator intended
         is_transient=values["Transient"] == "yes",
         is_active=values["ActiveState"] == "active",
         is_changing=values.get("Job", "") not in ("", "0") or values["ActiveState"].endswith("activating"),
@@ -127,7 +127,7 @@ async def _is_host_stopping() -> bool:
 
 
 async def _last_log_lines(unit: str, since_s: float) -> str:
-    """Return the last lines that a unit's processes have written since then."""
+    """Return the last lines that a unit's processes have logged since `since_s`."""
     which = (f"_SYSTEMD_UNIT={unit}", f"--since=@{since_s:.0f}", f"--lines={LAST_LINES}", "--output=cat")
     try:
         await run("journalctl", "--sync")

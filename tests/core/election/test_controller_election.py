@@ -1,4 +1,4 @@
-"""The election's decisions: who stands, who leads, who gives up, and why."""
+"""The controller election: when a candidate competes, takes over and resigns."""
 
 from __future__ import annotations
 
@@ -45,12 +45,12 @@ LEADER = replace(STANDBY, store_epoch=5, nb=Control(epoch=5, seen={}), tenure=Te
     ("sight", "expected"),
     [
         (replace(STANDBY, lock_held=False), Queue(101.0)),
-        # That a database can be seen again need not come with any change in it.
+        # Poll: a database may become reachable again without any row changing.
         (replace(STANDBY, store_epoch=None), Idle(100.2)),
         (replace(STANDBY, nb=None), Idle(100.2)),
         (replace(STANDBY, eligible_from_s=101.0), Idle(101.0)),
         (STANDBY, Claim(5, 4, Control(epoch=4, seen={}))),
-        # NB was claimed by somebody whom an older Ovenbird database does not know.
+        # NB has an epoch that the Ovenbird database, being older, does not know.
         (replace(STANDBY, nb=Control(epoch=9, seen={})), Claim(10, 4, Control(epoch=9, seen={}))),
         (LEADER, Idle(101.0)),
         (replace(LEADER, now_s=101.0), Beat()),
@@ -66,34 +66,34 @@ LEADER = replace(STANDBY, store_epoch=5, nb=Control(epoch=5, seen={}), tenure=Te
             replace(LEADER, now_s=104.0, tenure=Tenure(epoch=5, confirmed_s=99.0, in_flight_rows=0)),
             Resign(ResignReason.NB_HUNG),
         ),
-        # A great write is slow, not hung.
+        # A large write is slow, not hung.
         (replace(LEADER, now_s=104.0, tenure=Tenure(epoch=5, confirmed_s=99.0, in_flight_rows=1000)), Idle(106.0)),
-        # Looked at last so long ago, it was not run: NB is not to blame.
+        # After such a long gap between checks, the process was not scheduled: NB is not at fault.
         (replace(LEADER, now_s=115.0, checked_s=100.0), Resign(ResignReason.PAUSED)),
         (replace(LEADER, now_s=104.0, checked_s=103.0), Resign(ResignReason.NB_HUNG)),
-        # A reconciler that gets nowhere, with no write under way, gives its place up, and does not stand either.
+        # With a stuck reconciler and no write in flight, a leader resigns and a standby does not compete.
         (replace(LEADER, busy_since_s=41.0), Idle(101.0)),
         (replace(LEADER, busy_since_s=40.0), Resign(ResignReason.STUCK)),
         (replace(LEADER, busy_since_s=40.0, tenure=Tenure(epoch=5, confirmed_s=99.0, in_flight_rows=0)), Idle(104.0)),
         (replace(STANDBY, busy_since_s=40.0), Resign(ResignReason.STUCK)),
         (replace(WITHOUT_LOCK, busy_since_s=40.0), Idle(101.0)),
-        # The holder's heartbeat: it is doubted when one is missing and the next is late, and has its time after that.
+        # A heartbeat is suspect when one is missed and the next is late. The grace period follows.
         (WITHOUT_LOCK, Queue(101.0)),
         (replace(WITHOUT_LOCK, now_s=100.5), Queue(101.0)),
         (replace(WITHOUT_LOCK, now_s=101.0), RecordSuspicion(STILL)),
         (replace(DOUBTED, now_s=101.5), Queue(102.0)),
         (replace(DOUBTED, now_s=102.0), Claim(5, 4, Control(epoch=4, seen={}), preempted=STILL)),
-        # A beat, or a time without the database in sight, and it begins anew.
+        # A new heartbeat, or a period in which the database was unreachable, resets the suspicion.
         (replace(DOUBTED, now_s=102.0, pulse=replace(STILL, beat=8, since_s=101.9)), Queue(103.0)),
         (replace(DOUBTED, now_s=102.0, pulse=replace(STILL, since_s=101.9)), Queue(103.0)),
-        # Not by who cannot act itself, nor from one of which nobody knows that it beats, nor right after failing.
+        # No takeover by a candidate that cannot work, from a controller without heartbeats, or during backoff.
         (replace(DOUBTED, now_s=102.0, nb=None), Queue(102.2)),
         (replace(DOUBTED, now_s=102.0, store_epoch=None), Queue(102.2)),
         (replace(DOUBTED, now_s=102.0, pulse=None), Queue(103.0)),
         (replace(DOUBTED, now_s=102.0, store_epoch=5), Queue(103.0)),
         (replace(DOUBTED, now_s=102.0, can_read_all=False), Idle()),
         (replace(DOUBTED, now_s=102.0, eligible_from_s=105.0), Idle(105.0)),
-        # Hosts too busy to beat do not go on to rob each other.
+        # Overloaded hosts do not keep preempting each other.
         (replace(WITHOUT_LOCK, now_s=102.9, takeovers=1), Queue(103.0)),
         (replace(WITHOUT_LOCK, now_s=103.0, takeovers=1), RecordSuspicion(STILL)),
         (replace(LEADER, can_read_all=False), Resign(ResignReason.UNFIT)),
@@ -139,7 +139,7 @@ sights = st.builds(
 
 
 @given(sights)
-def test_a_claim_raises_both_epochs_and_needs_the_lock_and_both_views(sight: CandidateState) -> None:
+def test_claim_raises_both_epochs_and_needs_the_lock_and_both_views(sight: CandidateState) -> None:
     decision = decide(sight, TIMERS)
     if isinstance(decision, Claim):
         assert (sight.lock_held or decision.preempted) and sight.can_read_all and sight.tenure is None
@@ -149,7 +149,7 @@ def test_a_claim_raises_both_epochs_and_needs_the_lock_and_both_views(sight: Can
 
 
 @given(sights)
-def test_nobody_leads_on_without_lock_or_round_trip_or_against_a_greater_epoch(sight: CandidateState) -> None:
+def test_leader_resigns_without_lock_or_round_trip_or_on_a_higher_epoch(sight: CandidateState) -> None:
     decision = decide(sight, TIMERS)
     if sight.tenure is None or isinstance(decision, Resign):
         return
@@ -179,7 +179,7 @@ standbys = st.builds(
 
 
 @given(standbys)
-def test_nobody_is_robbed_who_beat_since_the_doubt_or_in_its_time(sight: CandidateState) -> None:
+def test_controller_is_not_preempted_after_a_new_heartbeat_or_within_the_grace_period(sight: CandidateState) -> None:
     decision = decide(sight, TIMERS)
     if isinstance(decision, Claim) and decision.preempted is not None:
         pulse, doubt = sight.pulse, sight.doubt
@@ -191,10 +191,10 @@ def test_nobody_is_robbed_who_beat_since_the_doubt_or_in_its_time(sight: Candida
 
 
 @given(pulses, st.integers(0, 9), st.lists(st.floats(0.001, 5.0), max_size=60))
-def test_thefts_make_patient_and_a_heartbeat_that_goes_on_is_left_alone(
+def test_takeovers_lengthen_timeouts_and_a_live_heartbeat_is_never_suspected(
     pulse: ControllerHeartbeat, thefts: int, pauses: list[float]
 ) -> None:
-    """A candidate that looks at arbitrary times: one that beats within the doubt's time is never even doubted."""
+    """However irregularly a candidate polls, it never suspects a heartbeat that advances within `doubt_s`."""
     now_s, doubt = pulse.since_s, None
     for pause_s in pauses:
         now_s += pause_s
@@ -211,13 +211,13 @@ def test_thefts_make_patient_and_a_heartbeat_that_goes_on_is_left_alone(
 
 
 @given(sights)
-def test_waiting_is_never_for_the_past(sight: CandidateState) -> None:
+def test_wait_times_are_in_the_future(sight: CandidateState) -> None:
     decision = decide(sight, TIMERS)
     if isinstance(decision, Queue) or (isinstance(decision, Idle) and decision.until_s is not None):
         assert decision.until_s > sight.now_s
 
 
-def test_backing_off_lets_others_try_and_grows_up_to_a_bound() -> None:
+def test_backoff_grows_up_to_a_limit() -> None:
     waits = [next_candidacy_s(ResignReason.NB_HUNG, failures, 0.0, TIMERS) for failures in range(1, 6)]
     assert waits == [5.0, 10.0, 20.0, 30.0, 30.0]
     assert next_candidacy_s(ResignReason.LOCK_LOST, 0, 7.0, TIMERS) == 7.0
@@ -225,11 +225,11 @@ def test_backing_off_lets_others_try_and_grows_up_to_a_bound() -> None:
 
 
 @given(st.builds(Control, epoch=st.integers(0), holder=st.text(), revision=st.integers(0), beat=st.integers(0)))
-def test_what_the_row_says_is_read_back(control: Control) -> None:
+def test_control_row_round_trips(control: Control) -> None:
     assert read_control(control.external_ids()) == replace(control, seen=control.external_ids())
 
 
-def test_a_row_that_somebody_spoilt_counts_from_zero_but_can_be_claimed() -> None:
+def test_corrupt_control_row_reads_as_zero_and_can_be_claimed() -> None:
     spoilt = {"ovenbird-epoch": "x", "ovenbird-revision": "-1", "else": "1"}
     assert read_control(spoilt) == Control(seen=spoilt)
     assert read_control(None).seen is None

@@ -1,4 +1,4 @@
-"""When certificates are renewed, and when people hear of it."""
+"""When certificates are renewed, and when the operator is warned."""
 
 from __future__ import annotations
 
@@ -40,19 +40,24 @@ def of_days(left: int, *, life: int = 372, signs: bool = False) -> CertificateRe
     [
         (of_days(365), COMPUTE, "", ""),
         (of_days(125), COMPUTE, "", ""),
-        (of_days(123), COMPUTE, "", "ends in 123 days"),
-        (of_days(-3), COMPUTE, "", "ended 3 days ago"),
+        (of_days(123), COMPUTE, "", "expires in 123 days"),
+        (of_days(-3), COMPUTE, "", "expired 3 days ago"),
         (of_days(29 * 365, life=30 * 365), COMPUTE, "", ""),
-        (of_days(380), COMPUTE, "", "does not count yet"),
+        (of_days(380), COMPUTE, "", "not valid yet"),
         (of_days(365), COMPUTE, "ab", "cert renew"),
         (of_days(365), COMPUTE, "cd", ""),
-        (of_days(365), Host(name="h2", address="10.0.0.9", roles=frozenset()), "", "does not name 10.0.0.9"),
-        (of_days(365), CENTRAL, "", "no key of the cluster's authority"),
+        (
+            of_days(365),
+            Host(name="h2", address="10.0.0.9", roles=frozenset()),
+            "",
+            "does not include the address 10.0.0.9",
+        ),
+        (of_days(365), CENTRAL, "", "does not have the CA key"),
         (of_days(365, signs=True), CENTRAL, "", ""),
-        (CertificateReport(trouble="cannot be read"), COMPUTE, "", "ended"),
+        (CertificateReport(trouble="cannot be read"), COMPUTE, "", "expired"),
     ],
 )
-def test_a_certificate_is_renewed_in_time_and_whenever_it_does_not_fit(
+def test_certificate_is_renewed_before_expiry_and_on_mismatch(
     certificate: CertificateReport, host: Host, order: str, why: str
 ) -> None:
     found = renewal_reason(certificate, host, NOW_S, ordered=order)
@@ -60,13 +65,13 @@ def test_a_certificate_is_renewed_in_time_and_whenever_it_does_not_fit(
     assert bool(why) == bool(found)
 
 
-def test_people_hear_of_it_only_when_renewing_has_failed_for_long() -> None:
+def test_operator_is_warned_only_when_renewal_is_long_overdue() -> None:
     assert [left for left in (365, 123, 61, 59, -1) if is_renewal_overdue(of_days(left), NOW_S)] == [59, -1]
-    assert describe_expiry(of_days(1), NOW_S) == "ends in 1 day"
+    assert describe_expiry(of_days(1), NOW_S) == "expires in 1 day"
 
 
 @pytest.mark.parametrize("mark", ["", "[]", "{", '{"h1": "ab"}'])
-def test_an_order_is_for_one_host_and_one_certificate(mark: str) -> None:
+def test_renewal_request_applies_to_one_host_and_certificate(mark: str) -> None:
     assert requested_serial({MARK: mark}, "h2") == ""
     assert requested_serial({MARK: json.dumps({"h2": "ab"})}, "h2") == "ab"
 
@@ -79,31 +84,31 @@ def trusting(*authorities: str, signed_by: str = "") -> CertificateReport:
     ("certificate", "why"),
     [
         (trusting("new", "old"), ""),
-        (trusting("new", "old", signed_by="old"), "another authority signs"),
-        (trusting("old", "new"), "being replaced"),
-        (trusting("old"), "being replaced"),
+        (trusting("new", "old", signed_by="old"), "new CA is signing"),
+        (trusting("old", "new"), "being rotated"),
+        (trusting("old"), "being rotated"),
     ],
 )
-def test_hosts_follow_the_course_to_another_authority(certificate: CertificateReport, why: str) -> None:
-    course = ca_rotation({CA_ROTATION_MARK: '{"at": "c1", "trusted": ["new", "old"]}'})
-    found = renewal_reason(certificate, COMPUTE, NOW_S, course=course)
+def test_hosts_follow_a_ca_rotation(certificate: CertificateReport, why: str) -> None:
+    rotation = ca_rotation({CA_ROTATION_MARK: '{"at": "c1", "trusted": ["new", "old"]}'})
+    found = renewal_reason(certificate, COMPUTE, NOW_S, course=rotation)
     assert why in found
     assert bool(found) == bool(why) == (not is_rotated(certificate, ("new", "old")))
-    assert ca_source(certificate, COMPUTE, course) == ("c1" if "replaced" in why else "")
-    assert ca_source(certificate, replace(COMPUTE, name="c1"), course) == "", "the others have it from there"
+    assert ca_source(certificate, COMPUTE, rotation) == ("c1" if "rotated" in why else "")
+    assert ca_source(certificate, replace(COMPUTE, name="c1"), rotation) == "", "c1 is the source for the others"
 
 
 @pytest.mark.parametrize("mark", ["", "[]", '{"at": "c1"}', '{"trusted": ["new"]}'])
-def test_what_is_no_course_changes_nothing(mark: str) -> None:
+def test_invalid_rotation_record_is_ignored(mark: str) -> None:
     assert ca_rotation({CA_ROTATION_MARK: mark}) is None
     assert renewal_reason(trusting("old"), COMPUTE, NOW_S, course=None) == ""
 
 
-def test_a_host_that_waits_for_its_first_certificate_is_not_told_to_join_again():
-    told = {
+def test_host_awaiting_its_first_certificate_gets_no_rejoin_hint():
+    reports = {
         "h1": CertificateReport(trouble="cannot be read"),
         "h2": CertificateReport(host="h2", trouble="files differ"),
     }
-    hints = {host: hint for _, host, _, hint in certificate_problems(told, NOW_S)}
+    hints = {host: hint for _, host, _, hint in certificate_problems(reports, NOW_S)}
     assert "`ovenbird join TOKEN` on h1" in hints["h1"]
     assert hints["h2"] == ""

@@ -1,16 +1,16 @@
-"""Whose clock is wrong: the one that differs, also when that is the one who looks."""
+"""Clock skew is attributed to the host that differs from the others, even if that is the observer."""
 
 from __future__ import annotations
 
 from ovenbird.plan.health.clocks import clock_warnings
 
 
-def test_a_host_whose_clock_differs_is_named() -> None:
-    (told,) = clock_warnings({"c1": 0.0, "c2": -1.4, "n1": -300.7}, "c1")
-    assert told.startswith("the clock of n1 is 301 s behind")
+def test_host_with_skewed_clock_is_named() -> None:
+    (warning,) = clock_warnings({"c1": 0.0, "c2": -1.4, "n1": -300.7}, "c1")
+    assert warning.startswith("the clock on n1 is 301 s behind")
 
 
-def test_who_finds_most_others_wrong_is_wrong() -> None:
-    (told,) = clock_warnings({"c1": 0.0, "c2": 59.0, "c3": 58.0, "n1": 60.0}, "c1")
-    assert told.startswith("the clock of c1 is 59 s behind")
+def test_observer_is_blamed_if_most_others_differ() -> None:
+    (warning,) = clock_warnings({"c1": 0.0, "c2": 59.0, "c3": 58.0, "n1": 60.0}, "c1")
+    assert warning.startswith("the clock on c1 is 59 s behind")
     assert not list(clock_warnings({"c1": 0.0, "c2": -3.0}, "c1"))

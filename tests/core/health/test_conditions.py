@@ -1,4 +1,4 @@
-"""The state of each thing follows from the verdict's reasons, and is well only on evidence."""
+"""Each object's condition follows from the health reasons, and is healthy only with evidence."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ FLOATING = FloatingIP(network="public", port="vm1")
 
 
 def running(**changes) -> WorkloadInventory:
-    """vm1 and vm2 run on n1; the changes are vm1's."""
+    """Return an inventory with vm1 and vm2 on n1; the changes apply to vm1."""
     there = (replace(VM1, **changes), replace(VM1, port="vm2"))
     return WorkloadInventory(by_host={"n1": there}, bound={each.port: "n1" for each in there})
 
@@ -70,10 +70,10 @@ def of(snapshot: Snapshot) -> Conditions:
         (measured(routers=(router(lacking={"g2": "uplink"}),)), WARNING),
     ],
 )
-def test_a_standby_is_well_only_when_it_is_known_to_be_fit(snapshot, state):
-    leg = snapshot.routers[0]
-    assert of(snapshot).gateway("g2", leg).state == state
-    assert of(snapshot).standbys(leg) == (["g2"] if state == HEALTHY else [])
+def test_standby_is_healthy_only_with_recent_passing_checks(snapshot, state):
+    port = snapshot.routers[0]
+    assert of(snapshot).gateway("g2", port).state == state
+    assert of(snapshot).standbys(port) == (["g2"] if state == HEALTHY else [])
 
 
 @pytest.mark.parametrize(
@@ -88,12 +88,12 @@ def test_a_standby_is_well_only_when_it_is_known_to_be_fit(snapshot, state):
         (measured(running=running(fault=Fault.CONTESTED)), BAD),
     ],
 )
-def test_a_workload_and_its_floating_ip_are_no_better_than_their_host(snapshot, state):
+def test_workload_and_floating_ip_inherit_their_hosts_condition(snapshot, state):
     assert of(snapshot).workload(snapshot.running.on("n1")[0]).state == state
     assert of(snapshot).floating_ip("web", FLOATING, "r1").state == state
 
 
-def test_addresses_are_no_better_than_their_router():
+def test_addresses_inherit_their_routers_condition():
     snapshot = replace(balanced(vm1=True), routers=(router(active=""),))
     assert of(snapshot).floating_ip("web", FLOATING, "r1").state == BAD
     assert of(snapshot).floating_ip("web", FLOATING.model_copy(update={"distributed": True}), "r1").state == HEALTHY
@@ -110,11 +110,11 @@ def test_addresses_are_no_better_than_their_router():
         (n1_down(balanced(vm1=True)), BAD),
     ],
 )
-def test_a_load_balancer_is_well_only_when_all_targets_pass_a_check(snapshot, state):
+def test_load_balancer_is_healthy_only_when_all_targets_pass_a_check(snapshot, state):
     assert of(snapshot).load_balancer(*load_balancer_health(snapshot)).state == state
 
 
-def test_a_reason_marks_the_hosts_that_it_is_about_and_no_others():
+def test_reason_affects_only_the_hosts_that_it_concerns():
     def marked(conditions: Conditions) -> dict[str, str]:
         found = {name: conditions.host(name).state for name in ("c1", "c2", "c3", "g1", "g2", "n1", "n2")}
         return {name: state for name, state in found.items() if state != HEALTHY}
@@ -127,13 +127,13 @@ def test_a_reason_marks_the_hosts_that_it_is_about_and_no_others():
     assert len(marked(of(measured(controller=Controller())))) == 7
 
 
-def test_a_router_is_cut_off_by_a_failing_gateway_and_not_by_its_hold_down():
-    leg = router(physnet="ext")
-    assert of(measured(routers=(leg,), fitness=(BAD_GATEWAY,))).why_not_forwarding(leg)
-    assert not of(measured(routers=(leg,), fitness=(HELD_GATEWAY,))).why_not_forwarding(leg)
+def test_router_stops_forwarding_on_a_failing_gateway_but_not_in_hold_down():
+    port = router(physnet="ext")
+    assert of(measured(routers=(port,), fitness=(BAD_GATEWAY,))).why_not_forwarding(port)
+    assert not of(measured(routers=(port,), fitness=(HELD_GATEWAY,))).why_not_forwarding(port)
 
 
-def test_a_long_table_is_cut_and_has_the_worst_first():
+def test_long_table_is_truncated_with_the_worst_first():
     many = (*(replace(VM1, port=f"a{n}") for n in range(1000)), replace(VM1, port="z", fault=Fault.UNBOUND))
     inventory = Inventory()
     for each in SAMPLE:

@@ -1,4 +1,4 @@
-"""The drawn network: everything has its place by its name, whatever breaks, and what breaks is marked."""
+"""The network diagram: nodes keep their position during failures, and failures are marked."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def states(picture: Diagram) -> dict[str, str]:
     return {node.id: node.state for layer in picture.layers for node in layer.nodes}
 
 
-def test_all_is_in_its_layer_and_the_active_gateway_is_seen():
+def test_nodes_are_in_their_layers_and_the_active_gateway_is_marked():
     picture = drawn(measured())
     assert {node.id for layer in picture.layers for node in layer.nodes} == {
         *("outside public", "gateway g1", "gateway g2", "router r1", "network blue", "workloads blue n1")
@@ -47,14 +47,14 @@ def test_all_is_in_its_layer_and_the_active_gateway_is_seen():
     }
 
 
-def test_nothing_moves_when_something_breaks():
+def test_layout_does_not_change_on_failure():
     well, ill = drawn(measured()), drawn(measured(bfd=told(**DEAD_G1).bfd))
     assert list(states(well)) == list(states(ill))
     assert states(ill)["gateway g1"] == BAD
     assert Link("outside public", "gateway g1", "broken") in ill.links
 
 
-def test_drained_and_unfit_gateways_and_lost_workloads_are_marked():
+def test_drained_and_unhealthy_gateways_and_unknown_workloads_are_marked():
     assert states(drawn(measured(drained=frozenset({"g2"}))))["gateway g2"] == DRAINED
     unfit = measured(fitness=(GatewayHealthView(name="g1", physnet="ext", bad=("uplink: no carrier",)),))
     assert states(drawn(unfit))["gateway g1"] == WARNING
@@ -63,23 +63,23 @@ def test_drained_and_unfit_gateways_and_lost_workloads_are_marked():
     assert states(drawn(n1_down(measured())))["workloads blue n1"] == UNKNOWN
 
 
-def test_ports_of_other_systems_are_drawn():
+def test_foreign_ports_are_drawn():
     theirs = measured(running=running(port="theirs", kind=Kind.FOREIGN))
     assert [node.name for node in drawn(theirs).layers[4].nodes] == ["vm2", "theirs"]
 
 
-def test_nothing_is_green_where_evidence_is_missing():
+def test_nothing_is_healthy_without_evidence():
     blind = measured(reports={}, routers=None, problems=None)
     blind = replace(blind, running=replace(blind.running, unreadable="no quorum"))
     assert set(states(drawn(blind)).values()) == {UNKNOWN}
 
 
-def test_a_broken_tunnel_between_gateways_that_live_is_drawn():
+def test_broken_tunnel_between_live_gateways_is_drawn():
     ends = (bfd("g1", "g2", up=False), bfd("g2", "g1", up=False), bfd("g1", "n1"), bfd("n1", "g1"), bfd("n1", "g2"))
     assert Link("gateway g1", "gateway g2", "broken") in drawn(measured(bfd=ends)).links
 
 
-def test_of_many_the_first_are_drawn_and_those_that_are_not_well():
+def test_large_layer_is_truncated():
     many = [declared(f"net{number:03}", Network(cidr=f"10.0.{number}.0/24")) for number in range(100)]
     layer = drawn(measured(), *many).layers[3]
     assert (len(layer.nodes), layer.more) == (MAX_NODES, 101 - MAX_NODES)

@@ -1,4 +1,4 @@
-"""Health rules: each triggered by one example and kept quiet by a near miss; and what must hold for every snapshot."""
+"""Health rules: one example triggers each rule and a near miss does not. Also properties of every snapshot."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def nb(*states):
 
 
 def northds(*states, told_age_s=None):
-    """The first is asked live, the others are what their agents told so long ago."""
+    """The first state is queried directly; the others come from host reports of the given age."""
     ages = (None, told_age_s, told_age_s)
     return healthy(
         northds=tuple(
@@ -124,7 +124,7 @@ def chassis(name, **changes):
 
 
 def told(**ups):
-    """Return a healthy snapshot in which some ends of BFD sessions, `g1_g2=False`, tell something else."""
+    """Return a healthy snapshot in which some ends of BFD sessions are changed, as in `g1_g2=False`."""
     changed = {tuple(pair.split("_")): up for pair, up in ups.items()}
     return healthy(bfd=tuple(replace(b, up=changed.get((b.host, b.peer), b.up)) for b in healthy().bfd))
 
@@ -150,7 +150,7 @@ DEAD_G1 = {"g1_g2": False, "g2_g1": False, "g1_n1": False, "n1_g1": False}
 
 
 def hung_northd():
-    """Return a healthy snapshot in which one northd runs and does not answer."""
+    """Return a healthy snapshot in which one ovn-northd is running but not responding."""
     seen = northds(ACTIVE, STANDBY, NOT_ASKED)
     return replace(seen, northds=(*seen.northds[:2], replace(seen.northds[2], hangs=True)))
 
@@ -315,7 +315,7 @@ NEAR_MISSES = {
 }
 
 
-def test_everything_in_order_is_healthy():
+def test_cluster_without_faults_is_healthy():
     assert evaluate_health(healthy()).reasons == ()
     assert evaluate_health(healthy()).verdict is HealthStatus.HEALTHY
 
@@ -329,7 +329,7 @@ def test_rule_triggers(rule):
 
 
 @pytest.mark.parametrize("rule", NEAR_MISSES)
-def test_rule_keeps_quiet_at_a_near_miss(rule):
+def test_rule_does_not_trigger_on_a_near_miss(rule):
     assert rule not in {reason.rule for reason in evaluate_health(NEAR_MISSES[rule]).reasons}
 
 
@@ -344,54 +344,58 @@ def test_every_rule_is_documented_and_has_an_example_and_a_near_miss():
     assert here - {"gateway.not_learnt"} <= set(TRIGGERS) == set(NEAR_MISSES)
 
 
-def test_a_next_hop_that_no_router_uses_may_stay_unknown():
+def test_unused_next_hop_may_stay_unknown():
     assert "gateway.unknown" not in {one.rule for one in evaluate_health(unanswered(60, "next hop of other")).reasons}
 
 
-def test_a_chassis_that_confirms_nothing_is_found_while_changes_keep_coming():
+def test_stuck_chassis_is_detected_during_continuous_changes():
     stuck = replace(chassis("n2", nb_cfg=3), sb_cfg_age_s=1.0, sb_cfg_due=4)
     assert [(one.rule, one.subject) for one in evaluate_health(stuck).reasons] == [("chassis.lagging", "n2")]
     assert evaluate_health(replace(stuck, sb_cfg_due=3)).reasons == ()
 
 
 def no_quorum(*states, former=0):
-    """Return what is said of an NB without a quorum whose declared hosts' members are in these states."""
+    """Return the DOWN reason for an NB without quorum whose declared members are in these states."""
     view = database(states=states)
     view = replace(view, listed=(*view.members, *[FORMER] * former))
     [reason] = [one for one in evaluate_health(healthy(databases=(view,))).reasons if one.verdict is HealthStatus.DOWN]
     return reason
 
 
-def test_without_a_quorum_the_hosts_that_are_off_are_named_and_not_those_that_run():
-    assert no_quorum(D, U, D, former=1).hint.startswith("bring back c2: 3 of 4 members are needed, 2 run")
-    assert no_quorum(D, A, A).hint == "bring one of them back: c2, c3"
-    assert no_quorum(D, U, U).hint == "bring one of them back: c2, c3; if only c1 is cut off, ask another central host"
-    assert "don't reach each other" in no_quorum(D, D, U).hint
-    assert no_quorum(D, A, D, former=3).hint.endswith("too few of the others can come back: `ovenbird recover` on c1")
+def test_quorum_hint_names_only_the_hosts_that_are_down():
+    assert no_quorum(D, U, D, former=1).hint.startswith("bring back c2: quorum needs 3 of 4 members, 2 running")
+    assert no_quorum(D, A, A).hint == "bring back one of these hosts: c2, c3"
+    assert no_quorum(D, U, U).hint == (
+        "bring back one of these hosts: c2, c3; if only c1 is partitioned, check the status on another central host"
+    )
+    assert "cannot reach each other" in no_quorum(D, D, U).hint
+    assert no_quorum(D, A, D, former=3).hint.endswith(
+        "too few of the others can return: run `ovenbird db recover` on c1"
+    )
 
 
-def test_a_former_member_is_told_with_the_command_that_removes_it():
+def test_former_member_is_reported_with_the_command_that_removes_it():
     [reason] = evaluate_health(listed(FORMER)).reasons
-    assert "nb counts 4 members, so that 3 must live" in reason.message
+    assert "nb has 4 members, so quorum needs 3" in reason.message
     assert f"`ovenbird host remove {FORMER.sid}`" in reason.hint
 
 
-def test_a_router_that_sb_has_no_gateways_for_is_not_said_to_have_none():
+def test_router_without_candidates_in_sb_points_to_the_gateway_list():
     [reason] = [
         one
         for one in evaluate_health(healthy(routers=(router(active="", gateways=()),))).reasons
         if one.subject == "r1"
     ]
-    assert reason.hint == "SB has no gateway for it: see `ovenbird gateway list`"
+    assert reason.hint == "SB lists no gateway for this router: run `ovenbird gateway list`"
 
 
-def test_one_stranded_router_of_two_degrades_and_all_of_them_are_down():
+def test_one_router_without_gateway_is_degraded_and_all_is_down():
     one = evaluate_health(healthy(routers=(router(), router("r2", active=""))))
     both = evaluate_health(healthy(routers=(router(active=""), router("r2", active=""))))
     assert (one.verdict, both.verdict) == (HealthStatus.DEGRADED, HealthStatus.DOWN)
 
 
-def test_a_router_whose_gateway_everybody_sees_dead_is_stranded_until_the_standby_takes_over():
+def test_router_on_a_failed_gateway_has_no_gateway_until_failover():
     before = told(**DEAD_G1)
     after = replace(before, routers=(router(active="g2"),))
     assert "router.no_gateway" in {reason.rule for reason in evaluate_health(before).reasons}
@@ -400,7 +404,7 @@ def test_a_router_whose_gateway_everybody_sees_dead_is_stranded_until_the_standb
     assert {"router.moved", "router.last_gateway", "bfd.down"} <= rules
 
 
-def test_a_gateway_that_nobody_hears_is_dead_whatever_it_last_said_of_itself():
+def test_peers_bfd_state_overrides_a_gateways_own_report():
     snapshot = told(g2_g1=False, n1_g1=False)
     assert is_gateway_up(snapshot, "g1") is False
     assert is_gateway_up(told(g2_g1=False), "g1") is True
@@ -409,12 +413,12 @@ def test_a_gateway_that_nobody_hears_is_dead_whatever_it_last_said_of_itself():
     assert is_gateway_up(replace(chassis("g1", heartbeat_age_s=None), bfd=()), "g1") is None
 
 
-def test_a_silent_agent_does_not_make_its_gateway_dead():
+def test_unresponsive_agent_does_not_make_its_gateway_down():
     snapshot = chassis("g1", heartbeat_age_s=3600.0)
     assert {reason.rule for reason in evaluate_health(snapshot).reasons} == {"chassis.agent_silent"}
 
 
-def test_bfd_that_was_told_long_ago_is_unknown():
+def test_stale_bfd_state_is_unknown():
     old = healthy(bfd=tuple(replace(b, age_s=HEARTBEAT_STALE_S + 1, up=False) for b in healthy().bfd))
     assert {reason.rule for reason in evaluate_health(old).reasons} == {"bfd.unknown"}
 
@@ -424,7 +428,7 @@ def test_groups_of_one_need_no_bfd_and_others_need_each_pair_once():
     assert sessions_needed((router(), router("r2"))) == [("g1", "g2"), ("g1", "n1"), ("g2", "n1")]
 
 
-def test_no_routers_need_neither_gateways_nor_bfd():
+def test_cluster_without_routers_needs_neither_gateways_nor_bfd():
     assert evaluate_health(healthy(routers=(), bfd=())).verdict is HealthStatus.HEALTHY
 
 
@@ -441,7 +445,7 @@ known_or_not = st.sampled_from([True, None])
 
 @st.composite
 def partly_unknown(draw):
-    """Draw a healthy snapshot in which any part may not have been asked."""
+    """Draw a healthy snapshot in which any query may have failed."""
     seen = healthy()
     views = tuple(
         replace(view, members=tuple(replace(m, state=draw(st.sampled_from([m.state, U]))) for m in view.members))
@@ -480,7 +484,7 @@ def test_unknown_alone_is_never_down(snapshot):
 
 
 @given(partly_unknown())
-def test_whatever_is_unknown_is_never_healthy(snapshot):
+def test_unknown_is_never_healthy(snapshot):
     asked = (
         all(m.state is not U for view in snapshot.databases for m in view.members)
         and all(n.state is not NOT_ASKED for n in snapshot.northds)
@@ -493,7 +497,7 @@ def test_whatever_is_unknown_is_never_healthy(snapshot):
         assert evaluate_health(snapshot).verdict is not HealthStatus.HEALTHY
 
 
-def test_a_gateway_with_something_bad_is_named_with_its_evidence():
+def test_failed_gateway_check_is_reported_with_its_evidence():
     found = evaluate_health(healthy(fitness=(BAD_GATEWAY,)))
     assert [(one.rule, one.subject) for one in found.reasons] == [("gateway.bad", "g1")]
     assert "eth1 has no carrier" in found.reasons[0].message
@@ -501,7 +505,7 @@ def test_a_gateway_with_something_bad_is_named_with_its_evidence():
     assert evaluate_health(healthy(fitness=(unjudged,))).verdict is HealthStatus.HEALTHY
 
 
-def test_who_is_unfit_is_so_for_routers_of_that_physical_network_only():
+def test_gateway_is_unhealthy_only_for_routers_of_that_physical_network():
     seen = healthy(fitness=(GatewayHealthView(name="g1", physnet="ext", bad=("uplink: dead",), unfit=None),))
     assert why_unhealthy(seen, router(physnet="ext"), "g1") == "uplink: dead"
     assert why_unhealthy(seen, router(physnet="other"), "g1") == ""

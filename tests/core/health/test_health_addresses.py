@@ -1,4 +1,4 @@
-"""What the status makes of gateways' reports about external addresses."""
+"""Health rules for the gateways' reports about external addresses."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ def seeing(*conflicts: AddressConflict) -> HostFacts:
     return HostFacts(addresses=AddressesReport(conflicts=conflicts))
 
 
-def test_an_older_agent_and_one_without_conflicts_are_healthy() -> None:
+def test_older_agent_and_report_without_conflicts_are_healthy() -> None:
     assert judged(g1=HostFacts(), g2=seeing()) == []
     assert read_facts(seeing().to_text()).addresses is not None
 
 
-def test_two_gateways_for_one_router_are_one_reason_that_names_both() -> None:
+def test_two_active_gateways_for_one_router_are_one_reason_naming_both() -> None:
     facts = seeing(TWICE, replace(TWICE, address="172.16.0.102"))
     (both,) = judged(g1=facts, g2=facts)
     assert (both.rule, both.subject) == ("address.duplicate_gateway", "r1_public")
@@ -41,7 +41,7 @@ def test_two_gateways_for_one_router_are_one_reason_that_names_both() -> None:
     assert "g2" in silent.hint
 
 
-def test_a_gateway_that_does_not_probe_is_unknown_unless_its_fault_is_known() -> None:
+def test_gateway_that_does_not_probe_is_unknown_unless_a_fault_explains_it() -> None:
     def unchecked(for_s: float) -> HostFacts:
         return HostFacts(addresses=AddressesReport(unchecked={"ext": Unchecked(why="no", since_s=NOW_S - for_s)}))
 

@@ -1,4 +1,4 @@
-"""Targets that the cluster loses change the verdict; a guest's own failure is only a warning."""
+"""Targets lost through a cluster fault change the health status; a guest's own failure is only a warning."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_targets_and_reasons(snapshot, states, rules):
     assert [one.rule for one in load_balancer_rules(snapshot)] == [f"load_balancer.{one}" for one in rules.split()]
 
 
-def test_stopped_guests_are_warnings_and_many_are_cut_short():
+def test_stopped_guests_are_warnings_and_long_lists_are_truncated():
     stopped = balanced(vm1=False, idle=False)
     assert evaluate_health(stopped).reasons == ()
     assert len(target_warnings(stopped)) == 3

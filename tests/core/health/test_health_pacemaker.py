@@ -1,4 +1,4 @@
-"""Status says what would keep another host from taking over, before one dies."""
+"""The status reports Pacemaker faults that would prevent a failover, before a host fails."""
 
 from __future__ import annotations
 
@@ -30,21 +30,24 @@ def rules(report: PacemakerReport | None, *, answers: bool) -> list[str]:
         (replace(FINE, missing_votes=1, online=("h1",), offline=("h2",)), []),
         (replace(FINE, in_maintenance=True, standby=("h2",)), ["pacemaker.maintenance", "pacemaker.standby"]),
         (replace(FINE, failed_fencing="h2 at noon: no route", offline=("h2",)), ["pacemaker.fence_failed"]),
-        (replace(FINE, failed_fencing="h2 at noon: no route"), []),  # it has come back by itself
+        (replace(FINE, failed_fencing="h2 at noon: no route"), []),  # h2 is online again
         (replace(FINE, is_fencing=True, idle_fences=("fence-h2",)), ["pacemaker.no_fence"]),
-        (replace(FINE, is_fencing=True, idle_fences=("fence-h1",), offline=("h2",)), []),  # that one would use it
+        (
+            replace(FINE, is_fencing=True, idle_fences=("fence-h1",), offline=("h2",)),
+            [],
+        ),  # the device would run on the offline host
     ],
 )
-def test_each_obstacle_is_named(report: PacemakerReport | None, expected: list[str]) -> None:
+def test_each_failover_blocker_is_reported(report: PacemakerReport | None, expected: list[str]) -> None:
     assert rules(report, answers=report is not None) == expected
 
 
-def test_a_raft_cluster_has_no_pacemaker() -> None:
+def test_raft_cluster_has_no_pacemaker_reasons() -> None:
     assert rules(None, answers=True) == []
 
 
 @pytest.mark.parametrize(("state", "is_named"), [(MemberState.FOLLOWER, True), (MemberState.UNKNOWN, False)])
-def test_a_host_without_pacemaker_is_named_unless_it_is_off_as_a_whole(state: MemberState, is_named: bool) -> None:
+def test_host_offline_in_pacemaker_is_reported_unless_it_is_down(state: MemberState, is_named: bool) -> None:
     nb = DatabaseView(name="nb", members=(Member(host="h2", remote="tcp:192.0.2.2:6641", state=state),))
     report = replace(FINE, online=("h1",), offline=("h2",))
     seen = Snapshot(cluster="pair", observer="h1", at_s=0, pacemaker=report, databases=(nb,))

@@ -1,4 +1,4 @@
-"""Copies of active-backup databases: how late they are is told, and is an illness only when it is much."""
+"""Replication lag of active-backup databases is always exported, and degrades the cluster only above a threshold."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ovenbird.plan.health.rules.replicas import MAX_LAG_S
 
 
 @pytest.mark.parametrize(("late_s", "rules"), [(0, []), (MAX_LAG_S // 2, []), (MAX_LAG_S, ["database.copy_late"])])
-def test_a_copy_that_is_late(late_s: int, rules: list[str]) -> None:
+def test_replication_lag_degrades_above_the_threshold(late_s: int, rules: list[str]) -> None:
     view = database(states=(L, F))
     members = (view.members[0], replace(view.members[1], behind_s=late_s))
     snapshot = healthy(databases=(replace(view, members=members, is_active_backup=True),))

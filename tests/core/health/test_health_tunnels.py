@@ -1,4 +1,4 @@
-"""Health rules for tunnels: who is blamed, and what is left to other rules."""
+"""Health rules for tunnels: which host is reported, and which faults are left to other rules."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def losing(*peers: str, path_mtu: int = 0) -> TunnelsReport:
 
 
 def cluster(**tunnels: TunnelsReport | None) -> Snapshot:
-    """g1 and g2 watch each other and n1 by BFD; nobody watches n2."""
+    """g1 and g2 have BFD sessions with each other and with n1; n2 has none."""
     reports = dict.fromkeys(("g1", "g2", "n1", "n2"), FINE) | tunnels
     return healthy(reports={host: Report(facts=HostFacts(tunnels=one), host_now_s=0) for host, one in reports.items()})
 
@@ -48,12 +48,15 @@ CASES = {
     "older peer": (cluster(n1=losing("n2"), n2=None), []),
     "peer has just restarted": (cluster(n1=losing("n2"), n2=replace(FINE, answers=False)), []),
     "peer has just lost power": (with_n2(cluster(n1=losing("n2")), heartbeat_age_s=11.0), []),
-    "peer's agent is silent": (silent_n2(cluster(n1=losing("n2"))), []),
+    "peer's agent does not report": (silent_n2(cluster(n1=losing("n2"))), []),
     "BFD reports it": (bfd_down(cluster(n1=losing("g1")), {"n1", "g1"}), []),
-    "host is dead": (bfd_down(cluster(n1=losing("n2"), n2=losing("n1")), {"n1", "g1"}, {"n1", "g2"}), []),
-    "small path": (cluster(n1=losing("n2", path_mtu=1400), n2=losing("n1")), [("tunnel.mtu", "n1-n2")]),
-    "small path silences the agent": (silent_n2(cluster(n1=losing("n2", path_mtu=1400))), [("tunnel.mtu", "n1-n2")]),
-    "small interface": (
+    "host is down": (bfd_down(cluster(n1=losing("n2"), n2=losing("n1")), {"n1", "g1"}, {"n1", "g2"}), []),
+    "small path MTU": (cluster(n1=losing("n2", path_mtu=1400), n2=losing("n1")), [("tunnel.mtu", "n1-n2")]),
+    "small path MTU blocks the agent's reports": (
+        silent_n2(cluster(n1=losing("n2", path_mtu=1400))),
+        [("tunnel.mtu", "n1-n2")],
+    ),
+    "small interface MTU": (
         cluster(n1=losing("n2", path_mtu=1400), n2=replace(FINE, interface_mtu=1400)),
         [("tunnel.nic_mtu", "n2")],
     ),

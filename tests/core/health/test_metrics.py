@@ -1,4 +1,4 @@
-"""Metrics from a snapshot: what each says, and that what is not known is left out."""
+"""The metrics of a snapshot: their values, and the omission of unknown ones."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def seen_of(snapshot: Snapshot) -> CentralCollector:
 
 
 def read(snapshot: Snapshot, **changes) -> dict[str, float]:
-    """Return every sample as Prometheus reads it: `name{label,...}`, the labels' values alone."""
+    """Return every sample as Prometheus parses it, keyed by `name{label values}`."""
     seen = seen_of(snapshot)
     families = text_string_to_metric_families(render_metrics(replace(seen, **changes)).decode())
     return {
@@ -103,7 +103,7 @@ WELL = {
 }
 
 
-def test_a_healthy_cluster_in_numbers():
+def test_metrics_of_a_healthy_cluster():
     found = read(measured(autonomy=GATEWAYS))
     assert {name: found.get(f"ovenbird_{name}") for name in WELL} == WELL
     assert not [name for name in found if name.startswith("ovenbird_reasons")]
@@ -147,7 +147,7 @@ def test_a_healthy_cluster_in_numbers():
         (healthy(log_entries={"sb": 70}), {"database_log_entries{sb,c1}": 70}),
     ],
 )
-def test_what_is_wrong_in_numbers(snapshot, expected):
+def test_metrics_of_each_fault(snapshot, expected):
     found = read(snapshot)
     assert {name: found.get(f"ovenbird_{name}") for name in expected} == expected
 
@@ -162,13 +162,13 @@ def test_what_is_wrong_in_numbers(snapshot, expected):
         (balanced(checked=False, vm1=None), None, None),
     ],
 )
-def test_a_load_balancer_is_not_down_only_on_evidence(snapshot, cluster, guests):
+def test_load_balancer_down_metric_needs_evidence(snapshot, cluster, guests):
     found = read(snapshot)
     assert found.get("ovenbird_load_balancer_down{cluster,web}") == cluster
     assert found.get("ovenbird_load_balancer_down{guests,web}") == guests
 
 
-def test_what_is_not_known_is_left_out():
+def test_unknown_values_are_omitted():
     blind = healthy(
         controller=Controller(why="the Ovenbird database cannot be reached"),
         sb_cfg=None,
@@ -192,7 +192,7 @@ def test_what_is_not_known_is_left_out():
     assert found["ovenbird_database_member_up{nb,c1}"] == 1
 
 
-def test_failovers_are_counted_once_whatever_the_database_forgets():
+def test_failovers_are_counted_once_even_after_their_records_expire():
     def changes(*told: tuple[int, str]) -> dict[tuple[int, str], GatewayChangeRecord]:
         records = [GatewayChangeRecord(at_ms=at, router="r1", before="g1", after="g2", cause=why) for at, why in told]
         return {(one.at_ms, one.router): one for one in records}
@@ -207,7 +207,7 @@ def test_failovers_are_counted_once_whatever_the_database_forgets():
     assert failovers.counts == {"r1": 2}
 
 
-def test_an_outage_is_counted_once_its_length_is_known():
+def test_outage_is_counted_once_its_length_is_known():
     def changes(outage_ms: int | None) -> dict[tuple[int, str], GatewayChangeRecord]:
         told = {"at_ms": 150, "router": "r1", "before": "g1", "after": "g2", "cause": "failover"}
         return {(150, "r1"): GatewayChangeRecord(**told, estimate=Estimate(outage_ms=outage_ms))}
@@ -227,14 +227,14 @@ def name_of(family: Metric) -> str:
 
 
 @pytest.mark.parametrize("file", ["alerts.yaml", "grafana.json"])
-def test_alerts_and_dashboard_ask_for_metrics_that_there_are(file):
+def test_alerts_and_dashboard_use_only_existing_metrics(file):
     text = (ROOT / "examples" / file).read_text(encoding="utf-8")
     asked = set(re.findall(r"\bovenbird_\w+", text))
     assert len(asked) > 10
     assert asked <= {name_of(family) for family in families()}
 
 
-def test_the_manual_has_every_metric():
+def test_manual_lists_every_metric():
     page = (ROOT / "docs/metrics.md").read_text(encoding="utf-8")
     section = page.partition("\n## Central hosts\n")[2].partition("\n## ")[0]
     rows = [line.split(" | ") for line in section.splitlines() if line.startswith("| `")]

@@ -1,4 +1,4 @@
-"""What is unsafe as it is built: each rule finds its case, and says nothing of what is not known."""
+"""Topology checks: each rule finds its case, and unknown state produces no finding."""
 
 from __future__ import annotations
 
@@ -60,20 +60,20 @@ def rules(topology: Topology) -> list[str]:
     return [finding.rule for finding in findings(topology)]
 
 
-def test_nothing_is_found_in_a_safe_cluster_nor_in_one_of_which_nothing_is_known():
+def test_safe_or_unknown_cluster_has_no_findings():
     assert rules(SAFE) == []
     assert rules(Topology(cluster=cluster(), inventory=DECLARED)) == []
 
 
 def certified(*signing: str) -> dict[str, CertificateReport]:
-    """Certificates of the central hosts, of which some have the authority's key."""
+    """Return the central hosts' certificates; the named hosts have the CA key."""
     return {
         name: CertificateReport(host=name, serial="ab", ends_s=10**9, signs=name in signing)
         for name in ("c0", "c1", "c2")
     }
 
 
-def test_an_authority_on_two_hosts_is_safe_and_one_that_is_not_known_is_no_finding():
+def test_ca_key_on_two_hosts_or_unknown_is_no_finding():
     assert rules(replace(SAFE, certificates=certified("c1", "c2"))) == []
     assert rules(replace(SAFE, certificates={"c1": certified("c1")["c1"]})) == []
 
@@ -137,17 +137,17 @@ def test_each_rule_finds_its_case_and_nothing_else(rule: str):
     assert finding.hint
 
 
-def test_what_could_not_be_asked_accuses_nobody():
+def test_failed_query_produces_no_finding():
     unknown_chassis = CASES["gateway.unknown_chassis"]
     assert rules(replace(unknown_chassis, chassis=None)) == []
     assert rules(replace(CASES["floating_ip.no_uplink"], places=None)) == []
 
 
-def test_the_placeholder_for_a_dead_gateway_is_no_unknown_chassis():
+def test_placeholder_for_a_dead_gateway_is_not_an_unknown_chassis():
     assert rules(replace(SAFE, ports=(replace(PORT, listed=("g1", "ovenbird-vacant")),))) == []
 
 
-def test_four_central_hosts_are_only_warned_of_and_the_unsafe_comes_first():
+def test_four_central_hosts_are_a_warning_and_unsafe_findings_come_first():
     found = findings(replace(CASES["gateway.single"], cluster=cluster(centrals=4, gateways=1)))
     assert [(one.rule, one.severity) for one in found] == [
         ("gateway.single", Severity.UNSAFE),
@@ -155,7 +155,7 @@ def test_four_central_hosts_are_only_warned_of_and_the_unsafe_comes_first():
     ]
 
 
-def test_commands_to_copy_are_quoted_for_a_shell():
+def test_commands_in_hints_are_shell_quoted():
     port = GatewayPort(name="old; reboot", router="theirs", redirect_chassis="$(id)")
     (finding,) = findings(replace(SAFE, ports=(port,)))
     assert shlex.split(finding.hint)[:4] == ["ovn-nbctl", "lrp-set-gateway-chassis", "old; reboot", "$(id)"]

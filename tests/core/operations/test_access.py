@@ -25,7 +25,7 @@ BLIND = replace(SHARED, unreached=("10.0.0.2:6645",))
 
 
 @pytest.mark.parametrize(
-    ("now", "told", "then"),
+    ("now", "reports", "then"),
     [
         (Access.SHARED, (SHARED, SHARED), Access.APART),
         (Access.SHARED, (SHARED, None), Access.SHARED),
@@ -36,20 +36,20 @@ BLIND = replace(SHARED, unreached=("10.0.0.2:6645",))
         (Access.BY_ROLE, (SHARED, None), Access.BY_ROLE),
     ],
 )
-def test_a_step_is_taken_once_every_central_host_can_follow(
-    now: Access, told: tuple[AccessReport | None, ...], then: Access
+def test_stage_advances_once_every_central_host_is_ready(
+    now: Access, reports: tuple[AccessReport | None, ...], then: Access
 ) -> None:
-    assert next_access_stage(now, {f"c{number}": one for number, one in enumerate(told)}) is then
+    assert next_access_stage(now, {f"c{number}": one for number, one in enumerate(reports)}) is then
 
 
-def test_who_holds_a_cluster_up_is_named() -> None:
+def test_blocking_hosts_are_named() -> None:
     assert list(access_blockers(Access.SHARED, {"c1": SHARED, "c2": BLIND, "c3": None})) == [
-        "c2 does not reach 10.0.0.2:6645",
-        "c3 is off, or its Ovenbird is of an older version",
+        "c2 cannot reach 10.0.0.2:6645",
+        "c3 is down or runs an older version of Ovenbird",
     ]
 
 
-def test_there_is_no_way_back() -> None:
+def test_stage_never_goes_backward() -> None:
     assert access_stage({ACCESS_MARK: "by-role"}) is later_stage(Access.BY_ROLE, access_stage({})) is Access.BY_ROLE
     assert access_stage({ACCESS_MARK: "of a newer version"}) is Access.SHARED
 
@@ -64,13 +64,13 @@ def test_there_is_no_way_back() -> None:
         ("1.7.0", "1.7.0", ("1.7.0",), False),
     ],
 )
-def test_a_database_is_converted_once_all_central_hosts_can_read_it(
+def test_schema_is_converted_once_all_central_hosts_support_it(
     there: str, own: str, read: tuple[str, ...], may: bool
 ) -> None:
     assert may_convert_schema(there, own, {f"c{number}": one for number, one in enumerate(read)}) is may
 
 
-def test_rights_are_for_columns_that_there_are() -> None:
+def test_permissions_refer_to_existing_columns() -> None:
     tables = json.loads(Path(ovenbird.__file__).with_name("ovenbird.ovsschema").read_text("utf-8"))["tables"]
     for table, right in PERMISSIONS.items():
         assert {right.owner, *right.update} <= tables[table]["columns"].keys()
@@ -78,7 +78,7 @@ def test_rights_are_for_columns_that_there_are() -> None:
         assert columns.keys() == tables[table]["columns"].keys()
 
 
-def test_a_report_in_the_place_of_another_hosts_is_found() -> None:
+def test_report_in_another_hosts_row_is_detected() -> None:
     own, other = row_uuid("Node", "n1"), row_uuid("Node", "n2")
     assert spoofed_nodes({own: "n1", other: "n2"}) == frozenset()
     assert spoofed_nodes({own: "n2"}) == {own}

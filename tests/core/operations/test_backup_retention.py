@@ -1,4 +1,4 @@
-"""Which backups are kept."""
+"""The backup retention policy."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ NOW_S = 1_800_000_000
 HOUR_S = 3600
 
 
-def test_a_year_of_hourly_backups_becomes_some_fifty_that_reach_back_twelve_weeks():
+def test_year_of_hourly_backups_is_thinned_to_about_fifty_over_twelve_weeks():
     kept: set[int] = set()
     for hour in range(365 * 24):
         now_s = NOW_S + hour * HOUR_S
@@ -25,7 +25,7 @@ def test_a_year_of_hourly_backups_becomes_some_fifty_that_reach_back_twelve_week
 
 
 @given(st.sets(st.integers(NOW_S - 400 * DAY_S, NOW_S)))
-def test_what_was_made_today_stays_and_what_stays_is_not_thinned_further(made):
+def test_last_day_is_kept_and_thinning_is_idempotent(made):
     going = expired_backups(made, NOW_S)
     assert not any(NOW_S - at_s <= DAY_S for at_s in going)
     assert expired_backups(made - going, NOW_S) == set()

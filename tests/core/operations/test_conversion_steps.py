@@ -1,4 +1,4 @@
-"""The databases change their model by steps that each follow from what is there, whoever interrupts them."""
+"""Converting the service model: each step follows from the current state, so it can be interrupted at any point."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def cluster(databases: str) -> Cluster:
 
 
 def changed(before: Cluster, step: object, to: str) -> Cluster:
-    """Return what is declared after a step."""
+    """Return the configuration after a step."""
     match step:
         case Convert():
             return replace(before, databases=to)
@@ -54,7 +54,7 @@ def steps(there: Cluster, change: Conversion) -> tuple[list[object], Cluster]:
     return taken, there
 
 
-def test_one_host_keeps_the_databases_while_they_change():
+def test_one_host_keeps_the_databases_during_conversion():
     to_backups = Conversion(to="active-backup", at="h1", hosts=HOSTS)
     taken, there = steps(cluster("raft"), to_backups)
     assert taken == [
@@ -69,30 +69,30 @@ def test_one_host_keeps_the_databases_while_they_change():
 
 
 @pytest.mark.parametrize("after", range(4))
-def test_it_can_be_taken_back_after_each_step(after: int):
+def test_conversion_can_be_reversed_after_each_step(after: int):
     change, there = Conversion(to="active-backup", at="h1", hosts=HOSTS), cluster("raft")
     for _ in range(after):
         there = changed(there, next_step(there, change, ""), change.to)
     assert steps(there, replace(change, to="raft"))[1] == cluster("raft")
 
 
-def test_nothing_is_done_before_the_databases_are_as_declared():
+def test_conversion_waits_until_the_databases_match_the_configuration():
     change = Conversion(to="active-backup", at="h1", hosts=HOSTS)
     assert next_step(cluster("raft"), change, "nb of h2") == Settle("nb of h2")
 
 
-def test_what_is_under_way_is_read_from_its_mark():
+def test_conversion_in_progress_is_read_from_its_record():
     assert current_conversion({":databases": '{"to":"raft","at":"h1","hosts":["h1"],"new":1}'}) == Conversion(
         to="raft", at="h1", hosts=("h1",)
     )
     assert current_conversion({}) is None
-    (told,) = conversion_warnings(
+    (warning,) = conversion_warnings(
         {":databases": '{"to":"active-backup","at":"h1","hosts":["h1"],"address":"10.0.0.9"}'}
     )
-    assert "`ovenbird databases active-backup --address 10.0.0.9` there" in told
+    assert "`ovenbird db convert active-backup --address 10.0.0.9` on h1" in warning
 
 
-def test_nothing_stays_that_only_active_backup_databases_have():
+def test_conversion_to_raft_drops_active_backup_settings():
     backed = Cluster(
         name="blue",
         hosts=(),

@@ -1,4 +1,4 @@
-"""In which order a cluster on plain TCP is encrypted."""
+"""The order of the steps that migrate a cluster from plain TCP to TLS."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ BEGUN = replace(PLAIN, tls="/etc/ovenbird/tls", unencrypted=CENTRALS, declared=T
 ALL = frozenset(host.name for host in HOSTS)
 
 
-def test_one_thing_is_done_at_a_time_until_nothing_speaks_tcp() -> None:
+def test_hosts_are_restarted_then_encrypted_one_at_a_time() -> None:
     cluster, restarted, taken = BEGUN, frozenset[str](), list[Step]()
     while not taken or not isinstance(taken[-1], Done):
         taken.append(next_step(cluster, ALL, restarted, ""))
@@ -38,19 +38,19 @@ def test_one_thing_is_done_at_a_time_until_nothing_speaks_tcp() -> None:
     assert taken == [*map(Restart, CENTRALS), *map(Encrypt, CENTRALS), Done()]
 
 
-def test_nothing_is_begun_before_all_have_keys_and_all_members_serve() -> None:
+def test_migration_waits_for_all_certificates_and_members() -> None:
     assert next_step(BEGUN, ALL - {"n1"}, frozenset(), "nb of c2") == AwaitCertificates(("n1",))
     assert next_step(BEGUN, ALL, frozenset(), "nb of c2") == Settle("nb of c2")
     last = replace(BEGUN, unencrypted=())
     assert next_step(last, ALL, frozenset(), "sb of c3") == Settle("sb of c3")
 
 
-def test_a_single_member_has_nobody_to_reach() -> None:
+def test_single_member_needs_no_restart() -> None:
     alone = replace(BEGUN, hosts=HOSTS[:1], unencrypted=("c1",))
     assert next_step(alone, ALL, frozenset(), "") == Encrypt("c1")
 
 
-def test_clients_know_both_ways_to_a_member_that_is_about_to_be_encrypted() -> None:
+def test_clients_try_both_tcp_and_tls_for_a_member_not_yet_migrated() -> None:
     half = replace(BEGUN, unencrypted=("c2", "c3"))
     assert half.remotes(Database.SB) == (
         "ssl:10.0.0.1:6642",
@@ -64,6 +64,6 @@ def test_clients_know_both_ways_to_a_member_that_is_about_to_be_encrypted() -> N
     assert all(one.startswith("ssl:") for one in replace(BEGUN, unencrypted=()).remotes(Database.SB))
 
 
-def test_a_file_with_other_hosts_is_another_one() -> None:
+def test_cluster_file_with_other_hosts_does_not_match() -> None:
     assert is_same_config(replace(BEGUN, hosts=HOSTS[::-1]), PLAIN)
     assert not is_same_config(replace(BEGUN, hosts=HOSTS[:3]), PLAIN)

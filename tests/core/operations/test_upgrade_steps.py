@@ -1,4 +1,4 @@
-"""The order of hosts in an upgrade, with its reasons, what is in the way, and when a host is done."""
+"""Rolling upgrade: the order of the hosts, the preflight checks, and the stages of one host."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def host(name: str, roles: frozenset[Role] = ALL, **now: object) -> HostUpgradeS
 COMPUTE = frozenset({Role.COMPUTE})
 
 
-def test_hosts_without_databases_come_first_and_who_leads_or_forwards_comes_late() -> None:
+def test_non_central_hosts_come_first_and_leaders_and_active_gateways_late() -> None:
     hosts = [
         host("h1", databases=LEADS),
         host("h2", is_active_controller=True),
@@ -50,27 +50,30 @@ def test_hosts_without_databases_come_first_and_who_leads_or_forwards_comes_late
     assert [one.host.name for one in ordered] == ["n1", "h4", "h3", "h1", "h2"]
     assert [order_reason(one) for one in ordered] == [
         "it has no databases",
-        "it has databases, and leads and carries nothing",
-        "it has databases, and carries r1",
-        "it has databases, and leads nb",
-        "it has databases, and has the acting controller",
+        "it has databases, and is neither a leader nor an active gateway",
+        "it has databases, and is the active gateway for r1",
+        "it has databases, and is the leader of nb",
+        "it has databases, and has the active controller",
     ]
     assert [len(list(upgrade_impact(one))) for one in ordered] == [1, 0, 1, 1, 1]
 
 
-def test_only_one_host_at_a_time_may_be_away() -> None:
+def test_only_one_host_may_be_down_at_a_time() -> None:
     hosts = [host("h1"), host("h2", is_reporting=False), host("h3")]
-    under_way = Upgrading(host="h2", boot_id="a", since_s=1)
-    assert list(upgrade_blockers(hosts[0], hosts, under_way)) == ["h2 is being upgraded", "the agent of h2 is silent"]
-    ended = replace(under_way, ended_s=2)
-    assert list(upgrade_blockers(hosts[0], hosts, ended)) == ["the agent of h2 is silent"]
+    upgrading = Upgrading(host="h2", boot_id="a", since_s=1)
+    assert list(upgrade_blockers(hosts[0], hosts, upgrading)) == [
+        "h2 is being upgraded",
+        "the agent on h2 is not reporting",
+    ]
+    ended = replace(upgrading, ended_s=2)
+    assert list(upgrade_blockers(hosts[0], hosts, ended)) == ["the agent on h2 is not reporting"]
 
 
-def test_a_host_with_databases_waits_for_those_without() -> None:
+def test_central_host_waits_for_the_other_hosts() -> None:
     hosts = [host("h1"), host("n1", COMPUTE), host("n2", COMPUTE, versions=NEW)]
     assert [is_behind(one, newest_versions(hosts)) for one in hosts] == [True, True, False]
     (why,) = upgrade_blockers(hosts[0], hosts, None)
-    assert why.startswith("n1 must have the newer packages first")
+    assert why.startswith("n1 must be upgraded first")
     assert not list(upgrade_blockers(hosts[1], hosts, None))
 
 
@@ -87,14 +90,14 @@ def test_a_host_with_databases_waits_for_those_without() -> None:
         ({"boot_id": "b"}, Stage.RETURNING),
     ],
 )
-def test_how_far_it_is_follows_from_what_the_host_tells(now: dict[str, object], stage: Stage) -> None:
-    under_way = Upgrading(host="h1", boot_id="a", since_s=1)
+def test_stage_follows_from_the_host_report(now: dict[str, object], stage: Stage) -> None:
+    upgrading = Upgrading(host="h1", boot_id="a", since_s=1)
     one = replace(host("h1"), **{"boot_id": "a", **now})
-    assert stage_of(under_way, one) is stage
-    assert stage_of(replace(under_way, ended_s=2), one) is Stage.DONE
+    assert stage_of(upgrading, one) is stage
+    assert stage_of(replace(upgrading, ended_s=2), one) is Stage.DONE
 
 
-def test_a_host_is_back_when_all_that_it_runs_works() -> None:
+def test_host_is_operational_when_all_its_daemons_work() -> None:
     works = HostFacts(
         daemons={"ovs-vswitchd": DaemonReport(pid=1, alive=True)}, databases=LEADS, controller="connected"
     )
@@ -112,7 +115,7 @@ def test_a_host_is_back_when_all_that_it_runs_works() -> None:
         assert not is_operational(replace(works, **change)), change
 
 
-def test_the_mark_is_read_as_it_was_written() -> None:
+def test_upgrade_record_round_trips() -> None:
     there = Upgrading(host="h1", boot_id="a", since_s=1, was_drained=True)
     assert read_upgrading({MARK: there.to_text()}) == there
     assert read_upgrading({MARK: "odd"}) is None
@@ -137,12 +140,12 @@ def test_the_mark_is_read_as_it_was_written() -> None:
         ("25.03.0", "27.03.0", True),
     ],
 )
-def test_only_supported_or_tried_jumps_of_ovn_are_followed(old: str, new: str, is_refused: bool) -> None:
+def test_only_supported_or_tested_ovn_upgrades_are_allowed(old: str, new: str, is_refused: bool) -> None:
     hosts = [host("h1", versions={"ovn": old}), host("n1", COMPUTE, versions={"ovn": new})]
     assert [bool(list(unsupported_upgrade(one, hosts))) for one in hosts] == [is_refused, False]
 
 
-def test_a_host_that_missed_upgrades_may_catch_up() -> None:
+def test_host_that_missed_upgrades_may_catch_up() -> None:
     hosts = [host("h1", versions={"ovn": "26.03.2"}), host("n1", COMPUTE)]
     assert not list(unsupported_upgrade(hosts[1], hosts))
     assert ovn_path(hosts) == "from 26.03 to any release up to 28.03 (supported by OVN)"

@@ -1,4 +1,4 @@
-"""Which copy of active-backup databases may become the active one, over every order in which hosts come and go."""
+"""Promotion of active-backup replicas, for every order in which hosts fail and return."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def told(text: str) -> ReplicaStatus:
 
 
 def seen_by(host: str, record: str, **others: str) -> PromotionState:
-    """Return what a host sees whose databases follow nobody."""
+    """Return the state of a host whose databases are not replicating."""
     return PromotionState(
         host=host,
         record=read_term(record),
@@ -48,47 +48,50 @@ def verdict(seen: PromotionState, *, was_heir: bool = False) -> tuple[int | None
     return step.score, step.why
 
 
-def test_what_hosts_tell_is_read_as_it_is_written():
+def test_replica_status_round_trips():
     term = Term(number=7, active="h1", successors=frozenset({"h1", "h2"}))
     for standing in (ReplicaStatus(), ReplicaStatus(term=term, acts=True), ReplicaStatus(term=term, in_sync=True)):
         assert read_replica_status(str(standing)) == standing
     assert read_replica_status("") == read_replica_status("x y z") == ReplicaStatus()
 
 
-def test_the_last_active_host_goes_on_alone_if_nobody_was_its_heir():
+def test_last_active_host_resumes_alone_if_it_had_no_successor():
     assert verdict(seen_by("h1", "7 h1 h1")) == (100, "")
 
 
-def test_it_waits_for_an_heir_who_may_have_been_active_since():
-    assert verdict(seen_by("h1", "7 h1 h1 h2")) == (None, "h2 may have a later copy")
-    assert verdict(seen_by("h1", "7 h1 h1 h2", h2="- 8 h2 h2")) == (None, "its copy is not complete: h2 had the latest")
+def test_last_active_host_waits_for_a_successor_that_may_have_been_promoted():
+    assert verdict(seen_by("h1", "7 h1 h1 h2")) == (None, "h2 may have newer data")
+    assert verdict(seen_by("h1", "7 h1 h1 h2", h2="- 8 h2 h2")) == (
+        None,
+        "its replica is not in sync: the latest data was on h2",
+    )
     assert verdict(seen_by("h2", "8 h2 h2", h1="- 7 h1 h1 h2")) == (100, "")
     assert verdict(seen_by("h1", "7 h1 h1 h2", h2="- 7 h1 h1 h2")) == (100, "")
 
 
-def test_who_followed_to_the_end_takes_over():
+def test_replica_in_sync_until_the_failure_is_promoted():
     assert verdict(seen_by("h2", "7 h1 h1 h2"), was_heir=True) == (50, "")
-    assert verdict(seen_by("h2", "7 h1 h1 h2")) == (None, "h1 may have a later copy")
+    assert verdict(seen_by("h2", "7 h1 h1 h2")) == (None, "h1 may have newer data")
 
 
 def test_new_databases_have_no_active_host():
     assert verdict(seen_by("h1", "")) == (None, "no host has ever been active")
 
 
-def test_where_two_were_active_the_one_that_pacemaker_keeps_begins_a_later_term():
+def test_host_that_pacemaker_keeps_after_split_brain_starts_a_later_term():
     kept = replace(seen_by("h1", "7 h1 h1 h2", h2="- 8 h2 h2"), acts=True)
     assert str(decide_promotion(kept, was_heir=False).standing.term) == "9 h1 h1"
 
 
 @dataclass
 class Machine:
-    """A host: what is on its disk, and what it knows while it runs."""
+    """A simulated host: its persistent and its runtime state."""
 
     record: Term = field(default_factory=Term)
     copy: frozenset[int] = frozenset()
     on: bool = False
     apart: bool = False
-    """Whether it is cut off from all others."""
+    """Whether it is partitioned from all others."""
     acts: bool = False
     followed: int = 0
     replicates: bool = False
@@ -98,10 +101,10 @@ class Machine:
 
 
 class Successions(RuleBasedStateMachine):
-    """Two hosts and a witness: hosts lose power, come back, are cut off, and look around soon or late.
+    """Two hosts and a witness. Hosts lose power, return, are partitioned, and reevaluate early or late.
 
-    Pacemaker makes a host active that has a score and the majority, once nobody acts. A write reaches all copies that
-    follow. Whoever becomes active has to have everything that was ever written.
+    When no host is active, Pacemaker promotes one that has a score and quorum. A write reaches all replicating
+    standbys. The invariant is that the active host has every write.
     """
 
     def __init__(self) -> None:
@@ -114,7 +117,7 @@ class Successions(RuleBasedStateMachine):
         self.written = 0
 
     def together(self, name: str) -> dict[str, Machine]:
-        """Return the hosts that a host reaches, with itself."""
+        """Return the hosts that a host can reach, including itself."""
         host = self.hosts[name]
         if host.apart or not host.on:
             return {name: host}
@@ -125,7 +128,7 @@ class Successions(RuleBasedStateMachine):
         return next((name for name, host in self.hosts.items() if host.acts), None)
 
     def break_off(self, name: str) -> None:
-        """End what a host follows, or what others follow there."""
+        """Stop a host's replication, or that of its standbys if it is active."""
         for each in HOSTS if self.hosts[name].acts else (name,):
             self.hosts[each].replicates = False
 
@@ -139,7 +142,7 @@ class Successions(RuleBasedStateMachine):
 
     @rule(name=st.sampled_from(HOSTS), looks=LOOKS)
     def cut_off(self, name: str, looks: int) -> None:
-        """One without a majority is demoted soon: Pacemaker does that, and its agent sees it before it is back."""
+        """Partition a host. Without quorum Pacemaker demotes it, and its agent sees that before it reconnects."""
         if self.hosts[name].on and sum(host.apart for host in self.hosts.values()) == 0:
             self.break_off(name)
             self.hosts[name].apart = True
@@ -209,9 +212,7 @@ class Successions(RuleBasedStateMachine):
             host.standing = ReplicaStatus(term=host.record, acts=True)
             for other in self.hosts.values():
                 other.replicates = False
-            for other in self.together(
-                name
-            ):  # within a second; what is written before may be lost, as while it is copied
+            for other in self.together(name):  # within a second; earlier writes may be lost, as during the initial sync
                 self.see(other)
 
     @invariant()
@@ -220,7 +221,7 @@ class Successions(RuleBasedStateMachine):
             assert len(self.hosts[self.active].copy) == self.written
 
 
-def test_a_former_heir_does_not_overtake_who_went_on_without_it():
+def test_former_successor_is_not_promoted_over_a_host_that_continued_without_it():
     site = Successions()
     site.switch("h2", 4)
     site.switch("h2", 0)
@@ -233,7 +234,7 @@ def test_a_former_heir_does_not_overtake_who_went_on_without_it():
     site.the_active_one_has_everything()
 
 
-def test_who_was_cut_off_while_active_does_not_go_on_alone_later():
+def test_host_partitioned_while_active_does_not_resume_alone():
     site = Successions()
     site.switch("h2", 4)
     site.cut_off("h1", 4)
@@ -256,15 +257,15 @@ TestSuccessions.settings = settings(max_examples=150, stateful_step_count=60, de
     ("record", "others", "gone", "why"),
     [
         ("7 h1 h1 h2", {"h1": "acts 7 h1 h1 h2"}, [], "h1 has the active databases"),
-        ("7 h1 h1 h2", {}, [], "h1 may have a later copy: nothing was changed"),
+        ("7 h1 h1 h2", {}, [], "h1 may have newer data: nothing was changed"),
         ("7 h1 h1 h2", {"h1": "- 7 h1 h1 h2"}, [], "h1 has a newer copy"),
-        ("7 h1 h1", {"h1": "- 8 h1 h1"}, ["h1"], "h1 is not gone"),
+        ("7 h1 h1", {"h1": "- 8 h1 h1"}, ["h1"], "h1 is not lost"),
     ],
 )
-def test_no_host_goes_on_while_another_one_may_have_more(record, others, gone, why):
+def test_forced_promotion_is_refused_while_another_host_may_have_newer_data(record, others, gone, why):
     with pytest.raises((Refused, UserError), match=why):
         force_promotion("h2", read_term(record), {name: told(text) for name, text in others.items()}, gone)
 
 
-def test_a_host_goes_on_without_one_that_is_gone_for_good():
+def test_forced_promotion_succeeds_without_a_permanently_lost_host():
     assert str(force_promotion("h2", read_term("7 h1 h1 h2"), {}, ["h1"])) == "8 h2 h2"

@@ -1,4 +1,4 @@
-"""Commands end when they should, whatever they write."""
+"""Commands finish on time, however much output they produce."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ import pytest
 from ovenbird.process.command import CommandFailed, run
 
 
-async def test_one_that_writes_without_end_is_ended_at_once() -> None:
+async def test_command_with_endless_output_is_killed_at_the_limit() -> None:
     began_s = time.monotonic()
     assert await run("yes", timeout_s=30, most_bytes=9) == "y\ny\ny\ny\ny"
     assert len(await run("yes", timeout_s=30, most_bytes=300_000)) == 300_000
     assert time.monotonic() - began_s < 20
 
 
-async def test_one_that_writes_little_is_read_to_its_end() -> None:
+async def test_short_output_is_read_completely() -> None:
     assert await run("echo", "all", most_bytes=9) == "all\n"
     with pytest.raises(CommandFailed) as caught:
         await run("sh", "-c", "echo why >&2; exit 3", most_bytes=9)

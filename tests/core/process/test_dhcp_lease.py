@@ -36,7 +36,7 @@ NM = "[device]\nmanaged=true\n[dhcp4]\ndhcp4.dhcp_client_identifier=01:AA:72\ndh
         (DHCPCD | {"sys/class/net/eth0/uevent": "DEVTYPE=vlan\n"}, None),
     ],
 )
-def test_a_lease_is_known_only_with_its_client_identifier(
+def test_lease_is_recognized_only_with_its_client_identifier(
     tmp_path: Path, files: Mapping[str, str], lease: Lease | None
 ):
     for path, text in {**LINK, **files}.items():

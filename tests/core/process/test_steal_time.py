@@ -1,4 +1,4 @@
-"""What the kernel tells about processors that the machine's own host took away."""
+"""CPU steal time, as the kernel reports it."""
 
 from __future__ import annotations
 
@@ -14,26 +14,26 @@ intr 123 0 8
 """
 
 
-def test_what_was_taken_of_each_processor_between_two_looks() -> None:
+def test_steal_time_between_two_readings() -> None:
     before = parse_steal_ms(BEFORE)
     assert before == {"cpu0": 26_880.0, "cpu1": 27_000.0}
     now = parse_steal_ms(BEFORE.replace(" 2688 ", " 2689 ").replace(" 2700 ", " 2707 "))
     assert steal_delta_ms(before, now) == {"cpu0": 10.0, "cpu1": 70.0}
-    assert steal_delta_ms({}, now) == {}, "a processor that came later lost nothing"
+    assert steal_delta_ms({}, now) == {}, "a CPU that was added later has no steal time"
 
 
-def test_a_line_that_is_cut_off_and_a_kernel_that_does_not_count_say_nothing() -> None:
+def test_truncated_line_and_missing_column_are_ignored() -> None:
     assert parse_steal_ms(BEFORE[: BEFORE.index(" 2700 ") + 3]) == {"cpu0": 26_880.0}
     assert parse_steal_ms("cpu  1 2 3 4\ncpu0 1 2 3 4\n") == {}
 
 
-def test_this_machine_tells_it_of_each_processor() -> None:
-    told = stolen_ms()
-    assert "cpu0" in told
-    assert "cpu" not in told
+def test_this_machine_reports_steal_time_per_cpu() -> None:
+    steal = stolen_ms()
+    assert "cpu0" in steal
+    assert "cpu" not in steal
 
 
-def test_what_is_everyday_is_no_event() -> None:
+def test_small_steal_time_is_not_an_event() -> None:
     [theft] = steal_events({"cpu0": 10.0, "cpu1": 70.0}, before_ns=1_000_000, at_ns=56_000_000)
     assert (theft.at_ns, theft.kind, theft.subject) == (56_000_000, PROCESSOR_STOLEN, "cpu1")
     assert theft.data == {"ms": 70.0, "between_ms": 55.0}

@@ -1,4 +1,4 @@
-"""A task that keeps failing or is stuck is reported, and one that works again is not."""
+"""A task is reported while it keeps failing or is stuck, and not after it recovers."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ async def reports_while_running(health, task, clock, *steps_s):
 FAILING = {"switch": TaskReport(error="OSError: no such device")}
 
 
-async def test_one_failure_is_not_reported_and_a_second_one_is_until_the_task_has_run_for_a_while():
+async def test_second_failure_is_reported_until_the_task_has_run_for_a_while():
     health = TaskHealth(clock := Clock())
     with health.supervising("switch") as task:
         await fail(task, clock)
@@ -52,7 +52,7 @@ async def test_one_failure_is_not_reported_and_a_second_one_is_until_the_task_ha
         assert await reports_while_running(health, task, clock, 1, RECOVERED_S[0]) == [FAILING, {}]
 
 
-async def test_a_task_that_fails_by_a_timeout_stays_reported_between_failures():
+async def test_task_that_fails_by_timeout_stays_reported_between_failures():
     health = TaskHealth(clock := Clock())
     with health.supervising("switch") as task:
         await fail(task, clock, after_s=30)
@@ -69,7 +69,7 @@ async def test_failures_far_apart_are_not_reported():
             assert health.report() == {}
 
 
-async def test_a_step_that_takes_too_long_is_reported_for_the_supervised_task():
+async def test_slow_step_is_reported_for_its_supervised_task():
     health, seen = TaskHealth(clock := Clock()), []
 
     async def inner():
@@ -87,7 +87,7 @@ async def test_a_step_that_takes_too_long_is_reported_for_the_supervised_task():
     assert seen == [{}, {"switch": TaskReport(waits_for="the bridges")}, {}]
 
 
-async def test_a_cancellation_from_inside_is_a_failure_and_not_the_end_of_the_supervisor():
+async def test_internal_cancellation_is_a_failure_and_does_not_stop_the_supervisor():
     async def run():
         future = asyncio.get_running_loop().create_future()
         future.cancel()

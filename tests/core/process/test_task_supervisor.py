@@ -1,4 +1,4 @@
-"""The agent's parts are run again, whatever they have failed with."""
+"""The agent's tasks are restarted after any kind of failure."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ import asyncio
 from ovenbird.agent.task_supervisor import supervise_task
 
 
-async def test_a_part_whose_task_group_has_failed_outlives_its_next_timeout() -> None:
+async def test_task_survives_a_timeout_after_its_task_group_failed() -> None:
     tries = []
 
     async def fail() -> None:
-        raise OSError("of one of its loops")
+        raise OSError("one of its loops failed")
 
     async def part() -> None:
         tries.append(len(tries))

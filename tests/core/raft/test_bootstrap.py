@@ -1,4 +1,4 @@
-"""Who may create a database cluster: over all observations, never two."""
+"""Database bootstrap: no observation may lead to the creation of a second cluster."""
 
 from __future__ import annotations
 
@@ -53,35 +53,35 @@ ONE_UNKNOWN = [peer(2, PeerResponse.NO_SERVER), peer(3, PeerResponse.UNKNOWN)]
 ONE_CLUSTER = [peer(2, PeerResponse.UNKNOWN), peer(3, PeerResponse.CLUSTER, CID)]
 
 
-def test_the_permitted_host_creates_once_all_peers_said_that_they_have_nothing():
+def test_permitted_host_creates_once_all_peers_confirm_no_server():
     assert decide(seen(*EMPTY, permitted=True)) == Create()
 
 
-def test_one_look_at_the_peers_is_not_enough_to_create():
+def test_one_observation_is_not_enough_to_create():
     assert isinstance(decide(seen(*EMPTY, permitted=True, alike=1)), Wait)
 
 
-def test_a_single_central_host_asks_nobody():
+def test_single_central_host_creates_without_confirmation():
     assert decide(seen(permitted=True, alike=1)) == Create()
 
 
-def test_a_silent_peer_stops_creation_and_is_named():
+def test_unresponsive_peer_blocks_creation_and_is_named():
     decision = decide(seen(*ONE_UNKNOWN, permitted=True))
     assert isinstance(decision, Wait)
     assert "c3 (timed out)" in decision.reason
 
 
-def test_without_permission_a_host_waits():
+def test_host_without_permission_waits():
     assert isinstance(decide(seen(*EMPTY)), Wait)
 
 
 @pytest.mark.parametrize("permitted", [False, True])
-def test_a_cluster_that_answers_is_joined_even_with_permission_to_create(permitted: bool):
+def test_existing_cluster_is_joined_even_with_permission_to_create(permitted: bool):
     decision = decide(seen(*ONE_CLUSTER, permitted=permitted))
     assert decision == Join(CID, ("tcp:10.0.0.3:6643", "tcp:10.0.0.2:6643"))
 
 
-def test_two_clusters_are_a_persons_business():
+def test_two_clusters_need_an_operator():
     decision = decide(
         seen(peer(2, PeerResponse.CLUSTER, CID), peer(3, PeerResponse.CLUSTER, OTHER_CID), permitted=True)
     )
@@ -91,7 +91,7 @@ def test_two_clusters_are_a_persons_business():
     assert OTHER_CID in decision.reason
 
 
-def test_a_host_with_its_file_serves_it_whatever_the_peers_say():
+def test_existing_file_is_served_regardless_of_peers():
     for peers, permitted in itertools.product([[], EMPTY, ONE_UNKNOWN, ONE_CLUSTER], [False, True]):
         assert decide(seen(*peers, file=a_file(), permitted=permitted)) == Serve()
 
@@ -104,14 +104,14 @@ def test_a_host_with_its_file_serves_it_whatever_the_peers_say():
         ({"raft_remote": "tcp:10.0.0.9:6643"}, "address_changed"),
     ],
 )
-def test_a_file_that_cannot_be_this_member_is_refused(changes: dict[str, object], code: str):
+def test_mismatched_file_is_refused(changes: dict[str, object], code: str):
     decision = decide(seen(file=a_file(**changes)))
     assert isinstance(decision, Refuse)
     assert decision.code == code
     assert decision.hint
 
 
-def test_the_member_of_a_host_with_a_new_address_moves_unless_its_file_is_a_copy_of_another_hosts():
+def test_member_moves_to_new_address_unless_its_file_is_another_hosts():
     file = a_file(raft_remote="tcp:10.0.0.9:6643")
     others = frozenset({"tcp:10.0.0.2:6643"})
     assert decide(replace(seen(file=file), may_move=True, others=others)) == Move()
@@ -120,7 +120,7 @@ def test_the_member_of_a_host_with_a_new_address_moves_unless_its_file_is_a_copy
     assert copied.code == "address_changed"
 
 
-def test_by_cluster_files_the_old_member_is_given_up_only_once_its_cluster_has_let_it_go():
+def test_with_cluster_file_old_member_is_archived_only_after_its_removal():
     moved = replace(seen(file=a_file(raft_remote="tcp:10.0.0.9:6643")), is_removed=True, confirmations=2)
     assert decide(moved) == Archive()
     assert isinstance(decide(replace(moved, confirmations=1)), Wait)
@@ -134,7 +134,7 @@ PEERS = st.lists(ANSWERS, max_size=6).map(
 
 
 @given(peers=PEERS, permitted=st.booleans(), alike=st.integers(1, 5))
-def test_creation_needs_permission_and_every_peers_word(peers: list[Peer], permitted: bool, alike: int):
+def test_creation_needs_permission_and_confirmation_from_every_peer(peers: list[Peer], permitted: bool, alike: int):
     decision = decide(seen(*peers, permitted=permitted, alike=alike))
     if isinstance(decision, Create):
         assert permitted

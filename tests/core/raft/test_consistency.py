@@ -1,4 +1,4 @@
-"""When a host gives up a member that lacks a change."""
+"""When a host may replace its inconsistent member."""
 
 from __future__ import annotations
 
@@ -16,19 +16,23 @@ BAD = replace(GOOD, is_consistent=False)
 
 
 @pytest.mark.parametrize(
-    ("told", "going"),
+    ("members", "rejoining"),
     [
         pytest.param((LEADS, GOOD, BAD), ["c3"], id="one of three"),
         pytest.param((LEADS, BAD, BAD), [], id="two of three"),
-        pytest.param((LEADS, None, BAD), [], id="another host is silent"),
-        pytest.param((LEADS, replace(GOOD, is_consistent=None), BAD), [], id="an older agent does not tell"),
-        pytest.param((LEADS, replace(GOOD, cid="other"), BAD), [], id="one is of another cluster"),
-        pytest.param((GOOD, GOOD, replace(BAD, role="leader")), [], id="it leads"),
+        pytest.param((LEADS, None, BAD), [], id="another host does not report"),
+        pytest.param((LEADS, replace(GOOD, is_consistent=None), BAD), [], id="an older agent omits the field"),
+        pytest.param((LEADS, replace(GOOD, cid="other"), BAD), [], id="one belongs to another cluster"),
+        pytest.param((GOOD, GOOD, replace(BAD, role="leader")), [], id="it is the leader"),
         pytest.param((LEADS, GOOD, GOOD, BAD, BAD), ["c4"], id="two of five take turns"),
-        pytest.param((LEADS, GOOD, GOOD, replace(GOOD, status="joining cluster"), BAD), [], id="another one joins"),
+        pytest.param(
+            (LEADS, GOOD, GOOD, replace(GOOD, status="joining cluster"), BAD), [], id="another member is joining"
+        ),
     ],
 )
-def test_one_goes_at_a_time_and_only_beside_a_consistent_majority(told, going):
-    own = RaftStatus(cid="c", members=(Member(nickname="", address=""),) * len(told))
-    said = {f"c{number}": one for number, one in enumerate(told, 1) if one}
-    assert [host for host, one in said.items() if one.is_consistent is False and may_rejoin(host, own, said)] == going
+def test_members_rejoin_one_at_a_time_and_only_with_a_consistent_majority(members, rejoining):
+    own = RaftStatus(cid="c", members=(Member(nickname="", address=""),) * len(members))
+    reports = {f"c{number}": one for number, one in enumerate(members, 1) if one}
+    assert [
+        host for host, one in reports.items() if one.is_consistent is False and may_rejoin(host, own, reports)
+    ] == rejoining

@@ -1,4 +1,4 @@
-"""The election timer follows what servers need, in few steps, and is short where little is stored."""
+"""The election timer adapts to the servers' load in few steps, and stays short for a small database."""
 
 from __future__ import annotations
 
@@ -17,43 +17,43 @@ from ovenbird.plan.raft.election_timer import (
 )
 
 DECLARED_BYTES, NB_BYTES = 1_500_000, 3_600_000
-"""What 10,000 ports add to the logs of the Ovenbird database and of NB."""
+"""The growth of the Ovenbird and NB logs for 10,000 ports."""
 
 
-def test_a_small_database_keeps_the_clusters_own_value():
+def test_small_database_keeps_the_configured_timer():
     samples = [Sample(at_s=1, upstream_bytes=50_000), Sample(at_s=2, busy_ms=0)]
     assert wanted_timer_ms(needed_ms(30_000, samples), 1000, 1000) == 1000
 
 
 @pytest.mark.parametrize(("coming_bytes", "timer_ms"), [(DECLARED_BYTES, 16_000), (NB_BYTES, 64_000)])
-def test_what_comes_is_prepared_for(coming_bytes: int, timer_ms: int):
+def test_upstream_growth_raises_the_timer(coming_bytes: int, timer_ms: int):
     assert wanted_timer_ms(needed_ms(0, [Sample(at_s=1, upstream_bytes=coming_bytes)]), 1000, 1000) == timer_ms
 
 
-def test_a_server_that_was_busy_gets_three_times_as_long():
+def test_timer_is_at_least_three_times_the_busy_time():
     needed = needed_ms(0, [Sample(at_s=1, busy_ms=5000), Sample(at_s=2, busy_ms=1100)])
     assert wanted_timer_ms(needed, 1000, 1000) == 16_000
 
 
-def test_it_comes_back_but_not_for_a_little_less():
+def test_timer_decreases_with_hysteresis():
     assert wanted_timer_ms(7000, 16_000, 1000) == 16_000
     assert wanted_timer_ms(5000, 16_000, 1000) == 8000
     assert wanted_timer_ms(0, 16_000, 1000) == 1000
 
 
 @pytest.mark.parametrize(("timers_ms", "silence_ms"), [((1000, 1000), 10_000), ((8000, 64_000), 64_000)])
-def test_clients_may_be_silent_for_as_long_as_a_leader_but_no_less_than_by_themselves(timers_ms, silence_ms):
+def test_client_inactivity_limit_is_the_longest_timer_with_a_minimum(timers_ms, silence_ms):
     assert client_inactivity_ms(timers_ms) == silence_ms
 
 
-def test_what_the_cluster_file_says_is_the_least():
+def test_configured_timer_is_the_minimum():
     assert wanted_timer_ms(0, 1000, 3000) == 3000
     assert wanted_timer_ms(0, 8000, 3000) == 3000
     assert wanted_timer_ms(10**9, 1000, 600_000) == 600_000
 
 
 @given(needed=st.floats(0, 1e9), now_ms=st.integers(100, 600_000), least_ms=st.integers(100, 600_000))
-def test_steps_lead_to_a_timer_that_stays(needed: float, now_ms: int, least_ms: int):
+def test_timer_converges(needed: float, now_ms: int, least_ms: int):
     wanted_ms = wanted_timer_ms(needed, now_ms, least_ms)
     assert least_ms <= wanted_ms <= max(MAX_TIMER_MS, least_ms)
     steps = 0
@@ -64,8 +64,8 @@ def test_steps_lead_to_a_timer_that_stays(needed: float, now_ms: int, least_ms: 
     assert wanted_timer_ms(needed, now_ms, least_ms) == now_ms
 
 
-def test_controllers_are_as_patient_as_much_is_declared():
-    small, great = Timers().scaled_for(500), Timers().scaled_for(10_000)
+def test_controller_timeouts_grow_with_the_number_of_objects():
+    small, large = Timers().scaled_for(500), Timers().scaled_for(10_000)
     assert small == Timers()
-    assert (great.deadline_s, great.pulse.doubt_s, great.pulse.grace_s) == (15, 6, 3)
-    assert (great.heartbeat_s, great.pulse.beat_s) == (Timers().heartbeat_s, Timers().pulse.beat_s)
+    assert (large.deadline_s, large.pulse.doubt_s, large.pulse.grace_s) == (15, 6, 3)
+    assert (large.heartbeat_s, large.pulse.beat_s) == (Timers().heartbeat_s, Timers().pulse.beat_s)

@@ -1,4 +1,4 @@
-"""What hosts tell each other of their members, and what may be concluded from it."""
+"""The conclusions that may be drawn from the central hosts' reports about their members."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ NOW_S = 1000.0
 
 
 def said(files: dict[str, dict[str, str]], age_s: int = 0, **statuses: RaftStatus) -> Reports:
-    """Return what hosts tell whose cluster files have these central hosts."""
+    """Return the reports of hosts whose cluster files list these central hosts."""
     facts = {
         name: HostFacts(databases={"nb": member_report(statuses.get(name, LEADER), hosts)})
         for name, hosts in files.items()
@@ -35,15 +35,15 @@ def said(files: dict[str, dict[str, str]], age_s: int = 0, **statuses: RaftStatu
     return fresh_reports([(name, int(NOW_S) - age_s, one.to_text()) for name, one in facts.items()], Database.NB, NOW_S)
 
 
-def test_a_member_whose_host_has_no_file_is_gone() -> None:
+def test_member_whose_host_has_no_file_is_lost() -> None:
     assert lost_members(LEADER, HOSTS, said({"c2": HOSTS}, c2=RaftStatus(status=NO_FILE))) == {
-        "2222": "c2 has lost its file"
+        "2222": "c2 has lost its database file"
     }
     assert lost_members(LEADER, HOSTS, said({"c2": HOSTS})) == {}
     assert lost_members(LEADER, HOSTS, said({"c2": HOSTS}, age_s=int(FRESH_S) + 1, c2=RaftStatus(status=NO_FILE))) == {}
 
 
-def test_a_member_that_cluster_files_have_no_more_is_gone_by_a_majority_of_them() -> None:
+def test_member_missing_from_a_majority_of_cluster_files_is_lost() -> None:
     assert list(lost_members(LEADER, FEWER, said({"c1": FEWER, "c2": FEWER}))) == ["3333"]
     assert lost_members(LEADER, FEWER, said({"c1": FEWER, "c2": HOSTS})) == {}, "the file is not on every host yet"
     assert lost_members(LEADER, HOSTS, said({"c1": HOSTS, "c2": FEWER, "c3": FEWER})) == {}, (
@@ -51,15 +51,15 @@ def test_a_member_that_cluster_files_have_no_more_is_gone_by_a_majority_of_them(
     )
 
 
-def test_a_living_member_is_unwanted_when_no_central_host_knows_its_host() -> None:
+def test_live_member_is_retired_when_no_central_host_lists_its_host() -> None:
     assert list(retired_members(LEADER, FEWER, said({"c1": FEWER, "c2": FEWER}))) == ["3333"]
     assert retired_members(LEADER, FEWER, said({"c1": FEWER, "c3": HOSTS})) == {}, (
-        "c3 is new, and c1 has not heard of it yet"
+        "c3 is new, and c1 does not know it yet"
     )
-    assert retired_members(LEADER, FEWER, {}) == {}, "nobody tells"
+    assert retired_members(LEADER, FEWER, {}) == {}, "there are no reports"
 
 
-def test_only_the_leader_of_the_same_cluster_says_who_is_listed() -> None:
+def test_only_the_leader_of_the_same_cluster_decides_membership() -> None:
     known = said({"c1": HOSTS})
     assert is_listed(known, "c", sid="2222-x") is True
     assert is_listed(known, "c", sid="9999-x") is False
@@ -69,7 +69,7 @@ def test_only_the_leader_of_the_same_cluster_says_who_is_listed() -> None:
     assert is_listed({}, "c", sid="9999-x") is None
 
 
-def test_a_former_member_may_be_listed_until_the_leader_says_no_unless_the_cluster_is_new() -> None:
+def test_former_member_may_be_listed_until_the_leader_denies_it_unless_the_cluster_is_new() -> None:
     def may_be(cid: str, address: str, age_s: int = 0) -> bool:
         facts = HostFacts(databases={"nb": member_report(LEADER, HOSTS)}).to_text()
         return may_be_listed([("c1", int(NOW_S) - age_s, facts)], Database.NB, cid, address, NOW_S)
@@ -77,11 +77,11 @@ def test_a_former_member_may_be_listed_until_the_leader_says_no_unless_the_clust
     here, elsewhere = "tcp:10.0.0.3:6643", "tcp:10.0.0.9:6643"
     assert may_be("c", here)
     assert not may_be("c", elsewhere)
-    assert may_be("c", elsewhere, age_s=int(FRESH_S) + 1), "the leader's host is silent: nobody knows"
-    assert not may_be("new", here), "no host has ever told of it"
+    assert may_be("c", elsewhere, age_s=int(FRESH_S) + 1), "unknown: the leader's report is stale"
+    assert not may_be("new", here), "no host has ever reported this cluster"
 
 
-def test_facts_of_an_agent_that_tells_less_or_nonsense_say_nothing() -> None:
+def test_incomplete_or_invalid_reports_are_ignored() -> None:
     rows = [("c1", 1000, '{"databases": {"nb": {"role": "leader", "status": "cluster member", "cid": "c"}}}')]
     rows += [("c2", 1000, "[]"), ("c3", 1000, "")]
     known = fresh_reports(rows, Database.NB, NOW_S)

@@ -1,4 +1,4 @@
-"""The arithmetic of members: who is gone for good, and that no permitted step ever loses the quorum."""
+"""Quorum checks: which members are permanently lost, and that no permitted step loses the quorum."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ def heard(sid: str, host: int, ms: int | None = 100, *, is_self: bool = False) -
 
 def seen(*members: Member, timer_ms: int = 1000, lost: dict[str, str] | None = None) -> dict[str, Liveness]:
     status = RaftStatus(role="leader", election_timer_ms=timer_ms, members=members)
-    return {seat.sid: seat.life for seat in voters_seen_by_leader(status, HOSTS, lost)}
+    return {voter.sid: voter.life for voter in voters_seen_by_leader(status, HOSTS, lost)}
 
 
 def seats(*lives: Liveness) -> tuple[Voter, ...]:
     return tuple(Voter(sid=f"{n:04x}", address=f"a{n}", host=f"c{n}", life=life) for n, life in enumerate(lives, 1))
 
 
-def test_a_member_whose_address_another_one_serves_is_gone_and_one_that_is_merely_silent_is_not() -> None:
+def test_member_is_lost_if_another_serves_its_address_but_not_if_merely_unresponsive() -> None:
     leader = heard("aaaa", 1, None, is_self=True)
     assert seen(leader, heard("bbbb", 2, 9000), heard("cccc", 3), heard("dddd", 2)) == {
         "aaaa": LIVES,
@@ -49,55 +49,55 @@ def test_a_member_whose_address_another_one_serves_is_gone_and_one_that_is_merel
     }
     assert seen(leader, heard("bbbb", 2, 9_000_000), heard("cccc", 3))["bbbb"] is AWAY
     both_silent = seen(leader, heard("bbbb", 2, None), heard("cccc", 3), heard("dddd", 2, 5000))
-    assert (both_silent["bbbb"], both_silent["dddd"]) == (AWAY, AWAY), "which of them is gone is not known"
+    assert (both_silent["bbbb"], both_silent["dddd"]) == (AWAY, AWAY), "it is unknown which of them is lost"
 
 
-def test_a_long_election_timer_makes_no_member_silent() -> None:
+def test_member_is_up_within_a_long_election_timer() -> None:
     assert seen(heard("aaaa", 1, None, is_self=True), heard("bbbb", 2, 3300), timer_ms=10_000)["bbbb"] is LIVES
 
 
-def test_a_member_whose_server_has_ended_is_away_at_once() -> None:
+def test_member_whose_server_exited_is_down_at_once() -> None:
     ended = replace(heard("bbbb", 2, 3300), is_connected=False)
     leader, lost = heard("aaaa", 1, None, is_self=True), {"bbbb": "c2 has no file"}
     assert seen(leader, ended, heard("cccc", 3), timer_ms=64_000)["bbbb"] is AWAY
     assert seen(leader, ended, heard("cccc", 3), timer_ms=64_000, lost=lost)["bbbb"] is GONE
 
 
-def test_a_long_election_timer_does_not_make_a_former_member_live_beside_its_successor() -> None:
+def test_long_election_timer_does_not_keep_a_replaced_member_up() -> None:
     leader = heard("aaaa", 1, None, is_self=True)
     found = seen(leader, heard("bbbb", 2, 3300), heard("cccc", 2, 100), heard("dddd", 1, 5000), timer_ms=64_000)
     assert found == {"aaaa": LIVES, "bbbb": GONE, "cccc": LIVES, "dddd": GONE}
 
 
-def test_what_hosts_tell_of_lost_files_counts_only_for_members_that_are_silent() -> None:
+def test_lost_file_report_applies_only_to_unresponsive_members() -> None:
     lost = {"bbbb": "c2 has no file", "cccc": "c3 has no file"}
     found = seen(heard("aaaa", 1, None, is_self=True), heard("bbbb", 2, 9000), heard("cccc", 3), lost=lost)
     assert (found["bbbb"], found["cccc"]) == (GONE, LIVES)
 
 
-def test_a_dead_member_is_removed_only_while_a_majority_lives() -> None:
+def test_lost_member_is_removed_only_with_quorum() -> None:
     step = next_removal(seats(LIVES, GONE, LIVES, LIVES))
     assert step is not None
     assert step.leaving.sid == "0002"
-    assert step.quorum_check == "3 of 4 members live, a majority is 3; after this step 3 of 3, a majority is 2"
+    assert step.quorum_check == "3 of 4 members are up, quorum is 3; after this step 3 of 3, quorum is 2"
     assert next_removal(seats(LIVES, GONE, LIVES, AWAY)) is None
     assert next_removal(seats(LIVES, AWAY, LIVES, LIVES)) is None
 
 
-def test_a_living_member_is_to_leave_where_nobody_wants_it_and_does_when_no_other_is_missing() -> None:
+def test_retired_live_member_is_removed_only_when_all_others_are_up() -> None:
     status = RaftStatus(role="leader", members=(heard("aaaa", 1, None, is_self=True), heard("bbbb", 2)))
     seen_leaving = voters_seen_by_leader(status, HOSTS, unwanted={"bbbb": "no central host"})
-    assert [seat.life for seat in seen_leaving] == [LIVES, LEAVING]
+    assert [voter.life for voter in seen_leaving] == [LIVES, LEAVING]
     step = next_removal(seen_leaving)
     assert step is not None
-    assert step.quorum_check == "2 of 2 members live, a majority is 2; after this step 1 of 1, a majority is 1"
+    assert step.quorum_check == "2 of 2 members are up, quorum is 2; after this step 1 of 1, quorum is 1"
     assert next_removal(seats(LIVES, LIVES, LIVES, LEAVING, AWAY)) is None
     first_the_dead = next_removal(seats(LIVES, LIVES, LEAVING, GONE))
     assert first_the_dead is not None
     assert first_the_dead.leaving.life is GONE
 
 
-def test_two_dead_members_go_one_after_the_other() -> None:
+def test_two_lost_members_are_removed_one_at_a_time() -> None:
     before = seats(LIVES, GONE, GONE, LIVES, LIVES)
     first = next_removal(before)
     assert first is not None
@@ -107,48 +107,48 @@ def test_two_dead_members_go_one_after_the_other() -> None:
     assert next_removal(second.rest) is None
 
 
-def test_a_living_member_stays_where_the_others_would_be_too_few_and_the_hosts_to_bring_back_are_named() -> None:
+def test_removal_that_would_lose_quorum_is_unsafe_and_names_the_hosts_to_restore() -> None:
     three = seats(LIVES, LIVES, AWAY)
     step = MemberRemoval(three, three[1])
     assert not step.is_safe
     assert step.hosts_to_restore == ("c3",)
     whole = seats(LIVES, LIVES, LIVES)
     assert MemberRemoval(whole, whole[0]).is_safe
-    assert not MemberRemoval(whole[:1], whole[0]).is_safe, "the last member never goes"
+    assert not MemberRemoval(whole[:1], whole[0]).is_safe, "the last member is never removed"
 
 
-def test_a_member_pauses_only_beside_a_majority_and_the_hosts_to_bring_back_are_named() -> None:
+def test_restart_that_would_lose_quorum_is_unsafe_and_names_the_hosts_to_restore() -> None:
     whole = seats(LIVES, LIVES, LIVES)
     assert MemberRestart(whole, whole[0]).is_safe
-    assert MemberRestart(whole, whole[0]).quorum_check == "3 of 3 members live, a majority is 2; without c1 2 of 3"
+    assert MemberRestart(whole, whole[0]).quorum_check == "3 of 3 members are up, quorum is 2; without c1 2 of 3"
     missing = seats(LIVES, LIVES, AWAY)
     two_left = MemberRestart(missing, missing[0])
     assert not two_left.is_safe
-    assert remedy(two_left.rest) == "bring back first: c3"
+    assert remedy(two_left.rest) == "first bring back c3"
     assert not MemberRestart(whole[:1], whole[0]).is_safe
 
 
 @given(st.lists(st.sampled_from(Liveness), min_size=1, max_size=7))
-def test_a_permitted_pause_never_costs_the_quorum(lives: list[Liveness]) -> None:
+def test_permitted_restart_never_loses_quorum(lives: list[Liveness]) -> None:
     these = seats(*lives)
-    for seat in these:
-        meanwhile = tuple(replace(one, life=AWAY) if one is seat else one for one in these)
-        if MemberRestart(these, seat).is_safe:
+    for voter in these:
+        meanwhile = tuple(replace(one, life=AWAY) if one is voter else one for one in these)
+        if MemberRestart(these, voter).is_safe:
             assert has_quorum(meanwhile)
 
 
 @given(st.lists(st.sampled_from(Liveness), min_size=1, max_size=7))
-def test_removing_the_dead_never_needs_more_living_members_than_before(lives: list[Liveness]) -> None:
+def test_removing_a_dead_member_never_reduces_failure_tolerance(lives: list[Liveness]) -> None:
     these = seats(*lives)
-    for seat in these:
-        step = MemberRemoval(these, seat)
-        if seat.life not in (LIVES, LEAVING) and has_quorum(these) and step.rest:
+    for voter in these:
+        step = MemberRemoval(these, voter)
+        if voter.life not in (LIVES, LEAVING) and has_quorum(these) and step.rest:
             assert step.is_safe
             assert count_up(step.rest) - majority(len(step.rest)) >= count_up(these) - majority(len(these))
 
 
 class Membership(RuleBasedStateMachine):
-    """Hosts go off, come back, lose their disks and join anew; the leader and operators take permitted steps."""
+    """Hosts fail, return, lose their disks and rejoin, while the leader and operators take permitted steps."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -166,7 +166,7 @@ class Membership(RuleBasedStateMachine):
 
     def _turn(self, host: str, was: Liveness, life: Liveness) -> None:
         self.seats = tuple(
-            replace(seat, life=life) if seat.host == host and seat.life is was else seat for seat in self.seats
+            replace(voter, life=life) if voter.host == host and voter.life is was else voter for voter in self.seats
         )
 
     @initialize(size=st.sampled_from([1, 3, 5]))
@@ -189,15 +189,15 @@ class Membership(RuleBasedStateMachine):
     @rule(n=st.integers(1, 5))
     @precondition(lambda self: has_quorum(self.seats))
     def joins(self, n: int) -> None:
-        if all(seat.host != f"c{n}" or seat.life is GONE for seat in self.seats):
+        if all(voter.host != f"c{n}" or voter.life is GONE for voter in self.seats):
             self._step((*self.seats, self._new(f"c{n}")))
 
     @rule(n=st.integers(1, 5))
-    def is_no_central_host_any_more(self, n: int) -> None:
+    def loses_central_role(self, n: int) -> None:
         self._turn(f"c{n}", LIVES, LEAVING)
 
     @rule()
-    def the_leader_removes_who_is_to_go(self) -> None:
+    def leader_removes_next_member(self) -> None:
         if step := next_removal(self.seats):
             self._step(step.rest)
 
@@ -211,14 +211,14 @@ class Membership(RuleBasedStateMachine):
         assert not self.lost_by_a_step
 
     @invariant()
-    def no_step_that_is_permitted_now_would_lose_it(self) -> None:
-        steps = [MemberRemoval(self.seats, seat) for seat in self.seats]
+    def no_currently_permitted_step_would_lose_the_quorum(self) -> None:
+        steps = [MemberRemoval(self.seats, voter) for voter in self.seats]
         after = [step.rest for step in (*steps, next_removal(self.seats)) if step is not None and step.is_safe]
-        assert all(2 * sum(seat.life in (LIVES, LEAVING) for seat in rest) > len(rest) for rest in after)
+        assert all(2 * sum(voter.life in (LIVES, LEAVING) for voter in rest) > len(rest) for rest in after)
 
     @invariant()
-    def the_dead_can_be_removed_while_a_majority_lives(self) -> None:
-        if has_quorum(self.seats) and any(seat.life is GONE for seat in self.seats):
+    def lost_members_can_be_removed_with_quorum(self) -> None:
+        if has_quorum(self.seats) and any(voter.life is GONE for voter in self.seats):
             assert next_removal(self.seats) is not None
 
 

@@ -1,4 +1,4 @@
-"""The text of `cluster/status`, as OVS 3.1.0 printed it, in each state that matters."""
+"""Parsing of `cluster/status`, with the output of OVS 3.1.0 in each relevant state."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ CUT_OFF = FOLLOWER.replace("cluster member", "disconnected from the cluster (ele
 )
 
 
-def test_a_leader():
+def test_leader_status():
     status = parse_raft_status(LEADER)
     assert (status.cid, status.sid) == ("cccf5d41-c9ae-4912-b157-5e4502812fa9", "32d5b5ca-7e47-47e5-8925-7508ddeb030b")
     assert (status.role, status.term, status.leader, status.log_end) == ("leader", 2, "self", 13)
@@ -94,14 +94,14 @@ def test_a_leader():
     ]
 
 
-def test_a_follower_knows_its_leaders_address():
+def test_follower_status_has_the_leader_address():
     status = parse_raft_status(FOLLOWER)
     assert status.leader_address == "tcp:[fd00::1]:6663"
     assert status.is_serving
     assert not status.is_leader
 
 
-def test_a_server_that_has_ended_shows_by_its_connections():
+def test_exited_server_is_detected_by_its_connections():
     assert {one.sid: one.is_connected for one in parse_raft_status(LEADER).members if not one.is_self} == {
         "9518": True,
         "17d1": True,
@@ -110,20 +110,20 @@ def test_a_server_that_has_ended_shows_by_its_connections():
     assert [one.sid for one in parse_raft_status(gone).members if not one.is_connected and not one.is_self] == ["17d1"]
 
 
-def test_a_joining_member_knows_nothing_and_serves_nothing():
+def test_joining_member_has_no_cluster_id_and_does_not_serve():
     status = parse_raft_status(JOINING)
     assert (status.cid, status.leader_address, status.members) == ("", "", ())
     assert status.status == "joining cluster"
     assert not status.is_serving
 
 
-def test_a_member_that_lost_the_majority_does_not_serve():
+def test_member_without_quorum_does_not_serve():
     status = parse_raft_status(CUT_OFF)
     assert (status.role, status.term) == ("candidate", 7)
     assert not status.is_serving
 
 
-def test_nothing_is_known_of_nothing():
+def test_empty_output_gives_an_empty_status():
     assert parse_raft_status("") == RaftStatus()
 
 
@@ -138,5 +138,5 @@ def test_nothing_is_known_of_nothing():
         (0, 1000, None),
     ],
 )
-def test_an_election_timer_at_most_doubles_per_step(now_ms: int, wanted_ms: int, step_ms: int | None):
+def test_election_timer_at_most_doubles_per_step(now_ms: int, wanted_ms: int, step_ms: int | None):
     assert next_election_timer_ms(now_ms, wanted_ms) == step_ms

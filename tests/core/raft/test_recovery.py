@@ -1,4 +1,4 @@
-"""When a copy may become the cluster: never beside a majority, an older copy, or a host that may come back."""
+"""Recovery is refused if there is quorum, if a newer copy exists, or if a missing host may return."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def seen(*members: MemberCopy) -> list[DatabaseCopies]:
     ]
 
 
-def test_only_databases_without_a_majority_are_recovered():
+def test_only_databases_without_quorum_are_recovered():
     assert databases_to_recover("c1", ["c2", "c3"], seen(alone("c1"), silent("c2"), silent("c3"))) == (Database.NB,)
 
 
@@ -43,13 +43,13 @@ def test_only_databases_without_a_majority_are_recovered():
         ((silent("c1"), silent("c2"), silent("c3")), ["c2", "c3"], "not_the_newest", "start the agent"),
     ],
 )
-def test_refusals_say_what_to_do(members, gone, code, hint):
+def test_refusals_include_the_next_step(members, gone, code, hint):
     with pytest.raises(Refused) as refused:
         databases_to_recover("c1", gone, seen(*members))
     assert refused.value.code == code
     assert hint in refused.value.hint
 
 
-def test_a_host_that_answers_is_not_gone():
-    with pytest.raises(UserError, match="c2 is not gone"):
+def test_responding_host_cannot_be_declared_lost():
+    with pytest.raises(UserError, match="c2 is not lost"):
         databases_to_recover("c1", ["c2", "c3"], seen(alone("c1"), alone("c2"), silent("c3")))

@@ -1,4 +1,4 @@
-"""The inventory of a host, what a change would cut off, and what the verdict makes of it."""
+"""A host's workload inventory, the changes that would disconnect workloads, and the resulting health reasons."""
 
 from __future__ import annotations
 
@@ -108,18 +108,18 @@ def test_state_and_fault_follow_from_the_evidence(seen: dict[str, Any], state: S
     assert rules(WorkloadInventory(by_host={"n1": (workload,)})) == expected
 
 
-def test_a_stopped_guest_whose_port_is_still_bound_is_no_workload() -> None:
+def test_stopped_guest_with_a_bound_port_is_not_a_workload() -> None:
     assert on(N1, bindings={"web": Binding()}, report=WorkloadsReport(stopped=("web",))) == ()
 
 
-def test_a_host_that_is_down_gives_one_reason_and_an_unreadable_sb_one_after_the_grace_period() -> None:
+def test_down_host_gives_one_reason_and_unreadable_sb_one_after_the_grace_period() -> None:
     theirs = (GatewayPort(port="cr", router="theirs", host="n1", physnet="ext", is_mapped=False),)
     assert rules(running(down={"n1": "silent", "g1": "silent"}, gateway_ports=theirs)) == [("workload.host_down", "n1")]
     assert rules(running(unreadable="gone", unreadable_s=5)) == []
     assert rules(running(unreadable="gone", unreadable_s=20)) == [("workload.unknown", "workloads")]
 
 
-def test_others_gateway_ports_need_a_gateway_with_a_good_uplink() -> None:
+def test_foreign_gateway_ports_need_a_gateway_with_a_working_uplink() -> None:
     port = GatewayPort(port="cr", router="theirs", host="g1", physnet="ext")
     bad = GatewayHealthView(name="g1", physnet="ext", bad=("link: down",))
     assert rules(WorkloadInventory(gateway_ports=(port,)), fitness=(replace(bad, physnet="other"),)) == []
@@ -156,7 +156,7 @@ READDRESSED = "{kind: Port, name: web, spec: {network: blue, address: 192.168.1.
         "{kind: Host, name: g1, spec: {address: 10.0.0.1, roles: [central]}}",
     ],
 )
-def test_a_change_that_cuts_off_is_refused_only_while_something_runs(change: str) -> None:
+def test_disruptive_change_is_refused_only_while_workloads_run(change: str) -> None:
     assert refusal(change, running()) == "cuts_off_workloads"
     assert refusal(change, WorkloadInventory()) == ""
     assert refusal(change, WorkloadInventory(unreadable="gone")) == "workloads_unknown"
@@ -173,16 +173,16 @@ def test_a_change_that_cuts_off_is_refused_only_while_something_runs(change: str
         "{kind: Host, name: n1, spec: {address: 10.0.0.2, roles: [compute, central]}}",
     ],
 )
-def test_a_harmless_change_passes(change: str) -> None:
+def test_harmless_change_is_accepted(change: str) -> None:
     assert refusal(change, running()) == ""
 
 
-def test_namespaces_and_guests_without_a_network_may_be_readdressed() -> None:
+def test_namespaces_and_disconnected_guests_may_be_readdressed() -> None:
     assert refusal(READDRESSED, running(), namespaces=("web",)) == ""
     assert refusal(READDRESSED, WorkloadInventory(by_host={"n1": on(N1, **STRAY)})) == ""
 
 
-def test_a_hosts_own_report_stands_in_for_sb() -> None:
+def test_host_report_substitutes_for_unreadable_sb() -> None:
     def code(**seen: Any) -> str:
         found = removal_refusal("n1", WorkloadInventory(**seen), CLUSTER)
         return found.code if found else ""
@@ -192,7 +192,7 @@ def test_a_hosts_own_report_stands_in_for_sb() -> None:
     assert code(unreadable="gone", plugged={"n1": 0}) == code(unregistered=frozenset({"n1"})) == ""
 
 
-def test_a_port_may_be_attached_beside_its_guest_only_to_migrate_or_when_that_host_is_down() -> None:
+def test_port_in_use_by_a_guest_is_attached_only_for_migration_or_if_its_host_is_down() -> None:
     assert running().on("n1")[0].kind is Kind.GUEST
     assert attach_refusal("web", "n2", running(), CLUSTER, is_migration=False)
     assert not attach_refusal("web", "n2", running(), CLUSTER, is_migration=True)

@@ -1,6 +1,6 @@
-"""What is wrong in few words, and what to type: the reasons of a verdict, put together by what they come from. Pure.
+"""Groups the reasons for a health status by root cause, and adds the commands to run. Pure.
 
-A host that is off makes a dozen reasons: they become one matter. It must never leave a reason out.
+A host that is down produces a dozen reasons, which become one diagnosis. No reason may be dropped.
 """
 
 from __future__ import annotations
@@ -16,51 +16,51 @@ from ovenbird.plan.health.reason import HealthStatus, Reason
 from ovenbird.plan.health.state_changes import REPORT_TIMEOUT_S
 
 MAX_SIMILAR = 3
-"""So many like reasons are told one by one."""
+"""Up to this many similar reasons are listed individually."""
 MAX_SYMPTOMS = 20
-"""So many signs of a lost host are."""
+"""Up to this many symptoms are listed for a host that is down."""
 _EFFECTS = ("router", "workload", "load_balancer", "foreign_router", "problem", "certificate", "pacemaker")
-"""Sections whose reasons say what a lost host means; others are signs that it is lost."""
+"""Sections whose reasons describe the impact of a host failure. The others are symptoms of the failure."""
 _STEPS = {
-    "database": "`ovenbird host list` tells how many more may fail",
-    "router": "`ovenbird gateway list` tells what gateways lack",
-    "gateway": "`ovenbird gateway list` tells what it lacks",
-    "certificate": "`ovenbird cert list` tells more",
-    "bfd": "`ovenbird check` tells what is unsafe between hosts",
-    "problem": "`ovenbird describe {subject}` shows all that is known of it",
-    "controller": "On a central host, `journalctl -u ovenbird` says why",
-    "northd": "On its host, `journalctl -u ovenbird` says why",
-    "host": "On {subject}, `journalctl -u ovenbird` says why",
-    "chassis": "On {subject}, `journalctl -u ovenbird` says why",
+    "database": "Run `ovenbird db members` to see how many more members can fail",
+    "router": "Run `ovenbird gateway list` to see the state of each gateway",
+    "gateway": "Run `ovenbird gateway list` to see which health checks fail",
+    "certificate": "Run `ovenbird cert list` for details",
+    "bfd": "Run `ovenbird check` to look for misconfiguration between the hosts",
+    "problem": "Run `ovenbird describe {subject}` for details",
+    "controller": "On a central host, run `journalctl -u ovenbird` to find the cause",
+    "northd": "On the affected host, run `journalctl -u ovenbird` to find the cause",
+    "host": "On {subject}, run `journalctl -u ovenbird` to find the cause",
+    "chassis": "On {subject}, run `journalctl -u ovenbird` to find the cause",
 }
-"""Section -> what to do where a reason does not say it."""
+"""Section -> the default step for a reason whose hint has no command."""
 _DATABASE_SECTIONS = ("database", "northd", "controller")
-"""Sections that have nothing to tell while a database has no majority."""
+"""Sections whose reasons are mere consequences while a database has no quorum."""
 _REJECTED = "host.certificate_rejected"
-_LAST_OF_TWO = "one central host is left, and no other can take over from it"
+_LAST_OF_TWO = "one central host remains, and there is no standby to take over from it"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Diagnosis:
-    """One thing that is wrong."""
+    """One root cause, with its impact, its symptoms and the steps to fix it."""
 
     verdict: HealthStatus
     title: str
     steps: tuple[str, ...] = ()
-    """What to do, one after the other; commands in backticks."""
+    """The steps to take, in order, with commands in backticks."""
     effects: tuple[str, ...] = ()
-    """What it means, or what else is wrong in the same way."""
+    """The impact, or other reasons of the same kind."""
     signs: tuple[str, ...] = ()
-    """How it is known."""
+    """The symptoms that support the diagnosis."""
 
 
 def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> tuple[Diagnosis, ...]:
-    """Return what is wrong, worst first. `addresses` of hosts by name."""
+    """Return the diagnoses, worst first. `addresses` maps host names to addresses."""
     found, left = _quorum_loss(snapshot, health.reasons, addresses)
     centrals = {one.host for one in snapshot.northds}
     hosts = {reason.subject: True for reason in left if reason.rule in ("chassis.dead", _REJECTED)} if found else None
-    # Apart from what else is said of their hosts: agents seem silent while the Ovenbird database refuses writes,
-    # or while their full-size packets are dropped.
+    # Keep these apart from their hosts' other reasons. They are root causes: agents appear unresponsive while the
+    # Ovenbird database rejects writes, or while their full-size packets are dropped.
     causes = [reason for reason in left if reason.rule in ("database.inconsistent", "tunnel.mtu")]
     found += [Diagnosis(verdict=each.verdict, title=each.message, steps=_steps(each)) for each in causes]
     left = [reason for reason in left if reason not in causes]
@@ -91,13 +91,13 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
         meaning = () if first.hint in steps else (first.hint,)
         effects = tuple(filter(None, (*meaning, *_first_messages(others))))
         found.append(Diagnosis(verdict=first.verdict, title=first.message, steps=steps, effects=effects))
-    return tuple(sorted(found, key=lambda matter: SEVERITY.index(matter.verdict), reverse=True))
+    return tuple(sorted(found, key=lambda diagnosis: SEVERITY.index(diagnosis.verdict), reverse=True))
 
 
 def unresponsive_hosts(snapshot: Snapshot, health: Health) -> dict[str, bool]:
-    """Return the hosts that are lost: True, if they are off or cut off, False if only their agents are silent."""
+    """Return the unresponsive hosts: True if the host is down or unreachable, False if only its agent is."""
     if any(reason.rule == "database.cut_off" for reason in health.reasons):
-        return {}  # it is the observer who is cut off
+        return {}  # the observer itself is partitioned
     found = {reason.subject: True for reason in health.reasons if reason.rule == "chassis.dead"}
     found |= dict.fromkeys(unreachable_centrals(snapshot), True)
     for reason in health.reasons:
@@ -112,7 +112,7 @@ def _is_unreachable(snapshot: Snapshot, host: str) -> bool:
 
 
 def unreachable_centrals(snapshot: Snapshot) -> frozenset[str]:
-    """Return the central hosts of which nothing is heard: neither their databases answer, nor do their agents write."""
+    """Return the central hosts whose databases do not respond and whose agents do not report."""
     found = set[str]()
     for one in snapshot.northds:
         states = [member.state for view in snapshot.databases for member in view.members if member.host == one.host]
@@ -125,9 +125,9 @@ def unreachable_centrals(snapshot: Snapshot) -> frozenset[str]:
 def _quorum_loss(
     snapshot: Snapshot, reasons: Sequence[Reason], addresses: Mapping[str, str]
 ) -> tuple[list[Diagnosis], list[Reason]]:
-    """Return databases without a majority as one matter, if there are any, and the reasons that don't follow from that.
+    """Return one diagnosis for all databases without quorum, if any, and the reasons that are independent of it.
 
-    Without the Ovenbird database agents can tell nothing: whatever else degrades the cluster is old, or not known.
+    Agents cannot report without the Ovenbird database, so other DEGRADED reasons are then stale or unknown.
     """
     lost = [reason for reason in reasons if reason.rule in ("database.no_quorum", "database.cut_off")]
     if not lost:
@@ -144,29 +144,29 @@ def _quorum_loss(
     off = [member.host for member in view.members_in(MemberState.UNKNOWN, MemberState.ABSENT)]
     steps = (
         f"{lost[0].hint[:1].upper()}{lost[0].hint[1:]}",
-        *(f"`ping {addresses.get(host, host)}` tells whether {host} answers at all" for host in off[:2]),
-        f"Only if they are gone for good: `ovenbird recover` on {snapshot.observer}",
+        *(f"Run `ping {addresses.get(host, host)}` to check whether {host} is reachable" for host in off[:2]),
+        f"Only if they are permanently lost: run `ovenbird db recover` on {snapshot.observer}",
     )
-    title = f"{', '.join(names)} {'has' if len(names) == 1 else 'have'} no majority"
-    effects = ("nothing can be changed; packets go on, and gateways fail over",)
+    title = f"{', '.join(names)} {'has' if len(names) == 1 else 'have'} no quorum"
+    effects = ("changes are blocked; traffic and gateway failover are not affected",)
     signs = tuple(_first_messages([reason for reason in reasons if reason not in others], MAX_SYMPTOMS))
     return [Diagnosis(verdict=HealthStatus.DOWN, title=title, steps=steps, effects=effects, signs=signs)], others
 
 
 def _host_down(host: str, about: Sequence[Reason], address: str, margin: str) -> Diagnosis:
-    for_good = f"ovenbird host replace {host} NEW" if margin else f"ovenbird host remove {host}"
+    command = f"ovenbird host replace {host} NEW" if margin else f"ovenbird host remove {host}"
     if margin == _LAST_OF_TWO:
-        for_good = f"ovenbird recover --without {host}"
+        command = f"ovenbird db recover --without {host}"
     steps = (
-        f"`ping {address}` tells whether it answers at all",
-        f"Switch {host} on, or see to its network: it comes back by itself",
-        f"Only if it is gone for good: `{for_good}`",
+        f"Run `ping {address}` to check whether it is reachable",
+        f"Power on {host} or repair its network; it rejoins automatically",
+        f"Only if it is permanently lost: run `{command}`",
     )
-    return _host_diagnosis(about, f"{host} is off or cut off", steps, margin)
+    return _host_diagnosis(about, f"{host} is down or unreachable", steps, margin)
 
 
 def is_reachable(snapshot: Snapshot, host: str) -> bool:
-    """Whether a host whose agent does not report has answered a connection attempt: it is powered on."""
+    """Whether a host whose agent does not report has responded to a connection attempt, so it is powered on."""
     return host in snapshot.contacts and snapshot.contacts[host].reach is not Reach.NO_ANSWER
 
 
@@ -176,13 +176,13 @@ def _certificate_rejected(host: str, about: Sequence[Reason], margin: str) -> Di
 
 
 def _host_isolated(host: str, about: Sequence[Reason], margin: str) -> Diagnosis:
-    steps = (f"On {host}: `systemctl status ovenbird`, and check that no firewall blocks it from the other hosts",)
-    return _host_diagnosis(about, f"{host} is reachable, but its agent and daemons do not respond", steps, margin)
+    steps = (f"On {host}, run `systemctl status ovenbird` and check that no firewall blocks it from the other hosts",)
+    return _host_diagnosis(about, f"{host} is reachable, but its agent and daemons are not responding", steps, margin)
 
 
 def _agent_unresponsive(host: str, about: Sequence[Reason]) -> Diagnosis:
-    steps = (f"On {host}: `systemctl restart ovenbird`. Its workloads and routers are not interrupted",)
-    return _host_diagnosis(about, f"the agent of {host} is silent", steps, "")
+    steps = (f"On {host}, run `systemctl restart ovenbird`; this does not interrupt its workloads or routers",)
+    return _host_diagnosis(about, f"the agent on {host} is not reporting", steps, "")
 
 
 def _host_diagnosis(about: Sequence[Reason], title: str, steps: tuple[str, ...], margin: str) -> Diagnosis:
@@ -190,7 +190,7 @@ def _host_diagnosis(about: Sequence[Reason], title: str, steps: tuple[str, ...],
     for reason in about:
         is_effect = reason.section in _EFFECTS or reason.verdict is HealthStatus.DOWN
         (effects if is_effect else signs).append(reason)
-    # Whether another host may take over, and how to have it do so, must not get lost among what follows.
+    # List Pacemaker's reasons first: they say whether another host can take over, and how to make it.
     effects.sort(key=lambda each: each.section != "pacemaker")
     hints = dict.fromkeys(
         each.hint for each in effects if each.verdict is HealthStatus.DOWN or each.section == "pacemaker"
@@ -205,7 +205,7 @@ def _host_diagnosis(about: Sequence[Reason], title: str, steps: tuple[str, ...],
 
 
 def _unrealised(problems: Sequence[Reason]) -> Diagnosis:
-    """Return what is declared and cannot be made so, as one matter."""
+    """Return one diagnosis for all declared objects that cannot be realised."""
     first = problems[0]
     objects = dict.fromkeys(reason.subject for reason in problems)
     what = first.subject if len(objects) == 1 else f"{len(objects)} declared objects"
@@ -218,32 +218,32 @@ def _unrealised(problems: Sequence[Reason]) -> Diagnosis:
 
 
 def _failure_tolerance(snapshot: Snapshot) -> str:
-    """Return how many central hosts may still fail, by the database that can lose the fewest."""
+    """Describe how many more central hosts can fail, based on the database with the smallest margin."""
     if any(view.is_active_backup for view in snapshot.databases):
         is_pair = all(len(view.members) <= 2 for view in snapshot.databases)
-        return _LAST_OF_TWO if is_pair else "the databases go on for as long as most central hosts run"
+        return _LAST_OF_TWO if is_pair else "the databases stay available while a majority of the central hosts is up"
     left = [
         (len(view.members_in(MemberState.LEADER, MemberState.FOLLOWER)) - view.quorum, view)
         for view in snapshot.databases
     ]
     spare, view = min(left, key=lambda each: each[0])
     if spare < 0 and len(view.members_in(MemberState.UNKNOWN)) >= 1 - spare:
-        return f"whether {view.name} has a majority is not known: others don't answer either"
+        return f"it is unknown whether {view.name} has quorum: other members are not responding either"
     if spare < 0:
-        return f"{view.name} has no majority: nothing can be changed, packets go on"
-    more = f"{spare} more may fail" if spare else "if another one fails, nothing can be changed"
-    return f"{view.quorum + spare} of {len(view.voters)} central hosts keep the databases; {more}"
+        return f"{view.name} has no quorum: changes are blocked; traffic is not affected"
+    more = f"{spare} more can fail" if spare else "one more failure blocks all changes"
+    return f"{view.quorum + spare} of {len(view.voters)} central hosts are serving the databases; {more}"
 
 
 def _first_messages(reasons: Sequence[Reason], most: int = MAX_SIMILAR) -> Iterator[str]:
     yield from (reason.message for reason in reasons[:most])
     if (more := len(reasons) - most) > 0:
-        yield f"and {more} more like it"
+        yield f"and {more} more of the same kind"
 
 
 def _steps(reason: Reason) -> tuple[str, ...]:
     if "`" in reason.hint:
         return (reason.hint,)
     kind, _, name = reason.subject.partition("/")
-    step = _STEPS.get(reason.section, "`ovenbird events --since 1h` tells what came before")
+    step = _STEPS.get(reason.section, "Run `ovenbird events --since 1h` to see what led to this")
     return (step.format(subject=f"{kind.lower()} {name}" if name else kind),)

@@ -1,4 +1,4 @@
-"""Which chassis must see each other by BFD, and which are not seen by their peers. Pure."""
+"""Determines which chassis need BFD sessions, and which chassis their peers see as down. Pure."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from ovenbird.plan.health.observation import HEARTBEAT_STALE_S, RouterView, Snap
 
 
 def sessions_needed(routers: tuple[RouterView, ...]) -> list[tuple[str, str]]:
-    """Return the pairs of chassis between which gateway groups need BFD, each once, sorted.
+    """Return the sorted, unique pairs of chassis between which gateway groups need BFD.
 
-    Gateway to gateway, and gateway to the chassis with workloads behind the router; groups of one need none
-    (ovn-controller's bfd.c; ovn-sb(5), HA_Chassis_Group, ref_chassis).
+    Sessions run between the gateways of a group, and from each gateway to every chassis with workloads behind the
+    router. A group with one gateway needs none (ovn-controller's bfd.c; ovn-sb(5), HA_Chassis_Group, ref_chassis).
     """
     pairs: set[tuple[str, str]] = set()
     for gateways, peers in {(router.gateways, router.peers) for router in routers}:
@@ -25,7 +25,7 @@ def sessions_needed(routers: tuple[RouterView, ...]) -> list[tuple[str, str]]:
 
 
 def down_by_bfd(snapshot: Snapshot) -> frozenset[str]:
-    """Return the chassis that most of those that watch them by BFD see down."""
+    """Return the chassis that a majority of their BFD peers see as down."""
     return dead_peers(
         BfdEndpoint(host=one.host, peer=one.peer, up=one.up, has_heartbeat=one.age_s <= HEARTBEAT_STALE_S)
         for one in snapshot.bfd

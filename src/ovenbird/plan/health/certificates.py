@@ -1,7 +1,7 @@
-"""When a host's certificate is renewed, and when people must hear of it. Pure.
+"""Decides when a host's certificate is renewed, and when the operator is warned. Pure.
 
-An agent renews its host's certificate while a third of its life is left: months in which it tries again, whatever
-is away meanwhile. People are told when it has tried in vain for long, with the command that helps.
+An agent renews its host's certificate when a third of the lifetime is left, which leaves months for retries. The
+operator is warned only after renewal has failed for a long time, and is given the command that fixes it.
 """
 
 from __future__ import annotations
@@ -17,48 +17,48 @@ from ovenbird.model.untrusted_json import read_object
 DAY_S = 86400
 WARN_S = 60 * DAY_S
 MARK = ":renew"
-"""Mark in the row `Cluster`: host -> serial number of the certificate that an operator wants to be replaced.
+"""Key in `Cluster.marks`: host -> serial number of the certificate that an operator wants replaced.
 
-An order that names what it replaces is carried out once, whatever clocks say and however often it is read.
+Because the request names the certificate, it is executed exactly once, regardless of clocks and repeated reads.
 """
 CA_ROTATION_MARK = ":authority"
-"""Mark in the row `Cluster` once the authority has been replaced, or is being: the `Course` as JSON."""
+"""Key in `Cluster.marks` during and after a CA rotation: the `CaRotation` as JSON."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CaRotation:
-    """Whom all hosts are to trust by now."""
+    """The state of a CA rotation: the CAs that all hosts must currently trust."""
 
     at: str
-    """Central host from which the others get that."""
+    """The central host from which the others fetch the CA certificates."""
     trusted: tuple[str, ...]
     """As `CertificateReport.trusted`."""
     new: str = ""
-    """Which of them is to stay; "" where an older version began: the one that ends last."""
+    """The CA that will remain; "" if an older version started the rotation, which means the last to expire."""
 
 
 def ca_rotation(marks: Mapping[str, str]) -> CaRotation | None:
-    """Return the course that a cluster is on; None while it has its first authority."""
+    """Return the cluster's CA rotation; None if it still has its first CA."""
     return from_json(CaRotation, read_object(marks.get(CA_ROTATION_MARK, "")))
 
 
 def is_rotated(certificate: CertificateReport | None, trusted: tuple[str, ...]) -> bool:
-    """Whether a host trusts these authorities, and has its certificate from the one that signs."""
+    """Whether a host trusts exactly these CAs, and its certificate was issued by the one that signs."""
     return certificate is not None and certificate.trusted == trusted and certificate.signed_by == trusted[0]
 
 
 def remaining_validity_s(certificate: CertificateReport, now_s: float) -> float:
-    """Return for how long a certificate still counts; negative once it has ended."""
+    """Return a certificate's remaining validity, which is negative after it has expired."""
     return (certificate.ends_s or 0) - now_s
 
 
 def is_valid_at(certificate: CertificateReport, now_s: float) -> bool:
-    """Whether others accept it now."""
+    """Whether the certificate is within its validity period."""
     return (certificate.begins_s or 0) <= now_s < (certificate.ends_s or 0)
 
 
 def ca_source(certificate: CertificateReport, host: Host, course: CaRotation | None) -> str:
-    """Return the central host that a host must ask for the authorities that count now; "" when it has them."""
+    """Return the central host from which a host must fetch the current CAs; "" if it already has them."""
     if course is None or course.at == host.name or certificate.trusted == course.trusted:
         return ""
     return course.at
@@ -67,74 +67,77 @@ def ca_source(certificate: CertificateReport, host: Host, course: CaRotation | N
 def renewal_reason(
     certificate: CertificateReport, host: Host, now_s: float, *, ordered: str = "", course: CaRotation | None = None
 ) -> str:
-    """Return why a host needs a new certificate; "" when it does not.
+    """Return why a host needs a new certificate; "" if it does not.
 
-    `ordered`: serial number of the one that an operator wants to be replaced.
+    `ordered` is the serial number of the certificate that an operator wants replaced.
     """
     life_s = (certificate.ends_s or 0) - (certificate.begins_s or 0)
     reasons = (
-        (ca_source(certificate, host, course), "the cluster's authority is being replaced"),
-        (certificate.trusted and certificate.signed_by != certificate.trusted[0], "another authority signs now"),
+        (ca_source(certificate, host, course), "the cluster's CA is being rotated"),
+        (certificate.trusted and certificate.signed_by != certificate.trusted[0], "a new CA is signing certificates"),
         (ordered and certificate.serial == ordered, "`ovenbird cert renew`"),
         (remaining_validity_s(certificate, now_s) < life_s / 3, f"it {describe_expiry(certificate, now_s)}"),
-        (now_s < (certificate.begins_s or 0), "it does not count yet"),
-        (certificate.host != host.name, f"it is of {certificate.host}"),
-        (host.address not in certificate.addresses, f"it does not name {host.address}"),
-        (host.is_central and not certificate.signs, "this central host has no key of the cluster's authority yet"),
+        (now_s < (certificate.begins_s or 0), "it is not valid yet"),
+        (certificate.host != host.name, f"it was issued to {certificate.host}"),
+        (host.address not in certificate.addresses, f"it does not include the address {host.address}"),
+        (host.is_central and not certificate.signs, "this central host does not have the CA key yet"),
     )
     return next((why for applies, why in reasons if applies), "")
 
 
 def requested_serial(marks: Mapping[str, str], host: str) -> str:
-    """Return the serial number of the certificate that a host is to replace; "" for none."""
+    """Return the serial number of the certificate that a host must replace; "" for none."""
     return str(read_object(marks.get(MARK, "")).get(host, ""))
 
 
 def rejoin_hint(host: str) -> str:
-    """Return what brings back a host whose certificate has ended."""
-    return f"`ovenbird host add {host}` on a central host, then `ovenbird join TOKEN` on {host}: it keeps all it has"
+    """Return the hint for a host whose certificate has expired."""
+    return (
+        f"Run `ovenbird host add {host}` on a central host, then `ovenbird join TOKEN` on {host}; the host keeps "
+        "its data"
+    )
 
 
 def replace_ca_hint(host: str) -> str:
-    """Return what brings back a host whose certificate or CA is not the cluster's any more."""
+    """Return the hint for a host whose certificate was not issued by the cluster's current CA."""
     return f"Run `ovenbird host add {host}` on a central host, then `ovenbird join TOKEN --replace-ca` on {host}"
 
 
 def certificate_problems(
     certificates: Mapping[str, CertificateReport], now_s: float, own_keys: str = ""
 ) -> Iterator[tuple[str, str, str, str]]:
-    """Yield rule, host, message and hint for each certificate that people must see to.
+    """Yield the rule, host, message and hint for each certificate that needs an operator's attention.
 
-    `own_keys`: directory of the keys, where people make and renew them themselves.
+    `own_keys` is the key directory if the operator issues and renews the certificates manually.
     """
     for host, one in sorted(certificates.items()):
-        by_hand = f"put a new key and certificate into {own_keys} on {host}" if own_keys else ""
+        by_hand = f"install a new key and certificate in {own_keys} on {host}" if own_keys else ""
         if not one.serial:
-            waits = bool(one.host)  # for its first one, and says itself what to do
+            waits = bool(one.host)  # for its first certificate; its message includes the hint
             yield "certificate.unusable", host, f"{host}: {one.trouble}", "" if waits else by_hand or rejoin_hint(host)
         elif remaining_validity_s(one, now_s) < 0:
-            message = f"the certificate of {host} {describe_expiry(one, now_s)}: no other host speaks to it any more"
+            message = f"the certificate of {host} {describe_expiry(one, now_s)}: other hosts reject its connections"
             yield "certificate.ended", host, message, by_hand or rejoin_hint(host)
         elif one.host != host and not own_keys:
-            yield "certificate.other_host", host, f"{host} has the certificate of {one.host}", rejoin_hint(host)
+            yield "certificate.other_host", host, f"{host} is using the certificate of {one.host}", rejoin_hint(host)
         elif is_renewal_overdue(one, now_s):
-            why = f", and could not be renewed: {one.trouble}" if one.trouble else ""
+            why = f", and renewal has failed: {one.trouble}" if one.trouble else ""
             message = f"the certificate of {host} {describe_expiry(one, now_s)}{why}"
-            yield "certificate.ending", host, message, by_hand or f"`ovenbird cert renew {host}`"
+            yield "certificate.ending", host, message, by_hand or f"Run `ovenbird cert renew {host}`"
 
 
 def is_renewal_overdue(certificate: CertificateReport, now_s: float) -> bool:
-    """Whether people must see to it: it has long been due, and ends soon."""
+    """Whether an operator must act: renewal is long overdue and the certificate expires soon."""
     life_s = (certificate.ends_s or 0) - (certificate.begins_s or 0)
     return remaining_validity_s(certificate, now_s) < min(WARN_S, life_s / 4)
 
 
 def describe_expiry(certificate: CertificateReport, now_s: float) -> str:
-    """Return when it ends, in words that follow "it"."""
+    """Describe the expiry as a predicate, such as "expires in 3 days"."""
     days = remaining_validity_s(certificate, now_s) / DAY_S
     if days < 0:
-        return f"ended {_days(-days)} ago"
-    return f"ends in {_days(days)}"
+        return f"expired {_days(-days)} ago"
+    return f"expires in {_days(days)}"
 
 
 def _days(days: float) -> str:

@@ -1,7 +1,7 @@
-"""What the verdict means for each host, gateway, router, workload and address. Pure.
+"""Derives the condition of each host, gateway, router, workload and address from the health reasons. Pure.
 
-The web UI, the metrics and the health endpoints take states from here and derive none of their own. A thing is well
-only if no reason is about it or about what it depends on, and nothing needed to judge it is missing.
+The web UI, the metrics and the health endpoints all use these states and derive none of their own. An object is healthy
+only if no reason concerns it or its dependencies, and no evidence about it is missing.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ _CENTRAL_SECTIONS = ("database", "northd")
 _PAIR_SECTIONS = ("bfd", "tunnel", "gateway")
 """Sections whose subject may be two hosts, `a-b`."""
 _NOT_FORWARDING = (*_CENTRAL_SECTIONS, "certificate", "pacemaker", "workload", "foreign_router")
-"""Sections that say nothing about whether a host forwards packets."""
+"""Sections that have no bearing on whether a host forwards packets."""
 _SHORT_NOTES = {
     "router.last_gateway": "no standby",
     "router.drained_standby": "no standby",
     "router.moved": "not on its preferred gateway",
     "router.no_gateway": "no gateway",
-    "router.unknown": "gateway not known",
+    "router.unknown": "gateway unknown",
     "problem": "cannot be realised",
 }
 """Short forms of messages."""
@@ -45,14 +45,14 @@ _SHORT_NOTES = {
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """A state, and why in a few words."""
+    """A state with a short explanation."""
 
     state: str = HEALTHY
     note: str = ""
 
 
 def worst_of(conditions: Iterable[Condition]) -> Condition:
-    """Return the first of the worst."""
+    """Return the worst condition; the first one if several are equally bad."""
     return min(conditions, key=lambda each: WORST_FIRST.index(each.state), default=Condition())
 
 
@@ -65,12 +65,12 @@ def _condition_of(reason: Reason) -> Condition:
 
 
 class Conditions:
-    """The conditions of everything in one judged snapshot."""
+    """The conditions of all objects in one evaluated snapshot."""
 
     def __init__(self, snapshot: Snapshot, health: Health) -> None:
         self.snapshot = snapshot
         self._live = gateway_liveness(snapshot)
-        self._down = {host for host, is_off in unresponsive_hosts(snapshot, health).items() if is_off}
+        self._down = {host for host, is_down in unresponsive_hosts(snapshot, health).items() if is_down}
         self._down |= {reason.subject for reason in health.reasons if reason.rule == "chassis.dead"}
         self._about = defaultdict[str, list[Reason]](list)
         self._about_host = defaultdict[str, list[Reason]](list)
@@ -89,8 +89,8 @@ class Conditions:
             ):
                 self._broken.add((min(named), max(named)))
         self._router_ports = defaultdict[str, list[RouterView]](list)
-        for leg in snapshot.routers or ():
-            self._router_ports[router_of(leg.name)].append(leg)
+        for port in snapshot.routers or ():
+            self._router_ports[router_of(port.name)].append(port)
 
     def _hosts_of(self, reason: Reason, hosts: set[str]) -> set[str]:
         subject = reason.subject
@@ -100,7 +100,7 @@ class Conditions:
             return hosts & {word.rstrip(".") for word in re.findall(r"[\w.-]+", reason.message)}
         for dash in re.finditer("-", subject) if reason.section in _PAIR_SECTIONS else ():
             if (pair := {subject[: dash.start()], subject[dash.end() :]}) <= hosts:
-                return (pair & self._down) or pair  # a host that is off explains it
+                return (pair & self._down) or pair  # if one host is down, blame only that one
         return set()
 
     def host(self, name: str) -> Condition:
@@ -112,28 +112,28 @@ class Conditions:
             return self._unreachable(name)
         found = [_condition_of(reason) for reason in self._about_host.get(name, ()) if reason.section not in ignored]
         if not self.snapshot.is_store_readable:
-            found.append(Condition(UNKNOWN, "its reports cannot be read"))
+            found.append(Condition(UNKNOWN, "its report is unavailable"))
         return worst_of([*found, Condition(DRAINED, "drained") if is_drained else Condition()])
 
-    def gateway(self, name: str, leg: RouterView | None = None) -> Condition:
-        """Return whether a gateway is known to be fit: for one gateway port, or for all that it could serve."""
+    def gateway(self, name: str, port: RouterView | None = None) -> Condition:
+        """Return a gateway's health for one gateway port, or for all ports that it could serve."""
         if name in self._down or self._live.get(name) is False:
             return self._unreachable(name)
         if name in self.snapshot.drained:
             return Condition(DRAINED, "drained")
-        if why := why_unhealthy(self.snapshot, leg, name) if leg else self._why_unhealthy(name):
-            return Condition(WARNING, f"unfit: {why}")
+        if why := why_unhealthy(self.snapshot, port, name) if port else self._why_unhealthy(name):
+            return Condition(WARNING, f"unhealthy: {why}")
         is_known = self._live.get(name, True) and self.is_gateway_healthy(name) is not None
-        # Its fitness was judged above, for what this gateway port needs.
-        found = [self._host(name, (*_NOT_FORWARDING, "gateway") if leg else _NOT_FORWARDING)]
-        return worst_of(found if is_known else [*found, Condition(UNKNOWN, "no fresh health checks")])
+        # The health checks that this gateway port needs were evaluated above.
+        found = [self._host(name, (*_NOT_FORWARDING, "gateway") if port else _NOT_FORWARDING)]
+        return worst_of(found if is_known else [*found, Condition(UNKNOWN, "no recent health checks")])
 
     def _why_unhealthy(self, name: str) -> str:
         there = (one for one in self.snapshot.fitness if one.name == name)
-        return next(("; ".join(one.bad) or one.unfit or "held down" for one in there), "")
+        return next(("; ".join(one.bad) or one.unfit or "in hold-down" for one in there), "")
 
     def _unreachable(self, name: str) -> Condition:
-        return Condition(BAD, "not responding" if is_reachable(self.snapshot, name) else "off or cut off")
+        return Condition(BAD, "not responding" if is_reachable(self.snapshot, name) else "down or unreachable")
 
     def is_gateway_healthy(self, name: str) -> bool | None:
         """Whether a gateway passes all its health checks; None while evidence is missing."""
@@ -145,57 +145,59 @@ class Conditions:
         """Return whether a gateway reaches a physical network."""
         is_cut = any(one.bad for one in self.snapshot.fitness if (one.name, one.physnet) == (name, physnet))
         if is_cut or name in self._down or self._live.get(name) is False:
-            return Condition(BAD, "no gateway reaches it")
+            return Condition(BAD, "no gateway can reach it")
         return (
-            Condition() if self.is_gateway_healthy(name) is not None else Condition(UNKNOWN, "no fresh health checks")
+            Condition() if self.is_gateway_healthy(name) is not None else Condition(UNKNOWN, "no recent health checks")
         )
 
     def physnet(self, physnet: str, gateways: Iterable[str]) -> Condition:
         """Return whether any of these gateways reaches a physical network."""
         found = (self.uplink(name, physnet) for name in gateways)
         return max(
-            found, key=lambda each: WORST_FIRST.index(each.state), default=Condition(UNKNOWN, "no gateway has it")
+            found,
+            key=lambda each: WORST_FIRST.index(each.state),
+            default=Condition(UNKNOWN, "no gateway has an uplink to it"),
         )
 
     def broken_tunnels(self) -> list[tuple[str, str]]:
-        """Return the pairs of hosts whose tunnel fails although neither is off."""
+        """Return the pairs of hosts whose tunnel fails although both are up."""
         return sorted(self._broken)
 
-    def standbys(self, leg: RouterView) -> list[str]:
-        """Return the gateways that are known to be able to take a gateway port over."""
-        return [name for name, _ in leg.gateways if name != leg.active and self.gateway(name, leg).state == HEALTHY]
+    def standbys(self, port: RouterView) -> list[str]:
+        """Return the standby gateways that are known to be able to take over a gateway port."""
+        return [name for name, _ in port.gateways if name != port.active and self.gateway(name, port).state == HEALTHY]
 
     def declared(self, kind: str, name: str) -> Condition:
-        """Return what the reasons say about one declared object."""
+        """Return the condition of one declared object."""
         found = [_condition_of(reason) for reason in self._about.get(f"{kind}/{name}", ())]
         is_known = self.snapshot.problems is not None
         return worst_of(found if is_known else [*found, Condition(UNKNOWN, "not known to be realised")])
 
-    def router_port(self, leg: RouterView) -> Condition:
-        """Return the condition of a router's gateway port, its standbys included."""
-        reasons = [_condition_of(reason) for reason in self._about.get(leg.name, ()) if reason.section == "router"]
-        return worst_of([self.forwarding(leg), *reasons])
+    def router_port(self, port: RouterView) -> Condition:
+        """Return the condition of a router's gateway port, including its standbys."""
+        reasons = [_condition_of(reason) for reason in self._about.get(port.name, ()) if reason.section == "router"]
+        return worst_of([self.forwarding(port), *reasons])
 
-    def forwarding(self, leg: RouterView) -> Condition:
+    def forwarding(self, port: RouterView) -> Condition:
         """Return whether a router's gateway port passes traffic now."""
-        if reason := self.without_gateway(leg):
+        if reason := self.without_gateway(port):
             return _condition_of(reason)
-        active = self.gateway(leg.active or "", leg)
+        active = self.gateway(port.active or "", port)
         if active.state in (HEALTHY, DRAINED):
             return Condition()
-        return Condition(active.state, f"gateway {leg.active}: {active.note}")
+        return Condition(active.state, f"gateway {port.active}: {active.note}")
 
-    def without_gateway(self, leg: RouterView) -> Reason | None:
+    def without_gateway(self, port: RouterView) -> Reason | None:
         """Return the reason why a gateway port is not known to have a live gateway, if there is one."""
-        return next((one for one in self._about.get(leg.name, ()) if one.rule in _NO_GATEWAY), None)
+        return next((one for one in self._about.get(port.name, ()) if one.rule in _NO_GATEWAY), None)
 
-    def why_not_forwarding(self, leg: RouterView) -> str:
-        """Return why a gateway port has no live gateway, or one that fails a check it needs; else ""."""
-        if reason := self.without_gateway(leg):
+    def why_not_forwarding(self, port: RouterView) -> str:
+        """Return why a gateway port has no live gateway, or one that fails a required check; otherwise ""."""
+        if reason := self.without_gateway(port):
             return reason.message
-        why = why_unhealthy(self.snapshot, leg, leg.active or "")
-        is_failing = why and self.uplink(leg.active or "", leg.physnet).state == BAD  # not merely held down
-        return f"{leg.name} is on {leg.active}, which is unfit: {why}" if is_failing else ""
+        why = why_unhealthy(self.snapshot, port, port.active or "")
+        is_failing = why and self.uplink(port.active or "", port.physnet).state == BAD  # not merely in hold-down
+        return f"{port.name} is active on {port.active}, which is unhealthy: {why}" if is_failing else ""
 
     def router(self, name: str) -> Condition:
         """Return the condition of a router with all its gateway ports."""
@@ -212,7 +214,7 @@ class Conditions:
             yield Condition(UNKNOWN, _SHORT_NOTES["router.unknown"])
 
     def _behind_router(self, router: str) -> Iterator[Condition]:
-        """Yield what a router means for the addresses behind it."""
+        """Yield the conditions that a router passes on to the addresses behind it."""
         for found in (
             self.declared("Router", router),
             *self._unlisted(),
@@ -223,7 +225,7 @@ class Conditions:
 
     @cached_property
     def _workload_hosts(self) -> dict[str, Condition]:
-        """By host with workloads: its condition as far as it concerns them."""
+        """The condition of each host with workloads, as far as it affects them."""
         running = self.snapshot.running
         ignored = (*_NOT_FORWARDING, "gateway", "address")
         return {name: self._host(name, ignored) for name in {*running.by_host, *running.bound.values()}}
@@ -231,13 +233,13 @@ class Conditions:
     def _workload_host(self, host: str) -> Condition:
         there = self._workload_hosts[host]
         if there.state == BAD or host in self.snapshot.running.down:
-            return Condition(UNKNOWN, f"{host} is down" if host in self._down else f"{host} does not report")
+            return Condition(UNKNOWN, f"{host} is down" if host in self._down else f"{host} is not reporting")
         if self.snapshot.running.unreadable:
             return Condition(UNKNOWN, "SB cannot be read")
         return there
 
     def workload(self, each: Workload) -> Condition:
-        """Return whether a workload has its network."""
+        """Return whether a workload has network connectivity."""
         if each.fault is not None:
             return Condition(WARNING if each.fault.is_guest_error else BAD, each.detail)
         if each.state not in (State.ATTACHED, State.UNKNOWN):
@@ -246,7 +248,7 @@ class Conditions:
         return worst_of([self._workload_host(each.host), own])
 
     def gateway_port(self, each: GatewayPort) -> Condition:
-        """Return the condition of a gateway port that others created."""
+        """Return the condition of a foreign router's gateway port."""
         if not each.host:
             return Condition(BAD, "no gateway has claimed it")
         if self.snapshot.running.unreadable:
@@ -259,7 +261,7 @@ class Conditions:
 
     @cached_property
     def _workloads(self) -> dict[str, Workload]:
-        """By port; of two, the one that gets its packets."""
+        """Workloads by port. If a port is on two hosts, the one that it is bound to."""
         bound = self.snapshot.running.bound
         found = {each.port: each for each in self.snapshot.running.workloads()}
         return found | {
@@ -267,7 +269,7 @@ class Conditions:
         }
 
     def floating_ip(self, name: str, spec: FloatingIP, router: str) -> Condition:
-        """Return whether a floating IP leads to a workload that has its network."""
+        """Return whether a floating IP leads to a workload with network connectivity."""
         if workload := self._workloads.get(spec.port):
             port = self.workload(workload)
         elif host := self.snapshot.running.bound.get(spec.port):

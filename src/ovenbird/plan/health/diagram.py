@@ -1,7 +1,7 @@
-"""The network as it is drawn: layers from the outside to workloads, each in the order of names. Pure.
+"""The web UI's network diagram: layers from the external networks to the workloads, each sorted by name. Pure.
 
-What is drawn where depends on what is declared alone, so that nothing moves when something breaks. Of many, the first
-are drawn, and those that are not well. States come from `conditions`.
+The layout depends only on the desired state, so nothing moves when something fails. In a large layer, only the first
+nodes and the unhealthy ones are drawn. States come from `conditions`.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from ovenbird.plan.health.conditions import BAD, DRAINED, HEALTHY, UNKNOWN, WORS
 from ovenbird.plan.workloads.workload_inventory import Workload
 
 MAX_NODES = 16
-"""So many of a layer are drawn because of their names."""
+"""Nodes of a layer that are always drawn, in name order."""
 MAX_UNHEALTHY_NODES = 8
-"""And so many more because they are not well."""
+"""Additional nodes that are drawn because they are unhealthy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Node:
-    """One thing in a layer."""
+    """One object in a layer."""
 
     id: str
     name: str
@@ -35,11 +35,11 @@ class Node:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Layer:
-    """Things of one sort."""
+    """The objects of one kind."""
 
     title: str
     command: str
-    """What lists all of them."""
+    """The command that lists all of them."""
     nodes: tuple[Node, ...]
     more: int = 0
     """How many are not drawn."""
@@ -57,17 +57,17 @@ class Link:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Diagram:
-    """All that is drawn."""
+    """The complete diagram."""
 
     layers: tuple[Layer, ...]
     links: tuple[Link, ...]
 
 
 def draw(conditions: Conditions, hosts: Sequence[Host], view: InventoryView) -> Diagram:
-    """Return the network as it is drawn."""
+    """Return the network diagram."""
     gateways = sorted((each for each in hosts if Role.GATEWAY in each.roles), key=lambda each: each.name)
     layers = (
-        _layer("Outside", "ovenbird get externalnetwork", _external_networks(conditions, gateways, view)),
+        _layer("External networks", "ovenbird get externalnetwork", _external_networks(conditions, gateways, view)),
         _layer("Gateways", "ovenbird gateway list", _gateways(conditions, gateways)),
         _layer("Routers", "ovenbird get router", _routers(conditions, view)),
         _layer("Networks", "ovenbird get network", _networks(conditions, view)),
@@ -89,8 +89,11 @@ def draw(conditions: Conditions, hosts: Sequence[Host], view: InventoryView) -> 
 
 def _layer(title: str, command: str, nodes: Iterable[Node]) -> Layer:
     found = list(nodes)
-    ill = [node for node in found[MAX_NODES:] if node.state not in (HEALTHY, DRAINED)]
-    shown = (*found[:MAX_NODES], *sorted(ill, key=lambda node: WORST_FIRST.index(node.state))[:MAX_UNHEALTHY_NODES])
+    unhealthy = [node for node in found[MAX_NODES:] if node.state not in (HEALTHY, DRAINED)]
+    shown = (
+        *found[:MAX_NODES],
+        *sorted(unhealthy, key=lambda node: WORST_FIRST.index(node.state))[:MAX_UNHEALTHY_NODES],
+    )
     return Layer(title=title, command=command, nodes=shown, more=len(found) - len(shown))
 
 
@@ -102,20 +105,20 @@ def _external_networks(conditions: Conditions, gateways: Sequence[Host], view: I
 
 
 def _gateways(conditions: Conditions, gateways: Sequence[Host]) -> Iterator[Node]:
-    carried = Counter(router.active for router in conditions.snapshot.routers or () if router.active)
+    active = Counter(router.active for router in conditions.snapshot.routers or () if router.active)
     others = Counter(port.host for port in conditions.snapshot.running.gateway_ports)
     for name in (host.name for host in gateways):
-        found, count = conditions.gateway(name), carried[name] + others[name]
-        does = f"carries {_count(count, 'router')}" if count and found.state != BAD else ""
-        note = ", ".join(filter(None, (found.note, does))) or "stands by"
+        found, count = conditions.gateway(name), active[name] + others[name]
+        does = f"active for {_count(count, 'router')}" if count and found.state != BAD else ""
+        note = ", ".join(filter(None, (found.note, does))) or "standby"
         yield Node(id=f"gateway {name}", name=name, note=note, state=found.state)
 
 
 def _routers(conditions: Conditions, view: InventoryView) -> Iterator[Node]:
     for name in sorted(view.of_kind("Router")):
         found = conditions.router(name)
-        active = ", ".join(dict.fromkeys(leg.active for leg in conditions.router_ports(name) if leg.active))
-        where = f"by {active}" if active and found.state != BAD else ""
+        active = ", ".join(dict.fromkeys(port.active for port in conditions.router_ports(name) if port.active))
+        where = f"on {active}" if active and found.state != BAD else ""
         note = ", ".join(filter(None, (where, found.note))) or "no external network"
         yield Node(id=f"router {name}", name=name, note=note, state=found.state)
 
@@ -130,7 +133,7 @@ def _workloads(conditions: Conditions, view: InventoryView) -> Iterator[Node]:
     groups: dict[tuple[str, str], list[Workload]] = {}
     for each in conditions.snapshot.running.workloads():
         port = view.spec(Port, each.port)
-        # No declared network can have the name that the ports of other systems get here.
+        # Foreign ports are grouped under "~", which is not a valid network name.
         groups.setdefault((port.network if port else "~", each.host), []).append(each)
     for (network, host), same in sorted(groups.items()):
         found = worst_of(map(conditions.workload, same))
@@ -150,12 +153,12 @@ def _uplinks(conditions: Conditions, gateways: Sequence[Host], view: InventoryVi
 
 def _gateway_links(conditions: Conditions) -> Iterator[Link]:
     kinds: dict[tuple[str, str], str] = {}
-    for leg in conditions.snapshot.routers or ():
-        router = router_of(leg.name)
-        for name in dict.fromkeys((*(name for name, _ in leg.gateways), *filter(None, (leg.active,)))):
-            is_broken = conditions.gateway(name, leg).state == BAD
+    for port in conditions.snapshot.routers or ():
+        router = router_of(port.name)
+        for name in dict.fromkeys((*(name for name, _ in port.gateways), *filter(None, (port.active,)))):
+            is_broken = conditions.gateway(name, port).state == BAD
             if kinds.get((name, router)) != "carries":
-                kinds[name, router] = "broken" if is_broken else "carries" if name == leg.active else "stands by"
+                kinds[name, router] = "broken" if is_broken else "carries" if name == port.active else "stands by"
     yield from (Link(f"gateway {name}", f"router {router}", kind) for (name, router), kind in kinds.items())
 
 

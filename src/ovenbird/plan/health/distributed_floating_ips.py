@@ -1,4 +1,4 @@
-"""Distributed floating IPs whose own host does not reach the upstream router. Pure."""
+"""Finds distributed floating IPs whose host cannot reach the upstream router. Pure."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
 def cut_off_floating_ips(
     reports: Mapping[str, Report], running: WorkloadInventory, view: InventoryView
 ) -> Iterator[CutOffFloatingIP]:
-    """Yield them. A next hop that answers no gateway either is not the host's fault, and is reported for gateways."""
+    """Yield those floating IPs. A next hop that no gateway reaches either is reported for the gateways instead."""
     answering = {
         what
         for report in reports.values()

@@ -1,4 +1,4 @@
-"""What would stop, and what would go on, if a host died now. Pure."""
+"""Predicts the impact if a host failed now. Pure."""
 
 from __future__ import annotations
 
@@ -13,27 +13,27 @@ from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
 
 
 class Impact(Enum):
-    """What becomes of something; the values are what people read."""
+    """The impact on one service. The values appear in the API."""
 
     STOPS = "stops"
     LOSES_REDUNDANCY = "weaker"
-    """It goes on, and the next failure could end it."""
+    """The service continues, but the next failure could stop it."""
     CONTINUES = "goes on"
 
 
 @dataclass(frozen=True, slots=True)
 class Consequence:
-    """One of them."""
+    """One consequence of the failure."""
 
     fate: Impact
     text: str
 
 
 def consequences(snapshot: Snapshot, host: str) -> tuple[Consequence, ...]:
-    """Return what the death of a host would do, worst first."""
+    """Return the consequences of a host's failure, worst first."""
     found = [*_databases(snapshot.databases, host), *_routers(snapshot, host), *_running(snapshot.running, host)]
     if not found:
-        found.append(Consequence(Impact.CONTINUES, "everything: it carries nothing now"))
+        found.append(Consequence(Impact.CONTINUES, "everything: no service depends on this host"))
     return tuple(sorted(found, key=lambda each: list(Impact).index(each.fate)))
 
 
@@ -41,11 +41,14 @@ def _running(running: WorkloadInventory, host: str) -> Iterator[Consequence]:
     if workloads := [each.port for each in running.on(host)]:
         yield Consequence(Impact.STOPS, f"{_count(workloads, 'workload')} on it: {first_few(workloads)}")
     if routers := sorted({each.router for each in running.gateway_ports_on(host)}):
-        what = f"{_count(routers, 'router')} that others created: {first_few(routers)}"
-        yield Consequence(Impact.STOPS, f"{what}; unless their creator has set up a standby, and OVN fails over to it")
+        what = f"{_count(routers, 'foreign router')}: {first_few(routers)}"
+        yield Consequence(
+            Impact.STOPS,
+            f"{what}; unless the system that created them has configured a standby for OVN to fail over to",
+        )
     if running.unreadable:
         yield Consequence(
-            Impact.STOPS, f"perhaps guests, and others' routers: SB cannot be read ({running.unreadable})"
+            Impact.STOPS, f"possibly guests and foreign routers: SB cannot be read ({running.unreadable})"
         )
 
 
@@ -63,32 +66,30 @@ def _database(view: DatabaseView, host: str) -> Consequence:
     if view.is_active_backup:
         return _active_backup_database(view, host, others)
     if not any(one.host != host for one in view.voters):
-        return Consequence(Impact.STOPS, "nobody else has what is declared; see `ovenbird backup list` there")
-    left = f"{len(others)} of {len(view.voters)} members are left"
+        return Consequence(Impact.STOPS, "no other host has the desired state; see `ovenbird backup list` on this host")
+    left = f"{len(others)} of {len(view.voters)} members remain"
     if len(others) < view.quorum:
-        return Consequence(Impact.STOPS, f"{left}, too few: nothing can be changed until it is back; packets go on")
-    if len(others) == view.quorum:
         return Consequence(
-            Impact.LOSES_REDUNDANCY, f"{left}, and all of them are needed; nothing that was confirmed is lost"
+            Impact.STOPS, f"{left}, which is no quorum: changes are blocked until it returns; traffic is not affected"
         )
-    return Consequence(Impact.CONTINUES, f"{left}; nothing that was confirmed is lost")
+    if len(others) == view.quorum:
+        return Consequence(Impact.LOSES_REDUNDANCY, f"{left}, the minimum for quorum; no acknowledged change is lost")
+    return Consequence(Impact.CONTINUES, f"{left}; no acknowledged change is lost")
 
 
 def _active_backup_database(view: DatabaseView, host: str, others: Sequence[str]) -> Consequence:
     is_active = any(one.host == host for one in view.members_in(MemberState.LEADER))
     if not others:
-        return Consequence(
-            Impact.STOPS, "no other host has a copy that follows: nothing can be changed until it is back"
-        )
+        return Consequence(Impact.STOPS, "no standby is in sync: changes are blocked until this host returns")
     late_s = max((one.behind_s or 0 for one in view.members if one.host in others), default=0)
-    lost = f"without what was changed in the last {max(1, late_s)} s"
-    then = f"{' or '.join(others)} takes over, perhaps {lost}" if is_active else "the active one goes on"
+    lost = f"losing the changes of the last {max(1, late_s)} s"
+    then = f"{' or '.join(others)} takes over, possibly {lost}" if is_active else "the active host is not affected"
     return Consequence(Impact.LOSES_REDUNDANCY if len(others) == 1 else Impact.CONTINUES, then)
 
 
 def _routers(snapshot: Snapshot, host: str) -> Iterator[Consequence]:
     if snapshot.routers is None:
-        yield Consequence(Impact.STOPS, f"perhaps routers: who carries them is not known ({snapshot.routers_why})")
+        yield Consequence(Impact.STOPS, f"possibly routers: their active gateways are unknown ({snapshot.routers_why})")
         return
     live = gateway_liveness(snapshot)
     moves: dict[str, list[str]] = {}
@@ -104,17 +105,15 @@ def _routers(snapshot: Snapshot, host: str) -> Iterator[Consequence]:
         if gateway:
             yield Consequence(Impact.CONTINUES, f"{what}; {gateway} takes over")
         else:
-            yield Consequence(
-                Impact.STOPS, f"{what}; no other gateway lives, and what is behind is cut off from outside"
-            )
+            yield Consequence(Impact.STOPS, f"{what}; no other gateway is up, so north-south traffic stops")
     if alone:
         yield Consequence(
-            Impact.LOSES_REDUNDANCY, f"{_count(alone, 'router')} without a standby then: {first_few(alone)}"
+            Impact.LOSES_REDUNDANCY, f"{_count(alone, 'router')} left without a standby: {first_few(alone)}"
         )
 
 
 def _loses_last_standby(router: RouterView, host: str, left: Sequence[str], live: Mapping[str, bool | None]) -> bool:
-    """Whether the death would cost a router the last one that could take over from who carries it then."""
+    """Whether the host's failure would leave a router with an active gateway but no standby."""
     if router.active == host:
         return len(left) == 1
     return not left and host in standbys(router, live)

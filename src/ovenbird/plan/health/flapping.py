@@ -1,4 +1,4 @@
-"""What happens too often, though all went well each time: elections of leaders, routers that lose gateways. Pure."""
+"""Detects flapping: leader elections and gateway failovers that each succeed but happen too often. Pure."""
 
 from __future__ import annotations
 
@@ -12,23 +12,23 @@ from ovenbird.plan.gateways.partition import PairFault
 WINDOW_S = 3600
 THRESHOLD = 5
 FAILURE_CAUSES = frozenset({Cause.FAILOVER.value, Cause.UNFIT.value, Cause.UNPAIRED.value, PairFault.PARTITION.value})
-"""Causes for which a router had to change gateways: nobody wanted it, and it did not go home."""
+"""Causes of unplanned gateway changes, as opposed to operator actions and failback."""
 
 Occurrence = tuple[int, str]
 """Unix milliseconds, and the database or router."""
 
 
 def flapping_warnings(elections: Iterable[Occurrence], losses: Iterable[Occurrence], now_s: float) -> Iterator[str]:
-    """Yield, for people, what has happened five times within the last hour, or more often."""
+    """Yield a warning for each database and for the routers that changed at least five times in the last hour."""
     for database, times in _frequent(elections, now_s):
         yield (
-            f"{database} has got another leader {times} times within an hour: look at the load and the disks of the "
-            "central hosts, and at the network between them; `ovenbird events --since 1h` has the causes"
+            f"the leader of {database} has changed {times} times in the last hour: check the load and disks of "
+            "the central hosts and the network between them; run `ovenbird events --since 1h` to see the causes"
         )
     if routers := [f"{name} ({times} times)" for name, times in _frequent(losses, now_s)]:
         yield (
-            f"routers lose their gateway again and again within an hour: {first_few(routers)}; "
-            "`ovenbird gateway history` has the causes"
+            f"routers have failed over repeatedly in the last hour: {first_few(routers)}; run `ovenbird gateway "
+            "history` to see the causes"
         )
 
 

@@ -1,4 +1,4 @@
-"""Load balancers as health sees them. Values only."""
+"""The view of load balancers that the health rules use. Values only."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class LoadBalancerView:
 
     name: str
     router: str = ""
-    """The router that it is on; "" if its targets have none that leads to its network."""
+    """The router that it is attached to; "" if no router connects its targets to its network."""
     listeners: tuple[Listener, ...] = ()
     first_result_s: float | None = None
     """The longest time that its health check needs for a first result; None: it has no health check."""

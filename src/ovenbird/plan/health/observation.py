@@ -1,7 +1,7 @@
-"""What was seen of a cluster at one moment, as `ovenbird.plan.health.assessment` judges it. Values only.
+"""A snapshot of a cluster's observed state, which `ovenbird.plan.health.assessment` evaluates. Values only.
 
-None always means "could not be asked", and a `why` beside it says why: it must never be filled with a guess, nor with
-False. What was seen earlier carries its age.
+None always means that the query failed, and an adjacent `why` gives the reason. It must never be replaced by a guess or
+by False. Values that were observed earlier include their age.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ from ovenbird.plan.raft.quorum import majority
 from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
 
 HEARTBEAT_STALE_S = 15.0
-"""Three times the agents' period."""
+"""Three times the agents' heartbeat interval."""
 
 
 class MemberState(Enum):
-    """What a database member is, by its own word or by that of its host."""
+    """The state of a database member, as reported by the member or its host."""
 
     LEADER = "leader"
     FOLLOWER = "follower"
     DISCONNECTED = "disconnected"
-    """It answers and says that it is in contact with no majority (`_Server.Database.connected` is false)."""
+    """It responds, and reports no contact with a majority (`_Server.Database.connected` is false)."""
     ABSENT = "not serving"
-    """Its host refused the connection, or its server lacks the database: the host is there, the member is not."""
+    """Its host is up, but refused the connection or does not serve this database."""
     GONE = "gone for good"
-    """Another member serves at its address: its host lost the file and joined anew."""
+    """Permanently lost: its host lost the file and rejoined as a new member at the same address."""
     UNKNOWN = "unknown"
 
 
@@ -40,51 +40,51 @@ class Member:
     """One member of a database."""
 
     host: str
-    """Its central host; of a member that no declared host has, its IP address."""
+    """Its central host, or its IP address if it belongs to no declared host."""
     remote: str
     state: MemberState = MemberState.UNKNOWN
     why: str = ""
     """Why it is unknown or absent."""
     cid: str = ""
     sid: str = ""
-    """Server id; of members on a database's list the first digits."""
+    """Server ID; only a prefix for members that come from the Raft configuration."""
     term: int | None = None
     term_age_s: float | None = None
-    """Age of `term` when it was told by the host's agent instead of asked now."""
+    """Age of `term` if it comes from the host report instead of a direct query."""
     behind_s: int | None = None
-    """Of a copy that follows: how late it gets changes."""
+    """Replication lag of an active-backup standby."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DatabaseView:
-    """One RAFT database; `members` are those that the cluster's description expects."""
+    """One database. `members` are those that the cluster configuration expects."""
 
     name: str
     """nb, sb or ovenbird."""
     members: tuple[Member, ...]
     listed: tuple[Member, ...] | None = None
-    """Those on the database's own list, dead ones included: they count for the majority. None: not known."""
+    """The members in the Raft configuration, including failed ones, which count toward quorum. None: unknown."""
     is_active_backup: bool = False
-    """Whether one host has it and the others follow; no majority is needed then."""
+    """Whether one host is active and the others replicate it, in which case no majority is needed."""
     promotion_blocker: str = ""
-    """With backups: why the observer's own copy must not become the active one."""
+    """In active-backup mode: why the observer's own replica must not be promoted."""
     inconsistent: tuple[str, ...] = ()
-    """Hosts whose members are known to lack a change."""
+    """Hosts whose members are known to be inconsistent."""
 
     @property
     def voters(self) -> tuple[Member, ...]:
-        """Return the members that count; the expected ones while the list is not known."""
+        """The members that count toward quorum; the expected ones while the Raft configuration is unknown."""
         return self.members if self.listed is None else self.listed
 
     @property
     def stale_members(self) -> tuple[Member, ...]:
-        """Return members on the list that no declared host has."""
+        """The members in the Raft configuration that are permanently lost or belong to no declared host."""
         hosts = {member.host for member in self.members}
         return tuple(one for one in self.listed or () if one.state is MemberState.GONE or one.host not in hosts)
 
     @property
     def quorum(self) -> int:
-        """Members that are needed."""
+        """The number of members needed for a write."""
         return 1 if self.is_active_backup else majority(len(self.voters))
 
     def members_in(self, *states: MemberState) -> list[Member]:
@@ -100,52 +100,52 @@ class Northd:
     state: NorthdState = NorthdState.UNKNOWN
     why: str = ""
     hangs: bool = False
-    """Its process is there and does not answer."""
+    """Its process exists but does not respond."""
     age_s: float | None = None
-    """Age of this when it was told by the host's agent instead of asked now."""
+    """Age of this state if it comes from the host report instead of a direct query."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Controller:
-    """The acting controller, by what is written in the databases."""
+    """The active controller, as recorded in the databases."""
 
     holder: str | None = None
-    """"" when nobody acts."""
+    """Its host; "" if no controller is active."""
     epoch: int | None = None
     """Epoch in the Ovenbird database."""
     nb_epoch: int | None = None
-    """Epoch that NB is fenced with."""
+    """The fencing epoch in NB."""
     declared_revision: int | None = None
     nb_revision: int | None = None
-    """Declared revision that NB holds."""
+    """The revision of the desired state that NB holds."""
     confirmed_age_s: float | None = None
-    """Age of the last write to NB that was confirmed, as far as this observer saw."""
+    """Age of the last confirmed NB write that this observer saw."""
     taken: str = ""
-    """From whom the holder took its place, and on what evidence; "" when it was free."""
+    """The controller that this one preempted, with the evidence; "" if the lock was free."""
     why: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Chassis:
-    """One host that should be a chassis (or one in SB that nobody declared)."""
+    """A host that should be a chassis, or a chassis in SB that is not a declared host."""
 
     name: str
     declared: bool = True
     registered: bool | None = None
     nb_cfg: int | None = None
     heartbeat_age_s: float | None = None
-    """Age of its agent's last sign; None when it never gave one, or could not be asked."""
+    """Age of its agent's last heartbeat; None if there never was one, or the query failed."""
     heartbeat_why: str = ""
     dead_daemons: tuple[str, ...] = ()
-    """Daemons that its agent says do not run."""
+    """Daemons that its agent reports as not running."""
     connected: bool | None = None
-    """Whether its ovn-controller is connected to SB, by its agent's word."""
+    """Whether its ovn-controller is connected to SB, as reported by its agent."""
     why: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bfd:
-    """One end of a tunnel's BFD session, as the agent of `host` tells it."""
+    """One end of a tunnel's BFD session, as reported by the agent on `host`."""
 
     host: str
     peer: str
@@ -155,55 +155,55 @@ class Bfd:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RouterView:
-    """A leg of a router; one with several has a view for each."""
+    """A router's gateway port. A router with several has one view for each."""
 
     name: str
     mode: str = "active-standby"
     binding: str
-    """Its logical port in SB, whose chassis carries it: `cr-ROUTER_NETWORK`, or a gateway router's port."""
+    """The SB port whose chassis is the active gateway: `cr-ROUTER_NETWORK`, or a gateway router's port."""
     active: str | None = None
-    """Chassis that has claimed it; "" when none has, None when it could not be asked."""
+    """The chassis that has claimed the port; "" if none has, None if the query failed."""
     gateways: tuple[tuple[str, int], ...] = ()
-    """(chassis, priority), most wanted first."""
+    """(chassis, priority), highest priority first."""
     physnet: str = ""
-    """Physical network of its external leg; "" when not known."""
+    """Physical network of the gateway port; "" if unknown."""
     peers: frozenset[str] = frozenset()
-    """Chassis that need to see its gateways' liveness: those with workloads behind it (`ref_chassis`)."""
+    """Chassis that need BFD to its gateways, because they have workloads behind the router (`ref_chassis`)."""
     measured: frozenset[str] = frozenset()
-    """Names of the next hops' measurements that it depends on."""
+    """Names of the next-hop checks that it depends on."""
     lacking: Mapping[str, str] | None = None
-    """Gateway -> what it lacks of what this router needs, or for what it is held down; None: not known."""
+    """Gateway -> the failed check that this router needs, or the cause of its hold-down; None: unknown."""
     why: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayHealthView:
-    """A gateway on one physical network, by what its agent measured and the acting controller made of it."""
+    """A gateway's health on one physical network, from its agent's checks and the active controller's decision."""
 
     name: str
     physnet: str
     bad: tuple[str, ...] = ()
-    """What its agent found bad, each with its evidence."""
+    """The failed checks, each with its evidence."""
     unfit: str | None = ""
-    """Why it comes last for routers of that network; "" when it does not, None when another host's controller acts."""
+    """Why it has the lowest priority on that network; "" if it does not, None if the controller is elsewhere."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Autonomy:
-    """Whether a gateway fails over with the central tier away, by its agent's word (`plan.host.southbound_path`)."""
+    """Whether a gateway can fail over without the central hosts, per its agent (`plan.host.southbound_path`)."""
 
     name: str
     works_alone: bool | None = None
     path: str = "unknown"
-    """Whom its ovn-controller gets SB from: members, copy, or unknown."""
+    """The source of SB for its ovn-controller: members, copy, or unknown."""
     relay: str = "unknown"
-    """Whether its relay of SB is connected to a member: connected, not connected, or unknown."""
+    """Whether its SB relay is connected to a member: connected, not connected, or unknown."""
     why: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnlearnedAddress:
-    """An address that a gateway carries, and to which what its next hop sends does not arrive there."""
+    """An address that is active on a gateway, but for which the next hop's replies do not arrive there."""
 
     gateway: str
     address: str
@@ -213,7 +213,7 @@ class UnlearnedAddress:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BadDisk:
-    """A disk under a host's databases with which something is wrong, by its agent's word."""
+    """A database disk for which the host's agent reports a problem."""
 
     host: str
     directory: str
@@ -222,7 +222,7 @@ class BadDisk:
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Something declared that cannot be realised."""
+    """A declared object that cannot be realised."""
 
     subject: str
     """Kind/name."""
@@ -231,7 +231,7 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class Drift:
-    """Something in NB that was not as declared, and was put right."""
+    """A difference between NB and the desired state that was repaired."""
 
     at_s: float
     """Unix seconds."""
@@ -240,7 +240,7 @@ class Drift:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CutOffFloatingIP:
-    """A distributed floating IP on a host whose uplink does not lead to the upstream router."""
+    """A distributed floating IP on a host that cannot reach the upstream router through its uplink."""
 
     host: str
     floating_ip: str
@@ -248,7 +248,7 @@ class CutOffFloatingIP:
 
 
 class Reach(Enum):
-    """What a connection to the agent's port of a host showed."""
+    """The result of a connection attempt to a host's agent port."""
 
     NO_ANSWER = "no answer"
     REACHABLE = "reachable"
@@ -269,20 +269,20 @@ class Report:
 
     facts: HostFacts
     host_now_s: float
-    """The present time by that host's clock, in Unix seconds."""
+    """The current time by that host's clock, in Unix seconds."""
 
     def elapsed_s(self, since_s: float) -> float:
-        """Return how long ago a time in the facts was, however wrong the host's clock is."""
+        """Return the time elapsed since a timestamp in the report, regardless of the host's clock skew."""
         return max(0.0, self.host_now_s - since_s)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Snapshot:
-    """Everything that was seen."""
+    """The observed state of the whole cluster."""
 
     cluster: str
     observer: str
-    """Central host that looked."""
+    """The central host that took the snapshot."""
     at_s: float
     """Unix seconds."""
     hosts: tuple[Host, ...] = ()
@@ -299,58 +299,58 @@ class Snapshot:
     """Localnet port and an IP or MAC address with a conflict -> Kind/name of its owner."""
     databases: tuple[DatabaseView, ...] = ()
     pacemaker: PacemakerReport | None = None
-    """The observer's own, beside active-backup databases; None where it was not asked, or did not answer."""
+    """The observer's own Pacemaker, in active-backup mode; None if it was not queried or did not respond."""
     pacemaker_answers: bool = True
     log_entries: Mapping[str, int] = field(default_factory=dict)
-    """Database -> changes since the observer's own member last compacted its file."""
+    """Database -> log entries since the observer's own member last compacted its file."""
     northds: tuple[Northd, ...] = ()
     controller: Controller = Controller()
     nb_cfg: int | None = None
-    """The number that NB asks for; raised when somebody wants to know whether all before it has arrived."""
+    """`NB_Global.nb_cfg`, which is incremented to find out when all earlier changes have been applied."""
     sb_has: int | None = None
-    """The number that SB itself has of it (`SB_Global.nb_cfg`)."""
+    """The value that has reached SB (`SB_Global.nb_cfg`)."""
     northd_silent_s: float | None = None
-    """For how long ovn-northd has owed an answer to that without any progress; None: it owes none."""
+    """How long ovn-northd has been behind that value without progress; None: it is up to date."""
     northd_timeout_s: float = 15.0
-    """How long it may: it needs longer where more is declared."""
+    """The limit for `northd_silent_s`, which grows with the number of declared objects."""
     sb_cfg: int | None = None
-    """The nb_cfg that ovn-northd has put before the chassis (`NB_Global.sb_cfg`)."""
+    """The nb_cfg that ovn-northd has written to SB for the chassis to apply (`NB_Global.sb_cfg`)."""
     sb_cfg_age_s: float | None = None
-    """For how long it has been there."""
+    """Age of `sb_cfg`."""
     sb_cfg_due: int = 0
     """An earlier `sb_cfg` that every chassis has had time to confirm, however many changes followed."""
     disks: tuple[BadDisk, ...] = ()
-    """Only of agents that were heard lately."""
+    """Only from agents with a recent report."""
     certificates: Mapping[str, CertificateReport] = field(default_factory=dict)
-    """By host, as its agent last told."""
+    """By host, from its agent's last report."""
     manual_tls_dir: str = ""
-    """Directory of the hosts' keys, where people make and renew them themselves."""
+    """Directory of the hosts' keys, if the operator issues and renews them manually."""
     chassis: tuple[Chassis, ...] = ()
     bfd: tuple[Bfd, ...] = ()
     bfd_detect_ms: int = 0
-    """How soon BFD should notice a lost gateway now."""
+    """The current BFD detection time for a failed gateway."""
     routers: tuple[RouterView, ...] | None = ()
     routers_why: str = ""
     fitness: tuple[GatewayHealthView, ...] = ()
-    """Gateways with something bad, or that are unfit."""
+    """Gateways that have a failed check or are in hold-down."""
     autonomy: tuple[Autonomy, ...] = ()
-    """Every gateway host's."""
+    """One entry for each gateway."""
     unlearned: tuple[UnlearnedAddress, ...] = ()
-    """Only of agents that were heard lately."""
+    """Only from agents with a recent report."""
     drained: frozenset[str] = frozenset()
-    """Gateways that operators have told to carry nothing."""
+    """Gateways that an operator has drained."""
     apart: frozenset[str] = frozenset()
-    """Pairs of gateways that are in no group together (`ovenbird.plan.gateways.partition.written`)."""
+    """Pairs of gateways that are kept out of the same group (`ovenbird.plan.gateways.partition.written`)."""
     problems: tuple[Problem, ...] | None = ()
-    """What cannot be realised; None when the acting controller's host, which finds it out, tells nothing."""
+    """Objects that cannot be realised; None if the active controller's host does not report."""
     clock_ahead_s: Mapping[str, float] = field(default_factory=dict)
     """By host: how far its clock is ahead of the observer's."""
     warnings: tuple[str, ...] = ()
-    """What does not make it ill, but should be known."""
+    """Noteworthy conditions that do not change the health status."""
     drift: tuple[Drift, ...] | None = ()
-    """The latest repairs, oldest first; None where another host's controller acts. They are news, not illness."""
+    """The latest repairs, oldest first; None if the active controller is on another host. Informational only."""
 
     @property
     def is_store_readable(self) -> bool:
-        """Whether the Ovenbird database could be read: what hosts and operators said last may be old otherwise."""
+        """Whether the Ovenbird database could be read. If not, host reports and the desired state may be stale."""
         return self.controller.holder is not None

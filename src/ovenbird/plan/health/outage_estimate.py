@@ -1,9 +1,9 @@
-"""How long a change of gateways was felt, estimated from what the hosts concerned have seen of it.
+"""Estimates the outage of a gateway change from the observations of the hosts involved. Pure.
 
-Nobody measures the traffic itself. What is known: when the new gateway took the router and when the outside answered it
-(one clock), how long before that its BFD session with the old one went down, when the old one let go (another host's
-clock), and for how long the controller had been told that something was bad. Each estimate says what it was made from;
-where evidence is missing there is none. Pure.
+The traffic itself is not measured. The inputs are: when the new gateway claimed the port and when the upstream router
+replied (on one clock), how much earlier its BFD session to the old gateway went down, when the old gateway released the
+port (on another host's clock), and how long the controller had known of a failed check. Each estimate states its
+evidence, and there is no estimate without evidence.
 """
 
 from __future__ import annotations
@@ -21,31 +21,34 @@ PREEMPTED = "preempted"
 PARTITION = "partition"
 BY_BFD = frozenset({Cause.FAILOVER.value, Cause.UNPAIRED.value})
 NEW_CONNECTIONS = "new connections"
-"""The kernel goes on forwarding what it knows while ovs-vswitchd is away; only what it has to ask for waits."""
+"""While ovs-vswitchd is down, the kernel keeps forwarding cached flows.
+
+Only packets that need an upcall are affected.
+"""
 NEAR_MS = 15_000
-"""A claim that is further than this from the change that SB told of is another one (clocks may differ)."""
+"""A claim further than this from the change seen in SB belongs to another change. The margin allows for clock skew."""
 DETECTION_MS = {UPLINK: 200, BRIDGE: 200, NEXT_HOP: 550, OVS_VSWITCHD: 650}
-"""How long an agent needs to find something bad (its tries) and to tell (some 50 ms); others cost traffic nothing."""
+"""Time for an agent to detect a failure (its retries) and report it (about 50 ms). Other checks cause no outage."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Estimate:
-    """What is known of one change. None: not known."""
+    """The estimate for one gateway change. None: unknown."""
 
     detected_ms: int | None = None
-    """From the last sign that all was well until it was noticed, at most; None for what was planned."""
+    """Maximum time from the last sign of health until detection; None for a planned change."""
     outage_ms: int | None = None
-    """From that sign (planned: from when the old gateway let go) until the outside answered the new one."""
+    """From that sign (if planned: from the old gateway's release) until the upstream router replied to the new one."""
     outside: str = ""
-    """Whether the outside has learnt it: a value of `model.facts.Learnt`; "" when the gateway's agent told nothing."""
+    """Whether the upstream network has learned the move: a `model.facts.Learnt` value; "" if not reported."""
     outside_ms: int | None = None
-    """From the claim until it answered."""
+    """From the claim until the upstream router replied."""
     felt_by: str = ""
-    """`NEW_CONNECTIONS` where running ones were forwarded all the time; "" where that is not known."""
+    """`NEW_CONNECTIONS` if established connections were forwarded throughout; "" if that is unknown."""
     evidence: str = ""
 
     def to_json(self) -> dict[str, Any]:
-        """Return it as the API shows it."""
+        """Return the estimate in the API's format."""
         return {
             "detected_ms": self.detected_ms,
             "outage_ms": self.outage_ms,
@@ -59,39 +62,39 @@ class Estimate:
 NO_ESTIMATE = Estimate()
 
 
-def read_estimate(told: Mapping[str, Any]) -> Estimate:
-    """Return what `to_json` has put into the database."""
-    numbers = {name: _number(told.get(name)) for name in ("detected_ms", "outage_ms", "outside_ms")}
+def read_estimate(stored: Mapping[str, Any]) -> Estimate:
+    """Parse an estimate that `to_json` has stored in the database."""
+    numbers = {name: _number(stored.get(name)) for name in ("detected_ms", "outage_ms", "outside_ms")}
     return Estimate(
         **numbers,
-        outside=str(told.get("outside", "")),
-        felt_by=str(told.get("felt_by", "")),
-        evidence=str(told.get("evidence", "")),
+        outside=str(stored.get("outside", "")),
+        felt_by=str(stored.get("felt_by", "")),
+        evidence=str(stored.get("evidence", "")),
     )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FailoverEvidence:
-    """What the hosts concerned have told of one change."""
+    """The reports of the hosts involved in one gateway change."""
 
     at_ms: int
-    """When the controller saw it in SB (unix milliseconds)."""
+    """When the controller saw the change in SB (Unix milliseconds)."""
     before: str
     cause: str
     claim: ClaimReport | None
-    """Of the new gateway."""
+    """The new gateway's claim."""
     released_ms: int | None
-    """When the old gateway let go, by its clock (unix milliseconds)."""
+    """When the old gateway released the port, by its own clock (Unix milliseconds)."""
     detect_ms: int
-    """What BFD needs to find a peer dead, at most."""
+    """The maximum BFD detection time."""
     bad: tuple[str, int] | None = None
-    """What was bad of the old gateway, and for how many milliseconds the controller had been told so."""
+    """The old gateway's failed check, and for how many milliseconds the controller had known of it."""
     kernel_kept_forwarding: bool = False
-    """Whether the old gateway lacked nothing but its ovs-vswitchd, and its kernel forwards."""
+    """Whether only ovs-vswitchd had failed on the old gateway, while its kernel datapath kept forwarding."""
 
 
 def estimate(seen: FailoverEvidence) -> Estimate:
-    """Return what can be said."""
+    """Return the estimate that the evidence supports."""
     claim = _effective_claim(seen)
     if claim is None or claim.taken_ms is None or not _is_near(claim.taken_ms, seen.at_ms):
         return NO_ESTIMATE
@@ -99,30 +102,36 @@ def estimate(seen: FailoverEvidence) -> Estimate:
     known = Estimate(outside=outside, outside_ms=answered_ms)
     if not seen.before or seen.cause == PARTITION:
         return known
-    detected_ms, unheard_ms, why = _until_claim(seen, claim, claim.taken_ms)
-    if unheard_ms is None:
+    detected_ms, before_claim_ms, why = _until_claim(seen, claim, claim.taken_ms)
+    if before_claim_ms is None:
         return Estimate(outside=outside, outside_ms=answered_ms, evidence=why)
     if answered_ms is None and outside != ClaimState.UNKNOWN.value:
-        return Estimate(detected_ms=detected_ms, outside=outside, evidence=f"{why}; the outside has not answered")
-    told = f"answered {answered_ms} ms after the claim" if answered_ms is not None else "nobody outside could be asked"
-    went_on = seen.kernel_kept_forwarding and seen.cause in BY_BFD | {Cause.UNFIT.value}
-    if went_on:
-        told += f"; only ovs-vswitchd of {seen.before} was away, and its kernel went on forwarding what it knew"
+        return Estimate(
+            detected_ms=detected_ms, outside=outside, evidence=f"{why}; the upstream router has not replied"
+        )
+    reply = (
+        f"the upstream router replied {answered_ms} ms after the claim"
+        if answered_ms is not None
+        else "there was no upstream router to probe"
+    )
+    kept_forwarding = seen.kernel_kept_forwarding and seen.cause in BY_BFD | {Cause.UNFIT.value}
+    if kept_forwarding:
+        reply += f"; only ovs-vswitchd on {seen.before} was down, and its kernel kept forwarding cached flows"
     return Estimate(
         detected_ms=detected_ms,
-        outage_ms=max(0, unheard_ms + (answered_ms or 0)),
+        outage_ms=max(0, before_claim_ms + (answered_ms or 0)),
         outside=outside,
         outside_ms=answered_ms,
-        felt_by=NEW_CONNECTIONS if went_on else "",
-        evidence=f"{why}; {told}",
+        felt_by=NEW_CONNECTIONS if kept_forwarding else "",
+        evidence=f"{why}; {reply}",
     )
 
 
 def merge_estimates(known: Estimate, found: Estimate) -> Estimate:
-    """Return what is known of a change after another look at what its hosts tell: it may grow, and is never lost.
+    """Merge a stored estimate with a new one for the same change. Information is added but never lost.
 
-    Agents forget: one that was started again, or whose gateway has lost the router meanwhile, tells nothing of the
-    claim any more, and another controller does not know for how long something was bad.
+    The evidence is transient: an agent that was restarted, or whose gateway has since lost the router, no longer
+    reports the claim, and a new controller does not know how long a check had been failing.
     """
     numbers = ((known.detected_ms, found.detected_ms), (known.outage_ms, found.outage_ms))
     if not found.outside or any(before is not None and now is None for before, now in numbers):
@@ -134,10 +143,10 @@ def merge_estimates(known: Estimate, found: Estimate) -> Estimate:
 
 
 def _effective_claim(seen: FailoverEvidence) -> ClaimReport | None:
-    """Return the new gateway's claim; that of before as one of now, if it never let go.
+    """Return the new gateway's claim, treating an old claim as current if the gateway never released the port.
 
-    A router that goes back in the middle of a planned move finds its old gateway held, with its flows
-    (`ovenbird.host.gateway.move_pause`). It says nothing of BFD then, and the outside was not asked again.
+    A router that moves back during a planned move finds its old gateway still held, with its flows
+    (`ovenbird.host.gateway.move_pause`). The claim then has no BFD data, and the upstream router was not probed again.
     """
     taken_ms = seen.claim.taken_ms if seen.claim is not None else None
     if seen.claim is None or taken_ms is None or seen.cause in BY_BFD | {PREEMPTED, PARTITION}:
@@ -149,25 +158,31 @@ def _effective_claim(seen: FailoverEvidence) -> ClaimReport | None:
 
 
 def _until_claim(seen: FailoverEvidence, claim: ClaimReport, taken_ms: int) -> tuple[int | None, int | None, str]:
-    """Return how long it took to notice, how long before the claim all was well, and what says so."""
+    """Return the detection time, the time from the last sign of health to the claim, and the evidence."""
     down_ms = claim.lost.get(seen.before)
     if seen.cause in BY_BFD:
         if down_ms is None:
             return None, None, f"BFD to {seen.before} was not seen to go down before the claim"
-        why = f"BFD to {seen.before} down {down_ms} ms before the claim, which it needs up to {seen.detect_ms} ms for"
+        why = (
+            f"BFD to {seen.before} went down {down_ms} ms before the claim, and detection takes up to "
+            f"{seen.detect_ms} ms"
+        )
         return seen.detect_ms, seen.detect_ms + down_ms, why
     if seen.cause == Cause.UNFIT.value and seen.bad is not None and seen.bad[0] != OVN_CONTROLLER:
-        what, told_ms = seen.bad
+        what, reported_ms = seen.bad
         noticed_ms = next((ms for name, ms in DETECTION_MS.items() if what.startswith(name)), 0)
-        why = f"{what} of {seen.before} was told to be bad for {told_ms} ms, after some {noticed_ms} ms"
-        return noticed_ms + told_ms, noticed_ms + told_ms, why
+        why = (
+            f"{what} on {seen.before} was reported as failed for {reported_ms} ms, after about {noticed_ms} ms for "
+            "detection"
+        )
+        return noticed_ms + reported_ms, noticed_ms + reported_ms, why
     if seen.released_ms is not None and _is_near(seen.released_ms, taken_ms):
         after_ms = taken_ms - seen.released_ms
-        said = f"{after_ms} ms before" if after_ms >= 0 else f"{-after_ms} ms after"
-        return None, after_ms, f"{seen.before} let go {said} the claim, if the clocks of both hosts agree"
+        offset = f"{after_ms} ms before" if after_ms >= 0 else f"{-after_ms} ms after"
+        return None, after_ms, f"{seen.before} released the port {offset} the claim, assuming synchronized clocks"
     if seen.cause == PREEMPTED:
-        return None, None, f"{seen.before} does not tell when it let go"
-    return None, 0, f"{seen.before} does not tell when it let go: taken to be at the claim"
+        return None, None, f"{seen.before} did not report when it released the port"
+    return None, 0, f"{seen.before} did not report when it released the port; assuming the time of the claim"
 
 
 def _number(value: object) -> int | None:

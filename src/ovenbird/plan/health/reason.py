@@ -1,4 +1,4 @@
-"""How it is, and why: the values in which `ovenbird.plan.health.assessment` and its parts judge."""
+"""The health status and its reasons: the values that the health rules (`ovenbird.plan.health.assessment`) produce."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ UNKNOWN_GRACE_S = 15.0
 
 
 class HealthStatus(Enum):
-    """How it is; the values are what people read."""
+    """The health status. The values appear in the API."""
 
     HEALTHY = "healthy"
     DEGRADED = "degraded"
@@ -19,13 +19,13 @@ class HealthStatus(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reason:
-    """Why it is not healthy."""
+    """One reason why the cluster is not healthy."""
 
     verdict: HealthStatus
     rule: str
     """Name of the rule, `section.rule`."""
     subject: str
-    """What it is about: a database, a host, a router."""
+    """The affected object: a database, a host or a router."""
     message: str
     hint: str = ""
     is_unknown: bool = False
@@ -38,22 +38,22 @@ class Reason:
 
 
 def degraded(rule: str, subject: str, message: str, hint: str = "") -> Reason:
-    """Return a reason that makes it degraded."""
+    """Return a reason that makes the status DEGRADED."""
     return Reason(verdict=HealthStatus.DEGRADED, rule=rule, subject=subject, message=message, hint=hint)
 
 
 def unknown(rule: str, subject: str, message: str, hint: str = "") -> Reason:
-    """Return a reason for missing evidence: it degrades, and never makes anything down."""
+    """Return a reason for missing evidence. It makes the status DEGRADED, never DOWN."""
     return Reason(
         verdict=HealthStatus.DEGRADED, rule=rule, subject=subject, message=message, hint=hint, is_unknown=True
     )
 
 
 def down(rule: str, subject: str, message: str, hint: str = "") -> Reason:
-    """Return a reason that makes it down."""
+    """Return a reason that makes the status DOWN."""
     return Reason(verdict=HealthStatus.DOWN, rule=rule, subject=subject, message=message, hint=hint)
 
 
 def because(why: str) -> str:
-    """Return a reason in brackets, if there is one."""
+    """Return an explanation in parentheses, if there is one."""
     return f" ({why})" if why else ""

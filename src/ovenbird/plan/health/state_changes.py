@@ -1,8 +1,8 @@
-"""What has changed in a cluster since it was last told: who leads and acts, and what is wrong. Pure.
+"""Turns state changes into events: new leaders and active instances, and faults that begin or end. Pure.
 
-What was told is kept beside the journal and compared with what is so now. So each change is told once, whichever
-controller acts, also one that came while none did. A change waits until its cause can be known. What is unknown now is
-no change.
+The last reported state is stored next to the event log and compared with the current state. So each change is reported
+exactly once, whichever controller is active, even if it happened while none was. A change is held back until its cause
+can be determined. A value that is currently unknown is not a change.
 """
 
 from __future__ import annotations
@@ -18,39 +18,39 @@ from ovenbird.model.facts import NO_FACTS, HostFacts, NorthdState, RepairReport
 CONTROLLER = "controller"
 NORTHD = "northd"
 REPORT_TIMEOUT_S = 6.0
-"""An agent writes at least every 5 s: one that has not since a change is not heard any more."""
+"""An agent reports at least every 5 s, so one that has not reported for this long is unresponsive."""
 DEBOUNCE_S = 3.0
-"""What is wrong is told once it lasts so long, and so is its end: BFD begins by being down, and links flap."""
+"""A fault, or its end, is reported only after it has lasted this long: new BFD sessions start down, and links flap."""
 MAX_PER_KIND = 20
-"""Troubles of one kind that are told one by one."""
+"""Faults of one kind that are reported individually."""
 
 _FAULT_EVENTS = {
-    "host.lost": ("{} is lost: {}", "host.back", "{} is back"),
-    "disk.bad": ("the disk of {} is in trouble: {}", "disk.good", "the disk of {} is in order again"),
-    "gateway.unfit": ("{} should carry no routers: {}", "gateway.fit", "{} may carry routers again"),
-    "gateways.apart": ("{} are apart: {}", "gateways.together", "{} see each other again"),
-    "problem.raised": ("{} cannot be realised: {}", "problem.cleared", "{} can be realised again, or is gone"),
+    "host.lost": ("{} is unreachable: {}", "host.back", "{} is reachable again"),
+    "disk.bad": ("the database disk on {} has a problem: {}", "disk.good", "the database disk on {} has recovered"),
+    "gateway.unfit": ("gateway {} is unhealthy: {}", "gateway.fit", "gateway {} is healthy again"),
+    "gateways.apart": ("gateways {} have lost contact: {}", "gateways.together", "gateways {} are in contact again"),
+    "problem.raised": ("{} cannot be realised: {}", "problem.cleared", "{} can be realised again, or was deleted"),
 }
-"""Kind of a trouble -> its text; kind and text of its end."""
+"""Event kind of a fault -> its text, and the kind and text of the event that ends it."""
 HOST_GONE = "host.gone"
-"""Ends a trouble whose host was removed instead of recovering."""
+"""Ends a fault whose host was removed instead of recovering."""
 LEADER_CHANGED = "database.leader"
 _KINDS = {CONTROLLER: "controller.acting", NORTHD: "northd.active"}
-_ROLE_TEXTS = {CONTROLLER: "acts as controller", NORTHD: "has the active ovn-northd"}
+_ROLE_TEXTS = {CONTROLLER: "is the active controller", NORTHD: "has the active ovn-northd"}
 
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """Who has a task of which there is one."""
+    """The host that holds a singleton role."""
 
     host: str
     number: int = 0
-    """Term or epoch: grows each time that the task is given anew."""
+    """The term or epoch, which increases each time that the role is assigned."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StateChange:
-    """One change, in words."""
+    """One event."""
 
     kind: str
     subject: str
@@ -59,66 +59,68 @@ class StateChange:
 
 @dataclass(frozen=True, slots=True)
 class HostView:
-    """What is known of a host."""
+    """The known state of a host."""
 
     facts: HostFacts = NO_FACTS
     silent_s: float | None = None
-    """Since its agent's last sign; None: not known."""
+    """Time since its agent's last heartbeat; None: unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReportedState:
-    """The state that changes are told of."""
+    """The state whose changes are reported as events."""
 
     holders: Mapping[str, Holder] = field(default_factory=dict)
-    """By task: a database, ovn-northd, the controller. Those of whom nothing is known are absent."""
+    """By role: a database's leader, ovn-northd or the controller. Roles with an unknown holder are absent."""
     troubles: Mapping[tuple[str, str], str] = field(default_factory=dict)
-    """(kind, what it is about) -> why."""
+    """(kind, subject) -> cause."""
     written: int = 0
-    """How often changes were told."""
+    """How many times the state has been stored."""
     repairs: Mapping[str, int] = field(default_factory=dict)
-    """Host -> the latest repair of its agent that was told (`RepairReport.at_ms`)."""
+    """Host -> the latest of its agent's repairs that was reported (`RepairReport.at_ms`)."""
     members: frozenset[str] | None = None
     """The cluster's hosts, if known; not stored."""
 
     def to_text(self) -> str:
-        """Return it as it is stored."""
+        """Return the state in its stored form."""
         holders = {task: [holder.host, holder.number] for task, holder in sorted(self.holders.items())}
         troubles, repairs = sorted(map(list, self.troubles)), dict(sorted(self.repairs.items()))
         return json.dumps({"holders": holders, "troubles": troubles, "written": self.written, "repairs": repairs})
 
 
 def read_reported_state(text: str) -> ReportedState:
-    """Return what was told; nothing where that cannot be read."""
+    """Parse the stored state; return an empty one if it is invalid."""
     try:
-        told: Any = json.loads(text)
+        stored: Any = json.loads(text)
         return ReportedState(
-            holders={str(task): Holder(str(host), int(number)) for task, (host, number) in told["holders"].items()},
-            troubles={(str(kind), str(subject)): "" for kind, subject in told["troubles"]},
-            written=int(told["written"]),
-            repairs={str(host): int(at_ms) for host, at_ms in told.get("repairs", {}).items()},
+            holders={str(task): Holder(str(host), int(number)) for task, (host, number) in stored["holders"].items()},
+            troubles={(str(kind), str(subject)): "" for kind, subject in stored["troubles"]},
+            written=int(stored["written"]),
+            repairs={str(host): int(at_ms) for host, at_ms in stored.get("repairs", {}).items()},
         )
     except (ValueError, TypeError, KeyError, AttributeError):
         return ReportedState()
 
 
-def unreported_repairs(told: Mapping[str, int], hosts: Mapping[str, HostView]) -> dict[str, tuple[RepairReport, ...]]:
-    """Return what agents have put right since; of a host whose clock was set back, all that it has is new."""
+def unreported_repairs(
+    reported: Mapping[str, int], hosts: Mapping[str, HostView]
+) -> dict[str, tuple[RepairReport, ...]]:
+    """Return the agents' repairs that have not been reported. If a host's clock was set back, all of them are new."""
     found = {}
     for name, host in sorted(hosts.items()):
         repairs = host.facts.repairs
-        known = [number for number, each in enumerate(repairs, start=1) if each.at_ms == told.get(name)]
+        known = [number for number, each in enumerate(repairs, start=1) if each.at_ms == reported.get(name)]
         if new := repairs[known[0] if known else 0 :]:
             found[name] = new
     return found
 
 
 def holders_of(hosts: Mapping[str, HostView]) -> dict[str, Holder]:
-    """Return who leads each database and has the active ovn-northd, by what the hosts' agents say."""
+    """Return the host of each database's leader and of the active ovn-northd, according to the host reports."""
     found = {}
     for database in Database:
         reports = {name: host.facts.databases.get(database.short) for name, host in hosts.items()}
-        # Who is dead goes on saying that it leads, but in an older term.
+        # The last report of a failed leader still claims leadership, but for an older term.
         leaders = [(one.term or 0, name) for name, one in reports.items() if one is not None and one.is_leader]
         if leaders:
             term, name = max(leaders)
@@ -134,7 +136,7 @@ def holders_of(hosts: Mapping[str, HostView]) -> dict[str, Holder]:
 
 
 def limit_per_kind(troubles: Iterable[tuple[tuple[str, str], str]]) -> dict[tuple[str, str], str]:
-    """Return troubles, of each kind the first few."""
+    """Return the first `MAX_PER_KIND` faults of each kind."""
     found: dict[tuple[str, str], str] = {}
     counts: dict[str, int] = {}
     for (kind, subject), why in sorted(troubles):
@@ -145,21 +147,21 @@ def limit_per_kind(troubles: Iterable[tuple[tuple[str, str], str]]) -> dict[tupl
 
 
 def changes(
-    told: ReportedState,
+    reported: ReportedState,
     now: ReportedState,
     hosts: Mapping[str, HostView],
     since_s: Mapping[object, float],
     now_s: float,
 ) -> tuple[tuple[StateChange, ...], ReportedState, dict[object, float]]:
-    """Return what is to be told, what is told then, and since when each difference that has to wait has been seen.
+    """Return the events to log, the new reported state, and when each pending change was first seen.
 
-    `since_s` is that of the look before; `now_s` is monotonic.
+    `since_s` is the third result of the previous call. `now_s` is monotonic.
     """
-    holders, troubles = dict(told.holders), dict(told.troubles)
+    holders, troubles = dict(reported.holders), dict(reported.troubles)
     found: list[StateChange] = []
     waiting: dict[object, float] = {}
     for task, holder in now.holders.items():
-        before = told.holders.get(task)
+        before = reported.holders.get(task)
         if before == holder or (before is not None and holder.number < before.number):
             continue
         seen_s = since_s.get((task, holder), now_s)
@@ -169,7 +171,7 @@ def changes(
             continue
         holders[task] = holder
         found.append(_role_change(task, holder, why))
-    for trouble in sorted(told.troubles.keys() ^ now.troubles.keys()):
+    for trouble in sorted(reported.troubles.keys() ^ now.troubles.keys()):
         seen_s = since_s.get(trouble, now_s)
         if now_s - seen_s < DEBOUNCE_S:
             waiting[trouble] = seen_s
@@ -180,21 +182,21 @@ def changes(
             (kind, subject), why = trouble, now.troubles[trouble]
             troubles[trouble] = why
             found.append(StateChange(kind=kind, subject=subject, text=_FAULT_EVENTS[kind][0].format(subject, why)))
-    latest = {name: new[-1].at_ms for name, new in unreported_repairs(told.repairs, hosts).items()}
-    repairs = {name: at_ms for name, at_ms in {**told.repairs, **latest}.items() if name in hosts}
-    known = ReportedState(holders=holders, troubles=troubles, written=told.written + 1, repairs=repairs)
+    latest = {name: new[-1].at_ms for name, new in unreported_repairs(reported.repairs, hosts).items()}
+    repairs = {name: at_ms for name, at_ms in {**reported.repairs, **latest}.items() if name in hosts}
+    known = ReportedState(holders=holders, troubles=troubles, written=reported.written + 1, repairs=repairs)
     return tuple(found), known, waiting
 
 
 def _role_change(task: str, holder: Holder, why: str) -> StateChange:
-    does = _ROLE_TEXTS.get(task, f"leads {task}, term {holder.number}")
+    does = _ROLE_TEXTS.get(task, f"is the leader of {task}, term {holder.number}")
     return StateChange(
         kind=_KINDS.get(task, LEADER_CHANGED), subject=task, text=f"{holder.host} {does}{why and f': {why}'}"
     )
 
 
 def _hosts_of(kind: str, subject: str) -> list[str]:
-    """Return the hosts that a trouble is about: its subject is `g1`, `g1 (ext)` or `g1 and g2`."""
+    """Return the hosts that a fault concerns. Its subject is `g1`, `g1 (ext)` or `g1 and g2`."""
     return [] if kind == "problem.raised" else subject.partition(" (")[0].split(" and ")
 
 
@@ -212,25 +214,25 @@ def _resolution(kind: str, subject: str, members: frozenset[str] | None) -> Iter
 def _role_change_cause(
     task: str, before: Holder, holder: Holder, hosts: Mapping[str, HostView], seen_for_s: float
 ) -> str | None:
-    """Return why a task has changed hands, as far as that shows; None while more may be heard of it."""
+    """Return why a role has moved, as far as the reports show; None while waiting for more evidence."""
     name = before.host
     if name == holder.host:
-        return "it had lost that for a moment, or was started anew"
+        return "it briefly lost the role, or was restarted"
     host = hosts.get(name)
     if host is None:
-        return f"{name} is no part of the cluster any more"
+        return f"{name} was removed from the cluster"
     if host.facts.leaving:
-        return f"{name} is being switched off"
+        return f"{name} is shutting down"
     if host.silent_s is None or host.silent_s > max(REPORT_TIMEOUT_S, seen_for_s):
-        return f"{name} is not heard any more"
+        return f"{name} has stopped reporting"
     if host.silent_s >= seen_for_s:
-        return None  # it has said nothing since
+        return None  # it has not reported since the change
     if task == NORTHD:
-        return f"that of {name} is {host.facts.northd_state.value}"
+        return f"ovn-northd on {name} is {host.facts.northd_state.value}"
     report = host.facts.databases.get(task)
     if task != CONTROLLER and (report is None or report.term is None):
-        return f"the server of {name} does not answer"
-    return f"{name} lives, and has handed it on or did not answer in time"
+        return f"the database server on {name} is not responding"
+    return f"{name} is up, and either transferred the role or did not respond in time"
 
 
 def _has_recent_report(host: HostView) -> bool:

@@ -1,32 +1,32 @@
-"""Which parts of a cluster are unsafe as they are built, even while everything works. Pure.
+"""Finds single points of failure and misconfiguration, even while everything works (`ovenbird check`). Pure.
 
-| rule | finds | |
+| rule | finds | severity |
 |---|---|---|
-| database.single | one central host: its loss stops every change | warning |
-| database.even | two or four central hosts: they survive no more failures than one fewer | unsafe for two |
-| database.dead_member | a database counts a member that never comes back: fewer others may fail | unsafe |
-| gateway.none | a router leads to a physical network that no gateway has an uplink to | unsafe |
-| gateway.single | only one gateway has an uplink to it: nobody stands by | unsafe |
-| gateway.drained | there are others, but they are drained: nobody stands by | unsafe |
-| gateway.unprobed | its external network names no upstream router, so nobody asks for it | warning |
-| gateway.unknown_chassis | a list of gateways names a chassis that SB does not know | unsafe |
-| gateway.unmapped | a gateway of a router's list has no bridge for the physical network | unsafe |
-| gateway.encapsulation | gateways of one list have no kind of tunnel in common | unsafe |
-| gateway.not_one_l2 | gateways see different hardware addresses of one upstream router | warning |
-| floating_ip.no_uplink | a distributed floating IP's workload is on a host without an uplink there | unsafe |
-| network.unfit_host | a workload in a VLAN's network is on a host without the uplink that it takes | unsafe |
-| certificate.* | a host's certificate cannot be used, has ended, ends soon or is not its own | unsafe |
-| authority.single | one central host alone has the key that certifies hosts | warning |
-| access.shared | every host may write everything still: a central host keeps the cluster from the next step | warning |
-| access.other_address | a central host comes to others from an address that they do not let in | unsafe |
-| access.open_port | ports for central hosts alone are open to others | unsafe |
-| loop.two_localnets | a switch has two ways to physical networks (localnet or l2gateway ports) | unsafe |
+| database.single | one central host: its failure blocks all changes | warning |
+| database.even | two or four central hosts, which tolerate no more failures than one fewer | unsafe for two |
+| database.dead_member | a database counts a permanently lost member, so it tolerates fewer failures | unsafe |
+| gateway.none | a router uses a physical network to which no gateway has an uplink | unsafe |
+| gateway.single | only one gateway has an uplink to it, so there is no standby | unsafe |
+| gateway.drained | the other gateways are drained, so there is no standby | unsafe |
+| gateway.unprobed | a router's external network has no upstream router to probe | warning |
+| gateway.unknown_chassis | a gateway list names a chassis that is not in SB | unsafe |
+| gateway.unmapped | a gateway in a router's list has no bridge mapping for the physical network | unsafe |
+| gateway.encapsulation | the gateways in one list have no encapsulation type in common | unsafe |
+| gateway.not_one_l2 | gateways see different MAC addresses for one upstream router | warning |
+| floating_ip.no_uplink | a distributed floating IP's workload is on a host without the uplink | unsafe |
+| network.unfit_host | a workload in a VLAN network is on a host without the required uplink | unsafe |
+| certificate.* | a host's certificate is unusable, expired, about to expire or another host's | unsafe |
+| authority.single | only one central host has the CA key | warning |
+| access.shared | all hosts still have full write access, because a central host blocks the migration | warning |
+| access.other_address | a central host connects to the others from an address that they do not allow | unsafe |
+| access.open_port | ports that are reserved for central hosts are open to others | unsafe |
+| loop.two_localnets | a switch has two localnet or l2gateway ports | unsafe |
 | loop.one_bridge | a chassis maps two physical networks to one bridge | unsafe |
 | obsolete.redirect_chassis | a router port has `options:redirect-chassis`, which OVN ignores | unsafe |
 | obsolete.both_forms | a router port has gateway_chassis and ha_chassis_group: OVN ignores the first | unsafe |
-| obsolete.pinned | a router with `options:chassis` has a port with a list of gateways: it is left out | unsafe |
+| obsolete.pinned | a router with `options:chassis` has a port with a gateway list, which OVN skips | unsafe |
 
-What is not known makes no finding. This module must never judge what is broken now: see `ovenbird.plan.health.assessment`.
+Unknown state produces no finding. Current failures do not belong here: see `ovenbird.plan.health.assessment`.
 """
 
 from __future__ import annotations
@@ -49,17 +49,17 @@ from ovenbird.plan.operations.rbac import access_blockers
 
 
 class Severity(Enum):
-    """How bad a finding is."""
+    """The severity of a finding."""
 
     UNSAFE = "unsafe"
-    """The next failure, or a usual one, hurts."""
+    """The next failure, or a common one, causes an outage."""
     WARNING = "warning"
     """Worth knowing."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """One thing that is unsafe, and why."""
+    """One weakness, with its explanation."""
 
     severity: Severity
     rule: str
@@ -70,7 +70,7 @@ class Finding:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChassisView:
-    """A chassis as SB has it."""
+    """A chassis in SB."""
 
     name: str
     mappings: Mapping[str, str]
@@ -80,12 +80,12 @@ class ChassisView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayPort:
-    """A router port in NB that gateways carry, or should; anybody's."""
+    """A gateway port in NB, whether Ovenbird's or foreign."""
 
     name: str
     router: str
     listed: tuple[str, ...] = ()
-    """Chassis of its list, whichever form that has."""
+    """The chassis in its gateway_chassis or ha_chassis_group."""
     physnets: frozenset[str] = frozenset()
     """Physical networks that its switch has a localnet port to."""
     has_group: bool = False
@@ -97,7 +97,7 @@ class GatewayPort:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SwitchView:
-    """A switch in NB with the physical networks of its localnet and l2gateway ports; anybody's."""
+    """Any switch in NB, with the physical networks of its localnet and l2gateway ports."""
 
     name: str
     physnets: tuple[str, ...]
@@ -105,7 +105,7 @@ class SwitchView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Topology:
-    """What is known; None: could not be asked."""
+    """The input of the checks; None where the query failed."""
 
     cluster: Cluster
     inventory: InventoryView
@@ -113,23 +113,23 @@ class Topology:
     ports: tuple[GatewayPort, ...] | None = None
     switches: tuple[SwitchView, ...] | None = None
     databases: tuple[DatabaseView, ...] = ()
-    """With the members that they have by their own lists, where those are known."""
+    """Including their Raft configurations, where those are known."""
     drained: frozenset[str] = frozenset()
-    """Gateways that are to carry nothing."""
+    """Gateways that an operator has drained."""
     places: Mapping[str, str] | None = None
     """Port -> host that its workload is attached on."""
     certificates: Mapping[str, CertificateReport] = field(default_factory=dict)
-    """By host, as its agent last told."""
+    """By host, from its agent's last report."""
     at_s: float = 0.0
     """Unix seconds."""
     access: Mapping[str, AccessReport | None] = field(default_factory=dict)
-    """By central host, where hosts have rights of their own; None: it was not heard."""
+    """By central host, if hosts have individual permissions; None: it has not reported."""
     next_hops: Mapping[str, Mapping[str, str]] | None = None
-    """ExternalNetwork -> gateway -> hardware address of the upstream router as seen from there."""
+    """ExternalNetwork -> gateway -> MAC address of the upstream router as seen from that gateway."""
 
 
 def findings(topology: Topology) -> tuple[Finding, ...]:
-    """Return everything that is unsafe, worst first."""
+    """Return all findings, worst first."""
     found = [finding for rule in RULES for finding in rule(topology)]
     return tuple(sorted(found, key=lambda one: (one.severity is not Severity.UNSAFE, one.rule, one.subject)))
 
@@ -143,68 +143,72 @@ def _warning(rule: str, subject: str, message: str, hint: str = "") -> Finding:
 
 
 def database_rules(topology: Topology) -> Iterator[Finding]:
-    """Judge how many central hosts there are."""
+    """Check the number of central hosts."""
     count = len(topology.cluster.centrals)
     names = ", ".join(host.name for host in topology.cluster.centrals)
     if count == 1:
-        message = f"{names} alone keeps the databases: without it nothing can be changed"
+        message = f"{names} is the only central host: if it fails, all changes are blocked"
         wanted = "a second host" if topology.cluster.is_active_backup else "3 hosts"
-        yield _warning("database.single", names, message, f"give the role central to {wanted}")
+        yield _warning("database.single", names, message, f"give the central role to {wanted}")
     elif topology.cluster.is_active_backup:
         return
     elif count == 2:
-        message = f"{names}: both are needed for every write, so the loss of either stops all changes"
-        yield _unsafe("database.even", "databases", message, "give the role central to 3 hosts, or to 1")
+        message = f"{names}: every write needs both, so the failure of either blocks all changes"
+        yield _unsafe("database.even", "databases", message, "give the central role to 3 hosts, or to 1")
     elif count % 2 == 0:
-        message = f"{count} central hosts survive no more failures than {count - 1} would"
-        yield _warning("database.even", "databases", message, f"{count - 1} or {count + 1} of them")
+        message = f"{count} central hosts tolerate no more failures than {count - 1}"
+        yield _warning("database.even", "databases", message, f"use {count - 1} or {count + 1} central hosts")
 
 
 def member_rules(topology: Topology) -> Iterator[Finding]:
-    """Judge whom the databases count for their majority."""
+    """Check for stale members that still count toward quorum."""
     for view in topology.databases:
         if view.stale_members:
             names = ", ".join(one.host for one in view.stale_members)
             message = (
-                f"it counts {len(view.voters)} members, so that {view.quorum} must live; of them {names} "
-                "is gone for good, or no central host of this cluster"
+                f"it has {len(view.voters)} members, so quorum needs {view.quorum}; {names} is permanently lost "
+                "or not a central host of this cluster"
             )
-            hint = f"`ovenbird host list` shows them, `ovenbird host remove {view.stale_members[0].host}` takes it off"
+            hint = f"check with `ovenbird db members`, then run `ovenbird host remove {view.stale_members[0].host}`"
             yield _unsafe("database.dead_member", view.name, message, hint)
 
 
 def gateway_rules(topology: Topology) -> Iterator[Finding]:
-    """Judge how many gateways each physical network has that routers lead to."""
+    """Check the number of gateways on each physical network that routers use."""
     used: dict[str, list[str]] = {}
     for name, declared in sorted(topology.inventory.of_kind("Router").items()):
         spec = declared.spec
-        for network in (leg.network for leg in spec.externals) if isinstance(spec, Router) else ():
+        for network in (port.network for port in spec.externals) if isinstance(spec, Router) else ():
             external = topology.inventory.spec(ExternalNetwork, network)
             if external is None:
                 continue
             used.setdefault(external.physnet, []).append(name)
             if external.gateway is None:
-                message = f"Router/{name} leads to it, and it has no 'gateway': nobody asks whether gateways reach it"
-                yield _warning("gateway.unprobed", f"ExternalNetwork/{network}", message, "declare its upstream router")
+                message = f"Router/{name} uses it, but it has no 'gateway', so upstream reachability is not checked"
+                yield _warning(
+                    "gateway.unprobed", f"ExternalNetwork/{network}", message, "set 'gateway' to its upstream router"
+                )
     for physnet, routers in used.items():
         hosts = [
             host.name for host in topology.cluster.hosts if Role.GATEWAY in host.roles and physnet in host.physnets
         ]
-        shown = f"{len(routers)} router(s) lead there, {routers[0]} for one"
-        hint = "give two hosts or more the role gateway and an uplink to it"
+        shown = f"used by {len(routers)} router(s), such as {routers[0]}"
+        hint = "give at least two hosts the gateway role and an uplink to this network"
         if not hosts:
             yield _unsafe("gateway.none", physnet, f"no gateway has an uplink to {physnet}: {shown}", hint)
         elif len(hosts) == 1:
-            message = f"only {hosts[0]} has an uplink to {physnet}: nobody stands by; {shown}"
+            message = f"only {hosts[0]} has an uplink to {physnet}, so there is no standby; {shown}"
             yield _unsafe("gateway.single", physnet, message, hint)
         elif len(ready := [name for name in hosts if name not in topology.drained]) < 2:
             drained = ", ".join(name for name in hosts if name in topology.drained)
-            message = f"{drained} drained, so that {'only ' + ready[0] if ready else 'nobody'} is left; {shown}"
-            yield _unsafe("gateway.drained", physnet, message, f"`ovenbird gateway undrain {drained.split(', ')[0]}`")
+            message = f"{drained} drained, so {'only ' + ready[0] if ready else 'no gateway'} remains; {shown}"
+            yield _unsafe(
+                "gateway.drained", physnet, message, f"run `ovenbird gateway undrain {drained.split(', ')[0]}`"
+            )
 
 
 def gateway_list_rules(topology: Topology) -> Iterator[Finding]:
-    """Judge the lists of gateways in NB, ours and foreign ones."""
+    """Check the gateway lists in NB, including those of foreign routers."""
     chassis = topology.chassis
     for port in topology.ports or ():
         subject = f"{port.router} ({port.name})"
@@ -212,47 +216,47 @@ def gateway_list_rules(topology: Topology) -> Iterator[Finding]:
         if chassis is not None:
             for name in port.listed:
                 if name not in chassis and name != VACANT:
-                    message = f"its list of gateways names {name}, which is no chassis in SB"
-                    hint = f"there are: {', '.join(sorted(chassis)) or 'none'}"
+                    message = f"its gateway list includes {name}, which is not a chassis in SB"
+                    hint = f"chassis in SB: {', '.join(sorted(chassis)) or 'none'}"
                     yield _unsafe("gateway.unknown_chassis", subject, message, hint)
         for one in known:
             for physnet in sorted(port.physnets - one.mappings.keys()):
-                message = f"{one.name} is in its list of gateways, and has no bridge for {physnet}: it would drop all"
-                yield _unsafe("gateway.unmapped", subject, message, "ovn-bridge-mappings of that host")
+                message = f"its gateway {one.name} has no bridge mapping for {physnet} and would drop all traffic"
+                yield _unsafe("gateway.unmapped", subject, message, "correct ovn-bridge-mappings on that host")
         if len(known) > 1 and not frozenset.intersection(*(one.encapsulations for one in known)):
             kinds = ", ".join(f"{one.name} {'/'.join(sorted(one.encapsulations)) or 'none'}" for one in known)
-            message = f"its gateways have no kind of tunnel in common ({kinds}): OVN steers to one kind only"
-            yield _unsafe("gateway.encapsulation", subject, message, "ovn-encap-type of those hosts")
+            message = f"its gateways have no encapsulation type in common ({kinds}), but OVN uses only one type"
+            yield _unsafe("gateway.encapsulation", subject, message, "correct ovn-encap-type on those hosts")
 
 
 def obsolete_rules(topology: Topology) -> Iterator[Finding]:
-    """Judge router ports whose gateways are said in a way that OVN ignores."""
+    """Check for gateway settings on router ports that OVN ignores."""
     for port in topology.ports or ():
         subject, name = f"{port.router} ({port.name})", quote(port.name)
         if port.redirect_chassis:
-            message = f"options:redirect-chassis={port.redirect_chassis} has had no meaning since OVN 20.12"
+            message = f"options:redirect-chassis={port.redirect_chassis} has been ignored since OVN 20.12"
             if not port.listed:
-                message += ": nothing carries this port"
+                message += ": this port has no gateway"
             instead = "" if port.listed else f"lrp-set-gateway-chassis {name} {quote(port.redirect_chassis)} -- "
             hint = f"ovn-nbctl {instead}remove Logical_Router_Port {name} options redirect-chassis"
             yield _unsafe("obsolete.redirect_chassis", subject, message, hint)
         if port.has_group and port.has_gateway_chassis:
-            message = "it has gateway_chassis and ha_chassis_group: OVN follows the group and ignores the other"
+            message = "it has both gateway_chassis and ha_chassis_group: OVN uses the group and ignores gateway_chassis"
             yield _unsafe("obsolete.both_forms", subject, message, f"ovn-nbctl clear lrp {name} gateway_chassis")
         if port.pinned_to and port.listed:
             message = (
-                f"its router has options:chassis={port.pinned_to}: ovn-northd leaves a port with a list of gateways out"
+                f"its router has options:chassis={port.pinned_to}, so ovn-northd skips ports that have a gateway list"
             )
-            yield _unsafe("obsolete.pinned", subject, message, "either pin the router, or give the port a list")
+            yield _unsafe("obsolete.pinned", subject, message, "remove either options:chassis or the gateway list")
 
 
 def wiring_rules(topology: Topology) -> Iterator[Finding]:
-    """Judge where physical networks meet."""
+    """Check for loops and mismatches where physical networks meet."""
     for switch in topology.switches or ():
         if len(switch.physnets) > 1:
             ways = ", ".join(switch.physnets)
-            message = f"it has localnet or l2gateway ports to {ways}: if those meet elsewhere, frames loop"
-            yield _unsafe("loop.two_localnets", switch.name, message, "one such port per switch")
+            message = f"it has localnet or l2gateway ports to {ways}: if those are also bridged elsewhere, frames loop"
+            yield _unsafe("loop.two_localnets", switch.name, message, "use one such port per switch")
     for one in (topology.chassis or {}).values():
         by_bridge: dict[str, list[str]] = {}
         own = {vlan_physnet(physnet) for physnet in one.mappings}
@@ -261,18 +265,20 @@ def wiring_rules(topology: Topology) -> Iterator[Finding]:
                 by_bridge.setdefault(bridge, []).append(physnet)
         for bridge, physnets in by_bridge.items():
             if len(physnets) > 1:
-                message = f"{' and '.join(physnets)} are both mapped to {bridge}: their switches are joined there"
-                yield _unsafe("loop.one_bridge", one.name, message, "a bridge for each physical network")
+                message = f"{' and '.join(physnets)} are both mapped to {bridge}, which connects their switches"
+                yield _unsafe("loop.one_bridge", one.name, message, "use one bridge per physical network")
     for network, seen in sorted((topology.next_hops or {}).items()):
         if len(set(seen.values())) > 1:
-            told = ", ".join(f"{gateway} sees {mac}" for gateway, mac in sorted(seen.items()))
-            message = f"gateways see different upstream routers at the same address: {told}"
-            hint = "gateways of one physical network must be on one layer 2: an address moves between them"
+            macs = ", ".join(f"{gateway} sees {mac}" for gateway, mac in sorted(seen.items()))
+            message = f"gateways see different upstream routers at the same address: {macs}"
+            hint = (
+                "the gateways of a physical network must share one layer 2 segment, because addresses move between them"
+            )
             yield _warning("gateway.not_one_l2", f"ExternalNetwork/{network}", message, hint)
 
 
 def floating_ip_rules(topology: Topology) -> Iterator[Finding]:
-    """Judge where workloads with distributed floating IPs are."""
+    """Check that workloads with distributed floating IPs are on hosts with the uplink."""
     for name, declared in sorted(topology.inventory.of_kind("FloatingIP").items()):
         spec = declared.spec
         if not isinstance(spec, FloatingIP) or not spec.distributed:
@@ -281,14 +287,14 @@ def floating_ip_rules(topology: Topology) -> Iterator[Finding]:
         host = topology.cluster.host((topology.places or {}).get(spec.port, ""))
         if external is not None and host is not None and external.physnet not in host.physnets:
             message = (
-                f"it is distributed, but Port/{spec.port} is on {host.name}, without an uplink to {external.physnet}"
+                f"it is distributed, but Port/{spec.port} is on {host.name}, which has no uplink to {external.physnet}"
             )
             hint = f"give {host.name} an uplink, or set 'distributed: false'"
             yield _unsafe("floating_ip.no_uplink", f"FloatingIP/{name}", message, hint)
 
 
 def vlan_rules(topology: Topology) -> Iterator[Finding]:
-    """Judge where workloads of networks are that a physical network carries."""
+    """Check that workloads in VLAN networks are on hosts with the uplink."""
     for port, node in sorted((topology.places or {}).items()):
         host = topology.cluster.host(node)
         if host is not None and (reason := attachment_blocker(host, port, topology.inventory)):
@@ -297,42 +303,45 @@ def vlan_rules(topology: Topology) -> Iterator[Finding]:
 
 
 def certificate_rules(topology: Topology) -> Iterator[Finding]:
-    """Judge the hosts' certificates, and who could make new ones."""
+    """Check the hosts' certificates, and that more than one host has the CA key."""
     cluster = topology.cluster
     for found in certificate_problems(topology.certificates, topology.at_s, "" if cluster.declared else cluster.tls):
         yield _unsafe(*found)
-    told = {host.name: topology.certificates.get(host.name) for host in cluster.centrals}
-    signing = [name for name, one in told.items() if one is not None and one.signs]
-    if len(told) > 1 and None not in told.values() and len(signing) == 1:
-        message = f"{signing[0]} alone has the key that certifies hosts: without it none can join, or be renewed"
-        others = ", ".join(name for name in told if name not in signing)
-        yield _warning("authority.single", signing[0], message, f"see the agents' logs on {others}: they fetch it")
+    reports = {host.name: topology.certificates.get(host.name) for host in cluster.centrals}
+    signing = [name for name, one in reports.items() if one is not None and one.signs]
+    if len(reports) > 1 and None not in reports.values() and len(signing) == 1:
+        message = f"only {signing[0]} has the CA key: if it fails, no host can join or renew its certificate"
+        others = ", ".join(name for name in reports if name not in signing)
+        yield _warning(
+            "authority.single", signing[0], message, f"see the agent logs on {others}, which should fetch the key"
+        )
 
 
 def access_rules(topology: Topology) -> Iterator[Finding]:
-    """Judge whether hosts write only what is theirs, and nobody else writes."""
+    """Check that only hosts can write to the databases, and only their own rows."""
     if plain := ", ".join(topology.cluster.unencrypted):
-        message = f"databases of {plain} still speak plain TCP: whoever reaches them can change everything"
-        hint = "`ovenbird cert encrypt` on a central host goes on with them"
+        message = f"the databases on {plain} still use plain TCP: anyone who can reach them has full write access"
+        hint = "run `ovenbird cert encrypt` on a central host to resume the migration"
         yield _unsafe("encryption.unfinished", topology.cluster.name, message, hint)
     why = ", ".join(access_blockers(topology.cluster.access, topology.access))
     if why and topology.cluster.access is not Access.BY_ROLE:
-        message = f"every host may write to all databases still, because {why}"
-        hint = (
-            "upgrade Ovenbird on all central hosts, and let them reach each other at TCP 6641 to 6645 and 6660 to 6664"
-        )
+        message = f"every host still has write access to all databases, because {why}"
+        hint = "upgrade Ovenbird on all central hosts, and allow TCP ports 6641 to 6645 and 6660 to 6664 between them"
         yield _warning("access.shared", topology.cluster.name, message, hint)
-    for name, told in sorted(topology.access.items()):
-        if told is not None and told.access is Access.BY_ROLE and told.unreached:
-            message = (
-                f"{name} does not reach {', '.join(told.unreached)}: central hosts let in declared addresses alone"
-            )
-            hint = f"on {name}, give the route to it that source address: `ip route change ... src`"
+    for name, report in sorted(topology.access.items()):
+        if report is not None and report.access is Access.BY_ROLE and report.unreached:
+            message = f"{name} cannot reach {', '.join(report.unreached)}: central hosts accept only declared addresses"
+            hint = f"on {name}, set that source address on the route with `ip route change ... src`"
             yield _unsafe("access.other_address", name, message, hint)
-        if told is not None and told.trouble:
-            message = f"hosts that are not central may be able to write everything at {name}: {told.trouble}"
+        if report is not None and report.trouble:
+            message = (
+                f"hosts that are not central may have full write access to the databases on {name}: {report.trouble}"
+            )
             yield _unsafe(
-                "access.open_port", name, message, f"`nft list ruleset` on {name} must work; its agent tries on"
+                "access.open_port",
+                name,
+                message,
+                f"make sure that `nft list ruleset` works on {name}; its agent keeps retrying",
             )
 
 

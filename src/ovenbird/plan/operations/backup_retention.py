@@ -1,4 +1,4 @@
-"""Decides which backups are kept: each of the last day, then one a day, then one a week. Pure."""
+"""The backup retention policy: all backups of the last day, then one per day, then one per week. Pure."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ WEEKLY_S = 12 * 7 * DAY_S
 
 
 def expired_backups(made_s: Iterable[int], now_s: int) -> set[int]:
-    """Return the times of the backups that may go. The first of each day, and of each week, stays longest."""
+    """Return the times of the backups to delete. The first backup of each day and week is kept longest."""
     kept: set[tuple[str, int]] = set()
-    going: set[int] = set()
+    expired: set[int] = set()
     for at_s in sorted(made_s):
         age_s = now_s - at_s
         if age_s <= HOURLY_S:
             continue
         period = ("day", at_s // DAY_S) if age_s <= DAILY_S else ("week", at_s // (7 * DAY_S))
         if age_s > WEEKLY_S or period in kept:
-            going.add(at_s)
+            expired.add(at_s)
         kept.add(period)
-    return going
+    return expired

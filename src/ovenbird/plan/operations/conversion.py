@@ -1,8 +1,8 @@
-"""By which steps a cluster's databases change between RAFT and active-backup, while traffic flows. Pure.
+"""The steps that convert a cluster's databases between Raft and active-backup without affecting traffic. Pure.
 
-First one host alone keeps them: the others lose the role central, as they would by hand. That host then has nobody to
-agree with, and makes its files those of the other model. At last the others get their role back, and copies with it.
-Each step follows from what is seen, so nothing is lost when somebody interrupts this, or wants to go back.
+First, all central hosts but one lose the central role, as if an operator had removed it. The remaining host needs no
+consensus, and converts its files to the other service model. Finally, the others get the role back and replicate the
+databases. Each step follows from the observed state, so a conversion can be interrupted or reversed without loss.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from ovenbird.model.lenient_json import from_json
 from ovenbird.model.untrusted_json import read_object
 
 MARK = ":databases"
-"""Mark in the row `Cluster`: the `Change` as JSON, until it is over."""
+"""Key in `Cluster.marks` while a conversion is in progress: the `Conversion` as JSON."""
 RAFT = "raft"
 
 
 def with_model(cluster: Cluster, databases: str, address: str = "", accepted_risk: str = "") -> Cluster:
-    """Return the description with databases of that model, and nothing that only the other one has."""
+    """Return the configuration for a service model, without the settings that only the other model has."""
     return replace(
         cluster, databases=databases, address=address, load_balancer=False, witness="", accepted_risk=accepted_risk
     )
@@ -28,69 +28,72 @@ def with_model(cluster: Cluster, databases: str, address: str = "", accepted_ris
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Conversion:
-    """What somebody wants."""
+    """A requested conversion."""
 
     to: str
     """As in `Cluster.databases`."""
     at: str
-    """Host that keeps the databases all the while."""
+    """The host that keeps the databases throughout."""
     hosts: tuple[str, ...]
-    """Those that are to have them in the end."""
+    """The hosts that must have the databases at the end."""
     address: str = ""
     accepted_risk: str = ""
     had: Mapping[str, int] = field(default_factory=dict)
-    """Rows that were counted before."""
+    """Row counts from before the conversion."""
 
 
 def current_conversion(marks: Mapping[str, str]) -> Conversion | None:
-    """Return what is under way; None for nothing."""
+    """Return the conversion in progress; None if there is none."""
     return from_json(Conversion, read_object(marks.get(MARK, "")))
 
 
 def conversion_warnings(marks: Mapping[str, str]) -> Iterator[str]:
-    """Yield what people should know of a change that is not over."""
+    """Yield a warning if a conversion is incomplete."""
     if (change := current_conversion(marks)) is not None:
         address = f" --address {change.address}" if change.address else ""
-        command = f"`ovenbird databases {change.to}{address}` there"
-        yield f"{change.at} may have the only databases, which are on their way to {change.to}: {command} goes on"
+        command = f"`ovenbird db convert {change.to}{address}`"
+        yield (
+            f"the conversion to {change.to} is incomplete, and {change.at} may hold the only copy of the "
+            f"databases; to resume, run {command} on {change.at}"
+        )
 
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """Wait until the databases are as declared."""
+    """Wait until the databases match the configuration."""
 
     why: str
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveCentralRole:
-    """Take the role central from these hosts."""
+    """Remove the central role from these hosts."""
 
     hosts: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Convert:
-    """Declare the other model: the only host with databases follows."""
+    """Declare the new service model, which makes the remaining central host convert its files."""
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreCentralRole:
-    """Give these hosts the role central again."""
+    """Give the central role back to these hosts."""
 
     hosts: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """All is as it was wanted."""
+    """The conversion is complete."""
 
 
 Step = Settle | RemoveCentralRole | Convert | RestoreCentralRole | Done
 
 
 def next_step(cluster: Cluster, change: Conversion, unsettled: str) -> Step:
-    """Return what comes next. `unsettled`: why the databases are not as declared, or ""."""
+    """Return the next step. `unsettled` says why the databases do not match the configuration, or is ""."""
     if unsettled:
         return Settle(unsettled)
     if cluster.databases == change.to:
@@ -99,6 +102,6 @@ def next_step(cluster: Cluster, change: Conversion, unsettled: str) -> Step:
     others = tuple(host.name for host in cluster.centrals if host.name != change.at)
     if not others:
         return Convert()
-    # Of a majority one goes at a time: two that leave could pass its leadership to each other for ever.
-    # Of active-backup databases all go at once: two hosts alone would need a third vote.
+    # Raft members leave one at a time: two leaving members could transfer leadership to each other forever.
+    # Active-backup standbys all leave at once: a pair of hosts would need a witness.
     return RemoveCentralRole(others if cluster.is_active_backup else others[-1:])

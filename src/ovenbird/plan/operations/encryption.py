@@ -1,9 +1,9 @@
-"""By which steps a cluster whose databases speak plain TCP gets to TLS, while all of it goes on. Pure.
+"""The steps that migrate a running cluster from plain TCP to TLS. Pure.
 
-First every host gets keys, from the central host where the operator began. Then each database server is started anew
-with them, and then one host's members after the other leave their databases and join again at an encrypted address:
-a RAFT member cannot change its own (ovsdb(7)). Each step follows from what is seen, so nothing is lost when somebody
-interrupts this.
+First, every host fetches keys from the central host on which the operator started the migration. Then each database
+server is restarted with its keys. Finally, one host at a time, the members leave their clusters and rejoin with a TLS
+address, because a Raft member cannot change its address (ovsdb(7)). Each step follows from the observed state, so the
+migration can be interrupted without loss.
 """
 
 from __future__ import annotations
@@ -16,67 +16,68 @@ from ovenbird.model.lenient_json import from_json
 from ovenbird.model.untrusted_json import read_object
 
 MARK = ":encryption"
-"""Mark in the row `Cluster`: the `Offer` as JSON."""
+"""Key in `Cluster.marks`: the `TlsMigration` as JSON."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TlsMigration:
-    """Where hosts without keys get them, and how far the database servers are."""
+    """The state of the migration: where hosts fetch their keys, and which database servers have loaded them."""
 
     at: str
-    """Central host that signs."""
+    """The central host that signs the certificates."""
     address: str
     authority: str
-    """`pki.ca.fingerprint` of the certificate that it shows."""
+    """The `pki.ca.fingerprint` of the certificate that this host presents."""
     restarted: tuple[str, ...] = ()
-    """Central hosts whose database servers have keys."""
+    """Central hosts whose database servers have been restarted with keys."""
 
 
 def tls_migration(marks: Mapping[str, str]) -> TlsMigration | None:
-    """Return what hosts are offered; None where nobody has begun."""
+    """Return the state of the migration; None if it has not been started."""
     return from_json(TlsMigration, read_object(marks.get(MARK, "")))
 
 
 @dataclass(frozen=True, slots=True)
 class AwaitCertificates:
-    """Wait for the keys of these hosts."""
+    """Wait until these hosts have certificates."""
 
     hosts: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """Wait until all members serve where they are declared."""
+    """Wait until all members serve at their configured addresses."""
 
     why: str
 
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """Start a host's database servers anew, with keys: by them they reach members that are encrypted already."""
+    """Restart a host's database servers with keys, which they need to reach members that already use TLS."""
 
     host: str
 
 
 @dataclass(frozen=True, slots=True)
 class Encrypt:
-    """Declare a host's databases to be encrypted: its members leave, and join again."""
+    """Switch a host's databases to TLS: its members leave and rejoin."""
 
     host: str
 
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """Nothing speaks plain TCP any more."""
+    """All databases use TLS."""
 
 
 Step = AwaitCertificates | Settle | Restart | Encrypt | Done
 
 
 def next_step(cluster: Cluster, certified: frozenset[str], restarted: frozenset[str], unsettled: str) -> Step:
-    """Return what comes next for a cluster with declared hosts.
+    """Return the next step for a cluster with declared hosts.
 
-    `certified`: hosts that tell of a certificate. `unsettled`: why the databases are not as declared, or "".
+    `certified` has the hosts that report a certificate. `unsettled` says why the databases do not match the
+    configuration, or is "".
     """
     if waiting := tuple(host.name for host in cluster.hosts if host.name not in certified):
         return AwaitCertificates(waiting)
@@ -85,7 +86,7 @@ def next_step(cluster: Cluster, certified: frozenset[str], restarted: frozenset[
     plain = [host.name for host in cluster.centrals if not cluster.is_encrypted(host)]
     if not plain:
         return Done()
-    if len(cluster.centrals) > 1:  # else there is nobody to reach
+    if len(cluster.centrals) > 1:  # a single member has no peers to reach
         without = next((name for name in plain if name not in restarted), "")
         if without:
             return Restart(without)
@@ -93,7 +94,7 @@ def next_step(cluster: Cluster, certified: frozenset[str], restarted: frozenset[
 
 
 def is_same_config(described: Cluster, own: Cluster) -> bool:
-    """Whether a host's own cluster file says what is declared now, but for the encryption."""
+    """Whether a host's cluster file matches the declared configuration, apart from the TLS settings."""
     return _without_tls(described) == _without_tls(own)
 
 

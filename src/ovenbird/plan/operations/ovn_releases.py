@@ -1,12 +1,12 @@
-"""Which OVN releases a cluster may go to host by host, and when its databases may follow. Pure.
+"""Decides which OVN releases a rolling upgrade may target, and when the database schemas may be upgraded. Pure.
 
 OVN supports rolling upgrades from an LTS release to any release up to the next LTS, and from any other release to the
 next LTS (Documentation/intro/install/ovn-upgrades.rst). Within that span the newer ovn-controller understands what the
-older ovn-northd writes. 23.03 to 25.03 is beyond it, and rests on our own trial: tests/hosts/test_upgrade.py.
+older ovn-northd writes. 23.03 to 25.03 is outside that span, and relies on tests/hosts/test_upgrade.py.
 
-In that trial the older ovn-controller dropped traffic under the newer ovn-northd, and the older ovsdb-server died when
-the newer one converted a database. So the older ovn-northd keeps running until every host has the newer OVN; then NB
-and SB are converted, and the newer ovn-northd starts.
+In that test the older ovn-controller dropped traffic under the newer ovn-northd, and the older ovsdb-server crashed
+when the newer one converted a database. So the older ovn-northd keeps running until every host has the newer OVN. Then
+NB and SB are converted, and the newer ovn-northd starts.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from ovenbird.model.versions import as_numbers, is_older
 OVN, OVS = "ovn", "ovs"
 """Packages as agents name them in `HostFacts.versions`."""
 TESTED_UPGRADES = {"23.03": "25.03"}
-"""Rolling upgrades that OVN does not support, and that passed our own trial."""
+"""Rolling upgrades that OVN does not support, but that passed Ovenbird's upgrade test."""
 
 
 def release_of(version: str) -> str:
-    """Return 23.03 for 23.03.1; "" for what is not a version."""
+    """Return 23.03 for 23.03.1; "" for an invalid version."""
     return ".".join(version.split(".")[:2]) if len(as_numbers(version)) >= 2 else ""
 
 
@@ -40,7 +40,7 @@ def _is_lts(release: str) -> bool:
 
 
 def can_roll(old: str, new: str) -> bool:
-    """Whether a rolling upgrade from one release to a later one is supported by OVN, or was tried."""
+    """Whether a rolling upgrade from one release to a later one is supported by OVN, or was tested."""
     return new in (next_lts(old), TESTED_UPGRADES.get(old)) or (_is_lts(old) and is_older(new, next_lts(old)))
 
 
@@ -48,25 +48,25 @@ def rolling_targets(release: str) -> str:
     """Describe the releases for which `can_roll` holds."""
     supported = f"{'any release up to ' if _is_lts(release) else ''}{next_lts(release)} (supported by OVN)"
     return (
-        f"{supported} or {TESTED_UPGRADES[release]} (tried with Ovenbird only)"
+        f"{supported} or {TESTED_UPGRADES[release]} (tested with Ovenbird only)"
         if release in TESTED_UPGRADES
         else supported
     )
 
 
 def schema_upgrade_blockers(cluster: Cluster, acting: str, versions: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
-    """Yield what keeps the databases from the form that the acting host's OVN has.
+    """Yield the reasons why the schemas cannot be upgraded to the OVN version of the active controller's host.
 
-    `versions`: of the daemons that run, by host; nothing of hosts that were not heard lately. A host without databases
-    that is off holds nobody up.
+    `versions` has the running daemons' versions for each host with a recent report. A host that is down blocks the
+    upgrade only if it is central.
     """
     newest = versions.get(acting, {})
     for host in cluster.hosts:
-        told = versions.get(host.name, {})
+        running = versions.get(host.name, {})
         if host.name not in versions:
             if host.is_central:
-                yield f"{host.name} is off"
-        elif is_older(told.get(OVN, ""), newest.get(OVN, "")):
-            yield f"{host.name} runs OVN {told[OVN]}"
-        elif host.is_central and is_older(told.get(OVS, ""), newest.get(OVS, "")):
-            yield f"the databases of {host.name} run Open vSwitch {told[OVS]}"
+                yield f"{host.name} is down"
+        elif is_older(running.get(OVN, ""), newest.get(OVN, "")):
+            yield f"{host.name} runs OVN {running[OVN]}"
+        elif host.is_central and is_older(running.get(OVS, ""), newest.get(OVS, "")):
+            yield f"the databases on {host.name} run Open vSwitch {running[OVS]}"

@@ -1,4 +1,4 @@
-"""In which order hosts get newer packages, why, what each costs, and what is in its way. Pure."""
+"""Plans a rolling upgrade: the order of the hosts, the impact on each, and the preflight checks. Pure."""
 
 from __future__ import annotations
 
@@ -19,60 +19,60 @@ PACKAGES = (OVENBIRD, OVN, OVS)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostUpgradeState:
-    """A host, and what depends on it."""
+    """A host, and the services that depend on it."""
 
     host: Host
     facts: HostFacts = field(default_factory=HostFacts)
     boot_id: str = ""
     is_reporting: bool = True
     is_active_controller: bool = False
-    """Whether its controller is the acting one."""
+    """Whether it has the active controller."""
     active_routers: tuple[str, ...] = ()
-    """Routers."""
+    """Routers for which it is the active gateway."""
     workloads: tuple[str, ...] = ()
     foreign_routers: tuple[str, ...] = ()
-    """Routers that others created and whose gateway ports are on it."""
+    """Foreign routers whose gateway ports are active on it."""
     is_listed: bool = True
-    """Whether the last two are known to be complete."""
+    """Whether `workloads` and `foreign_routers` are known to be complete."""
 
     @property
     def leads(self) -> tuple[str, ...]:
-        """Databases that others must lead before it restarts."""
+        """The databases whose leadership must be transferred before it restarts."""
         return tuple(name for name, member in self.facts.databases.items() if member.is_leader)
 
 
 class Stage(Enum):
-    """How far the upgrade of a host is."""
+    """The progress of one host's upgrade."""
 
     READY = "ready"
-    """It carries and leads nothing, and waits for its packages."""
+    """It is drained, leads no database, and is waiting for its packages."""
     HALF = "half"
     """Some packages are upgraded, some are not."""
     REBOOT = "reboot"
-    """They are there; the daemons of before still run."""
+    """The packages are installed, but the old daemons are still running."""
     AWAY = "away"
-    """Its agent is not heard: packages are being replaced, or it reboots."""
+    """Its agent is not reporting: packages are being replaced, or it is rebooting."""
     RETURNING = "returning"
-    """It has booted, and does not do all its work yet."""
+    """It has booted, but is not fully operational yet."""
     DONE = "done"
 
 
 def newest_versions(hosts: Iterable[HostUpgradeState]) -> dict[str, str]:
     """Return the newest version of each package that any host runs."""
-    told = [one.facts.versions for one in hosts]
-    return {name: max((one.get(name, "") for one in told), key=as_numbers, default="") for name in PACKAGES}
+    versions = [one.facts.versions for one in hosts]
+    return {name: max((one.get(name, "") for one in versions), key=as_numbers, default="") for name in PACKAGES}
 
 
 def is_behind(one: HostUpgradeState, versions: Mapping[str, str]) -> bool:
-    """Whether a host runs something older than another one."""
+    """Whether a host runs an older version of any package than `versions`."""
     return any(is_older(one.facts.versions.get(name, ""), version) for name, version in versions.items())
 
 
 def upgrade_order(hosts: Iterable[HostUpgradeState]) -> tuple[HostUpgradeState, ...]:
-    """Return the hosts in the order in which they are to get newer packages.
+    """Return the hosts in upgrade order.
 
-    Those with databases come last: ovn-northd waits for all others. Who leads or forwards is late, so that this moves
-    as seldom as can be.
+    Central hosts come last, because ovn-northd must wait for all other hosts. Leaders and active gateways come late, so
+    that their roles move as rarely as possible.
     """
     return tuple(
         sorted(
@@ -88,63 +88,65 @@ def upgrade_order(hosts: Iterable[HostUpgradeState]) -> tuple[HostUpgradeState, 
 
 
 def order_reason(one: HostUpgradeState) -> str:
-    """Return why a host has its place in the order."""
+    """Explain a host's position in the upgrade order."""
     if not one.host.is_central:
-        return "it has no databases" + (f", and carries {first_few(one.active_routers)}" if one.active_routers else "")
-    does = [f"leads {first_few(one.leads)}"] if one.leads else []
-    does += ["has the acting controller"] if one.is_active_controller else []
-    does += [f"carries {first_few(one.active_routers)}"] if one.active_routers else []
-    return f"it has databases, and {', '.join(does) if does else 'leads and carries nothing'}"
+        return "it has no databases" + (
+            f", and is the active gateway for {first_few(one.active_routers)}" if one.active_routers else ""
+        )
+    does = [f"is the leader of {first_few(one.leads)}"] if one.leads else []
+    does += ["has the active controller"] if one.is_active_controller else []
+    does += [f"is the active gateway for {first_few(one.active_routers)}"] if one.active_routers else []
+    return f"it has databases, and {', '.join(does) if does else 'is neither a leader nor an active gateway'}"
 
 
 def upgrade_impact(one: HostUpgradeState) -> Iterator[str]:
-    """Yield what is felt while a host is upgraded."""
+    """Yield the impact of upgrading a host."""
     if one.active_routers:
         yield f"{first_few(one.active_routers)}: other gateways take over, as with `ovenbird gateway drain`"
     if one.leads or one.is_active_controller:
-        yield "other hosts take the lead: changes wait for a moment"
+        yield "leadership moves to other hosts: changes are blocked briefly"
     yield from reboot_impact(one)
 
 
 def reboot_impact(one: HostUpgradeState) -> Iterator[str]:
-    """Yield what Ovenbird cannot move off a host before it reboots."""
+    """Yield the impact on services that Ovenbird cannot move off a host before it reboots."""
     if one.workloads:
-        yield f"{first_few(one.workloads)}: out of reach while the host reboots"
+        yield f"{first_few(one.workloads)}: unreachable while the host reboots"
     if one.foreign_routers:
-        yield f"{first_few(one.foreign_routers)}: others' routers are not drained, and lose traffic when it reboots"
+        yield (f"{first_few(one.foreign_routers)}: foreign routers are not drained, and lose traffic during the reboot")
     if not one.is_listed:
-        yield "perhaps guests, and others' routers: SB cannot be read"
+        yield "possibly guests and foreign routers: SB cannot be read"
 
 
 def upgrade_blockers(
-    one: HostUpgradeState, hosts: Sequence[HostUpgradeState], under_way: Upgrading | None
+    one: HostUpgradeState, hosts: Sequence[HostUpgradeState], upgrading: Upgrading | None
 ) -> Iterator[str]:
-    """Yield why a host cannot be upgraded now, as far as other hosts are the reason."""
-    if under_way is not None and not under_way.ended_s and under_way.host != one.host.name:
-        yield f"{under_way.host} is being upgraded"
-    yield from (f"the agent of {other.host.name} is silent" for other in hosts if not other.is_reporting)
+    """Yield the conditions on other hosts that block a host's upgrade."""
+    if upgrading is not None and not upgrading.ended_s and upgrading.host != one.host.name:
+        yield f"{upgrading.host} is being upgraded"
+    yield from (f"the agent on {other.host.name} is not reporting" for other in hosts if not other.is_reporting)
     versions = newest_versions(hosts)
     first = [other.host.name for other in hosts if not other.host.is_central and is_behind(other, versions)]
     if one.host.is_central and first:
-        why = "hosts without databases come before those with some"
-        yield f"{first_few(first)} must have the newer packages first: {why}"
+        why = "central hosts are upgraded last"
+        yield f"{first_few(first)} must be upgraded first: {why}"
 
 
 def ovn_path(hosts: Sequence[HostUpgradeState]) -> str:
-    """Return which OVN releases the hosts may get; "" if the present one is not known."""
+    """Describe the OVN releases that the hosts may be upgraded to; "" if the current release is unknown."""
     old = _northd_release(hosts)
     return f"from {old} to {rolling_targets(old)}" if old else ""
 
 
 def unsupported_upgrade(one: HostUpgradeState, hosts: Sequence[HostUpgradeState]) -> Iterator[str]:
-    """Yield why a host should not follow others to their OVN. The target is unknown until a first host runs it."""
+    """Yield a blocker if other hosts run an unsupported target release. It is unknown until one host runs it."""
     old, new = _northd_release(hosts), release_of(newest_versions(hosts)[OVN])
     ahead = [each.host.name for each in hosts if _release(each) == new]
     if is_older(old, new) and not can_roll(old, new) and one.host.name not in ahead:
         yield (
-            f"a rolling upgrade from OVN {old} to {new} is neither supported by OVN nor tried, and may drop traffic: "
-            f"first bring all hosts, also {first_few(ahead)}, to {rolling_targets(old)}, or accept the risk with "
-            "--force (`ovenbird docs upgrade#ovn-releases`)"
+            f"a rolling upgrade from OVN {old} to {new} is neither supported by OVN nor tested, and may drop "
+            f"traffic: first bring all hosts, including {first_few(ahead)}, to {rolling_targets(old)}, or accept "
+            "the risk with --force (`ovenbird docs upgrade#ovn-releases`)"
         )
 
 
@@ -159,13 +161,16 @@ def _release(one: HostUpgradeState) -> str:
 
 
 def rollback_note() -> str:
-    """Return until when a host can go back to the older OVN."""
-    return "until the last host runs the newer OVN, by `ovenbird host replace`; then the databases follow for good"
+    """Describe until when a host can be rolled back to the older OVN."""
+    return (
+        "with `ovenbird host replace`, until the last host runs the newer OVN; then the databases are converted "
+        "permanently"
+    )
 
 
-def stage_of(under_way: Upgrading, one: HostUpgradeState) -> Stage:
-    """Return how far the upgrade of a host is."""
-    if under_way.ended_s:
+def stage_of(upgrading: Upgrading, one: HostUpgradeState) -> Stage:
+    """Return the progress of a host's upgrade."""
+    if upgrading.ended_s:
         return Stage.DONE
     if not one.is_reporting or one.facts.leaving:
         return Stage.AWAY
@@ -173,11 +178,11 @@ def stage_of(under_way: Upgrading, one: HostUpgradeState) -> Stage:
         return Stage.HALF
     if one.facts.packages.outdated:
         return Stage.REBOOT
-    return Stage.READY if one.boot_id == under_way.boot_id else Stage.RETURNING
+    return Stage.READY if one.boot_id == upgrading.boot_id else Stage.RETURNING
 
 
 def is_operational(facts: HostFacts) -> bool:
-    """Whether a host that has booted does all its work again."""
+    """Whether a host is fully operational again after a reboot."""
     return (
         bool(facts.running)
         and all(one.alive for one in facts.daemons.values())

@@ -1,11 +1,13 @@
-"""Which host's copy of active-backup databases may become the active one: never an older one than another host has.
+"""Decides which replica of the active-backup databases may be promoted: never one that is older than another host's.
 
-Each host keeps a record: the latest term that it knows of, who was active in it, and its heirs, the hosts whose copies
-were complete. Only an heir of a term can begin the next one. So when all heirs of the latest known term are there, and
-none knows of a later one, there is none, and who was active in it goes on. A host becomes an heir only after the active
-one has written that down, and takes over only if it has followed to the end.
+Each host stores a record: the latest term that it knows, the host that was active in it, and the term's successors,
+which are the hosts whose replicas were in sync. Only a successor can start the next term. So if all successors of the
+latest known term are online and none knows a later term, there is no later term, and the last active host resumes. A
+host becomes a successor only after the active host has recorded that, and is promoted only if it replicated until the
+active host left.
 
-A record is one line, which the OCF agent reads and writes as well: `7 h1 h1 h2` is term 7, active h1, heirs h1 and h2.
+The record is one line, which the OCF agent also reads and writes. `7 h1 h1 h2` means term 7, active host h1, successors
+h1 and h2.
 """
 
 from __future__ import annotations
@@ -16,17 +18,17 @@ from dataclasses import dataclass, replace
 from ovenbird.model.errors import Refused, UserError
 
 ACTIVE_SCORE = 100
-"""Of the host that was active last: it may have what did not reach the others any more."""
+"""Promotion score of the last active host, which may have changes that were not replicated."""
 SUCCESSOR_SCORE = 50
 _ACTIVE, _IN_SYNC = "acts", "in-sync"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Term:
-    """The time in which one host was active, as somebody knows of it."""
+    """The period during which one host was active, as known to some host."""
 
     number: int = 0
-    """0: there never was one."""
+    """0: no host has ever been active."""
     active: str = ""
     successors: frozenset[str] = frozenset()
 
@@ -35,7 +37,7 @@ class Term:
 
 
 def read_term(text: str) -> Term:
-    """Read a record; one that cannot be read is none."""
+    """Parse a record. An invalid one counts as empty."""
     words = text.split()
     if len(words) < 2 or not words[0].isdecimal():
         return Term()
@@ -44,110 +46,113 @@ def read_term(text: str) -> Term:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplicaStatus:
-    """What a host tells the others of its databases."""
+    """The database status that a host publishes to the others."""
 
     term: Term = Term()
     acts: bool = False
-    """Whether they are the active ones."""
+    """Whether its databases are the active ones."""
     in_sync: bool = False
-    """Whether they follow the active ones, and have all of them."""
+    """Whether its databases replicate the active ones and are complete."""
 
     def __str__(self) -> str:
         return f"{_ACTIVE if self.acts else _IN_SYNC if self.in_sync else '-'} {self.term}"
 
 
 def read_replica_status(text: str) -> ReplicaStatus:
-    """Read what a host tells."""
+    """Parse the status that a host has published."""
     word, _, term = text.partition(" ")
     return ReplicaStatus(term=read_term(term), acts=word == _ACTIVE, in_sync=word == _IN_SYNC)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PromotionState:
-    """What a host knows at one moment."""
+    """A host's view of the cluster at one moment."""
 
     host: str
     record: Term
     others: Mapping[str, ReplicaStatus]
-    """Of those that are there."""
+    """The status of the other hosts that are online."""
     acts: bool
     """Whether this host's databases are the active ones."""
     followed: int
-    """Number of the term whose active host they were last told to follow."""
+    """The term whose active host the local databases were last configured to replicate."""
     replicates: bool
-    """Whether all of them say that they do."""
+    """Whether all local databases report that they are replicating."""
     has_majority: bool
     is_settled: bool
-    """Whether it has had the majority with the same hosts for so long that no other one can have taken over."""
+    """Whether it has had quorum with the same hosts for so long that no other host can have been promoted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PromotionDecision:
-    """What follows from that."""
+    """The decision for one host."""
 
     standing: ReplicaStatus
-    """With the record to keep."""
+    """The status to publish, including the record to store."""
     follow: int = 0
-    """Number of the term whose active host is to be followed; 0: there is none."""
+    """The term whose active host to replicate; 0: there is none."""
     is_successor: bool = False
-    """Whether this copy has followed the active one until now, or until that one left: to be given to the next look."""
+    """Whether this replica was in sync until now, or until the active host left. Pass it to the next decision."""
     score: int | None = None
-    """With which score this copy may become, or stay, the active one; None: it must not."""
+    """The score with which this replica may become or stay active; None: it must not."""
     why: str = ""
-    """Why not."""
+    """Why it must not be active."""
 
 
 def decide_promotion(seen: PromotionState, *, was_heir: bool) -> PromotionDecision:
-    """Return what a host has to do; `was_heir` is what the look before said."""
+    """Return the decision for a host. `was_heir` is `is_successor` of the previous decision."""
     if seen.acts:
         return PromotionDecision(standing=ReplicaStatus(term=_updated_record(seen), acts=True), score=ACTIVE_SCORE)
     record = latest_term({**seen.others, seen.host: ReplicaStatus(term=seen.record)})
     follow = max((one.term.number for one in seen.others.values() if one.acts), default=0)
     in_sync = bool(follow) and follow == seen.followed == record.number and seen.replicates
-    is_heir = in_sync or (was_heir and not follow and seen.has_majority)
+    is_successor = in_sync or (was_heir and not follow and seen.has_majority)
     standing = ReplicaStatus(term=record, in_sync=in_sync)
-    why = _promotion_blocker(seen.host, record, seen.others, is_heir=is_heir)
+    why = _promotion_blocker(seen.host, record, seen.others, is_heir=is_successor)
     score = None if why else ACTIVE_SCORE if seen.host == record.active else SUCCESSOR_SCORE
-    return PromotionDecision(standing=standing, follow=follow, is_successor=is_heir, score=score, why=why)
+    return PromotionDecision(standing=standing, follow=follow, is_successor=is_successor, score=score, why=why)
 
 
 def force_promotion(host: str, record: Term, others: Mapping[str, ReplicaStatus], gone: Collection[str]) -> Term:
-    """Return the record with which a host goes on though hosts are gone that may have had later copies.
+    """Return the record that promotes a host although lost hosts may have had newer data.
 
-    A person says that they are, for good. Raises `Refused` or `UserError` with the reason.
+    The operator confirms that the hosts in `gone` are permanently lost. Raises `Refused` or `UserError` with the
+    reason.
     """
     if acting := next((name for name, one in others.items() if one.acts), ""):
         raise Refused(f"{acting} has the active databases: there is nothing to recover", code="is_active", subject=host)
     if alive := sorted(others.keys() & set(gone)):
-        raise UserError(f"{alive[0]} is not gone: its Pacemaker answers", subject=alive[0])
+        raise UserError(f"{alive[0]} is not lost: its Pacemaker responds", subject=alive[0])
     newest = latest_term({**others, host: ReplicaStatus(term=record)})
     if newest != record or (record.active in others and record.active != host):
         better = newest.active if newest.active in others else _names(others.keys())
-        hint = f"type the same command on {better}"
+        hint = f"run the same command on {better}"
         raise Refused(f"{better} has a newer copy", code="not_the_newest", subject=host, hint=hint)
     if left := (record.successors | {record.active}) - others.keys() - {host} - set(gone) - {""}:
         words = " ".join(f"--without {name}" for name in sorted(left | set(gone)))
         raise Refused(
-            f"{_names(left)} may have a later copy: nothing was changed",
+            f"{_names(left)} may have newer data: nothing was changed",
             code="may_come_back",
             subject=min(left),
-            hint=f"switch it on, and the databases go on by themselves. Only if it is gone for good: "
-            f"`ovenbird recover {words}`",
+            hint=(
+                "power it on, and the databases resume automatically. Only if it is permanently lost, run "
+                f"`ovenbird db recover {words}`"
+            ),
         )
     return Term(number=record.number + 1, active=host, successors=frozenset({host}))
 
 
 def latest_term(standings: Mapping[str, ReplicaStatus]) -> Term:
-    """Return the latest term that somebody knows of; by the word of who was active in it, if that one is there."""
+    """Return the latest term that any host knows, preferring the record of that term's active host."""
     newest = max((one.term.number for one in standings.values()), default=0)
     knowing = {host: one.term for host, one in standings.items() if one.term.number == newest}
     return next((term for host, term in knowing.items() if term.active == host), next(iter(knowing.values()), Term()))
 
 
 def _updated_record(seen: PromotionState) -> Term:
-    """Return the record of the active host as it should be now; an heir who left may have taken over for a while.
+    """Return the active host's updated record. A successor that left is kept for a while: it may have been promoted.
 
-    Where two were active at once, Pacemaker has chosen this one: its term begins anew, later than the other's.
+    After a split brain, Pacemaker has chosen this host, so it starts a new term that is later than the other host's.
     """
     number = seen.record.number
     rival = max((one.term.number for one in seen.others.values() if one.term.active != seen.host), default=0)
@@ -162,13 +167,13 @@ def _promotion_blocker(host: str, record: Term, there: Mapping[str, ReplicaStatu
     if not record.number:
         return "no host has ever been active"
     if host not in record.successors:
-        return f"its copy is not complete: {_names(record.successors)} had the latest"
+        return f"its replica is not in sync: the latest data was on {_names(record.successors)}"
     if is_heir:
         return ""
     if host != record.active:
-        return f"{record.active} may have a later copy"
+        return f"{record.active} may have newer data"
     away = record.successors - there.keys() - {host}
-    return f"{_names(away)} may have a later copy" if away else ""
+    return f"{_names(away)} may have newer data" if away else ""
 
 
 def _names(hosts: Iterable[str]) -> str:

@@ -1,8 +1,8 @@
-"""Decides how a central host gets its member of a RAFT database: create, join, serve, wait or refuse.
+"""Decides how a central host bootstraps its member of a Raft database: create, join, serve, wait or refuse. Pure.
 
-The one mistake that cannot be taken back is a second cluster. So a database is created only by the one host that
-holds the permission, only when *every* other central host was asked, said that it serves nothing, and said so more
-than once; a host that does not answer is unknown, not empty. Pure: what was seen comes in as values.
+Creating a second cluster (split brain) cannot be undone. A database is therefore created only by the one host that has
+permission, and only after *every* other central host has confirmed more than once that it serves no such database. A
+host that does not respond counts as unknown, not as empty.
 """
 
 from __future__ import annotations
@@ -13,18 +13,18 @@ from enum import Enum
 from ovenbird.model.cluster import Database
 
 CONFIRMATIONS = 2
-"""Times in a row that the same must be seen before a database is created, or a file put aside."""
+"""Consecutive identical observations that are required before a database is created or a file is archived."""
 
 
 class PeerResponse(Enum):
-    """What asking another central host for its member of the database brought."""
+    """The result of querying another central host for its member of the database."""
 
     CLUSTER = "cluster"
-    """It serves a member and told the cluster id."""
+    """The host serves a member and returned the cluster ID."""
     NO_SERVER = "no server"
-    """The host answered that nobody listens there."""
+    """The host refused the connection: no server is listening."""
     UNKNOWN = "unknown"
-    """No answer, or one that says nothing about a cluster."""
+    """No response, or one without information about a cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,23 +33,23 @@ class Peer:
 
     name: str
     raft_remote: str
-    """Where its member listens for members, e.g. `tcp:10.0.0.2:6643`."""
+    """Its member's Raft address, e.g. `tcp:10.0.0.2:6643`."""
     answer: PeerResponse
     cid: str = ""
-    """Cluster id, with `PeerAnswer.CLUSTER`."""
+    """Cluster ID, with `PeerResponse.CLUSTER`."""
     detail: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DatabaseFile:
-    """A database file that lies on this host. A value that could not be read is ""."""
+    """A database file on this host. A value that could not be read is ""."""
 
     path: str
     name: str
     """Name of the schema."""
     clustered: bool
     raft_remote: str = ""
-    """This member's address as the file has it; it cannot be changed (ovsdb(7), "How to Maintain")."""
+    """The member's address as stored in the file; it cannot be changed (ovsdb(7), "How to Maintain")."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,27 +58,27 @@ class Observation:
 
     database: Database
     raft_remote: str
-    """This host's address for members as the cluster description has it."""
+    """This host's Raft address according to the cluster configuration."""
     file: DatabaseFile | None
     permitted: bool
     """Whether this host may create the databases."""
     peers: tuple[Peer, ...]
-    """Empty when there is a file: nobody needs to be asked."""
+    """Empty if there is a file, because no peer needs to be queried then."""
     confirmations: int = 1
-    """How many times in a row the peers gave these answers."""
+    """How many consecutive times the peers gave these responses."""
     former_is_listed: bool = False
-    """Whether the cluster still counts this host's former member, whose file is lost."""
+    """Whether the cluster still lists this host's former member, whose file was lost."""
     may_move: bool = False
-    """Whether who is central is declared, so that the others take a member off whose address no central host has."""
+    """Whether central hosts are declared objects, so the cluster removes a member whose address is undeclared."""
     others: frozenset[str] = frozenset()
-    """Where the other central hosts' members are, as `raft_remote`."""
+    """The Raft addresses of the other central hosts."""
     is_removed: bool = False
-    """Whether the leader of the file's cluster counts its member no more; asked for a file of another address."""
+    """Whether the leader of the file's cluster no longer lists its member; checked only if the address differs."""
 
 
 @dataclass(frozen=True, slots=True)
 class Serve:
-    """Start the server on the file that is there."""
+    """Start the server with the existing file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +88,7 @@ class Create:
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """Join the cluster of that id through these members."""
+    """Join the cluster with this ID through these members."""
 
     cid: str
     remotes: tuple[str, ...]
@@ -96,24 +96,24 @@ class Join:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Look again soon."""
+    """Check again soon."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """Serve the file until the cluster has taken its member off, then join with this host's new address."""
+    """Serve the file until the cluster has removed its member, then rejoin with this host's new address."""
 
 
 @dataclass(frozen=True, slots=True)
 class Archive:
-    """Put the file aside, then join: its cluster has gone on without the member of that address."""
+    """Archive the file and rejoin: the cluster has removed the member with the old address."""
 
 
 @dataclass(frozen=True, slots=True)
 class Refuse:
-    """A person must decide."""
+    """An operator must intervene."""
 
     code: str
     reason: str
@@ -124,20 +124,20 @@ Decision = Serve | Create | Join | Wait | Move | Archive | Refuse
 
 
 def decide(seen: Observation) -> Decision:
-    """Return what to do next for one database of one central host."""
+    """Return the next step for one database on one central host."""
     if seen.file is not None:
         return _with_file(seen, seen.file)
     cids = sorted({peer.cid for peer in seen.peers if peer.answer is PeerResponse.CLUSTER})
     if len(cids) > 1:
-        told = ", ".join(f"{peer.name}: {peer.cid}" for peer in seen.peers if peer.answer is PeerResponse.CLUSTER)
+        clusters = ", ".join(f"{peer.name}: {peer.cid}" for peer in seen.peers if peer.answer is PeerResponse.CLUSTER)
         return Refuse(
             "two_clusters",
-            f"{seen.database.value}: the other central hosts belong to different clusters ({told})",
-            "stop the servers of the wrong cluster and move their database files aside",
+            f"{seen.database.value}: the other central hosts belong to different clusters ({clusters})",
+            "stop the database servers of the wrong cluster and move their database files away",
         )
     if cids and seen.former_is_listed:
-        # It goes first: beside it, one more loss would cost the quorum.
-        return Wait("the cluster still counts this host's former member; its leader's host removes that first")
+        # Remove the former member first: while it is listed, one more failure would cost the quorum.
+        return Wait("the cluster still lists this host's former member; waiting for the leader's host to remove it")
     if cids:
         return Join(cids[0], _join_remotes(seen.peers))
     return _without_cluster(seen)
@@ -147,14 +147,14 @@ def _with_file(seen: Observation, file: DatabaseFile) -> Decision:
     if not file.clustered:
         return Refuse(
             "standalone_file",
-            f"{file.path} is not a file of a clustered database",
-            "move it aside; to keep its content, create the cluster from it with ovsdb-tool create-cluster",
+            f"{file.path} is not a clustered database file",
+            "move the file away; to keep its content, create the cluster from it with ovsdb-tool create-cluster",
         )
     if file.name and file.name != seen.database.value:
         return Refuse(
             "foreign_file",
-            f"{file.path} holds the database {file.name}, not {seen.database.value}",
-            "put the right file in place",
+            f"{file.path} contains the database {file.name}, not {seen.database.value}",
+            "replace it with the correct file",
         )
     if file.raft_remote and file.raft_remote != seen.raft_remote:
         return _with_other_address(seen, file)
@@ -164,30 +164,41 @@ def _with_file(seen: Observation, file: DatabaseFile) -> Decision:
 def _with_other_address(seen: Observation, file: DatabaseFile) -> Decision:
     reason = f"{file.path} belongs to the member {file.raft_remote}, but this host's member is {seen.raft_remote}"
     if file.raft_remote in seen.others:
-        return Refuse("address_changed", reason, "it is a copy of another host's: move it aside, and this host joins")
+        return Refuse(
+            "address_changed",
+            reason,
+            "the file was copied from another host: move it away, and this host joins automatically",
+        )
     if seen.may_move:
         return Move()
     if seen.is_removed:
         return (
-            Archive() if seen.confirmations >= CONFIRMATIONS else Wait("its old member was removed; asking once more")
+            Archive()
+            if seen.confirmations >= CONFIRMATIONS
+            else Wait("this host's old member was removed; checking once more")
         )
-    hint = "correct cluster.yaml; if the new address is right, this host joins anew once most others run with it, too"
+    hint = (
+        "correct cluster.yaml; if the new address is right, this host rejoins once a majority of the others use it too"
+    )
     return Refuse("address_changed", reason, hint)
 
 
 def _without_cluster(seen: Observation) -> Decision:
     unknown = [f"{peer.name} ({peer.detail})" for peer in seen.peers if peer.answer is PeerResponse.UNKNOWN]
     if not seen.permitted:
-        asked = f"; could not ask {', '.join(unknown)}" if unknown else ""
-        return Wait(f"no central host has a cluster yet, and this host may not create one{asked}")
+        asked = f"; no response from {', '.join(unknown)}" if unknown else ""
+        return Wait(f"no central host has a cluster yet, and this host is not permitted to create one{asked}")
     if unknown:
-        return Wait(f"may create the cluster, but cannot rule out that one exists: could not ask {', '.join(unknown)}")
+        return Wait(
+            "this host may create the cluster, but cannot rule out that one exists: no response from "
+            f"{', '.join(unknown)}"
+        )
     if seen.peers and seen.confirmations < CONFIRMATIONS:
-        return Wait("may create the cluster; asking the other central hosts once more")
+        return Wait("this host may create the cluster; checking the other central hosts once more")
     return Create()
 
 
 def _join_remotes(peers: tuple[Peer, ...]) -> tuple[str, ...]:
-    """Members that told the cluster id first; the rest may become members meanwhile."""
+    """Return the peers' addresses, confirmed members first. The others may become members meanwhile."""
     ordered = sorted(peers, key=lambda peer: peer.answer is not PeerResponse.CLUSTER)
     return tuple(peer.raft_remote for peer in ordered)

@@ -1,7 +1,7 @@
-"""Members that could not apply a change of their log, and when a host may give such a one up. Pure.
+"""Decides when a host may replace an inconsistent member, one that failed to apply a log entry. Pure.
 
-ovsdb-server calls it "inconsistent data". It skips the change, refuses every write from then on, and still calls itself
-a member in good order, or the leader.
+ovsdb-server calls this "inconsistent data". It skips the change and rejects all further writes, but still reports
+itself as a healthy member, or as the leader.
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ from ovenbird.plan.raft.peer_reports import Reports
 from ovenbird.plan.raft.quorum import majority
 
 INCONSISTENT = "inconsistent data"
-"""The server's words, in its storage status and in the error of a write."""
+"""The text that the server uses in its storage status and in write errors."""
 
 
-def may_rejoin(host: str, own: RaftStatus, said: Reports) -> bool:
-    """Whether a host may give its inconsistent member up: the consistent ones are a majority, and one of them leads.
+def may_rejoin(host: str, own: RaftStatus, reports: Reports) -> bool:
+    """Whether a host may replace its inconsistent member: a consistent majority must exist and include the leader.
 
-    Of several hosts the first by name goes first, and none while another one joins.
+    Several such hosts take turns in name order, and none starts while another member is joining.
     """
-    others = {name: one for name, one in said.items() if name != host}
+    others = {name: one for name, one in reports.items() if name != host}
     if any(one.status != MEMBER or (one.is_consistent is False and name < host) for name, one in others.items()):
         return False
     consistent = [one for one in others.values() if one.is_consistent and one.cid == own.cid]

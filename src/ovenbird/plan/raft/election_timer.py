@@ -1,11 +1,12 @@
-"""Decides the election timer of a database: long enough for what its servers do in one go, and no longer.
+"""Chooses a database's election timer: long enough for the longest time that its servers block, and no longer.
 
-An ovsdb-server does one thing at a time, RAFT included: while its leader takes in a great transaction, or gives clients
-all it holds, it is silent, and a short timer makes the others elect another, who is as busy. Who is lost is replaced
-only after the timer, so that a small database keeps a short one. Three things tell how long a server will be silent:
-how long it was of late; how much it holds, which every client asks for after an election; and what has just been
-written to databases from which it follows, before it comes. Clients that compute are silent for like reasons. This
-module must never go below the cluster's own value.
+ovsdb-server is single-threaded, including Raft. While the leader processes a large transaction or sends its whole
+database to clients, it sends no heartbeats. With a short timer the others then elect a new leader, which is just as
+busy. But a failed leader is replaced only after the timer, so a small database should keep a short one.
+
+Three inputs predict how long a server will block: how long it blocked recently; the size of its database, which every
+client downloads after an election; and recent writes to upstream databases, which are about to reach it. Clients block
+for similar reasons. The timer must never go below the configured value.
 """
 
 from __future__ import annotations
@@ -16,49 +17,50 @@ from dataclasses import dataclass
 from ovenbird.model.cluster import Database
 
 UPSTREAM = {Database.OVENBIRD: (), Database.NB: (Database.OVENBIRD,), Database.SB: (Database.OVENBIRD, Database.NB)}
-"""Databases from whose content another one's follows."""
+"""The databases from which each database's content is derived."""
 BUSY_FACTOR = 3
-"""Followers hear of a leader three times in a timer, and on a busy machine they are late themselves."""
+"""A leader sends three heartbeats per timer, and on a busy machine the followers are delayed too."""
 CELLS_PER_MS = 250
-"""Values that a server holds, for each millisecond of the timer."""
+"""Stored values per millisecond of the timer."""
 UPSTREAM_BYTES_PER_MS = 100
-"""Bytes by which a log upstream has grown at once, for each millisecond. 10,000 ports are 1.5 MB in the Ovenbird
-database and 3.6 MB in NB. They cost SB's leader up to 11 s of a processor before its followers hear of it again, which
-was 33 s where it had a third of one."""
+"""Bytes of sudden growth in an upstream log per millisecond of the timer. 10,000 ports are 1.5 MB in the Ovenbird
+database and 3.6 MB in NB. They block the SB leader for up to 11 s of CPU time, which took 33 s with a third of a
+CPU.
+"""
 MIN_UPSTREAM_BYTES = 100_000
-"""Agents' reports and single changes are less."""
+"""Host reports and single changes are smaller than this."""
 MAX_TIMER_MS = 64_000
-"""So long a lost leader may be missed: traffic goes on without it, changes do not."""
+"""The longest acceptable time to detect a failed leader. Traffic continues meanwhile, but changes are blocked."""
 MIN_INACTIVITY_MS = 10_000
-"""A client that hangs keeps its locks for so long, by ovsdb-server's own rule."""
+"""By default, ovsdb-server lets a hung client keep its locks for this long."""
 MEMORY_S = 300.0
-"""For so long a server that was busy is expected to be so again."""
+"""A server that was busy is expected to be busy again for this long."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sample:
-    """What one look at a server and at the logs upstream has told."""
+    """One measurement of a server and its upstream logs."""
 
     at_s: float
     busy_ms: int = 0
-    """For how long the server had no time for anything else, at most, since the look before."""
+    """The longest time that the server blocked since the previous sample."""
     upstream_bytes: int = 0
-    """By how much a log upstream has grown since the look before."""
+    """Growth of an upstream log since the previous sample."""
 
 
 def needed_ms(cells: int, samples: Iterable[Sample]) -> float:
-    """Return the election timer that a server needs which holds so many values and was seen like this of late."""
-    busy_ms = coming_bytes = 0
+    """Return the election timer that a server needs, given its number of stored values and its recent samples."""
+    busy_ms = upstream_bytes = 0
     for sample in samples:
-        busy_ms, coming_bytes = max(busy_ms, sample.busy_ms), max(coming_bytes, sample.upstream_bytes)
-    coming_ms = coming_bytes / UPSTREAM_BYTES_PER_MS if coming_bytes >= MIN_UPSTREAM_BYTES else 0.0
-    return max(BUSY_FACTOR * busy_ms, cells / CELLS_PER_MS, coming_ms)
+        busy_ms, upstream_bytes = max(busy_ms, sample.busy_ms), max(upstream_bytes, sample.upstream_bytes)
+    upstream_ms = upstream_bytes / UPSTREAM_BYTES_PER_MS if upstream_bytes >= MIN_UPSTREAM_BYTES else 0.0
+    return max(BUSY_FACTOR * busy_ms, cells / CELLS_PER_MS, upstream_ms)
 
 
 def wanted_timer_ms(needed: float, now_ms: int, least_ms: int) -> int:
-    """Return the timer to go to: the least one doubled as often as needed.
+    """Return the target timer: the configured minimum, doubled as often as needed.
 
-    One that is longer than that stays as it is while little less than its half is needed: each change is a log entry.
+    A longer timer is kept while the need is only a little below half of it, because each change is a log entry.
     """
     wanted = _doubled(needed, least_ms)
     return now_ms if wanted < now_ms == _doubled(1.5 * needed, least_ms) else wanted
@@ -72,14 +74,14 @@ def _doubled(needed: float, least_ms: int) -> int:
 
 
 def client_inactivity_ms(timers_ms: Iterable[int]) -> int:
-    """Return for how long a client of these databases may be silent: as long as their leaders, with as much to do."""
+    """Return how long a client of these databases may be inactive: as long as their leaders, whose load it shares."""
     return max((MIN_INACTIVITY_MS, *timers_ms))
 
 
 def next_election_timer_ms(now_ms: int, wanted_ms: int) -> int | None:
-    """Return the value to ask the leader for next: it lets the timer at most double per step.
+    """Return the next value to request from the leader, which allows the timer to at most double per step.
 
-    None when nothing is to be done or the present one is unknown.
+    Return None if no change is needed or the current value is unknown.
     """
     if now_ms <= 0 or now_ms == wanted_ms:
         return None

@@ -1,4 +1,4 @@
-"""Members whose logs grow because nothing compacts them: they need ever more memory, and time to start. Pure."""
+"""Warns about members whose Raft logs are not compacted, which increases memory use and startup time. Pure."""
 
 from __future__ import annotations
 
@@ -9,16 +9,19 @@ from ovenbird.model.facts import MemberReport
 from ovenbird.model.layout import Layout
 
 LONG_LOG = 500_000
-"""Changes, of 200 bytes and more each. A server compacts a file of 10 MB that has doubled (ovsdb-server(1))."""
+"""Log entries, of at least 200 bytes each.
+
+A server compacts a file above 10 MB once it has doubled (ovsdb-server(1)).
+"""
 
 
-def log_warnings(told: Mapping[str, Mapping[str, MemberReport]]) -> Iterator[str]:
-    """Yield, for people, whose log is too long; `told`: by host and database."""
-    for host, members in sorted(told.items()):
+def log_warnings(reports: Mapping[str, Mapping[str, MemberReport]]) -> Iterator[str]:
+    """Yield a warning for each log that is too long. `reports` is keyed by host and database."""
+    for host, members in sorted(reports.items()):
         for database in Database:
             if members.get(database.short, MemberReport()).has_long_log:
-                cure = f"ovs-appctl -t {Layout().database_run(database)}.ctl ovsdb-server/compact"
+                command = f"ovs-appctl -t {Layout().database_run(database)}.ctl ovsdb-server/compact"
                 yield (
-                    f"the log of {database.short} on {host} has grown to more than {LONG_LOG:,} changes: "
-                    f"`{cure}` there shortens it, or says why it cannot"
+                    f"the {database.short} log on {host} has more than {LONG_LOG:,} entries: run `{command}` on that "
+                    "host to compact it, or to see why compaction fails"
                 )

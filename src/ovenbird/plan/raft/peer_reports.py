@@ -1,7 +1,7 @@
-"""What central hosts tell each other of their members of one database, through the Ovenbird database. Pure.
+"""The reports that central hosts exchange about their members of one database, through the Ovenbird database. Pure.
 
-A member's own server knows neither that its host lost the file nor that the others removed it while it was away; a
-leader does not know which hosts are meant to be central. What is not told, or told long ago, is not known.
+A database server cannot know that its host lost the file, or that it was removed while it was down. A leader does not
+know which hosts should be central. These reports fill the gaps. A missing or stale report means unknown.
 """
 
 from __future__ import annotations
@@ -15,19 +15,20 @@ from ovenbird.plan.raft.log_size import LONG_LOG
 from ovenbird.plan.raft.quorum import majority
 
 FRESH_S = 15.0
-"""Three heartbeats of an agent."""
+"""Three agent heartbeats."""
 NO_FILE = "without a file"
-"""Status of a member whose host has no file of the database."""
+"""Status of a member whose host has no file for the database."""
 
 
 Reports = Mapping[str, MemberReport]
-"""What hosts tell of their members, by host."""
+"""Member reports by host."""
 
 
 def member_report(status: RaftStatus, hosts: Mapping[str, str], replaced: Collection[str] = ()) -> MemberReport:
-    """Return what a host tells of its member.
+    """Return a host's report about its member.
 
-    `hosts`: RAFT address -> central host. `replaced`: ids of clusters in whose place the host has made another one.
+    `hosts` maps Raft addresses to central hosts. `replaced` has the IDs of the clusters that this host has replaced
+    with a new one.
     """
     return MemberReport(
         status=status.status,
@@ -45,7 +46,7 @@ def member_report(status: RaftStatus, hosts: Mapping[str, str], replaced: Collec
 
 
 def fresh_reports(rows: Iterable[tuple[str, int, str]], database: Database, now_s: float) -> Reports:
-    """Return what hosts tell, by their rows (name, heartbeat, facts), but for those that have fallen silent."""
+    """Return the member reports in the hosts' rows (name, heartbeat, facts), omitting stale ones."""
     return {
         name: read_facts(facts).databases.get(database.short, MemberReport())
         for name, heartbeat_s, facts in rows
@@ -54,41 +55,43 @@ def fresh_reports(rows: Iterable[tuple[str, int, str]], database: Database, now_
 
 
 def replaced_cluster_ids(texts: Iterable[str], database: Database) -> frozenset[str]:
-    """Return the ids of the clusters of a database that were given up, by hosts' facts, however old."""
-    told = (read_facts(text).databases.get(database.short, MemberReport()) for text in texts)
-    return frozenset(cid for one in told for cid in one.replaced or ())
+    """Return the IDs of a database's former clusters that were replaced, from host reports of any age."""
+    reports = (read_facts(text).databases.get(database.short, MemberReport()) for text in texts)
+    return frozenset(cid for one in reports for cid in one.replaced or ())
 
 
-def lost_members(status: RaftStatus, hosts: Mapping[str, str], said: Reports) -> dict[str, str]:
-    """Return the members that never come back by what hosts tell: first digits of the server id -> why."""
-    without_file = {host for host, one in said.items() if one.status == NO_FILE}
+def lost_members(status: RaftStatus, hosts: Mapping[str, str], reports: Reports) -> dict[str, str]:
+    """Return the members that are permanently lost according to the reports: server ID prefix -> reason."""
+    without_file = {host for host, one in reports.items() if one.status == NO_FILE}
     found: dict[str, str] = {}
     for member in status.members:
         host = hosts.get(member.address, "")
-        agree = [host for host, one in said.items() if member.sid in one.strangers]
+        agree = [host for host, one in reports.items() if member.sid in one.strangers]
         if host in without_file:
-            found[member.sid] = f"{host} has lost its file"
+            found[member.sid] = f"{host} has lost its database file"
         elif not host and len(agree) >= majority(len(status.members)):
-            found[member.sid] = f"no central host has its address, by the cluster files of {', '.join(sorted(agree))}"
+            found[member.sid] = (
+                f"no central host has its address, according to the configuration on {', '.join(sorted(agree))}"
+            )
     return found
 
 
-def retired_members(status: RaftStatus, hosts: Mapping[str, str], said: Reports) -> dict[str, str]:
-    """Return the members whose hosts are central no more by what all central hosts tell: first digits -> why.
+def retired_members(status: RaftStatus, hosts: Mapping[str, str], reports: Reports) -> dict[str, str]:
+    """Return the members whose hosts are no longer central according to all reports: server ID prefix -> reason.
 
-    One that has not heard of a change yet, or a new host of which the leader has not, keeps them.
+    A member stays if any host has not seen the change yet, or if it is a new host that the leader does not know yet.
     """
-    tellers = [one for one in said.values() if one.members is not None]
+    reporting = [one for one in reports.values() if one.members is not None]
     return {
-        member.sid: "its host is no central host any more"
+        member.sid: "its host is no longer a central host"
         for member in status.members
-        if member.address not in hosts and tellers and all(member.sid in one.strangers for one in tellers)
+        if member.address not in hosts and reporting and all(member.sid in one.strangers for one in reporting)
     }
 
 
-def is_listed(said: Reports, cid: str, *, address: str = "", sid: str = "") -> bool | None:
-    """Return whether a member is on the list of its cluster's leader; None when no leader tells."""
-    leader = next((one for one in said.values() if one.is_leader and one.cid == cid and one.members), None)
+def is_listed(reports: Reports, cid: str, *, address: str = "", sid: str = "") -> bool | None:
+    """Return whether the leader of a cluster lists a member; None if no leader has reported."""
+    leader = next((one for one in reports.values() if one.is_leader and one.cid == cid and one.members), None)
     if leader is None or leader.members is None:
         return None
     return address in leader.members.values() or (bool(sid) and sid[:4] in leader.members)
@@ -97,9 +100,9 @@ def is_listed(said: Reports, cid: str, *, address: str = "", sid: str = "") -> b
 def may_be_listed(
     rows: Collection[tuple[str, int, str]], database: Database, cid: str, address: str, now_s: float
 ) -> bool:
-    """Return whether a cluster may still count a member of that address.
+    """Return whether a cluster may still list a member with this address.
 
-    While its leader does not tell, that is not known; but a cluster of which no host has ever told is new.
+    Without a report from its leader that is unknown, unless no host has ever reported the cluster: then it is new.
     """
     listed = is_listed(fresh_reports(rows, database, now_s), cid, address=address)
     if listed is not None:

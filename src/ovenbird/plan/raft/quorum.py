@@ -1,8 +1,8 @@
-"""The members that a database has, which of them never come back, and who may go without costing the quorum. Pure.
+"""Quorum checks: which members a database has, which are permanently lost, and which can be removed safely. Pure.
 
-A write needs a majority of the members on the database's own list, whoever the cluster's description names. A host
-that lost its files joins as a new member, and its old one stays on that list: dead, and counted. Removing a dead member
-never costs anything; removing a living one does, and is refused where the others would be too few.
+A write needs a majority of the members in the Raft configuration, regardless of the cluster configuration. A host that
+lost its files joins as a new member, and its old member stays in the Raft configuration and still counts. Removing a
+dead member never endangers the quorum. Removing a live one can, and is refused if too few would remain.
 """
 
 from __future__ import annotations
@@ -15,136 +15,136 @@ from ovenbird.model.raft_status import Member, RaftStatus
 
 
 class Liveness(Enum):
-    """Whether a member takes part."""
+    """Whether a member participates in the cluster."""
 
     UP = "lives"
     DOWN = "away"
-    """It does not take part; its host may bring it back, file and all."""
+    """It does not participate, but its host may bring it back with its file."""
     UNKNOWN = "unknown"
     GONE = "gone for good"
-    """Nobody can bring it back: its file is lost, or its host is no central host any more."""
+    """It cannot return: its file is lost, or its host is no longer central."""
     LEAVING = "is to leave"
-    """It takes part, but its host is no central host any more."""
+    """It participates, but its host is no longer central."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Voter:
-    """One member on a database's list."""
+    """One member in a database's Raft configuration."""
 
     sid: str
-    """First digits of its server id."""
+    """Prefix of its server ID."""
     address: str
-    """Where it listens for members."""
+    """Its Raft address."""
     host: str = ""
-    """Central host with that address by the cluster's description; "" when there is none."""
+    """The central host with that address in the cluster configuration; "" if there is none."""
     life: Liveness = Liveness.UNKNOWN
     why: str = ""
-    """Why it is gone for good, or away."""
+    """Why it is down or permanently lost."""
 
     @property
     def name(self) -> str:
-        """What people call it."""
+        """Its name in messages."""
         return self.host or self.address
 
 
 def majority(count: int) -> int:
-    """Return how many of so many members a write needs."""
+    """Return how many of `count` members a write needs."""
     return count // 2 + 1
 
 
-def count_up(seats: Iterable[Voter]) -> int:
-    """Return how many members are known to live."""
-    return sum(seat.life in (Liveness.UP, Liveness.LEAVING) for seat in seats)
+def count_up(voters: Iterable[Voter]) -> int:
+    """Return how many members are known to be up."""
+    return sum(voter.life in (Liveness.UP, Liveness.LEAVING) for voter in voters)
 
 
-def has_quorum(seats: tuple[Voter, ...]) -> bool:
-    """Whether so many members are known to live that the database takes writes."""
-    return count_up(seats) >= majority(len(seats))
+def has_quorum(voters: tuple[Voter, ...]) -> bool:
+    """Whether enough members are known to be up for the database to accept writes."""
+    return count_up(voters) >= majority(len(voters))
 
 
-def unresponsive_members(seats: Iterable[Voter]) -> list[str]:
-    """Return the hosts of members that gave no answer, which does not mean that they are down."""
-    return [seat.name for seat in seats if seat.life is Liveness.UNKNOWN]
+def unresponsive_members(voters: Iterable[Voter]) -> list[str]:
+    """Return the hosts of members that did not respond, which does not mean that they are down."""
+    return [voter.name for voter in voters if voter.life is Liveness.UNKNOWN]
 
 
-def remedy(seats: Iterable[Voter]) -> str:
-    """Return what to do about the members that are not known to be up; "" if there are none."""
-    seats = tuple(seats)
+def remedy(voters: Iterable[Voter]) -> str:
+    """Return the hint for the members that are not known to be up; "" if there are none."""
+    voters = tuple(voters)
     away, silent = (
-        ", ".join(seat.name for seat in seats if seat.life is Liveness.DOWN),
-        ", ".join(unresponsive_members(seats)),
+        ", ".join(voter.name for voter in voters if voter.life is Liveness.DOWN),
+        ", ".join(unresponsive_members(voters)),
     )
-    hints = [f"bring back first: {away}"] if away else []
+    hints = [f"first bring back {away}"] if away else []
     hints += [f"check whether {silent} is down, unreachable or overloaded, then try again"] if silent else []
     return "; ".join(hints)
 
 
 @dataclass(frozen=True, slots=True)
 class MemberRemoval:
-    """The removal of one member, and what it does to the quorum."""
+    """The removal of one member, and its effect on the quorum."""
 
     seats: tuple[Voter, ...]
     leaving: Voter
 
     @property
     def rest(self) -> tuple[Voter, ...]:
-        """Members that are left afterwards."""
-        return tuple(seat for seat in self.seats if seat is not self.leaving)
+        """The members that remain afterwards."""
+        return tuple(voter for voter in self.seats if voter is not self.leaving)
 
     @property
     def is_safe(self) -> bool:
-        """Whether there is a quorum now, which must agree, and one afterwards."""
+        """Whether there is quorum both now, to commit the removal, and afterwards."""
         return bool(self.rest) and has_quorum(self.seats) and has_quorum(self.rest)
 
     @property
     def quorum_check(self) -> str:
-        """The figures, as people are shown them."""
+        """The quorum calculation, for messages."""
         before, after = self.seats, self.rest
         return (
-            f"{count_up(before)} of {len(before)} members live, a majority is {majority(len(before))}; "
-            f"after this step {count_up(after)} of {len(after)}, a majority is {majority(len(after))}"
+            f"{count_up(before)} of {len(before)} members are up, quorum is {majority(len(before))}; after this "
+            f"step {count_up(after)} of {len(after)}, quorum is {majority(len(after))}"
         )
 
     @property
     def hosts_to_restore(self) -> tuple[str, ...]:
-        """Hosts whose return would make room for this step."""
-        return tuple(seat.name for seat in self.rest if seat.life in (Liveness.DOWN, Liveness.UNKNOWN))
+        """The hosts whose return would make this removal safe."""
+        return tuple(voter.name for voter in self.rest if voter.life in (Liveness.DOWN, Liveness.UNKNOWN))
 
 
 @dataclass(frozen=True, slots=True)
 class MemberRestart:
-    """The restart of one member: it stays on the list, and does not take part meanwhile."""
+    """The restart of one member, which stays in the Raft configuration while it is down."""
 
     seats: tuple[Voter, ...]
     restarting: Voter
 
     @property
     def rest(self) -> tuple[Voter, ...]:
-        """Members that go on."""
-        return tuple(seat for seat in self.seats if seat is not self.restarting)
+        """The members that keep running."""
+        return tuple(voter for voter in self.seats if voter is not self.restarting)
 
     @property
     def is_safe(self) -> bool:
-        """Whether the others are a majority by themselves."""
+        """Whether the other members have quorum on their own."""
         return count_up(self.rest) >= majority(len(self.seats))
 
     @property
     def quorum_check(self) -> str:
-        """The figures, as people are shown them."""
+        """The quorum calculation, for messages."""
         count = len(self.seats)
         return (
-            f"{count_up(self.seats)} of {count} members live, a majority is {majority(count)}; "
-            f"without {self.restarting.name} {count_up(self.rest)} of {count}"
+            f"{count_up(self.seats)} of {count} members are up, quorum is {majority(count)}; without "
+            f"{self.restarting.name} {count_up(self.rest)} of {count}"
         )
 
 
-def next_removal(seats: tuple[Voter, ...]) -> MemberRemoval | None:
-    """Return the removal of the first member that is gone for good, if the living agree to it by majority.
+def next_removal(voters: tuple[Voter, ...]) -> MemberRemoval | None:
+    """Return the first safe removal of a member that is permanently lost or leaving.
 
-    A living one leaves only when no other is missing: OVS 3.1.0 may never elect a leader again else.
+    A live member is removed only while all others are up. Otherwise OVS 3.1.0 may never elect a leader again.
     """
-    wanted = (Liveness.GONE, Liveness.LEAVING) if count_up(seats) == len(seats) else (Liveness.GONE,)
-    steps = (MemberRemoval(seats, seat) for seat in seats if seat.life in wanted)
+    wanted = (Liveness.GONE, Liveness.LEAVING) if count_up(voters) == len(voters) else (Liveness.GONE,)
+    steps = (MemberRemoval(voters, voter) for voter in voters if voter.life in wanted)
     return next((step for step in steps if step.is_safe), None)
 
 
@@ -156,17 +156,18 @@ def voters_seen_by_leader(
 ) -> tuple[Voter, ...]:
     """Return the members as their leader sees them.
 
-    `hosts`: RAFT address -> central host. By what hosts tell, sid -> why: `lost` members are gone for good if they are
-    silent, `unwanted` ones are to leave though they live.
+    `hosts` maps Raft addresses to central hosts. `lost` and `unwanted` map server IDs to reasons, from the peer
+    reports: `lost` members are permanently lost if they are also unresponsive, and `unwanted` ones must leave although
+    they are up.
     """
-    heard = _serving_members(status)
-    return tuple(_voter(member, hosts, heard, lost or {}, unwanted or {}) for member in status.members)
+    serving = _serving_members(status)
+    return tuple(_voter(member, hosts, serving, lost or {}, unwanted or {}) for member in status.members)
 
 
 def is_in_contact(status: RaftStatus, member: Member) -> bool:
-    """Whether the leader heard a member lately: within an election timer, or it would not go on leading by it.
+    """Whether the leader has heard from a member within one election timer, as Raft itself requires.
 
-    A great database's timer is a minute; that a member's server has ended shows at once, by its connections.
+    A large database's timer can be a minute, but a server that has exited is detected at once by its connections.
     """
     if member.is_self:
         return True
@@ -175,9 +176,9 @@ def is_in_contact(status: RaftStatus, member: Member) -> bool:
 
 
 def _serving_members(status: RaftStatus) -> dict[str, Member]:
-    """Return by address the member that serves there: of several, the one that was heard last.
+    """Return the member that serves at each address. Of several, that is the one with the latest message.
 
-    A great database's election timer is a minute: for so long its former member could pass for alive.
+    A large database's election timer can be a minute, during which a former member could appear to be up.
     """
     found: dict[str, Member] = {}
     for member in status.members:
@@ -194,16 +195,16 @@ def _last_message_ms(member: Member) -> int:
 def _voter(
     member: Member,
     hosts: Mapping[str, str],
-    heard: Mapping[str, Member],
+    serving: Mapping[str, Member],
     lost: Mapping[str, str],
     unwanted: Mapping[str, str],
 ) -> Voter:
-    seat = Voter(sid=member.sid, address=member.address, host=hosts.get(member.address, ""), life=Liveness.UP)
-    if heard.get(member.address) is member:
-        return replace(seat, life=Liveness.LEAVING, why=unwanted[member.sid]) if member.sid in unwanted else seat
-    life, why = Liveness.DOWN, "the leader does not hear it"
-    if member.address in heard:
-        life, why = Liveness.GONE, "another member serves at its address: its host lost its file and joined anew"
+    voter = Voter(sid=member.sid, address=member.address, host=hosts.get(member.address, ""), life=Liveness.UP)
+    if serving.get(member.address) is member:
+        return replace(voter, life=Liveness.LEAVING, why=unwanted[member.sid]) if member.sid in unwanted else voter
+    life, why = Liveness.DOWN, "the leader has no contact with it"
+    if member.address in serving:
+        life, why = Liveness.GONE, "another member serves at its address: its host lost its database file and rejoined"
     elif member.sid in lost:
         life, why = Liveness.GONE, lost[member.sid]
-    return replace(seat, life=life, why=why)
+    return replace(voter, life=life, why=why)

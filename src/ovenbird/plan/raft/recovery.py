@@ -1,7 +1,8 @@
-"""Decides whether one host's copies of the databases may become new clusters, after most members were lost. Pure.
+"""Decides whether new clusters may be created from one host's database copies after quorum was lost. Pure.
 
-Two clusters of one database are worse than none: so a person must name every host that does not answer as gone, nothing
-that has a quorum of consistent members is touched, and only the best copy that lives counts.
+Two clusters of one database (split brain) are worse than none. So the operator must name every unresponsive host as
+permanently lost, a database with a quorum of consistent members is never touched, and only the newest surviving copy
+may be used.
 """
 
 from __future__ import annotations
@@ -16,34 +17,34 @@ from ovenbird.plan.raft.quorum import majority
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberCopy:
-    """One central host's member of a database, as it answers."""
+    """The state of one central host's member of a database."""
 
     host: str
     answers: bool = False
     has_majority: bool = False
     """Whether it is in contact with the majority of its cluster."""
     index: int = 0
-    """How many entries of the log it has."""
+    """The index of its last log entry."""
     sid: str = ""
     is_inconsistent: bool = False
-    """Whether it is known to lack a change (`ovenbird.plan.raft.consistency`)."""
+    """Whether it is known to be inconsistent (`ovenbird.plan.raft.consistency`)."""
 
 
 @dataclass(frozen=True, slots=True)
 class DatabaseCopies:
-    """One database."""
+    """All members of one database."""
 
     database: Database
     members: tuple[MemberCopy, ...]
 
     @property
     def is_lost(self) -> bool:
-        """Whether no majority of its members is together."""
+        """Whether the database has no quorum."""
         return not any(member.has_majority for member in self.members)
 
     @property
     def is_inconsistent(self) -> bool:
-        """Whether members lack a change, and too few others are there to replace them."""
+        """Whether some members are inconsistent, and too few consistent ones remain to replace them."""
         others = sum(member.answers and not member.is_inconsistent for member in self.members)
         return any(member.is_inconsistent for member in self.members) and others < majority(len(self.members))
 
@@ -53,74 +54,79 @@ class DatabaseCopies:
 
     @property
     def is_settled(self) -> bool:
-        """Whether a majority that members believe in can be there: they notice its loss after an election timer."""
+        """Whether the reported quorum is plausible. Members notice its loss only after an election timer."""
         return self.is_lost or 2 * sum(member.answers for member in self.members) > len(self.members)
 
 
 def databases_to_recover(
     own: str, gone: Collection[str], seen: Sequence[DatabaseCopies], *, inconsistent: bool = False
 ) -> tuple[Database, ...]:
-    """Return the databases to make anew from this host's copies. Raises `Refused` or `UserError` with the reason.
+    """Return the databases to recreate from this host's copies. Raises `Refused` or `UserError` with the reason.
 
-    `inconsistent`: whether the person agrees to that where a majority lives, but too few members are consistent.
+    `inconsistent` is the operator's consent to recover a database that has quorum but too few consistent members.
     """
-    if moving := [each.database.short for each in seen if not each.is_settled]:
-        hint = "it is known within seconds, with very much declared after a minute: type the same command again"
-        raise Refused(f"{', '.join(moving)}: whether a majority lives is not known yet", code="unsettled", hint=hint)
+    if unsettled := [each.database.short for each in seen if not each.is_settled]:
+        hint = "run the same command again in a few seconds, or in a minute if the cluster is very large"
+        raise Refused(
+            f"{', '.join(unsettled)}: it is not known yet whether there is quorum", code="unsettled", hint=hint
+        )
     lost = [each for each in seen if each.is_lost or each.is_inconsistent]
     if not lost:
         raise Refused(
-            "every database has a majority of its members: there is nothing to recover",
+            "every database has quorum: there is nothing to recover",
             code="quorum_lives",
             subject=own,
-            hint="`ovenbird host list` shows them; `ovenbird host remove NAME` takes out a host that is gone",
+            hint="list the members with `ovenbird db members`; remove a lost host with `ovenbird host remove NAME`",
         )
     for each in lost:
         _check_copy(own, each)
-    silent = sorted({member.host for each in lost for member in each.members if not member.answers})
-    if alive := sorted(set(gone) - set(silent)):
-        raise UserError(f"{', '.join(alive)} is not gone: it answers, or is no central host", subject=alive[0])
-    if left := sorted(set(silent) - set(gone)):
-        words = " ".join(f"--without {host}" for host in silent)
+    unresponsive = sorted({member.host for each in lost for member in each.members if not member.answers})
+    if alive := sorted(set(gone) - set(unresponsive)):
+        raise UserError(f"{', '.join(alive)} is not lost: it responds, or is not a central host", subject=alive[0])
+    if left := sorted(set(unresponsive) - set(gone)):
+        words = " ".join(f"--without {host}" for host in unresponsive)
         raise Refused(
-            f"{', '.join(left)} may still have what the databases need: nothing was changed",
+            f"{', '.join(left)} may still have the latest data: nothing was changed",
             code="may_come_back",
             subject=left[0],
-            evidence=f"without a majority: {', '.join(each.database.short for each in lost)}",
-            hint=f"switch on one of them, and the databases go on by themselves. Only if they are gone for good, and"
-            f" will never run again with their old disks: `ovenbird recover {words}`",
+            evidence=f"without quorum: {', '.join(each.database.short for each in lost)}",
+            hint=(
+                "power on one of these hosts, and the databases resume automatically. Only if they are "
+                "permanently lost and will never start again with their old disks, run `ovenbird db recover "
+                f"{words}`"
+            ),
         )
-    if not inconsistent and (living := next((each for each in lost if not each.is_lost), None)):
-        hosts = ", ".join(member.host for member in living.members if member.is_inconsistent)
+    if not inconsistent and (with_quorum := next((each for each in lost if not each.is_lost), None)):
+        hosts = ", ".join(member.host for member in with_quorum.members if member.is_inconsistent)
         raise Refused(
-            f"too few members of {living.database.short} are consistent to replace the others: nothing was changed",
+            f"too few members of {with_quorum.database.short} are consistent to replace the others: nothing was changed",
             code="inconsistent",
-            subject=living.database.short,
+            subject=with_quorum.database.short,
             evidence=f"a change could not be applied on {hosts}",
-            hint=f"the same command with `--inconsistent` goes on with what {own} has; a change that it lacks is lost",
+            hint=f"add `--inconsistent` to recover from the copy on {own}; any change that this copy lacks is lost",
         )
     return tuple(each.database for each in lost)
 
 
 def _check_copy(own: str, each: DatabaseCopies) -> None:
     mine = each.member_on(own)
-    if mine.has_majority:  # all get the same changes, and indexes differ by when they were asked
+    if mine.has_majority:  # all members get the same changes; indexes differ only by query time
         better = [member.host for member in each.members if member.has_majority and not member.is_inconsistent]
         if mine.is_inconsistent and better:
             raise Refused(
-                f"{own}'s copy of {each.database.short} lacks a change that {better[0]} has",
+                f"the copy of {each.database.short} on {own} is missing a change that {better[0]} has",
                 code="not_the_newest",
                 subject=own,
-                hint=f"type the same command on {better[0]}",
+                hint=f"run the same command on {better[0]}",
             )
         return
     best = max((member for member in each.members if member.answers), key=lambda one: one.index, default=mine)
     if not mine.answers or best.index > mine.index:
         short = each.database.short
         raise Refused(
-            f"{best.host} has a newer copy of {short}" if mine.answers else f"{own} has no living copy of {short}",
+            f"{best.host} has a newer copy of {short}" if mine.answers else f"{own} has no running member of {short}",
             code="not_the_newest",
             subject=own,
             evidence=f"{short}: {', '.join(f'{one.host} {one.index}' for one in each.members if one.answers)}",
-            hint=f"type the same command on {best.host}" if best.answers else "start the agent, and look at its log",
+            hint=f"run the same command on {best.host}" if best.answers else "start the agent and check its log",
         )

@@ -1,6 +1,6 @@
-"""Which workloads a change of declarations would cut off, if they were running. Pure.
+"""Finds the workloads that a change to the desired state would disconnect if they were running. Pure.
 
-Changes whose very purpose is to take something away, such as a security group rule or a floating IP, are no threats.
+Changes that are meant to remove connectivity, such as deleting a security group rule or a floating IP, do not count.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ COMPUTE, GATEWAY = Role.COMPUTE.value, Role.GATEWAY.value
 def disruptions_of(
     admission: Admission, old: InventoryView, cluster: Cluster, namespaces: Collection[str]
 ) -> Disruptions:
-    """Return what a change threatens; `namespaces`: ports whose interfaces an agent reconfigures."""
+    """Return the possible disruptions of a change. `namespaces` has the ports that an agent reconfigures itself."""
     ports, changes, new = defaultdict[str, list[PortDisruption]](list), admission.effective, admission.view
     found = [each for change in changes for each in _deleted(change)]
     hosts = {change.key.name: loss for change in changes if (loss := _host(change))}
@@ -39,16 +39,18 @@ def disruptions_of(
             found += _without_uplinks(cause, old, new, cluster)
         if hosts:
             found += _without_gateways(Key("Host", min(hosts)), old, new)
-    for port, threat in found:
-        ports[port].append(threat)
+    for port, disruption in found:
+        ports[port].append(disruption)
     return Disruptions(ports=ports, hosts=hosts)
 
 
 def _deleted(change: Change) -> PortDisruptions:
     if change.action == "delete" and change.key.kind == "Port":
-        # Attached ports have a refusal of their own, which nothing overrides.
-        threat = PortDisruption(by=change.key, why="its port would be deleted", spared=ATTACHMENTS, is_deletion=True)
-        yield change.key.name, threat
+        # Deleting an attached port is refused elsewhere, and cannot be forced.
+        disruption = PortDisruption(
+            by=change.key, why="its port would be deleted", spared=ATTACHMENTS, is_deletion=True
+        )
+        yield change.key.name, disruption
 
 
 def _host(change: Change) -> HostDisruption | None:
@@ -74,7 +76,7 @@ def _physnets(host: Host) -> frozenset[str]:
 
 
 def _readdressed(change: Change, old: InventoryView, new: InventoryView, cluster: Cluster) -> PortDisruptions:
-    """Yield the ports whose machines would keep settings that no longer work."""
+    """Yield the ports whose guests would keep settings that no longer work."""
     if change.key.kind not in ("Port", "Network"):
         return
     for port in [change.key.name] if change.key.kind == "Port" else _ports_in(change.key, new):
@@ -91,7 +93,7 @@ def _readdressed(change: Change, old: InventoryView, new: InventoryView, cluster
         if differs:
             yield port, PortDisruption(by=change.key, why=", ".join(differs))
         elif change.key.kind == "Network":
-            return  # what a network gives is the same for all its ports
+            return  # a network's settings are the same for all its ports
 
 
 def _misplaced(change: Change, cluster: Cluster) -> PortDisruptions:
@@ -99,9 +101,12 @@ def _misplaced(change: Change, cluster: Cluster) -> PortDisruptions:
     if not isinstance(before, Port) or not isinstance(after, Port):
         return
     if after.holders and not before.holders:
-        yield change.key.name, PortDisruption(by=change.key, why="a port with 'holders' has no workload of its own")
+        yield (
+            change.key.name,
+            PortDisruption(by=change.key, why="a port with 'holders' cannot have a workload of its own"),
+        )
     if after.hosts and after.hosts != before.hosts:
-        # OVN blocks the port on its second host until a migration ends there.
+        # OVN blocks the port on its second host until a migration completes there.
         others = frozenset(host.name for host in cluster.hosts) - {after.hosts[0]}
         why = f"the first of its 'hosts' would be {after.hosts[0]}"
         yield change.key.name, PortDisruption(by=change.key, why=why, hosts=others)
@@ -117,16 +122,18 @@ def _may_need_uplinks(change: Change) -> bool:
 
 
 def _without_uplinks(cause: Key, old: InventoryView, new: InventoryView, cluster: Cluster) -> PortDisruptions:
-    """Yield the ports that come to need an uplink, with the hosts that lack it."""
-    before, threats = uplinks_needed(old), dict[str, PortDisruption]()
+    """Yield the ports that would newly need an uplink, with the hosts that lack it."""
+    before, disruptions = uplinks_needed(old), dict[str, PortDisruption]()
     uplinks = {host.name: (new.spec(Host, host.name) or host).uplinks for host in cluster.hosts if host.is_chassis}
     for port, physnets in uplinks_needed(new).items():
         for physnet in physnets.difference(before.get(port, ())) if old.spec(Port, port) else ():
-            if physnet not in threats:
+            if physnet not in disruptions:
                 lacking = frozenset(host for host, has in uplinks.items() if physnet not in has)
-                threats[physnet] = PortDisruption(by=cause, why=f"it would need an uplink to {physnet}", hosts=lacking)
-            if threats[physnet].hosts:
-                yield port, threats[physnet]
+                disruptions[physnet] = PortDisruption(
+                    by=cause, why=f"it would need an uplink to {physnet}", hosts=lacking
+                )
+            if disruptions[physnet].hosts:
+                yield port, disruptions[physnet]
 
 
 def _without_gateways(cause: Key, old: InventoryView, new: InventoryView) -> PortDisruptions:
@@ -136,8 +143,8 @@ def _without_gateways(cause: Key, old: InventoryView, new: InventoryView) -> Por
         legs = gateway_port_networks(router.spec) if isinstance(router.spec, Router) else ()
         externals = (new.spec(ExternalNetwork, network) for network in legs)
         if physnet := next((each.physnet for each in externals if each and each.physnet in lost), None):
-            threat = PortDisruption(by=cause, why=f"Router/{name} would have no gateway to {physnet}")
-            yield from ((port, threat) for network in new.networks_of(name) for port in _ports_in(network.key, new))
+            disruption = PortDisruption(by=cause, why=f"Router/{name} would have no gateway to {physnet}")
+            yield from ((port, disruption) for network in new.networks_of(name) for port in _ports_in(network.key, new))
 
 
 def _served(view: InventoryView) -> set[str]:

@@ -25,12 +25,12 @@ class Binding(NamedTuple):
     has_main: bool = True
     """Whether the main chassis has claimed the port."""
     physnets: frozenset[str] = NO_PHYSNETS
-    """Those of its switch's localnet ports, if others created the port: its host needs one of them."""
+    """For a foreign port: the physical networks of its switch's localnet ports. Its host needs one of them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Evidence:
-    """All that is known of one host's workloads, by port."""
+    """The evidence about one host's workloads, by port."""
 
     host: Host
     bindings: Mapping[str, Binding] = field(default_factory=dict)
@@ -38,7 +38,7 @@ class Evidence:
     """State and detail, as the agent wrote them."""
     report: WorkloadsReport = field(default_factory=WorkloadsReport)
     strays: tuple[str, ...] = ()
-    """Plugged in, and not steadily bound."""
+    """Stray ports: plugged in, but without a stable binding."""
     in_nb: frozenset[str] = frozenset()
     """Strays whose port exists in NB."""
     bound_elsewhere: frozenset[str] = frozenset()
@@ -75,12 +75,12 @@ def workloads_on(seen: Evidence, inventory: InventoryView, needs: Mapping[str, f
 def _evaluate(each: Workload, binding: Binding | None, seen: Evidence, inventory: InventoryView) -> Workload:
     port = each.port
     if seen.is_down:
-        return replace(each, state=State.UNKNOWN, detail=f"{each.host} is dead or cut off")
+        return replace(each, state=State.UNKNOWN, detail=f"{each.host} is down or unreachable")
     if each.kind is Kind.ATTACHMENT:
         state, detail = seen.attachments[port]
         each = replace(each, state=_STATES.get(state, State.PENDING), detail=detail)
         if not seen.host.is_chassis:
-            cure = f"`ovenbird port detach {port}`, and attach it to another host"
+            cure = f"run `ovenbird port detach {port}` and attach the port on another host"
             return _failed(each, Fault.ATTACH_FAILED, f"{each.host} does not run workloads", cure)
     if not seen.is_sb_readable:
         return each if each.kind is Kind.ATTACHMENT else replace(each, state=State.UNKNOWN, detail="SB cannot be read")
@@ -91,7 +91,7 @@ def _evaluate(each: Workload, binding: Binding | None, seen: Evidence, inventory
         or (_wrong_mac(each, seen.macs[port].lower(), inventory) if port in seen.macs else None)
     )
     if found is None and each.kind is Kind.ATTACHMENT and port in seen.report.unattached:
-        cure = f"`ovenbird describe port {port}` shows the attachment; correct the cause, or detach the port"
+        cure = f"run `ovenbird describe port {port}` to see the attachment, then correct the cause or detach the port"
         return replace(each, fault=Fault.ATTACH_FAILED, detail=f"it cannot be attached: {each.detail}", cure=cure)
     return found or each
 
@@ -105,7 +105,7 @@ def _blocked(each: Workload, binding: Binding | None) -> Workload | None:
         return None
     if binding.has_main:
         return replace(each, state=State.WAITING, detail="waiting for the guest to migrate here")
-    detail = f"it is waiting for a live migration to {each.host}, but does not run on the first of the port's hosts"
+    detail = f"it is waiting for a live migration to {each.host}, but is not running on the first of the port's hosts"
     cure = f"set 'hosts: [{each.host}]' in Port/{each.port}, or remove 'hosts'"
     if each.kind is Kind.FOREIGN:
         cure = f"make {each.host} the port's first requested-chassis in the system that created it"
@@ -129,11 +129,13 @@ def _stray(each: Workload, binding: Binding | None, seen: Evidence, inventory: I
             return _failed(each, Fault.PORT_DELETED, "its port was deleted", "create the port again, or stop the guest")
         return _failed(each, Fault.NO_PORT, "no port has that name", "correct the name, or declare the port")
     if spec is not None and spec.hosts and each.host not in spec.hosts:
-        detail = f"the port's 'hosts' are {', '.join(spec.hosts)}"
-        return _failed(each, Fault.WRONG_HOST, detail, f"run the guest there, or change 'hosts' in Port/{port}")
+        detail = f"the port is restricted to {', '.join(spec.hosts)} by its 'hosts'"
+        return _failed(
+            each, Fault.WRONG_HOST, detail, f"run the guest on one of those hosts, or change 'hosts' in Port/{port}"
+        )
     is_flapping = port in seen.report.flapping
     if port in seen.bound_elsewhere and each.kind is Kind.FOREIGN and not is_flapping:
-        # Neutron may plug the target of a migration in long before it moves the binding.
+        # Neutron may plug in the target of a migration long before it moves the binding.
         return replace(each, state=State.WAITING, detail="its port is bound on another host")
     if is_flapping or port in seen.bound_elsewhere:
         return _failed(each, Fault.CONTESTED, "another host claims the port too", "stop all but one of the guests")
@@ -148,5 +150,5 @@ def _wrong_mac(each: Workload, mac: str, inventory: InventoryView) -> Workload |
     spec = declared.spec if declared else None
     if declared is None or not isinstance(spec, Port) or not spec.port_security or declared.assigned.mac == mac:
         return None
-    detail = f"the guest has the MAC address {mac}, and not the port's: nothing that it sends passes"
+    detail = f"the guest uses the MAC address {mac} instead of the port's, so port security drops all its packets"
     return replace(each, fault=Fault.WRONG_MAC, detail=detail, cure=f"declare the port with `mac: {mac}`")

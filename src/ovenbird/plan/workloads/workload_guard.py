@@ -1,7 +1,7 @@
-"""Whether a command would cut off running workloads, or routers that others created. Pure.
+"""Refuses commands that would disconnect running workloads or foreign routers. Pure.
 
-What a command threatens follows from the declarations alone, and is then held against the inventory. An inventory that
-may be incomplete never lets a threat pass.
+The possible disruptions follow from the desired state alone, and are then checked against the workload inventory. If
+the inventory may be incomplete, a disruptive command is refused.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ OVERRIDE = '--force ("force": true in the API)'
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PortDisruption:
-    """A change after which the workload of a port has no network."""
+    """A change that would disconnect the workload of a port."""
 
     by: Key
     why: str
     hosts: frozenset[str] | None = None
-    """Only on these; None: on any."""
+    """The hosts on which it applies; None: all hosts."""
     spared: frozenset[Kind] = frozenset()
     is_deletion: bool = False
 
     def affects(self, workload: Workload) -> bool:
-        """Whether it concerns a workload of the port. A change may well be the cure for one that has no network."""
+        """Whether it disrupts this workload. One that is already disconnected is exempt: the change may fix it."""
         if workload.kind in self.spared or (self.hosts is not None and workload.host not in self.hosts):
             return False
         return self.is_deletion or (workload.fault is None and workload.state not in (State.WAITING, State.FAILED))
@@ -38,7 +38,7 @@ class PortDisruption:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostDisruption:
-    """What a host loses."""
+    """The roles and uplinks that a host would lose."""
 
     why: str
     workloads: bool = False
@@ -48,37 +48,37 @@ class HostDisruption:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Disruptions:
-    """All that one command threatens."""
+    """All possible disruptions of one command."""
 
     ports: Mapping[str, Sequence[PortDisruption]] = field(default_factory=dict)
     hosts: Mapping[str, HostDisruption] = field(default_factory=dict)
 
 
-def change_refusal(threats: Disruptions, running: WorkloadInventory, cluster: Cluster) -> Refused | None:
-    """Return why declarations must not change so; None if they may."""
-    problems = list(_port_problems(threats.ports, running))
-    for host, threat in sorted(threats.hosts.items()):
-        if there := _describe_affected(running, host, threat):
-            problems.append(Problem(message=f"{threat.why}, and has {there}", kind="Host", name=host))
+def change_refusal(disruptions: Disruptions, running: WorkloadInventory, cluster: Cluster) -> Refused | None:
+    """Return the error that refuses a change to the desired state; None if the change is safe."""
+    problems = list(_port_problems(disruptions.ports, running))
+    for host, disruption in sorted(disruptions.hosts.items()):
+        if there := _describe_affected(running, host, disruption):
+            problems.append(Problem(message=f"{disruption.why}, but has {there}", kind="Host", name=host))
     if problems:
         return Refused(
-            "this would cut off running workloads; nothing was changed",
+            "this would disconnect running workloads; nothing was changed",
             code="cuts_off_workloads",
             problems=problems,
             hint=f"stop or move them first, or use {OVERRIDE}",
         )
     chassis = [host.name for host in cluster.hosts if host.is_chassis]
-    hosts = [name for name in chassis if threats.ports or name in threats.hosts]
+    hosts = [name for name in chassis if disruptions.ports or name in disruptions.hosts]
     return _refusal_if_unknown(
-        running, hosts, has_gateways=any(each.gateway or each.uplinks for each in threats.hosts.values())
+        running, hosts, has_gateways=any(each.gateway or each.uplinks for each in disruptions.hosts.values())
     )
 
 
 def removal_refusal(name: str, running: WorkloadInventory, cluster: Cluster) -> Refused | None:
-    """Return why a host must not leave the cluster; None if it may."""
+    """Return the error that refuses a host's removal; None if the removal is safe."""
     if there := _describe_affected(running, name, HostDisruption(why="", workloads=True, gateway=True)):
         attached = [each.port for each in running.on(name) if each.kind is Kind.ATTACHMENT]
-        first = f"`ovenbird port detach {' '.join(attached)}`, and " if attached else ""
+        first = f"run `ovenbird port detach {' '.join(attached)}` and " if attached else ""
         return Refused(
             f"{name} has {there}",
             code="has_workloads",
@@ -93,54 +93,56 @@ def removal_refusal(name: str, running: WorkloadInventory, cluster: Cluster) -> 
 def attach_refusal(
     port: str, node: str, running: WorkloadInventory, cluster: Cluster, *, is_migration: bool
 ) -> Refused | None:
-    """Return why a port must not be attached: that would take it from a guest. A host that is down has lost it."""
+    """Return the error that refuses to attach a port in use by a guest. Guests on a host that is down are ignored."""
     found = (running.find(host, port) for host in running.by_host if host == node or not is_migration)
     hosts = [each.host for each in found if each and each.kind is not Kind.ATTACHMENT and each.host not in running.down]
     if not hosts:
         up = [host.name for host in cluster.hosts if host.is_chassis and host.name not in running.down]
         return _refusal_if_unknown(running, up, has_gateways=False)
     return Refused(
-        f"a guest on {first_few(hosts)} is running on Port/{port}, and would lose it",
+        f"a guest on {first_few(hosts)} is using Port/{port} and would be disconnected",
         code="cuts_off_workloads",
         subject=f"Port/{port}",
         hint=f"stop the guest first, or use {OVERRIDE}",
     )
 
 
-def _port_problems(threats: Mapping[str, Sequence[PortDisruption]], running: WorkloadInventory) -> Iterator[Problem]:
-    for each in running.workloads() if threats else ():
-        threat = next((one for one in threats.get(each.port, ()) if one.affects(each)), None)
-        if threat is not None:
-            message = f"the workload of Port/{each.port} is running on {each.host}: {threat.why}"
-            yield Problem(message=message, kind=threat.by.kind, name=threat.by.name)
+def _port_problems(
+    disruptions: Mapping[str, Sequence[PortDisruption]], running: WorkloadInventory
+) -> Iterator[Problem]:
+    for each in running.workloads() if disruptions else ():
+        disruption = next((one for one in disruptions.get(each.port, ()) if one.affects(each)), None)
+        if disruption is not None:
+            message = f"the workload of Port/{each.port} is running on {each.host}: {disruption.why}"
+            yield Problem(message=message, kind=disruption.by.kind, name=disruption.by.name)
 
 
-def _describe_affected(running: WorkloadInventory, host: str, threat: HostDisruption) -> str:
-    """Return, in words, what on a host depends on what it loses; "" for nothing."""
+def _describe_affected(running: WorkloadInventory, host: str, disruption: HostDisruption) -> str:
+    """Describe the workloads and foreign routers that a host disruption affects; "" if there are none."""
     workloads = [
         each.port
         for each in running.on(host)
         if each.fault not in (Fault.NO_PORT, Fault.PORT_DELETED)
-        if threat.workloads or each.physnets & threat.uplinks
+        if disruption.workloads or each.physnets & disruption.uplinks
     ]
     ports = running.gateway_ports_on(host)
-    routers = sorted({each.router for each in ports if threat.gateway or each.physnet in threat.uplinks})
+    routers = sorted({each.router for each in ports if disruption.gateway or each.physnet in disruption.uplinks})
     found = [f"workloads: {first_few(workloads)}"] if workloads else []
-    found += [f"gateway ports of others' routers: {first_few(routers)}"] if routers else []
+    found += [f"gateway ports of foreign routers: {first_few(routers)}"] if routers else []
     return "; and ".join(found)
 
 
 def _refusal_if_unknown(running: WorkloadInventory, hosts: Sequence[str], *, has_gateways: bool) -> Refused | None:
-    """Return a refusal if the inventory may lack guests of these hosts, or gateway ports."""
+    """Return a refusal if the inventory may be missing guests or gateway ports of these hosts."""
     unlisted = [host for host in hosts if (has_gateways and running.unreadable) or _may_be_incomplete(running, host)]
     if not unlisted:
         return None
     return Refused(
-        f"what runs on {first_few(unlisted)} is unknown, and might be cut off; nothing was changed",
+        f"the workloads on {first_few(unlisted)} are unknown and might be disconnected; nothing was changed",
         code="workloads_unknown",
         evidence=f"SB cannot be read: {running.unreadable}"
         if running.unreadable
-        else "guests are plugged in there, and SB has no such chassis",
+        else "guests are plugged in on that host, but it has no chassis in SB",
         hint=f"see `ovenbird status`, or use {OVERRIDE}",
     )
 

@@ -1,4 +1,4 @@
-"""What runs on which host, as SB and the hosts' switches have it. Values only."""
+"""The inventory of workloads on each host, according to SB and the hosts' switches. Values only."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from enum import Enum
 
 
 class Kind(Enum):
-    """Who plugged a workload in, and whose port it has."""
+    """How a workload was plugged in, and which system owns its port."""
 
     ATTACHMENT = "attachment"
     """By `ovenbird port attach`."""
     GUEST = "guest"
     """By libvirt, Incus, LXC or a script; the port is declared, or does not exist."""
     FOREIGN = "foreign"
-    """Its port was created by others, such as Neutron or Incus."""
+    """Its port was created by another system, such as Neutron or Incus."""
 
 
 class State(Enum):
-    """Whether a workload has its network."""
+    """Whether a workload has network connectivity."""
 
     ATTACHED = "attached"
     PENDING = "pending"
@@ -46,7 +46,7 @@ class Fault(Enum):
 
     @property
     def is_guest_error(self) -> bool:
-        """Whether the cause is in the guest's own configuration: a warning, not a reason against the cluster."""
+        """Whether the cause is the guest's own configuration, which is a warning and does not affect health."""
         return self in (Fault.NO_PORT, Fault.WRONG_MAC)
 
 
@@ -68,7 +68,7 @@ class Workload:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayPort:
-    """The gateway port of a router that others created. Ovenbird does not move it."""
+    """The gateway port of a foreign router, which another system created. Ovenbird does not move it."""
 
     port: str
     """Its logical port in SB."""
@@ -76,7 +76,7 @@ class GatewayPort:
     host: str = ""
     """The chassis that has claimed it; "" for none."""
     physnet: str = ""
-    """"" if it does not lead to a physical network."""
+    """Empty if the port does not lead to a physical network."""
     is_mapped: bool = True
     """Whether its host has a bridge mapping for that physical network."""
     unclaimed_s: float = 0.0
@@ -85,7 +85,7 @@ class GatewayPort:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkloadInventory:
-    """What runs where."""
+    """The workloads and foreign gateway ports on all hosts."""
 
     by_host: Mapping[str, tuple[Workload, ...]] = field(default_factory=dict)
     """Sorted by port; hosts without workloads are absent."""
@@ -93,15 +93,15 @@ class WorkloadInventory:
     bound: Mapping[str, str] = field(default_factory=dict)
     """Port of any type, virtual ones included -> the host that SB sends its packets to."""
     down: Mapping[str, str] = field(default_factory=dict)
-    """Host that is dead, cut off or silent -> the evidence. Its workloads are the last known, in state unknown."""
+    """Host that is down or not reporting -> the evidence. Its workloads are the last known ones, in state unknown."""
     plugged: Mapping[str, int] = field(default_factory=dict)
-    """Host -> workloads in its switch, by a recent report of its agent."""
+    """Host -> number of workloads on its switch, from a recent host report."""
     unregistered: frozenset[str] = frozenset()
     """Hosts without a chassis in SB, which therefore lists none of their guests."""
     unreadable: str = ""
     """Why SB cannot be read; "" if it can. Guests and gateway ports are then the last known, and may be incomplete."""
     unreadable_s: float = 0.0
-    """For how long."""
+    """How long SB has been unreadable."""
 
     def workloads(self) -> Iterator[Workload]:
         """Yield all workloads."""
@@ -119,5 +119,5 @@ class WorkloadInventory:
         return there[at] if at < len(there) and there[at].port == port else None
 
     def gateway_ports_on(self, host: str) -> tuple[GatewayPort, ...]:
-        """Return others' gateway ports that a host has claimed."""
+        """Return the foreign gateway ports that a host has claimed."""
         return tuple(each for each in self.gateway_ports if each.host == host)

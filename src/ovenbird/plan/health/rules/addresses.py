@@ -1,4 +1,4 @@
-"""Health rules for external addresses, from what gateways' probes find (`plan.host.address_watch`). Pure."""
+"""Health rules for external addresses, based on the gateways' probes (`plan.host.address_watch`). Pure."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ovenbird.plan.health.reason import UNKNOWN_GRACE_S, Reason, degraded, unkno
 
 
 def address_rules(snapshot: Snapshot) -> Iterator[Reason]:
-    """Judge the external addresses."""
+    """Check the external addresses for conflicts."""
     duplicates: dict[str, dict[str, AddressConflict]] = {}
     for host, report in sorted(snapshot.reports.items()):
         for conflict in report.facts.addresses.conflicts if report.facts.addresses else ():
@@ -29,12 +29,12 @@ def address_rules(snapshot: Snapshot) -> Iterator[Reason]:
 def _conflict(snapshot: Snapshot, host: str, conflict: AddressConflict) -> Reason:
     owner = snapshot.address_owners.get((conflict.localnet, conflict.address))
     message = (
-        f"another machine ({conflict.other_mac}) answers for {conflict.address} of "
-        f"{owner or f'router port {conflict.port}'} on {_segment(conflict)}, seen by {host}"
+        f"address conflict: another machine ({conflict.other_mac}) is using {conflict.address} of "
+        f"{owner or f'router port {conflict.port}'} on {_segment(conflict)}, detected by {host}"
     )
     hint = (
-        f"find {conflict.other_mac} in the switches' MAC tables and take the address off that machine, "
-        f"or give {owner or 'the router'} another address"
+        f"find {conflict.other_mac} in the switches' MAC tables and remove the address from that machine, or give "
+        f"{owner or 'the router'} another address"
     )
     return degraded("address.conflict", owner or conflict.address, message, hint)
 
@@ -44,15 +44,15 @@ def _duplicate(snapshot: Snapshot, by_host: Mapping[str, AddressConflict]) -> Re
     router = snapshot.address_owners.get((conflict.localnet, conflict.mac))
     what = f"{conflict.address} ({conflict.mac}) of {router or f'router port {conflict.port}'} on {_segment(conflict)}"
     if len(by_host) > 1:
-        message = f"gateways {' and '.join(by_host)} each answer for {what}"
-        hint = "check the tunnels between them, and their connections to SB"
+        message = f"gateways {' and '.join(by_host)} are active at the same time for {what}"
+        hint = "check the tunnels between these gateways and their connections to SB"
     else:
         gateways = (each for each in snapshot.hosts if Role.GATEWAY in each.roles and conflict.physnet in each.uplinks)
         silent = [each.name for each in gateways if each.name not in snapshot.reports]
         suspects = (
-            f"{first_few(silent)}, whose agent does not report" if silent else "a removed, replaced or cloned host"
+            f"{first_few(silent)}, whose agent is not reporting" if silent else "a removed, replaced or cloned host"
         )
-        message = f"a second gateway besides {host} answers for {what}"
+        message = f"a second gateway besides {host} is active for {what}"
         hint = (
             f"it may be {suspects}; find the switch port other than {host}'s that learns {conflict.mac}, "
             "and disconnect that machine or stop its Open vSwitch"

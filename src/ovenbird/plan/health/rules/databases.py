@@ -1,7 +1,4 @@
-"""What speaks against the databases: their quorum, counted by the members that they have, and each member.
-
-Rules of `ovenbird.plan.health.assessment`, kept apart for length.
-"""
+"""Health rules for the databases: quorum, based on the actual Raft membership, and the state of each member. Pure."""
 
 from __future__ import annotations
 
@@ -17,7 +14,7 @@ RUNNING_STATES = (MemberState.LEADER, MemberState.FOLLOWER, MemberState.DISCONNE
 
 
 def database_rules(snapshot: Snapshot) -> Iterator[Reason]:
-    """Judge each database, and the disks under them."""
+    """Check each database and its disks."""
     for database in snapshot.databases:
         if database.is_active_backup:
             yield from replica_rules(database, snapshot.observer)
@@ -28,8 +25,11 @@ def database_rules(snapshot: Snapshot) -> Iterator[Reason]:
         yield from _consistency(database)
     yield from _two_members(snapshot)
     for disk in snapshot.disks:
-        message = f"the disk under {disk.host}'s databases ({disk.directory}) is in trouble: {disk.trouble}"
-        hint = "they end before it is full, and go on by themselves when there is room; a slow one delays every change"
+        message = f"the database disk on {disk.host} ({disk.directory}) has a problem: {disk.trouble}"
+        hint = (
+            "the databases stop before the disk is full and restart when space is freed; a slow disk delays "
+            "every change"
+        )
         yield degraded("database.disk", disk.host, message, hint)
 
 
@@ -38,7 +38,7 @@ def _two_members(snapshot: Snapshot) -> Iterator[Reason]:
     view = next(iter(snapshot.databases), None)
     if view is not None and not view.is_active_backup and len(view.members) == 2:
         message = f"the databases have two Raft members ({_hosts(view.members)}): if either fails, quorum is lost"
-        hint = "`ovenbird host add NAME` adds a third central host; `ovenbird databases active-backup` works with two"
+        hint = "Add a third central host with `ovenbird host add NAME`, or run `ovenbird db convert active-backup`"
         yield degraded("database.two_members", "databases", message, hint)
 
 
@@ -47,56 +47,56 @@ def _quorum(database: DatabaseView, observer: str) -> Iterator[Reason]:
     connected = database.members_in(MemberState.LEADER, MemberState.FOLLOWER)
     disconnected = database.members_in(MemberState.DISCONNECTED)
     lost = [one for one in voters if one.state not in (MemberState.LEADER, MemberState.FOLLOWER, MemberState.UNKNOWN)]
-    unasked = [one for one in voters if one.state is MemberState.UNKNOWN]
+    unresponsive = [one for one in voters if one.state is MemberState.UNKNOWN]
     leaders = database.members_in(MemberState.LEADER)
     if not connected and len(voters) - len(lost) < database.quorum:
         yield down("database.no_quorum", name, f"{name} has no quorum: {_states(lost)}", quorum_hint(database))
-    elif not connected and disconnected and unasked:
+    elif not connected and disconnected and unresponsive:
         yield down(
             "database.cut_off",
             name,
-            f"{name} has no quorum as seen from {observer}: {_states(disconnected)}; "
-            f"{_hosts(unasked)} could not be asked",
-            f"{quorum_hint(database)}; if only {observer} is cut off, ask another central host",
+            f"{name} has no quorum as seen from {observer}: {_states(disconnected)}; no response from "
+            f"{_hosts(unresponsive)}",
+            f"{quorum_hint(database)}; if only {observer} is partitioned, check the status on another central host",
         )
-    elif connected and not leaders and not unasked:
-        yield degraded("database.no_leader", name, f"{name} has no leader at this moment: an election is under way")
+    elif connected and not leaders and not unresponsive:
+        yield degraded("database.no_leader", name, f"{name} has no leader: an election is in progress")
     if len(leaders) > 1:
         former = min(leaders, key=lambda one: one.term or 0).host
-        hint = f"the former one commits nothing, and steps down by itself; else `ovenbird host restart {former}`"
-        yield degraded("database.two_leaders", name, f"{name}: {_hosts(leaders)} each claim to lead", hint)
+        hint = f"The old leader cannot commit and steps down automatically; if not, run `ovenbird db restart {former}`"
+        yield degraded("database.two_leaders", name, f"{name}: {_hosts(leaders)} each claim to be the leader", hint)
     if len({member.cid for member in database.members if member.cid}) > 1:
         ids = ", ".join(f"{member.host} {member.cid[:8]}" for member in database.members if member.cid)
         yield degraded(
             "database.two_clusters",
             name,
-            f"{name}: its members belong to different clusters: {ids}",
-            "on the hosts of the wrong one: `systemctl stop ovenbird 'ovenbird-*_db'`, move its file aside, "
-            "`systemctl start ovenbird`: they join the other one",
+            f"split brain: the members of {name} belong to different Raft clusters: {ids}",
+            "On each host of the wrong cluster, run `systemctl stop ovenbird 'ovenbird-*_db'`, move the database "
+            "file away and run `systemctl start ovenbird`; the host then joins the other cluster",
         )
 
 
 def quorum_hint(database: DatabaseView) -> str:
-    """Return what gives a database its quorum back: the hosts that are off, never those that run."""
+    """Return the hint for restoring quorum. It asks to bring back only hosts that are down."""
     running = [one for one in database.voters if one.state in RUNNING_STATES]
     off = [one for one in database.voters if one.state in (MemberState.ABSENT, MemberState.UNKNOWN)]
     short = database.quorum - len(running)
-    needed = f"{database.quorum} of {len(database.voters)} members are needed, {len(running)} run"
+    needed = f"quorum needs {database.quorum} of {len(database.voters)} members, {len(running)} running"
     if short <= 0:
-        return f"{_hosts(running)} run, and don't reach each other: check the network between them"
+        return f"{_hosts(running)} are running but cannot reach each other: check the network between them"
     if len(off) < short:
-        where = f" on {running[0].host}" if running else ", on a central host that is left"
-        return f"{needed}, and too few of the others can come back: `ovenbird recover`{where}"
+        where = f" on {running[0].host}" if running else " on a surviving central host"
+        return f"{needed}, and too few of the others can return: run `ovenbird db recover`{where}"
     if len(off) == short:
         return f"bring back {_hosts(off)}: {needed}"
-    return f"bring {'one' if short == 1 else short} of them back: {_hosts(off)}"
+    return f"bring back {'one' if short == 1 else short} of these hosts: {_hosts(off)}"
 
 
 def _members(database: DatabaseView) -> Iterator[Reason]:
     if not database.members_in(MemberState.LEADER, MemberState.FOLLOWER) and database.members_in(
         MemberState.DISCONNECTED
     ):
-        return  # the whole database has been judged, by the same members
+        return  # the quorum rule has already reported these members
     name = database.name
     for member in database.members_in(MemberState.DISCONNECTED, MemberState.ABSENT):
         yield degraded("database.member_missing", name, f"{name}: {_states([member])}", _member_hint(member))
@@ -104,35 +104,43 @@ def _members(database: DatabaseView) -> Iterator[Reason]:
         yield unknown(
             "database.member_unknown",
             name,
-            f"{name}: {member.host} could not be asked{because(member.why)}",
+            f"{name}: no response from {member.host}{because(member.why)}",
             _member_hint(member),
         )
 
 
 def _member_hint(member: Member) -> str:
-    """Return what brings a member back. It names no database: the same trouble of all three is one matter."""
+    """Return the hint for a failed member. It names no database, so that all three merge into one diagnosis."""
     host = member.host
     if member.state is MemberState.ABSENT:
-        return f"On {host}: `systemctl start ovenbird`, which starts it; else `journalctl -u ovenbird` says why not"
+        return (
+            f"On {host}, run `systemctl start ovenbird` to start the member; if that fails, see `journalctl -u "
+            "ovenbird`"
+        )
     ports = ", ".join(str(database.raft_port) for database in Database)
     if member.state is MemberState.DISCONNECTED:
-        return f"Let TCP {ports} pass between {host} and the other central hosts; `ovenbird host list` shows it back"
-    return f"If {host} is on and reached, its server hangs: `systemctl restart 'ovenbird-*_db'` there"
+        return (
+            f"Allow TCP ports {ports} between {host} and the other central hosts, then verify with `ovenbird db "
+            "members`"
+        )
+    return f"If {host} is up and reachable, its database server is hung: run `systemctl restart 'ovenbird-*_db'` on it"
 
 
 def _stale_members(database: DatabaseView) -> Iterator[Reason]:
-    """Judge who is on the database's list and should not be."""
+    """Report members that are still in the Raft configuration but should not be."""
     name, size = database.name, len(database.voters)
-    counts = f"{name} counts {size} members, so that {majority(size)} must live"
+    counts = f"{name} has {size} members, so quorum needs {majority(size)}"
     for one in database.stale_members:
         if one.state is MemberState.GONE:
-            message = f"{counts}: the former member {one.sid} of {one.host} is gone for good"
-            # By its id: once it has gone by itself, the host's name would stand for the living member.
-            hint = f"it goes by itself within seconds while a majority lives; else `ovenbird host remove {one.sid}`"
+            message = f"{counts}: the former member {one.sid} on {one.host} is permanently lost"
+            # Use the server ID: after the automatic removal, the host name would refer to the live member.
+            hint = (
+                f"With quorum it is removed automatically within seconds; if not, run `ovenbird host remove {one.sid}`"
+            )
             yield degraded("database.member_gone", name, message, hint)
         else:
-            message = f"{counts}: one is at {one.remote}, which is no central host of this cluster ({one.state.value})"
-            hint = f"`ovenbird host remove {one.host}` takes it off the list"
+            message = f"{counts}: the member at {one.remote} is not a central host of this cluster ({one.state.value})"
+            hint = f"Run `ovenbird host remove {one.host}` to remove that member"
             yield degraded("database.member_undeclared", name, message, hint)
 
 
@@ -146,12 +154,12 @@ def _consistency(database: DatabaseView) -> Iterator[Reason]:
         if one.host not in database.inconsistent
     ]
     if len(others) >= database.quorum:
-        hint = "it is replaced by itself within a minute; if not, `ovenbird recover` says what is the matter"
+        hint = "The member is replaced automatically within a minute; if not, run `ovenbird db recover` to see why"
     else:
         where = others[0].host if others else "a central host"
-        hint = f"too few others are there to replace it: `ovenbird recover` on {where}"
+        hint = f"Too few consistent members remain to replace it: run `ovenbird db recover` on {where}"
     leads = any(one.host in database.inconsistent for one in database.members_in(MemberState.LEADER))
-    message = f"{name} on {hosts} lacks a change that it could not apply, and refuses writes"
+    message = f"{name} on {hosts} is inconsistent: it failed to apply a change and rejects writes"
     yield (down if leads else degraded)("database.inconsistent", name, message, hint)
 
 

@@ -1,6 +1,6 @@
-"""What speaks against gateways: bad or held down, no way to SB of their own, pairs that had to be parted.
+"""Health rules for gateways: failed checks, hold-down, dependence on the central hosts, and partitions. Pure.
 
-Findings of `ovenbird.plan.health.assessment`, kept apart for length. Each is (rule, subject, message, hint), and degrades.
+Each finding is (rule, subject, message, hint), and makes the status DEGRADED.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ GatewayFinding = tuple[str, str, str, str]
 
 
 def gateway_findings(snapshot: Snapshot) -> Iterator[GatewayFinding]:
-    """Yield what is wrong with gateways."""
+    """Yield the gateways' faults."""
     yield from _failed_checks(snapshot)
     yield from _autonomy(snapshot)
     yield from _separated_pairs(snapshot)
@@ -24,7 +24,7 @@ def gateway_findings(snapshot: Snapshot) -> Iterator[GatewayFinding]:
 
 
 def unanswered_next_hops(snapshot: Snapshot) -> Iterator[GatewayFinding]:
-    """Yield the next hops that routers depend on and of which a gateway has had no sign for the grace period."""
+    """Yield the next hops that routers depend on and whose state has been unknown for the whole grace period."""
     bad = {one.name for one in snapshot.fitness if one.bad}
     for name, report in sorted(snapshot.reports.items()):
         for physnet, what, evidence in _unanswered(snapshot, report) if name not in bad else ():
@@ -34,7 +34,7 @@ def unanswered_next_hops(snapshot: Snapshot) -> Iterator[GatewayFinding]:
 
 
 def _unanswered(snapshot: Snapshot, report: Report) -> Iterator[tuple[str, str, str]]:
-    """Yield those of one gateway, each with its physical network and the evidence."""
+    """Yield one gateway's unknown next hops, each with its physical network and the evidence."""
     for physnet, findings in report.facts.fitness.physnets.items():
         for what, found in sorted(findings.items()):
             is_overdue = found.state is State.UNKNOWN and report.elapsed_s(found.since_s) >= UNKNOWN_GRACE_S
@@ -59,18 +59,28 @@ def _failed_checks(snapshot: Snapshot) -> Iterator[GatewayFinding]:
         for what in gateway.bad:
             yield "gateway.bad", gateway.name, f"gateway {place}: {what}", hint
         if gateway.unfit and not gateway.bad:
-            message = f"gateway {place} is good again and waits for its hold-down; it was unfit: {gateway.unfit}"
-            yield "gateway.held_down", gateway.name, message, "it takes routers again by itself"
+            message = f"gateway {place} has recovered and is in hold-down; the failure was: {gateway.unfit}"
+            yield "gateway.held_down", gateway.name, message, "it becomes eligible for routers again automatically"
 
 
 def _autonomy(snapshot: Snapshot) -> Iterator[GatewayFinding]:
     for one in snapshot.autonomy:
         if one.works_alone is False:
-            message = f"gateway {one.name} could not take over without the central tier: {one.why}"
-            yield "gateway.needs_central", one.name, message, "see its logs of ovnsb_relay and of the agent"
+            message = f"gateway {one.name} cannot take over if the central hosts are down: {one.why}"
+            yield (
+                "gateway.needs_central",
+                one.name,
+                message,
+                "see the logs of ovnsb_relay and the agent on that gateway",
+            )
         if one.path == "copy":
-            message = f"ovn-controller of {one.name} reaches no SB member and works on a copy of its own"
-            yield "gateway.on_copy", one.name, message, "it fails over, but learns nothing new; see its network"
+            message = f"ovn-controller on {one.name} cannot reach any SB member and is using its local replica"
+            yield (
+                "gateway.on_copy",
+                one.name,
+                message,
+                "failover still works, but the gateway receives no changes; check its network",
+            )
 
 
 def _separated_pairs(snapshot: Snapshot) -> Iterator[GatewayFinding]:
@@ -78,19 +88,21 @@ def _separated_pairs(snapshot: Snapshot) -> Iterator[GatewayFinding]:
         first, second = sorted(pair)
         subject = f"{first}-{second}"
         if known.why is PairFault.PARTITION:
-            message = f"gateways {first} and {second} don't see each other: each router keeps one of them"
-            hint = "check the network between them; they come together again by themselves"
+            message = (
+                f"gateways {first} and {second} are partitioned from each other: each router keeps only one of them"
+            )
+            hint = "check the network between them; they are paired again automatically"
         else:
-            message = f"gateway {known.lost} is dead, and {first if known.lost == second else second} is alone"
-            hint = f"{known.lost} is taken back once it is seen again"
+            message = f"gateway {known.lost} is down, so {first if known.lost == second else second} has no standby"
+            hint = f"{known.lost} is added back automatically when it is reachable again"
         yield "gateway.apart", subject, message, hint
 
 
 def _unlearned_addresses(snapshot: Snapshot) -> Iterator[GatewayFinding]:
     for one in snapshot.unlearned:
         message = (
-            f"the outside has not learnt that gateway {one.gateway} carries {one.address} ({one.mac}): "
-            f"{one.next_hop} answers others there, not this address"
+            f"the upstream network has not learned that {one.address} ({one.mac}) is on gateway {one.gateway}: "
+            f"{one.next_hop} replies to other addresses there, but not to this one"
         )
-        hint = f"look where the switches before {one.gateway} have {one.mac}; it is announced again and again"
+        hint = f"look up {one.mac} in the MAC tables of the switches upstream of {one.gateway}; announcements continue"
         yield "gateway.not_learnt", one.gateway, message, hint

@@ -14,7 +14,7 @@ from ovenbird.plan.host.evidence import FLOWS, MOVE
 
 
 def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
-    """Judge each host's agent, its measurements and its switch."""
+    """Check each host's agent, its measurements and its switch."""
     for name, contact in sorted(snapshot.contacts.items()):
         if contact.reach is Reach.REJECTED:
             message = f"{name} is reachable, but its certificate is rejected{because(contact.why)}"
@@ -22,7 +22,7 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
     for name, group in groupby(snapshot.cut_off, key=lambda each: each.host):
         cut_off = list(group)
         names = first_few([f"FloatingIP/{each.floating_ip}" for each in cut_off])
-        message = f"{name} does not reach the upstream router, which cuts off {names}: {cut_off[0].evidence}"
+        message = f"{name} cannot reach the upstream router, which disconnects {names}: {cut_off[0].evidence}"
         hint = f"Check the cabling and the VLANs of the uplink of {name}, or set `distributed: false`"
         yield degraded("host.no_upstream", name, message, hint)
     for host in snapshot.hosts:
@@ -34,27 +34,27 @@ def host_rules(snapshot: Snapshot) -> Iterator[Reason]:
 
 
 def _tasks(host: str, facts: HostFacts) -> Iterator[Reason]:
-    hint = f"On {host}, `journalctl -u ovenbird` has the details"
+    hint = f"On {host}, run `journalctl -u ovenbird` for details"
     for name, task in facts.tasks.items():
         if task.error:
             message = f"task {name} of the agent on {host} keeps failing: {task.error}"
             yield degraded("agent.task_failed", host, message, hint)
         else:
-            message = f"task {name} of the agent on {host} is stuck: it waits for {task.waits_for}"
+            message = f"task {name} of the agent on {host} is stuck waiting for {task.waits_for}"
             yield degraded("agent.task_stuck", host, message, hint)
 
 
 def _switch(host: str, facts: HostFacts) -> Iterator[Reason]:
     for what, finding in facts.switch.items():
         if finding.state is State.BAD and what == FLOWS:
-            hint = f"On {host}, `systemctl restart ovenbird-ovn-controller` installs the flows again"
+            hint = f"On {host}, run `systemctl restart ovenbird-ovn-controller` to reinstall the flows"
             yield degraded("host.no_flows", host, f"{host}: {finding.evidence}", hint)
         elif finding.state is State.BAD and what.startswith(MOVE):
-            hint = f"On {host}, correct the cause; `rm /var/lib/ovenbird/*-given-up.json` then tries again"
+            hint = f"On {host}, correct the cause, then run `rm /var/lib/ovenbird/*-given-up.json` to retry"
             yield degraded("host.move_given_up", host, f"{host}: {finding.evidence}", hint)
         elif finding.state is State.BAD:
             message = (
-                f"{host}: {what}: {finding.evidence}; VLAN networks and distributed floating IPs there are cut off"
+                f"{host}: {what}: {finding.evidence}; its VLAN networks and distributed floating IPs are disconnected"
             )
-            hint = f"On {host}, `ip link` shows the interfaces: repair the link, or correct the host's uplinks"
+            hint = f"On {host}, run `ip link`, then repair the link or correct the host's uplinks"
             yield degraded("host.uplink", host, message, hint)

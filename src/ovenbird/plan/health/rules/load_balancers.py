@@ -3,11 +3,11 @@
 | rule | triggers when |
 |---|---|
 | load_balancer.no_target | a listener has no live target, and one of its targets is lost |
-| load_balancer.target_lost | a target is lost, and others are left |
+| load_balancer.target_lost | a target is lost, and others remain |
 | load_balancer.unknown | a running target has had no health check result for longer than the check needs |
 
-A target is lost when its host is dead or the cluster cannot give it its port. A guest that is stopped, or whose
-service fails the check, is a warning and leaves the verdict alone.
+A target is lost when its host is down or the cluster fails to provide its port. A guest that is stopped, or whose
+service fails the check, is a warning and does not change the health status.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ class TargetState(Enum):
 
     UP = "up"
     FAILING = "failing"
-    """Its guest runs and fails the health check."""
+    """Its guest is running and fails the health check."""
     STOPPED = "stopped"
-    """Its port is bound on no host."""
+    """Its port is not bound on any host."""
     LOST = "lost"
     UNKNOWN = "unknown"
     UNCHECKED = "unchecked"
-    """Its guest runs, and there is no health check."""
+    """Its guest is running, and there is no health check."""
 
 
 _DEAD = frozenset((TargetState.FAILING, TargetState.STOPPED, TargetState.LOST))
@@ -50,7 +50,7 @@ class TargetHealth:
     state: TargetState
     why: str = ""
     is_overdue: bool = False
-    """Whether its host should have had a health check result long ago."""
+    """Whether its host should have reported a health check result long ago."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ class LoadBalancerHealth:
         return f"LoadBalancer/{self.view.name}"
 
     def dead_listeners(self, *, by_cluster: bool) -> list[Listener]:
-        """Return the listeners without a live target: those that have lost one, or those that have not."""
+        """Return the listeners without a live target: those with a lost target if `by_cluster`, else the rest."""
         found = ((each, self._states(each)) for each in self.view.listeners)
         return [each for each, states in found if states <= _DEAD and (TargetState.LOST in states) == by_cluster]
 
@@ -80,7 +80,7 @@ class LoadBalancerHealth:
 
 
 def load_balancer_health(snapshot: Snapshot) -> tuple[LoadBalancerHealth, ...]:
-    """Return the state of every target; the verdict, the warnings, the metrics and the web UI all use it."""
+    """Return the state of every target, for the health status, the warnings, the metrics and the web UI."""
     if not snapshot.load_balancers:
         return ()
     lost, stale = _lost_ports(snapshot), _stale_hosts(snapshot)
@@ -112,13 +112,13 @@ def _by_check(view: LoadBalancerView, target: TargetView, host: str) -> TargetHe
         return TargetHealth(TargetState.UNKNOWN, f"no health check result from {host} yet", is_overdue)
     if monitor.is_online:
         return TargetHealth(TargetState.UP)
-    return TargetHealth(TargetState.FAILING, f"{target.socket} does not answer")
+    return TargetHealth(TargetState.FAILING, f"{target.socket} is not responding")
 
 
 def _lost_ports(snapshot: Snapshot) -> dict[str, str]:
-    """Return the ports that the cluster has failed, each with the cause."""
+    """Return the ports that are down because of a fault in the cluster, each with the cause."""
     running = snapshot.running
-    # A silent agent is not a dead host while BFD to that host is up.
+    # A host whose agent does not report is not down as long as BFD to it is up.
     heard = {one.peer for one in snapshot.bfd if one.up and one.host in snapshot.reports} - down_by_bfd(snapshot)
     dead = {host: f"{host} is down" for host in running.down if host not in heard}
     found = {port: dead[host] for port, host in running.bound.items() if host in dead}
@@ -133,7 +133,7 @@ def _lost_ports(snapshot: Snapshot) -> dict[str, str]:
 
 
 def _stale_hosts(snapshot: Snapshot) -> set[str]:
-    """Return the hosts whose last results may be old, because only a working ovn-controller renews them."""
+    """Return the hosts whose last results may be stale, because only a working ovn-controller updates them."""
     return {
         *snapshot.running.down,
         *(one.name for one in snapshot.chassis if one.dead_daemons or one.connected is False),
@@ -141,20 +141,20 @@ def _stale_hosts(snapshot: Snapshot) -> set[str]:
 
 
 def load_balancer_rules(snapshot: Snapshot) -> Iterator[Reason]:
-    """Judge the load balancers."""
+    """Check the load balancers."""
     for each in load_balancer_health(snapshot):
-        subject, hint = each.subject, f"`ovenbird describe lb {each.view.name}` lists its targets"
+        subject, hint = each.subject, f"run `ovenbird describe lb {each.view.name}` to list its targets"
         lost = _describe_targets(
             {one: health for one, health in each.targets.items() if health.state is TargetState.LOST}
         )
         if dead := each.dead_listeners(by_cluster=True):
-            message = f"{subject} has no live target for {first_few([one.socket for one in dead])}: it lost {lost}"
+            message = f"{subject} has no live target for {first_few([one.socket for one in dead])} after losing {lost}"
             yield degraded("load_balancer.no_target", subject, message, hint)
         elif lost:
-            effect = "" if each.view.is_checked else "; without a health check, connections still go there"
+            effect = "" if each.view.is_checked else "; it has no health check, so it still sends connections there"
             yield degraded("load_balancer.target_lost", subject, f"{subject} lost {lost}{effect}", hint)
         if overdue := _describe_targets({one: health for one, health in each.targets.items() if health.is_overdue}):
-            message = f"{subject} sends connections to {overdue}"
+            message = f"{subject} sends connections to targets of unknown health: {overdue}"
             yield unknown("load_balancer.unknown", subject, message, f"see ovn-controller.log on that host; {hint}")
 
 
@@ -163,7 +163,7 @@ def _describe_targets(targets: Mapping[TargetView, TargetHealth]) -> str:
 
 
 def target_warnings(snapshot: Snapshot) -> list[str]:
-    """Return what the guests' own failures mean for load balancers; of many, those without a live target first."""
+    """Return warnings about failed guests behind load balancers, those without a live target first."""
     balancers = load_balancer_health(snapshot)
     found = [
         f"{each.subject} has no live target for {first_few([one.socket for one in dead])}"
@@ -180,6 +180,6 @@ def _excluded_targets(each: LoadBalancerHealth) -> Iterator[str]:
         if health.state not in _DEAD:
             continue
         if target.monitor is not None and target.monitor.is_online is False:
-            yield f"{each.subject} leads nobody to Port/{target.port}: {health.why}"
+            yield f"{each.subject} sends no connections to Port/{target.port}: {health.why}"
         elif health.state is TargetState.STOPPED and not each.view.is_checked:
             yield f"{each.subject} has no health check and still sends connections to Port/{target.port}: {health.why}"

@@ -1,6 +1,6 @@
-"""What keeps another host from taking over active-backup databases, though all is well as long as nothing dies.
+"""Health rules for Pacemaker: faults that would prevent a failover of active-backup databases. Pure.
 
-Rules of `ovenbird.plan.health.assessment`, kept apart for length. Only the observer's own Pacemaker is asked.
+Only the observer's own Pacemaker is queried.
 """
 
 from __future__ import annotations
@@ -12,36 +12,49 @@ from ovenbird.plan.health.reason import Reason, degraded, down
 
 
 def pacemaker_rules(snapshot: Snapshot) -> Iterator[Reason]:
-    """Judge Pacemaker, where it was asked."""
+    """Check Pacemaker, if it was queried."""
     report, observer = snapshot.pacemaker, snapshot.observer
     if not snapshot.pacemaker_answers:
-        message = f"Pacemaker of {observer} does not answer: it neither takes over, nor does it hand over"
-        yield degraded("pacemaker.silent", observer, message, "`systemctl status pacemaker corosync` there")
+        message = (
+            f"Pacemaker on {observer} is not responding: this host can neither take over nor hand over the databases"
+        )
+        yield degraded("pacemaker.silent", observer, message, "On that host, run `systemctl status pacemaker corosync`")
     if report is None:
         return
     if report.in_maintenance:
-        message = "Pacemaker is in maintenance mode: no host takes over"
-        yield degraded("pacemaker.maintenance", observer, message, "`crm_attribute --name maintenance-mode --delete`")
+        message = "Pacemaker is in maintenance mode: database failover is disabled"
+        yield degraded(
+            "pacemaker.maintenance", observer, message, "Run `crm_attribute --name maintenance-mode --delete`"
+        )
     if report.missing_votes > len(report.offline):
-        message = "the witness does not vote: if a central host dies now, the databases stop"
-        hint = "`systemctl status corosync-qnetd` there; `ovenbird host add NAME --witness` puts another in its place"
+        message = "the witness is not voting: if a central host fails now, the databases stop"
+        hint = (
+            "On the witness, run `systemctl status corosync-qnetd`; to replace it, run `ovenbird host add NAME "
+            "--witness`"
+        )
         yield degraded("pacemaker.no_witness", observer, message, hint)
     serving = (MemberState.LEADER, MemberState.FOLLOWER)
     running = {one.host for database in snapshot.databases for one in database.members_in(*serving)}
-    for host in sorted(running & set(report.offline)):  # of one that is off, its copies tell
-        message = f"{host} has its copies, but its Pacemaker is not heard: it does not take over"
-        yield degraded("pacemaker.offline", host, message, f"`systemctl status pacemaker corosync` on {host}")
+    for host in sorted(running & set(report.offline)):  # the replica rules report a host that is down
+        message = f"{host} runs its databases but is offline in Pacemaker, so it cannot take over"
+        yield degraded("pacemaker.offline", host, message, f"On {host}, run `systemctl status pacemaker corosync`")
     for host in report.standby:
-        hint = f"`crm_standby --node {host} --delete` ends that"
-        yield degraded("pacemaker.standby", host, f"{host} is in standby: it does not take over", hint)
+        hint = f"Run `crm_standby --node {host} --delete` to leave standby mode"
+        yield degraded("pacemaker.standby", host, f"{host} is in Pacemaker standby mode, so it cannot take over", hint)
     host, _, why = report.failed_fencing.partition(" at ")
     if host in report.offline:
-        message = f"{host} could not be switched off ({why}): nobody takes over from it"
-        hint = f"see that it is off; then `stonith_admin --confirm {host}` on {observer} has another host take over"
+        message = f"fencing {host} failed ({why}): no host can take over from it"
+        hint = (
+            f"Make sure that {host} is powered off, then run `stonith_admin --confirm {host}` on {observer} to "
+            "allow failover"
+        )
         is_down = not set(report.promoted) & set(report.online)
         yield (down if is_down else degraded)("pacemaker.fence_failed", host, message, hint)
     elif report.is_fencing and report.idle_fences and not report.offline:
-        message = f"{', '.join(report.idle_fences)} cannot be used: if such a host dies, nobody takes over from it"
+        message = (
+            f"fencing is unavailable ({', '.join(report.idle_fences)}): if that host fails, no other can take "
+            "over from it"
+        )
         yield degraded(
-            "pacemaker.no_fence", observer, message, "its management card must answer; `crm_mon -1` says more"
+            "pacemaker.no_fence", observer, message, "Check that its BMC responds; run `crm_mon -1` for details"
         )

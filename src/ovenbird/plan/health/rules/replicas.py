@@ -1,7 +1,4 @@
-"""What speaks against active-backup databases: one host must have the active one, and the others all of it.
-
-Rules of `ovenbird.plan.health.assessment`, kept apart for length.
-"""
+"""Health rules for active-backup databases: exactly one host must be active, and the standbys must be in sync. Pure."""
 
 from __future__ import annotations
 
@@ -11,30 +8,34 @@ from ovenbird.plan.health.observation import DatabaseView, MemberState
 from ovenbird.plan.health.reason import Reason, because, degraded, down
 
 MAX_LAG_S = 8
-"""Copies are usually milliseconds behind."""
+"""Replication lag is normally a few milliseconds."""
 
 
 def replica_rules(database: DatabaseView, observer: str) -> Iterator[Reason]:
-    """Judge one database."""
+    """Check one active-backup database."""
     name, active = database.name, database.members_in(MemberState.LEADER)
     if not active:
         unknown = database.members_in(MemberState.UNKNOWN)
-        asked = f"; {', '.join(one.host for one in unknown)} could not be asked" if unknown else ""
+        asked = f"; no response from {', '.join(one.host for one in unknown)}" if unknown else ""
         why = database.promotion_blocker
-        hint = f"{observer} must not take over: {why}" if why else "Pacemaker decides who takes over: `crm_mon -1`"
-        yield down("database.no_active", name, f"no host has the active {name}{asked}", hint)
+        hint = (
+            f"{observer} cannot be promoted: {why}"
+            if why
+            else "Run `crm_mon -1` to see why Pacemaker has not promoted a host"
+        )
+        yield down("database.no_active", name, f"{name} is not active on any host{asked}", hint)
     elif len(active) > 1:
         hosts = " and ".join(one.host for one in active)
-        hint = "end one of them: `systemctl stop pacemaker` on the host whose changes may be lost"
-        yield down("database.two_active", name, f"{hosts} each have an active {name}", hint)
+        hint = "Run `systemctl stop pacemaker` on the host whose changes you can afford to lose"
+        yield down("database.two_active", name, f"split brain: {name} is active on {hosts}", hint)
     for one in database.members_in(MemberState.DISCONNECTED, MemberState.ABSENT, MemberState.UNKNOWN):
         if active:
-            message = f"{name}: the copy of {one.host} does not follow{because(one.why)}: it could not take over"
-            yield degraded("database.copy_behind", name, message, f"`ovenbird status` on {one.host} says more")
+            message = f"{name}: the standby on {one.host} is not replicating{because(one.why)} and cannot take over"
+            yield degraded("database.copy_behind", name, message, f"Run `ovenbird status` on {one.host} for details")
     for one in database.members_in(MemberState.FOLLOWER):
         if one.behind_s is not None and one.behind_s >= MAX_LAG_S:
             message = (
-                f"{name}: the copy of {one.host} is {one.behind_s} s behind: if the active host died now, that is lost"
+                f"{name}: the standby on {one.host} is {one.behind_s} s behind; a failover now would lose those changes"
             )
-            hint = f"see the load of {one.host}, and the network between the two hosts"
+            hint = f"check the load on {one.host} and the network between the two hosts"
             yield degraded("database.copy_late", name, message, hint)

@@ -1,9 +1,9 @@
-"""Health rules for tunnels, from the agents' probes (`plan.host.tunnel_probes`). Pure.
+"""Health rules for tunnels, based on the agents' probes (`plan.host.tunnel_probes`). Pure.
 
-| rule | triggers when | verdict |
+| rule | triggers when | status |
 |---|---|---|
-| tunnel.down | a tunnel in use returns no probe, and the peer is up and would return them | degraded |
-| tunnel.mtu | it returns small probes, and none of the underlay's MTU | degraded |
+| tunnel.down | a tunnel in use returns no probes, although the peer is up and able to reply | degraded |
+| tunnel.mtu | a tunnel returns small probes, but none of the size of the underlay MTU | degraded |
 | tunnel.nic_mtu | a host's underlay interface has an MTU below the cluster's | degraded |
 | tunnel.unknown | a host has not been able to probe for `UNKNOWN_GRACE_S` | unknown |
 """
@@ -26,7 +26,7 @@ Pair = tuple[str, str]
 
 
 def tunnel_rules(snapshot: Snapshot) -> Iterator[Reason]:
-    """Judge the tunnels, and leave out what other rules say about a host or a BFD session."""
+    """Check the tunnels, omitting faults that other rules report for a host or a BFD session."""
     dead = down_by_bfd(snapshot)
     reports = {
         host: report.facts.tunnels
@@ -38,7 +38,7 @@ def tunnel_rules(snapshot: Snapshot) -> Iterator[Reason]:
     yield from (_interface_mtu_too_small(host, report, mtu) for host, report in narrow.items())
     yield from _unmeasured(snapshot, reports)
     faults = [(host, fault) for host, report in reports.items() for fault in report.faults if fault.peer not in dead]
-    # A small probe that comes back proves the peer alive, even if the same fault keeps its reports from arriving.
+    # A reply to a small probe proves that the peer is up, even if the same fault blocks its reports.
     path_mtus = {_pair(host, fault.peer): fault.path_mtu for host, fault in faults if fault.path_mtu}
     answering = _responsive_hosts(snapshot, reports)
     silent = {_pair(host, fault.peer) for host, fault in faults if not fault.path_mtu and fault.peer in answering}
@@ -49,15 +49,15 @@ def tunnel_rules(snapshot: Snapshot) -> Iterator[Reason]:
 
 
 def tunnel_down(host: str, peers: Sequence[str]) -> Reason:
-    """Return the reason for tunnels of one host that pass nothing."""
-    message = f"{_tunnels(host, peers)} {'is' if len(peers) == 1 else 'are'} down: no probe comes back"
-    place = f"{host}, on {peers[0]} and between them" if len(peers) == 1 else f"{host} and in front of it"
+    """Return the reason for one host's tunnels that pass no traffic."""
+    message = f"{_tunnels(host, peers)} {'is' if len(peers) == 1 else 'are'} down: probes get no reply"
+    place = f"{host}, on {peers[0]} and between them" if len(peers) == 1 else f"{host} and upstream of it"
     hint = f"allow UDP port 6081 in both directions: check the firewalls on {place} (`nft list ruleset`)"
     return degraded("tunnel.down", _subject(host, peers), message, hint)
 
 
 def tunnel_too_small(host: str, peers: Sequence[str], path_mtu: int, underlay_mtu: int) -> Reason:
-    """Return the reason for tunnels of one host that pass only small packets."""
+    """Return the reason for one host's tunnels that pass only small packets."""
     message = (
         f"{_tunnels(host, peers)} {'drops' if len(peers) == 1 else 'drop'} full-size packets: "
         f"the path MTU is about {path_mtu}, underlay_mtu is {underlay_mtu}"
@@ -74,7 +74,9 @@ def _interface_mtu_too_small(host: str, report: TunnelsReport, mtu: int) -> Reas
         f"the underlay interface {report.interface} of {host} has MTU {report.interface_mtu}, "
         f"below the cluster's underlay_mtu of {mtu}: full-size packets are lost"
     )
-    hint = f"on {host}: `ip link set {report.interface} mtu {mtu}`, and the same in its network configuration"
+    hint = (
+        f"On {host}, run `ip link set {report.interface} mtu {mtu}` and set the same MTU in its network configuration"
+    )
     return degraded("tunnel.nic_mtu", host, message, hint)
 
 
@@ -82,12 +84,12 @@ def _unmeasured(snapshot: Snapshot, reports: Mapping[str, TunnelsReport]) -> Ite
     registered = [one for one in snapshot.chassis if one.registered is not False]
     for one in registered if len(registered) > 1 else ():
         if one.name in reports and (why := reports[one.name].unmeasured) and not one.dead_daemons:
-            hint = f"on {one.name}: `ovs-vsctl show`, and see ovs-vswitchd.log"
+            hint = f"On {one.name}, run `ovs-vsctl show` and see ovs-vswitchd.log"
             yield unknown("tunnel.unknown", one.name, f"the tunnels of {one.name} are not being probed: {why}", hint)
 
 
 def _responsive_hosts(snapshot: Snapshot, reports: Mapping[str, TunnelsReport]) -> set[str]:
-    """Return the hosts that should return probes. One that lost power has an older heartbeat than any such fault."""
+    """Return the hosts that should reply to probes. A host that lost power has an older heartbeat than the fault."""
     return {
         one.name
         for one in snapshot.chassis
@@ -102,7 +104,7 @@ def _bfd_down(snapshot: Snapshot) -> set[Pair]:
 
 
 def _by_host(pairs: Collection[Pair]) -> Iterator[tuple[str, list[str]]]:
-    """Yield each pair once, under the host that is in most of them."""
+    """Yield each pair once, grouped under the host that occurs in the most pairs."""
     left = sorted(pairs)
     while left:
         counts = Counter(host for pair in left for host in pair)
@@ -123,4 +125,4 @@ def _tunnels(host: str, peers: Sequence[str]) -> str:
     if len(peers) == 1:
         return f"the Geneve tunnel between {host} and {peers[0]}"
     more = f" and {len(peers) - MAX_NAMED} more" if len(peers) > MAX_NAMED else ""
-    return f"the Geneve tunnels of {host} to {', '.join(peers[:MAX_NAMED])}{more}"
+    return f"the Geneve tunnels from {host} to {', '.join(peers[:MAX_NAMED])}{more}"

@@ -1,14 +1,15 @@
-"""Health rules for workloads, and for routers that others created. Pure.
+"""Health rules for workloads and for foreign routers, which other systems have created. Pure.
 
 | rule | triggers when |
 |---|---|
-| workload.FAULT | a running workload has no network for a reason inside the cluster; see `running.Fault` |
-| workload.host_down | a host with workloads or others' gateway ports is dead, cut off or silent |
+| workload.FAULT | a running workload is disconnected by a fault in the cluster; see `workload_inventory.Fault` |
+| workload.host_down | a host with workloads or foreign gateway ports is down, unreachable or not reporting |
 | workload.unknown | SB has not been readable for `UNKNOWN_GRACE_S` |
 | foreign_router.no_gateway | no chassis has claimed its gateway port for `UNKNOWN_GRACE_S` |
-| foreign_router.bad_gateway | the gateway that has claimed it has a bad uplink, or none, to its physical network |
+| foreign_router.bad_gateway | its active gateway has a failed uplink, or none, to its physical network |
 
-All degrade. A fault in a guest's own configuration is a warning, and a stopped guest is no workload.
+All of them make the status DEGRADED. A fault in a guest's own configuration is a warning, and a stopped guest does not
+count as a workload.
 """
 
 from __future__ import annotations
@@ -21,17 +22,17 @@ from ovenbird.plan.health.observation import Snapshot
 from ovenbird.plan.health.reason import UNKNOWN_GRACE_S, Reason, degraded, unknown
 from ovenbird.plan.workloads.workload_inventory import Fault, GatewayPort, Workload, WorkloadInventory
 
-LIST_HINT = "`ovenbird port list` shows the state of each workload"
-MOVE_HINT = "Ovenbird does not move others' routers: repair the gateway, or move them in the system that created them"
+LIST_HINT = "run `ovenbird port list` to see the state of each workload"
+MOVE_HINT = "Ovenbird does not move foreign routers: repair the gateway, or move them in the system that created them"
 
 
 def workload_rules(snapshot: Snapshot) -> Iterator[Reason]:
-    """Judge the workloads."""
+    """Check the workloads."""
     running = snapshot.running
     yield from _down_hosts(running)
     if running.unreadable:
         if running.unreadable_s > UNKNOWN_GRACE_S:
-            message = f"whether workloads are bound is unknown: SB cannot be read ({running.unreadable})"
+            message = f"the workloads' port bindings are unknown: SB cannot be read ({running.unreadable})"
             yield unknown("workload.unknown", "workloads", message)
         return
     yield from _faults(running)
@@ -40,10 +41,10 @@ def workload_rules(snapshot: Snapshot) -> Iterator[Reason]:
 
 
 def workload_warnings(running: WorkloadInventory) -> Iterator[str]:
-    """Yield the faults that lie in a guest's own configuration."""
+    """Yield the faults in the guests' own configuration."""
     for each in running.workloads():
         if each.fault is Fault.NO_PORT:
-            yield f"a guest on {each.host} is plugged in as {each.port}, and no Port is called so: it has no network"
+            yield (f"a guest on {each.host} has no network: it is plugged in as {each.port}, but no Port has that name")
         elif each.fault is Fault.WRONG_MAC:
             yield f"the guest of Port/{each.port} on {each.host} {each.detail.removeprefix('the guest ')} ({each.cure})"
 
@@ -52,7 +53,7 @@ def _down_hosts(running: WorkloadInventory) -> Iterator[Reason]:
     for host, why in sorted(running.down.items()):
         workloads, routers = [each.port for each in running.on(host)], _routers(running.gateway_ports_on(host))
         there = [f"workloads {first_few(workloads)}"] if workloads else []
-        there += [f"others' routers {routers}"] if routers else []
+        there += [f"foreign routers {routers}"] if routers else []
         if there:
             message = f"{' and '.join(there)} on {host} may have no network: {why}"
             yield degraded("workload.host_down", host, message, f"bring {host} back, or start them on another host")
@@ -65,8 +66,8 @@ def _faults(running: WorkloadInventory) -> Iterator[Reason]:
             alike[each.fault, "" if each.fault is Fault.CONTESTED else each.host].append(each)
     yield from _contested(running, alike.pop((Fault.CONTESTED, ""), ()))
     for (fault, host), (first, *others) in alike.items():
-        message = f"the workload of port {first.port} on {host} has no network: {first.detail}"
-        message += f" (likewise {first_few([each.port for each in others])})" if others else ""
+        message = f"the workload on port {first.port} on {host} has no network: {first.detail}"
+        message += f" (also affected: {first_few([each.port for each in others])})" if others else ""
         hint = first.cure if "`" in first.cure else f"{first.cure}; {LIST_HINT}"
         yield degraded(f"workload.{fault.value}", first.port, message, hint)
 
@@ -78,15 +79,15 @@ def _contested(running: WorkloadInventory, contested: Sequence[Workload]) -> Ite
             hosts[each.port].append(each.host)
     for port, there in sorted(hosts.items()):
         places = " and ".join(sorted(there) if len(there) > 1 else [*there, "another host"])
-        message = f"guests on {places} claim Port/{port}, and take it from each other"
-        yield degraded("workload.contested", port, message, f"stop all but one; {LIST_HINT}")
+        message = f"guests on {places} claim Port/{port}, so its binding flaps between them"
+        yield degraded("workload.contested", port, message, f"stop all but one of the guests; {LIST_HINT}")
 
 
 def _unclaimed(running: WorkloadInventory) -> Iterator[Reason]:
     ports = [each for each in running.gateway_ports if not each.host and each.unclaimed_s > UNKNOWN_GRACE_S]
     if ports:
-        message = f"no chassis has claimed the gateway port of others' routers: {_routers(ports)}"
-        hint = "give them a gateway that is up, in the system that created them"
+        message = f"no chassis has claimed the gateway port of these foreign routers: {_routers(ports)}"
+        hint = "assign them a gateway that is up, in the system that created them"
         yield degraded("foreign_router.no_gateway", ports[0].router, message, hint)
 
 
@@ -97,8 +98,8 @@ def _on_bad_gateways(snapshot: Snapshot) -> Iterator[Reason]:
         if each.host and each.physnet and each.host not in snapshot.running.down:
             alike[each.host, each.physnet].append(each)
     for (host, physnet), ports in sorted(alike.items()):
-        if why := bad.get((host, physnet)) or ("" if ports[0].is_mapped else "it has no uplink there"):
-            message = f"others' routers {_routers(ports)} stay on {host}, which cannot reach {physnet}: {why}"
+        if why := bad.get((host, physnet)) or ("" if ports[0].is_mapped else "it has no uplink to that network"):
+            message = f"foreign routers {_routers(ports)} are active on {host}, which cannot reach {physnet}: {why}"
             yield degraded("foreign_router.bad_gateway", host, message, MOVE_HINT)
 
 
