@@ -1,15 +1,15 @@
-// Shows what the API tells, and asks again: every few seconds, and at once when something has happened.
+// Renders the API's data, and refreshes it every few seconds and immediately after each event.
 // Every state comes from the API; none is derived here.
-// What people and hosts have written becomes text nodes only; this module never writes markup.
+// Text from users and hosts is inserted only as text nodes; this module never writes markup.
 
-const ASK_MS = 5000, HIDDEN_MS = 60000, OLD_S = 12, MOST_EVENTS = 40;
+const REFRESH_MS = 5000, HIDDEN_MS = 60000, STALE_S = 12, MAX_EVENTS = 40;
 const SIGNS = {well: "✔", care: "▲", bad: "✖", drained: "‖", unknown: "?"};
 const WORDS = {well: "ok", care: "warning", bad: "down", drained: "drained", unknown: "unknown"};
 const VERDICTS = {healthy: "✔ HEALTHY", degraded: "▲ DEGRADED", down: "✖ DOWN"};
 const SVG = "http://www.w3.org/2000/svg";
 
 let data = JSON.parse(document.getElementById("data").textContent);
-let seenMs = performance.now(), asking = 0, trouble = "", router = "", timer = 0;
+let seenMs = performance.now(), requestCount = 0, lastError = "", router = "", timer = 0;
 const events = new Map(), fresh = new Set(), shown = {};
 
 function fill(made, attributes, children) {
@@ -25,17 +25,17 @@ const svg = (tag, attributes = {}, ...children) => fill(document.createElementNS
 const code = (text) => el("code", {}, text);
 const title = (text, command) => el("h2", {}, text, code(command));
 const state = (name, word = WORDS[name]) => el("span", {class: `state ${name}`}, `${SIGNS[name]} ${word}`);
-/** Text in which commands stand between backticks. */
+/** Render text in which commands are enclosed in backticks. */
 const prose = (text) => text.split("`").map((part, at) => (at % 2 ? code(part) : part));
-/** What a table leaves out: it has the worst rows first. */
-const rest = ({count, shown}) => (count > shown.length ? el("p", {class: "quiet"}, `and ${count - shown.length} more, none of them worse`) : "");
+/** Summarize the rows that a table omits. Tables list the worst rows first. */
+const rest = ({count, shown}) => (count > shown.length ? el("p", {class: "quiet"}, `and ${count - shown.length} more, none in a worse state`) : "");
 
 function clock(ms) {
   const at = new Date(ms), day = at.toDateString() === new Date().toDateString() ? "" : `${at.getDate()}.${at.getMonth() + 1}. `;
   return day + at.toLocaleTimeString("sv-SE");
 }
 
-/** Build a part anew if what it shows has changed; who has the keyboard in it keeps it. */
+/** Rebuild a section if its data has changed, keeping the keyboard focus and the scroll position. */
 function show(id, part, build) {
   const text = JSON.stringify(part);
   if (shown[id] === text) return;
@@ -48,35 +48,35 @@ function show(id, part, build) {
 }
 
 function verdict() {
-  const age = Math.round((performance.now() - seenMs) / 1000), old = age > OLD_S;
+  const age = Math.round((performance.now() - seenMs) / 1000), old = age > STALE_S;
   const [first, ...others] = data.matters;
   const more = others.length ? `, and ${others.length} more` : "";
   const what = old
-    ? `No news${trouble && `: ${trouble}`}. It was ${data.verdict}. Type ovenbird status`
-    : [first ? first.title + more : "nothing to do", data.traffic].filter(Boolean).join("; ");
+    ? `No recent data${lastError && `: ${lastError}`}. The last known status was ${data.verdict}. Run ovenbird status`
+    : [first ? first.title + more : "no problems", data.traffic].filter(Boolean).join("; ");
   const place = document.getElementById("verdict");
-  const seen = `cluster ${data.cluster}, as ${data.observer} sees it; data is ${age} s old`;
+  const seen = `cluster ${data.cluster}, as seen from ${data.observer}; updated ${age} s ago`;
   place.className = old ? "old" : data.verdict;
   document.querySelector("main").className = `${old ? "old" : ""} ${first || data.warnings.length ? "" : "fine"}`;
   document.title = `${old ? "?" : VERDICTS[data.verdict]} ${data.cluster}`;
   show("verdict", [old, data.verdict, what, data.pause], () => [
-    el("strong", {}, old ? "? NOT KNOWN" : VERDICTS[data.verdict]), el("span", {class: "what"}, what),
+    el("strong", {}, old ? "? UNKNOWN" : VERDICTS[data.verdict]), el("span", {class: "what"}, what),
     el("span", {class: "seen", "aria-live": "off"}),
-    !data.pause ? "" : el("span", {class: "pause"}, `‖ PAUSED by ${data.pause.by || "somebody"} until ${clock(1000 * data.pause.until_s)}: ${data.pause.reason}. `, code("ovenbird resume"), " ends it"),
+    !data.pause ? "" : el("span", {class: "pause"}, `‖ PAUSED by ${data.pause.by || "an unknown user"} until ${clock(1000 * data.pause.until_s)}: ${data.pause.reason}. `, code("ovenbird resume"), " ends it"),
   ]);
   place.querySelector(".seen").textContent = seen;
 }
 
 function matters([found, warnings]) {
-  return [title(found.length ? "What to do" : "Worth knowing", "ovenbird status"), ...found.map((each) => el("article", {class: `matter ${each.verdict}`},
+  return [title(found.length ? "Problems" : "Warnings", "ovenbird status"), ...found.map((each) => el("article", {class: `matter ${each.verdict}`},
     el("h3", {}, each.title),
     each.effects.length ? el("ul", {}, each.effects.map((text) => el("li", {}, text))) : "",
     el("ol", {class: "steps"}, each.steps.map((text) => el("li", {}, prose(text)))),
-    each.signs.length ? el("details", {}, el("summary", {}, "How it is known"), el("ul", {}, each.signs.map((text) => el("li", {}, text)))) : "",
+    each.signs.length ? el("details", {}, el("summary", {}, "Evidence"), el("ul", {}, each.signs.map((text) => el("li", {}, text)))) : "",
   )), warnings.map((text) => el("p", {}, state("care", ""), prose(text)))];
 }
 
-function happened(list) {
+function eventList(list) {
   return [title("Events", "ovenbird events --follow"), el("ol", {class: "events", tabindex: 0, id: "events-list"}, list.map((each) => el("li", {class: fresh.has(each.id) && "new"},
     el("time", {datetime: new Date(each.at_ms).toISOString()}, clock(each.at_ms)),
     el("span", {}, each.by && `${each.by}@${each.address || each.host}: `, each.text),
@@ -87,37 +87,37 @@ function hosts([found, backup]) {
   const names = Object.keys(found.shown.find((each) => Object.keys(each.databases).length)?.databases ?? {});
   const row = (each) => el("tr", {},
     el("th", {scope: "row"}, each.name), el("td", {class: "quiet"}, each.roles.join(", ")),
-    el("td", {title: each.note}, state(each.state), each.silent_s ? el("div", {class: "quiet"}, "agent silent") : ""),
+    el("td", {title: each.note}, state(each.state), each.silent_s ? el("div", {class: "quiet"}, "no heartbeat") : ""),
     names.map((name) => el("td", {"data-of": each.databases[name] && name, class: ["leader", "follower", undefined].includes(each.databases[name]) ? "" : each.state},
-      {leader: "★ leads", follower: "follows"}[each.databases[name]] ?? each.databases[name] ?? "")),
+      {leader: "★ leader"}[each.databases[name]] ?? each.databases[name] ?? "")),
     el("td", {}, each.does.join("; ")));
-  const saved = backup.made_s ? `Newest backup on ${backup.host}: ${clock(1000 * backup.made_s)}. ` : `${backup.host} has no backup yet. `;
+  const saved = backup.made_s ? `Latest backup on ${backup.host}: ${clock(1000 * backup.made_s)}. ` : `${backup.host} has no backup yet. `;
   return [title("Hosts", "ovenbird status"), el("div", {class: "many", id: "all-hosts"}, el("table", {class: "cards"},
-    el("thead", {}, el("tr", {}, ["host", "role", "state", ...names, "does"].map((text) => el("th", {scope: "col"}, text)))),
+    el("thead", {}, el("tr", {}, ["host", "roles", "state", ...names, "activity"].map((text) => el("th", {scope: "col"}, text)))),
     el("tbody", {}, found.shown.map(row))), rest(found)),
     el("p", {class: "quiet"}, saved, code("ovenbird backup list")),
-    el("p", {class: "quiet"}, "What would be lost if one died now: ", code(`ovenbird check --without ${found.shown[0]?.name ?? "HOST"}`))];
+    el("p", {class: "quiet"}, "To see the impact of a host failure: ", code(`ovenbird check --without ${found.shown[0]?.name ?? "HOST"}`))];
 }
 
 function routers([found, chosen]) {
-  if (!found.shown.length) return [title("Routers", "ovenbird gateway list"), el("p", {}, found.are_known ? "No router has a way outside." : "Who carries routers is not known.")];
+  if (!found.shown.length) return [title("Routers", "ovenbird gateway list"), el("p", {}, found.are_known ? "No router has an external network." : "The routers' active gateways are unknown.")];
   const one = found.shown.find((each) => each.name === chosen) ?? found.shown[0];
-  const does = (of, each) => {
+  const gatewayState = (of, each) => {
     const word = each.state !== "well" ? WORDS[each.state] : each.name === of.active ? "active" : "standby";
     return el("div", {title: each.note}, `${each.name} `, state(each.state, word));
   };
   const row = (each) => el("tr", {class: each === one && "chosen"},
     el("th", {scope: "row"}, el("button", {id: `choose ${each.name}`, "aria-pressed": each === one, click: () => { router = each.name; render(); }}, each.name)),
-    el("td", {}, each.active ? each.gateways.filter((other) => other.name === each.active).map((other) => does(each, other)) : state(each.state, each.note)),
+    el("td", {}, each.active ? each.gateways.filter((other) => other.name === each.active).map((other) => gatewayState(each, other)) : state(each.state, each.note)),
     el("td", {}, each.since_ms ? `since ${clock(each.since_ms)}: ${each.cause}` : ""),
-    el("td", {}, each.gateways.filter((other) => other.name !== each.active).slice(0, 3).map((other) => does(each, other))));
+    el("td", {}, each.gateways.filter((other) => other.name !== each.active).slice(0, 3).map((other) => gatewayState(each, other))));
   const change = (each) => el("li", {}, el("time", {}, clock(each.at_ms)), el("span", {},
-    `${each.from || "none"} → ${each.to}: ${each.cause}`, each.outage_ms === null ? "" : `, out for ~${each.outage_ms} ms`));
+    `${each.from || "none"} → ${each.to}: ${each.cause}`, each.outage_ms === null ? "" : `, outage ~${each.outage_ms} ms`));
   return [title("Routers", "ovenbird gateway list"), el("div", {class: "halves"},
     el("div", {class: "many", tabindex: 0, id: "all-routers"}, el("table", {class: "cards"},
-      el("thead", {}, el("tr", {}, ["router", "active gateway", "why there", "standbys"].map((text) => el("th", {scope: "col"}, text)))),
+      el("thead", {}, el("tr", {}, ["router", "active gateway", "last change", "standbys"].map((text) => el("th", {scope: "col"}, text)))),
       el("tbody", {}, found.shown.map(row))), rest(found)),
-    el("div", {}, title(`Changes of ${one.name}`, `ovenbird gateway history --router ${one.name.split("_")[0]}`),
+    el("div", {}, title(`Gateway history of ${one.name}`, `ovenbird gateway history --router ${one.name.split("_")[0]}`),
       el("ol", {class: "events", tabindex: 0, id: "changes"}, one.changes.map(change))))];
 }
 
@@ -129,49 +129,49 @@ function tables(found) {
 }
 
 function drills(runs) {
-  if (!runs.length) return [title("Drills", "ovenbird drill list"), el("p", {class: "quiet"}, "No reports here. ", code("ovenbird page --reports FOLDER"), " shows those of another folder.")];
-  const waited = (what, ms) => (typeof ms === "number" ? el("td", {"data-of": what}, `${Math.round(ms)} ms`) : el("td"));
+  if (!runs.length) return [title("Drills", "ovenbird drill list"), el("p", {class: "quiet"}, "No drill reports found. To show those in another directory, run ", code("ovenbird ui --reports DIRECTORY"), ".")];
+  const outage = (what, ms) => (typeof ms === "number" ? el("td", {"data-of": what}, `${Math.round(ms)} ms`) : el("td"));
   const row = (each) => el("tr", {},
     el("th", {scope: "row"}, el("a", {id: `run ${each.name}`, href: `drill?run=${encodeURIComponent(each.name)}`}, short(each.drill, 40))),
     el("td", {}, state({pass: "well", fail: "bad"}[each.outcome] ?? "unknown", each.outcome)),
     el("td", {}, clock(each.at_ms)), el("td", {class: "quiet"}, each.where),
-    waited("packets", each.outage_ms), waited("changes", each.write_outage_ms),
-    el("td", {}, each.reasons[0], el("details", {}, el("summary", {}, "In a terminal"), code(each.command))));
+    outage("traffic outage", each.outage_ms), outage("write outage", each.write_outage_ms),
+    el("td", {}, each.reasons[0], el("details", {}, el("summary", {}, "Command"), code(each.command))));
   return [title("Drills", "ovenbird drill report FOLDER"), el("table", {class: "cards"},
-    el("thead", {}, el("tr", {}, ["drill", "verdict", "when", "where", "packets waited", "changes waited", "why"].map((text) => el("th", {scope: "col"}, text)))),
+    el("thead", {}, el("tr", {}, ["drill", "verdict", "time", "target", "traffic outage", "write outage", "reason"].map((text) => el("th", {scope: "col"}, text)))),
     el("tbody", {}, runs.map(row)))];
 }
 
-/** Only `ovenbird page` has reports: they are files of its machine. */
-async function askDrills() {
+/** Drill reports are local files, so `ovenbird ui` serves them, not the API. */
+async function refreshDrills() {
   const answer = await fetch("drills", {signal: AbortSignal.timeout(10000)}).catch(() => null);
   if (answer?.ok) show("drills", await answer.json(), drills);
 }
 
-const WIDE = 196, HIGH = 42, STEP = 54, TOP = 44, FULL = 1220;
+const BOX_WIDTH = 196, BOX_HEIGHT = 42, STEP = 54, TOP = 44, TOTAL_WIDTH = 1220;
 const short = (text, most) => (text.length > most ? `${text.slice(0, most - 1)}…` : text);
 
 function picture({layers, links}) {
-  const gap = (FULL - 16 - layers.length * WIDE) / (layers.length - 1), at = new Map();
-  layers.forEach((layer, column) => layer.nodes.forEach((node, row) => at.set(node.id, {column, x: 8 + column * (WIDE + gap), y: TOP + row * STEP})));
+  const gap = (TOTAL_WIDTH - 16 - layers.length * BOX_WIDTH) / (layers.length - 1), at = new Map();
+  layers.forEach((layer, column) => layer.nodes.forEach((node, row) => at.set(node.id, {column, x: 8 + column * (BOX_WIDTH + gap), y: TOP + row * STEP})));
   const rows = Math.max(1, ...layers.map((layer) => layer.nodes.length + (layer.more ? 1 : 0)));
-  const drawn = svg("svg", {viewBox: `0 0 ${FULL} ${TOP + rows * STEP}`, role: "group"});
+  const drawn = svg("svg", {viewBox: `0 0 ${TOTAL_WIDTH} ${TOP + rows * STEP}`, role: "group"});
   for (const link of [...links].sort((one, other) => (one.kind === "carries") - (other.kind === "carries"))) drawn.append(...line(link, at));
   layers.forEach((layer, column) => {
-    const x = 8 + column * (WIDE + gap);
+    const x = 8 + column * (BOX_WIDTH + gap);
     drawn.append(svg("text", {class: "title head", x, y: 14}, layer.title), svg("text", {class: "command head", x, y: 30}, layer.command));
-    for (const node of layer.nodes) drawn.append(box(node, at.get(node.id), () => light(drawn, node.id, links, at)));
+    for (const node of layer.nodes) drawn.append(box(node, at.get(node.id), () => highlight(drawn, node.id, links, at)));
     if (layer.more) drawn.append(svg("text", {class: "note head", x, y: TOP + layer.nodes.length * STEP + 16}, `and ${layer.more} more`));
   });
   drawn.addEventListener("mouseleave", () => drawn.classList.remove("some"));
   drawn.addEventListener("focusout", () => drawn.classList.remove("some"));
-  const legend = el("p", {class: "quiet"}, "Thick line: carries the router. Dashed: stands by. ✕ broken. ‖ drained. Point at something, or go there with Tab, to see what belongs to it.");
+  const legend = el("p", {class: "quiet"}, "Thick line: active gateway. Dashed line: standby. ✕ broken. ‖ drained. Hover over a box, or select it with Tab, to highlight its paths.");
   return [title("Network", "ovenbird get"), drawn, legend];
 }
 
 function line({one, other, kind}, at) {
   const from = at.get(one), to = at.get(other), same = from.column === to.column;
-  const x1 = from.x + (same ? 0 : WIDE), y1 = from.y + HIGH / 2, x2 = to.x, y2 = to.y + HIGH / 2, half = same ? x1 - 34 : (x1 + x2) / 2;
+  const x1 = from.x + (same ? 0 : BOX_WIDTH), y1 = from.y + BOX_HEIGHT / 2, x2 = to.x, y2 = to.y + BOX_HEIGHT / 2, half = same ? x1 - 34 : (x1 + x2) / 2;
   const mark = {"data-ends": JSON.stringify([one, other])};
   const path = svg("path", {...mark, class: kind.split(" ")[0], d: `M${x1} ${y1} C${half} ${y1} ${half} ${y2} ${x2} ${y2}`});
   const x = same ? x1 - 25 : half;
@@ -180,17 +180,17 @@ function line({one, other, kind}, at) {
 
 function box(node, {x, y}, lit) {
   const choose = () => { if (node.id.startsWith("router ")) { router = data.routers.shown.find((each) => each.name.split("_")[0] === node.name)?.name ?? router; render(); } };
-  const typed = (event) => { if (event.key === "Enter" || event.key === " ") { event.preventDefault(); choose(); } };
+  const onKey = (event) => { if (event.key === "Enter" || event.key === " ") { event.preventDefault(); choose(); } };
   const about = `${node.id.split(" ")[0]} ${node.name}: ${WORDS[node.state]}, ${node.note}`;
   return svg("g", {class: `node ${node.state}`, id: `node ${node.id}`, tabindex: 0, role: "button", "aria-label": about, "data-id": node.id,
-    mouseenter: lit, focus: lit, click: choose, keydown: typed},
-  svg("title", {}, `${node.name}: ${node.note}`), svg("rect", {x, y, width: WIDE, height: HIGH, rx: 6}),
+    mouseenter: lit, focus: lit, click: choose, keydown: onKey},
+  svg("title", {}, `${node.name}: ${node.note}`), svg("rect", {x, y, width: BOX_WIDTH, height: BOX_HEIGHT, rx: 6}),
   svg("text", {class: "sign", x: x + 9, y: y + 26}, SIGNS[node.state]),
   svg("text", {class: "name", x: x + 28, y: y + 18}, short(node.name, 22)), svg("text", {class: "note", x: x + 28, y: y + 33}, short(node.note, 30)));
 }
 
-/** Show what belongs to a node: all that lies on its ways outside and to workloads. */
-function light(drawn, id, links, at) {
+/** Highlight everything on a node's paths to the external networks and to the workloads. */
+function highlight(drawn, id, links, at) {
   const lit = new Set([id]);
   for (const side of [1, -1]) {
     const todo = [id];
@@ -211,37 +211,37 @@ function light(drawn, id, links, at) {
 
 function render() {
   for (const each of data.events) events.set(each.id, each);
-  const newest = [...events.values()].sort((one, other) => other.at_ms - one.at_ms).slice(0, MOST_EVENTS);
+  const newest = [...events.values()].sort((one, other) => other.at_ms - one.at_ms).slice(0, MAX_EVENTS);
   events.clear();
   for (const each of newest) events.set(each.id, each);
   verdict();
   show("matters", [data.matters, data.warnings], matters);
-  show("events", newest, happened);
+  show("events", newest, eventList);
   show("picture", data.picture, picture);
   show("hosts", [data.hosts, data.backup], hosts);
   show("tables", data.tables, tables);
   show("routers", [data.routers, router], routers);
 }
 
-async function ask() {
+async function refresh() {
   clearTimeout(timer);
-  const mine = ++asking;
-  askDrills();
+  const request = ++requestCount;
+  refreshDrills();
   try {
     const answer = await fetch("v1/page", {signal: AbortSignal.timeout(10000), cache: "no-store"}), text = await answer.text();
     if (!answer.ok) throw new Error(text.startsWith("{") ? JSON.parse(text).error.message : text.trim());
-    const told = JSON.parse(text);
-    if (mine !== asking) return;
-    [data, seenMs, trouble] = [told, performance.now(), ""];
+    const received = JSON.parse(text);
+    if (request !== requestCount) return;
+    [data, seenMs, lastError] = [received, performance.now(), ""];
     render();
   } catch (error) {
-    trouble = error.message;
+    lastError = error.message;
   }
-  if (mine === asking) soon(document.hidden ? HIDDEN_MS : ASK_MS);
+  if (request === requestCount) scheduleRefresh(document.hidden ? HIDDEN_MS : REFRESH_MS);
 }
-function soon(ms) {
+function scheduleRefresh(ms) {
   clearTimeout(timer);
-  timer = setTimeout(ask, ms);
+  timer = setTimeout(refresh, ms);
 }
 
 function listen() {
@@ -253,14 +253,14 @@ function listen() {
     events.set(event.id, event);
     fresh.add(event.id);
     render();
-    soon(300);
+    scheduleRefresh(300);
   };
-  stream.onerror = () => { if (stream.readyState === EventSource.CLOSED) setTimeout(listen, ASK_MS); };
+  stream.onerror = () => { if (stream.readyState === EventSource.CLOSED) setTimeout(listen, REFRESH_MS); };
 }
 
 render();
 listen();
-askDrills();
-soon(ASK_MS);
+refreshDrills();
+scheduleRefresh(REFRESH_MS);
 setInterval(verdict, 1000);
-document.addEventListener("visibilitychange", () => { if (!document.hidden) ask(); });
+document.addEventListener("visibilitychange", () => { if (!document.hidden) refresh(); });
