@@ -1,4 +1,4 @@
-"""Ovenbird keeps an OVN network up: databases, controllers and gateways, highly available."""
+"""Ovenbird keeps an OVN network highly available: its databases, controllers and gateways."""
 
 __version__ = "0.1.0"
-"""The release. A wheel or a package has the time of its sources appended: 0.1.0.20261226010433."""
+"""The release number. Wheels and packages append the source timestamp: 0.1.0.20261226010433."""

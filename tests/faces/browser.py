@@ -1,4 +1,4 @@
-"""A headless Chromium for tests, by way of chromedriver and the W3C's WebDriver protocol."""
+"""A headless Chromium for tests, driven through chromedriver and the W3C WebDriver protocol."""
 
 from __future__ import annotations
 
@@ -48,15 +48,15 @@ class Browser:
         self._ask("POST", "/url", {"url": url})
 
     def run(self, script: str, *arguments: Any) -> Any:
-        """Run a script in the page; return what it returns."""
+        """Run a script in the page and return its result."""
         return self._ask("POST", "/execute/sync", {"script": script, "args": list(arguments)})
 
     def text(self, selector: str = "body") -> str:
-        """The text that a person reads there."""
+        """Return the visible text of an element."""
         return str(self.run("return document.querySelector(arguments[0])?.innerText ?? ''", selector))
 
     def press(self, *keys: str) -> None:
-        """Press and release keys, one after the other; WebDriver has numbers for those without a character."""
+        """Press and release each key in turn. WebDriver has code points for keys without a character."""
         actions = [{"type": kind, "value": key} for key in keys for kind in ("keyDown", "keyUp")]
         self._ask("POST", "/actions", {"actions": [{"type": "key", "id": "keys", "actions": actions}]})
 
@@ -69,7 +69,7 @@ class Browser:
 
 @contextlib.contextmanager
 def browser(width: int = 1280, height: int = 900) -> Iterator[Browser]:
-    """Start a browser, and end it."""
+    """Run a browser for the duration of the context."""
     assert DRIVER is not None
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]

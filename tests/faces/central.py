@@ -1,7 +1,7 @@
-"""A central tier on loopback for tests of the faces: real databases, and the real API over a real controller candidate.
+"""Central hosts on loopback for CLI and API tests: real databases, and the real API over a real controller.
 
-Each "host" is a loopback address of its own, so that the standard ports are used and nothing clashes. Servers are
-child processes in the foreground; the APIs run in a thread with its own event loop, so that tests may run the CLI.
+Each "host" has its own loopback address, so the standard ports can be used without conflicts. The database servers are
+child processes. The APIs run in a thread with its own event loop, so that tests can run the CLI.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ DEADLINE_S = 20.0
 
 
 def describe(centrals: int, *, name: str = "test") -> Cluster:
-    """Return a description whose central hosts are loopback addresses that nobody else is likely to use."""
+    """Return a cluster configuration whose central hosts have random loopback addresses."""
     net = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}"
     hosts = [Host(name=f"c{n}", address=f"{net}.{n}", roles=frozenset({Role.CENTRAL})) for n in range(1, centrals + 1)]
     hosts += [
@@ -47,7 +47,7 @@ def describe(centrals: int, *, name: str = "test") -> Cluster:
 
 
 class Central:
-    """The databases and APIs of a described cluster, below one directory per host."""
+    """The databases and APIs of a cluster, with one directory per host."""
 
     def __init__(self, directory: Path, cluster: Cluster) -> None:
         self.cluster = cluster
@@ -112,12 +112,12 @@ class Central:
 
     def start(self, host: str, database: Database) -> None:
         """Start a member."""
-        described, layout = self.cluster.host(host), self.layout(host)
-        assert described is not None
+        config, layout = self.cluster.host(host), self.layout(host)
+        assert config is not None
         stem = layout.database_run(database)
         command = [
             "ovsdb-server",
-            f"--remote=ptcp:{database.client_port}:{described.address}",
+            f"--remote=ptcp:{database.client_port}:{config.address}",
             f"--remote=punix:{stem}.sock",
             f"--unixctl={stem}.ctl",
             f"--log-file={stem}.log",
@@ -127,7 +127,7 @@ class Central:
         self.servers[host, database] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
 
     def kill(self, host: str, database: Database) -> None:
-        """End a member as kill -9 does."""
+        """Kill a member with SIGKILL."""
         process = self.servers.pop((host, database))
         process.kill()
         process.wait(DEADLINE_S)
@@ -137,27 +137,27 @@ class Central:
         command = ["ovs-appctl", "-T", "2", "-t", control, "cluster/status", database.value]
 
         def settled() -> bool:
-            told = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False).stdout
-            has_leader = re.search(r"^Leader: (?!unknown)", told, re.M)
-            assert "Status: cluster member" in told and has_leader, f"{database.value} on {host}: {told}"
+            status = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False).stdout
+            has_leader = re.search(r"^Leader: (?!unknown)", status, re.M)
+            assert "Status: cluster member" in status and has_leader, f"{database.value} on {host}: {status}"
             return True
 
         eventually_sync(settled, within_s=DEADLINE_S)
 
     def start_api(self, host: str = "c1", *, cluster: Cluster | None = None) -> Path:
-        """Start a host's API (by another description if one is given); return its socket once it listens.
+        """Start a host's API, optionally with another configuration. Return its socket once it listens.
 
-        With keys in the description it is served elsewhere, too. The databases speak plain TCP all the same.
+        If the configuration has keys, the API is also served over TLS. The databases always use plain TCP.
         """
         begun = threading.Event()
-        described, layout = cluster or self.cluster, self.layout(host)
+        config, layout = cluster or self.cluster, self.layout(host)
         remotes = {database: self.cluster.remotes(database) for database in Database}
 
         async def run() -> None:
-            async with ControllerService(described, host, remotes=remotes) as service, asyncio.TaskGroup() as group:
+            async with ControllerService(config, host, remotes=remotes) as service, asyncio.TaskGroup() as group:
                 begun.set()
                 calls = await load_calls(service, layout)
-                own = next(each for each in described.hosts if each.name == host)
+                own = next(each for each in config.hosts if each.name == host)
                 group.create_task(serve(service, socket_path=self.socket(host), calls=calls))
                 group.create_task(serve_network(service, own, layout, calls))
 
@@ -173,7 +173,7 @@ class Central:
         return self.socket(host)
 
     def stop_api(self, host: str = "c1") -> None:
-        """End a host's API as the agent does."""
+        """Stop a host's API as the agent does."""
         task = self._apis.pop(host)
 
         async def stop() -> None:
@@ -186,7 +186,7 @@ class Central:
 
 @contextlib.contextmanager
 def central(directory: Path, centrals: int = 1) -> Iterator[Central]:
-    """Run a central tier with the API of its first host."""
+    """Run central hosts, with the API on the first one."""
     with Central(directory, describe(centrals)) as running:
         running.start_api()
         yield running

@@ -1,4 +1,4 @@
-"""Running the CLI as people do: as a process, with a deadline."""
+"""Runs the CLI as users do: as a subprocess, with a deadline."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ WITHOUT_LABS = [
     *("unshare", "--mount", "sh", "-c"),
     'mkdir -p /var/lib/ovenbird-lab && mount -t tmpfs labs /var/lib/ovenbird-lab && exec "$0" "$@"',
 ]
-"""Before a command that must not see the labs of other tests: without `--server` it would ask the one that is up."""
+"""Prefix that hides other tests' labs from a command, which would otherwise use the only running one."""
 
 
 @dataclass(frozen=True)
 class Done:
-    """A command that has ended."""
+    """A finished command."""
 
     status: int
     out: str
@@ -40,7 +40,7 @@ def ovenbird(
     timeout_s: float = DEADLINE_S,
     sees_labs: bool = True,
 ) -> Done:
-    """Run `ovenbird ARGS` to its end."""
+    """Run `ovenbird ARGS` and wait for it to exit."""
     servers = ["--server", f"unix:{server}"] if server else []
     clean = {key: value for key, value in os.environ.items() if not key.startswith("OVENBIRD_")}
     done = subprocess.run(

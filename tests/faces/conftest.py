@@ -1,4 +1,4 @@
-"""One central tier of one host for all tests that only need a working API; each test finds nothing declared."""
+"""One central host shared by all tests that only need a working API. Each test starts with no objects."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ DEPENDENTS_FIRST = ("FloatingIP", "Port", "Network", "Router", "ExternalNetwork"
 
 @pytest.fixture(scope="session")
 def running(tmp_path_factory):
-    """A central tier with one host and its API."""
+    """One central host with its API."""
     with central(tmp_path_factory.mktemp("central")) as tier:
         yield tier
 
 
 @pytest.fixture
 def tier(running: Central):
-    """That tier, with nothing declared."""
+    """That host, with no declared objects."""
     client = Client([running.socket()])
     client.delete("/v1/pause")
     for attachment in client.get("/v1/attachments")["attachments"]:
@@ -31,5 +31,5 @@ def tier(running: Central):
 
 @pytest.fixture
 def api(tier: Central) -> Client:
-    """A client of that tier's API."""
+    """A client for that host's API."""
     return Client([tier.socket()])

@@ -1,4 +1,4 @@
-// What a dashboard of our panels must be, by the types that Grafana publishes; a file says its enums as words.
+// The type of our dashboard, built from the types that Grafana publishes. In a JSON file, enums are plain strings.
 import type { Dashboard, DataSourceRef, FieldConfigSource, Panel } from '@grafana/schema';
 import type { Options as Stat } from '@grafana/schema/dist/esm/raw/composable/stat/panelcfg/x/StatPanelCfg_types.gen';
 import type {

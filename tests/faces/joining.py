@@ -34,7 +34,7 @@ from ovenbird.plan.declared.rows import row_uuid
 
 
 class Site:
-    """One central host, c1, whose join endpoints answer."""
+    """A cluster with one central host, c1, that serves the join endpoints."""
 
     def __init__(self, tier: Central, authority: CertificateAuthority) -> None:
         self.tier = tier
@@ -49,7 +49,7 @@ class Site:
         return False
 
     def new_host(self, name: str = "") -> NewHost:
-        """Return a machine with an empty disk, and a name and address of its own."""
+        """Return a machine with an empty disk and a unique name and address."""
         number = next(self._numbers)
         return NewHost(self, name or f"h{number}", f"10.0.0.{number}", Layout(self.tier.directory / f"disk{number}"))
 
@@ -99,10 +99,10 @@ class NewHost:
         self.layout = layout
 
     def join(self, token: Token, *roles: str) -> Cluster:
-        door = JoinClient(token)
-        door.verify_cluster()
+        client = JoinClient(token)
+        client.verify_cluster()
         host = ThisHost(name=self.name, address=self.address, interface="eth0", mtu=1500, uplinks={})
-        return join_cluster(door, host, [Role(role) for role in roles], self.layout)
+        return join_cluster(client, host, [Role(role) for role in roles], self.layout)
 
     def report(self, **changes: Any) -> None:
         """Write the heartbeat that its agent would write."""

@@ -1,4 +1,4 @@
-"""The HTTP API over a real unix socket, on real databases: answers, refusals, limits, life and death of the socket."""
+"""The HTTP API over a real Unix socket and real databases: responses, errors, limits and the socket's lifecycle."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def files(*texts):
 
 
 def raw(path: Path, request: bytes) -> tuple[int, dict]:
-    """Send bytes as they are; return the answer's status and JSON."""
+    """Send raw bytes. Return the response's status and JSON body."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(20)
         connection.connect(str(path))
@@ -57,7 +57,7 @@ def names(api: Client) -> set[str]:
     return {f"{one['kind']}/{one['name']}" for one in api.get("/v1/objects")["objects"]}
 
 
-def test_apply_declares_and_tells_what_changed(api):
+def test_apply_creates_objects_and_reports_the_changes(api):
     before = api.get("/v1/objects")["revision"]
     answer = api.post("/v1/apply", {"documents": files(NETWORK)})
     assert answer["revision"] == before + 1
@@ -71,7 +71,7 @@ def test_apply_declares_and_tells_what_changed(api):
     assert again["revision"] == before + 1
 
 
-def test_a_dry_run_tells_the_same_and_changes_nothing(api):
+def test_dry_run_reports_the_same_changes_without_applying_them(api):
     planned = api.post("/v1/apply", {"documents": files(NETWORK), "dry_run": True})
     assert names(api) == set()
     done = api.post("/v1/apply", {"documents": files(NETWORK)})
@@ -86,7 +86,7 @@ def test_several_files_are_one_change(api):
     assert names(api) == set()
 
 
-def test_the_problems_of_all_files_come_at_once(api):
+def test_problems_of_all_files_are_reported_together(api):
     with pytest.raises(UserError) as caught:
         api.post("/v1/apply", {"documents": files("kind: Nope\nname: a\n", "kind: [", NETWORK)})
     assert {problem.file for problem in caught.value.problems} == {"1.yaml", "2.yaml"}
@@ -105,7 +105,7 @@ def test_objects_are_listed_by_kind_and_shown_with_their_users_and_rows(api):
     assert "Logical_Switch" in {row["table"] for row in described["rows"]}
 
 
-def test_deleting_what_is_in_use_is_refused_and_says_by_what(api):
+def test_deleting_an_object_in_use_is_refused_and_names_its_users(api):
     api.post("/v1/apply", {"documents": files(NETWORK)})
     with pytest.raises(Refused) as caught:
         api.post("/v1/delete", {"objects": [{"kind": "Network", "name": "blue"}]})
@@ -115,7 +115,7 @@ def test_deleting_what_is_in_use_is_refused_and_says_by_what(api):
     assert names(api) == set()
 
 
-def test_attachments_are_wanted_listed_and_taken_back(api):
+def test_attachments_are_created_listed_and_deleted(api):
     api.post("/v1/apply", {"documents": files(NETWORK)})
     wanted = {"port": "vm1", "node": "n1", "spec": {"type": "namespace", "address": "dhcp"}}
     assert api.post("/v1/attachments", wanted)["node"] == "n1"
@@ -128,7 +128,7 @@ def test_attachments_are_wanted_listed_and_taken_back(api):
     assert api.get("/v1/attachments")["attachments"] == []
 
 
-def test_waiting_ends_at_its_deadline_and_names_the_culprit(api):
+def test_wait_times_out_and_names_the_lagging_component(api):
     """There is no northd here, so nothing is ever realised."""
     answer = api.post("/v1/wait", {"timeout_s": 0.3})
     assert answer["state"] == "lagging"
@@ -172,7 +172,7 @@ def test_refusals_have_their_status_and_code(tier, request_line, body, status, c
     assert set(answer["error"]) == {"code", "message", "subject", "evidence", "hint", "exit_status", "problems"}
 
 
-def test_a_request_that_is_too_large_is_refused_before_it_is_read_whole(tier):
+def test_oversized_request_is_refused_before_it_is_fully_read(tier):
     head = f"POST /v1/apply HTTP/1.1\r\nHost: x\r\nContent-Length: {10 * MAX_BODY_BYTES}\r\nConnection: close\r\n\r\n"
     status, answer = raw(tier.socket(), head.encode() + b"x" * (MAX_BODY_BYTES + 1))
     assert (status, answer["error"]["code"]) == (400, "bad_request")
@@ -198,7 +198,7 @@ def test_every_error_has_an_http_status(error, status):
     assert http_status(error) == status
 
 
-def test_a_bug_is_answered_with_an_id_that_the_log_has(running, monkeypatch, caplog):
+def test_unexpected_exception_returns_an_id_that_is_logged(running, monkeypatch, caplog):
     async def broken(_self):
         raise ZeroDivisionError("secret detail")
 
@@ -217,7 +217,7 @@ def test_the_socket_is_for_its_owner_and_group_only(running):
     assert stat.S_IMODE(mode) == 0o660
 
 
-def test_a_stale_socket_file_is_replaced_and_a_living_one_is_not(tmp_path):
+def test_stale_socket_file_is_replaced_and_one_in_use_is_not(tmp_path):
     path = tmp_path / "api.sock"
     listen(path).close()
     assert path.exists()
@@ -226,7 +226,7 @@ def test_a_stale_socket_file_is_replaced_and_a_living_one_is_not(tmp_path):
     assert [entry.name for entry in tmp_path.iterdir()] == ["api.sock"]
 
 
-def test_the_api_ends_and_comes_back_with_its_agent(running):
+def test_api_stops_and_restarts_with_its_agent(running):
     running.stop_api()
     assert not running.socket().exists()
     with pytest.raises(Unavailable):
@@ -251,7 +251,7 @@ async def test_serving_leaves_signals_to_the_agent(running, tmp_path):
     assert not path.exists()
 
 
-def test_a_foreign_hand_in_nb_is_undone_and_shown_as_drift(api, tier):
+def test_manual_change_in_nb_is_reverted_and_reported_as_drift(api, tier):
     api.post("/v1/apply", {"documents": files(NETWORK)})
     nb = f"unix:{tier.layout('c1').database_run(Database.NB)}.sock"
 
@@ -266,8 +266,8 @@ def test_a_foreign_hand_in_nb_is_undone_and_shown_as_drift(api, tier):
     assert "vm1" in nbctl("show")
 
 
-def test_what_cannot_be_realised_is_a_problem_with_its_object(api, tier):
-    """Somebody else's switch has the name already: it is not touched, and the object is named."""
+def test_name_conflict_in_nb_is_reported_on_the_object(api, tier):
+    """Another system's switch already has a port of that name, which is left untouched."""
     nb = f"unix:{tier.layout('c1').database_run(Database.NB)}.sock"
     nbctl = ["ovn-nbctl", f"--db={nb}"]
     subprocess.run([*nbctl, "ls-add", "foreign", "--", "lsp-add", "foreign", "vm1"], timeout=10, check=True)

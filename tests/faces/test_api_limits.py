@@ -1,4 +1,4 @@
-"""What is too much for the API is refused with the limit it met, and everybody else is answered meanwhile."""
+"""A request that exceeds an API limit gets an error naming the limit, and other clients are still served."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def connect(tier) -> socket.socket:
     return found
 
 
-def test_who_comes_when_all_connections_are_taken_is_told_the_limit(tier, monkeypatch):
+def test_connection_over_the_limit_gets_an_error_naming_the_limit(tier, monkeypatch):
     monkeypatch.setattr(connections, "MAX_CONNECTIONS", 3)
     api = Client([tier.socket()])
     taken = [connect(tier) for _ in range(3)]
@@ -48,7 +48,7 @@ def test_connections_far_beyond_the_limit_are_closed(tier, monkeypatch):
         one.close()
 
 
-def test_a_connection_that_says_nothing_is_closed(tier, monkeypatch):
+def test_idle_connection_is_closed(tier, monkeypatch):
     monkeypatch.setattr(connections, "IDLE_TIMEOUT_S", 0.2)
     with connect(tier) as silent, connect(tier) as slow:
         slow.sendall(b"GET /v1/schema HT")
@@ -56,7 +56,7 @@ def test_a_connection_that_says_nothing_is_closed(tier, monkeypatch):
         assert slow.recv(1) == b""
 
 
-def test_great_requests_are_taken_a_few_at_a_time(tier, monkeypatch):
+def test_concurrent_large_requests_are_limited(tier, monkeypatch):
     monkeypatch.setattr(boundary, "MAX_LARGE_REQUESTS", 1)
     api = Client([tier.socket()])
     comment = "#" * 2 * boundary.LARGE_BODY_BYTES
@@ -73,7 +73,7 @@ def test_great_requests_are_taken_a_few_at_a_time(tier, monkeypatch):
     assert eventually_sync(lambda: api.post("/v1/apply", json.loads(body)), within_s=10)["changes"] == []
 
 
-def test_a_request_that_is_too_large_is_told_so_to_our_client(api):
+def test_client_refuses_an_oversized_request(api):
     with pytest.raises(UserError, match="larger than 32 MiB"):
         api.post("/v1/delete", {"objects": [], "more": "#" * (boundary.MAX_BODY_BYTES + 1)})
 
@@ -86,7 +86,7 @@ def test_a_request_that_is_too_large_is_told_so_to_our_client(api):
         (b'{"objects": [{"kind": "Port", "name": "a\\ud800b"}]}', 404, "not_found"),
     ],
 )
-def test_odd_json_is_the_senders_mistake(tier, body, status, code):
+def test_malformed_json_is_a_client_error(tier, body, status, code):
     path = "/v1/delete" if b"objects" in body else "/v1/apply"
     got, answer = ask(tier.socket(), "POST", path, body)
     assert (got, answer["error"]["code"]) == (status, code)

@@ -35,7 +35,7 @@ def member(name: str, content: bytes, **pax: str) -> bytes:
 
 
 def bomb(start: bytes, size_mib: int = 1024) -> bytes:
-    """Return a small file that really has that many zeros after its start."""
+    """Return a small compressed file that expands to `start` followed by that many MiB of zeros."""
     return gzip.compress(start) + gzip.compress(bytes(MIB)) * size_mib
 
 
@@ -54,7 +54,7 @@ def bundle(padding_mib: int = 0) -> bytes:
 
 def capped(*words: str | Path, **env: str) -> subprocess.CompletedProcess[str]:
     command = [*CAPS, *PROGRAM, *map(str, words), "-o", "json"]
-    env = {**os.environ, "MALLOC_ARENA_MAX": "1", **env}  # glibc reserves 64 MiB of addresses for each thread
+    env = {**os.environ, "MALLOC_ARENA_MAX": "1", **env}  # glibc reserves 64 MiB of address space per thread
     return subprocess.run(command, capture_output=True, text=True, env=env, timeout=DEADLINE_S, check=False)
 
 
@@ -86,7 +86,7 @@ MALFORMED = {
 
 @pytest.mark.parametrize("case", EXHAUSTING)
 @pytest.mark.parametrize("kind", ["backup", "bundle"])
-def test_commands_refuse_what_would_exhaust_the_host(kind: str, case: str, tmp_path: Path) -> None:
+def test_commands_refuse_archives_that_would_exhaust_the_host(kind: str, case: str, tmp_path: Path) -> None:
     make, reason = EXHAUSTING[case]
     file = tmp_path / "archive"
     file.write_bytes(make("about.json" if kind == "backup" else "b/manifest.json"))
@@ -132,7 +132,7 @@ def test_lack_of_disk_space_is_not_blamed_on_the_backup(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "pack", [bytes, gzip.compress, bz2.compress, lzma.compress, lambda tar: gzip.compress(tar) + b"text from stderr\n"]
 )
-def test_what_stock_tools_write_is_read(pack: Callable[[bytes], bytes], tmp_path: Path) -> None:
+def test_archives_from_standard_tools_are_read(pack: Callable[[bytes], bytes], tmp_path: Path) -> None:
     name = "long/" * 50 + "name"
     tar = header("b", 0, tarfile.DIRTYPE) + member(name, b"gnu") + member(name, b"x" * 512, mtime="1.5") + END
     (tmp_path / "archive").write_bytes(pack(tar))

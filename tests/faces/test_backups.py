@@ -1,4 +1,4 @@
-"""Backups of real databases: whole or refused, and what comes back from them."""
+"""Backups of real databases: verification and restore."""
 
 from __future__ import annotations
 
@@ -39,12 +39,12 @@ def tier(tmp_path_factory):
 
 
 def declared(tier: Central) -> dict[str, dict]:
-    """What is declared, with its addresses, by name."""
+    """Return the declared objects with their addresses, by name."""
     objects = Client([tier.socket()]).get("/v1/objects")["objects"]
     return {one["name"]: {"spec": one["spec"], "assigned": one["assigned"]} for one in objects}
 
 
-def test_what_was_deleted_or_changed_comes_back_with_its_addresses(tier: Central, tmp_path: Path) -> None:
+def test_restore_brings_back_deleted_and_changed_objects_with_their_addresses(tier: Central, tmp_path: Path) -> None:
     def run(*words: str, given: str = ""):
         done = ovenbird(*words, server=tier.socket(), given=given)
         assert done.status == 0, done.err
@@ -59,7 +59,7 @@ def test_what_was_deleted_or_changed_comes_back_with_its_addresses(tier: Central
 
     run("port", "detach", "web")
     run("delete", "port/web", "port/db")
-    run("apply", "-f", "-", given="{kind: Port, name: new, spec: {network: blue}}")  # takes an address that was free
+    run("apply", "-f", "-", given="{kind: Port, name: new, spec: {network: blue}}")  # gets one of the freed addresses
     taken = declared(tier)["new"]["assigned"]["address"]
     lost = [name for name, one in before.items() if one["assigned"].get("address") == taken]
     refused = ovenbird("backup", "restore", str(file), server=tier.socket())
@@ -89,19 +89,19 @@ def test_a_dry_run_warns_of_attachments_that_cannot_be_restored(tier: Central) -
     assert ovenbird("delete", "port/orphan", "network/lost", server=tier.socket()).status == 0
 
 
-def test_another_clusters_backup_does_not_come_by_mistake(tier: Central, tmp_path: Path) -> None:
+def test_backup_of_another_cluster_needs_confirmation(tier: Central, tmp_path: Path) -> None:
     file, _ = asyncio.run(Backups("other", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
     words = ("backup", "restore", str(file))
     before = declared(tier)
     refused = ovenbird(*words, server=tier.socket())
     assert refused.status == 3, refused
-    assert "the backup is of cluster other" in refused.err
+    assert "the backup is from cluster other" in refused.err
     assert declared(tier) == before != {}
     for option in ("--dry-run", "--from-other-cluster"):
         assert ovenbird(*words, option, server=tier.socket()).status == 0
 
 
-def test_a_backup_that_is_not_whole_is_refused(tier: Central, tmp_path: Path) -> None:
+def test_damaged_backup_is_refused(tier: Central, tmp_path: Path) -> None:
     file, _ = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
     whole = file.read_bytes()
     for name, content in {"short": whole[: len(whole) // 2], "other": b"hello", "empty": b""}.items():
@@ -113,7 +113,7 @@ def test_a_backup_that_is_not_whole_is_refused(tier: Central, tmp_path: Path) ->
     assert "does not exist" in missing.err
 
 
-def test_a_full_disk_leaves_nothing_half_made(tier: Central, tmp_path: Path) -> None:
+def test_full_disk_leaves_no_partial_backup(tier: Central, tmp_path: Path) -> None:
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64k", "tmpfs", str(tmp_path)], check=True)
     try:
         with pytest.raises(Refused, match="MB left"):

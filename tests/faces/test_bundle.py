@@ -1,4 +1,4 @@
-"""`ovenbird bundle`: what is in it can be read offline, and none of this host's secrets is."""
+"""`ovenbird bundle`: the bundle can be read offline and contains none of this host's secrets."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ LOGIN = LoginToken(cluster="c", name="anna", doors=("10.0.0.1",), authorities=("
 
 @pytest.fixture
 def host(tier: Central) -> Iterator[Layout]:
-    """A host with each kind of secret, all of which have got into a log as well."""
+    """A host with every kind of secret, each of which has also leaked into a log."""
     layout = tier.layout("c1")
     files = {
         layout.cluster_file: render_cluster(tier.cluster) + f"# {json.dumps({'password': PASSWORD})}\n",
@@ -57,7 +57,7 @@ def key() -> str:
     return subprocess.run(made, capture_output=True, text=True, check=True, timeout=10).stdout
 
 
-def test_it_holds_what_an_answer_needs_and_no_secret(host: Layout, tmp_path: Path) -> None:
+def test_bundle_contains_state_and_logs_but_no_secrets(host: Layout, tmp_path: Path) -> None:
     file = tmp_path / "question.tar.gz"
     done = ovenbird("bundle", file, "--root", host.root)
     assert (done.status, done.out.strip(), file.stat().st_mode & 0o777) == (0, str(file), 0o600), done
@@ -67,7 +67,7 @@ def test_it_holds_what_an_answer_needs_and_no_secret(host: Layout, tmp_path: Pat
     assert "Role: leader" in texts["databases/nb-cluster-status.txt"]
     manifest = json.loads(texts.pop("manifest.json"))
     assert manifest["files"].keys() == texts.keys()
-    assert {name: told["bytes"] for name, told in manifest["files"].items()} == {
+    assert {name: entry["bytes"] for name, entry in manifest["files"].items()} == {
         name: len(text.encode()) for name, text in texts.items()
     }
     log = texts["logs/ovn-northd.log"]
@@ -78,12 +78,12 @@ def test_it_holds_what_an_answer_needs_and_no_secret(host: Layout, tmp_path: Pat
 
 
 def secrets_of(host: Layout, text: str) -> list[str]:
-    """Return those that are in a text."""
+    """Return the host's secrets that appear in a text."""
     keys = [line for name in ("host", "ca") for line in (host.keys / f"{name}-key.pem").read_text().splitlines()[1:-1]]
     return [each for each in (*keys, MONITOR, JOIN, LOGIN, "abcdef012345", "cret", "so\\") if each in text]
 
 
-def test_what_a_host_sends_of_its_logs_is_small_and_has_no_secret(host: Layout) -> None:
+def test_logs_sent_to_another_host_are_small_and_redacted(host: Layout) -> None:
     noise = host.ovs_log / "noise.log"
     noise.parent.mkdir(parents=True, exist_ok=True)
     noise.write_bytes(os.urandom(200_000).hex().encode() + b"\nthe end\n")
@@ -99,7 +99,7 @@ def test_what_a_host_sends_of_its_logs_is_small_and_has_no_secret(host: Layout) 
     assert secrets_of(host, "\n".join(logs.values())) == []
 
 
-def test_what_makes_no_sense_as_logs_is_refused() -> None:
+def test_malformed_packed_logs_are_refused() -> None:
     for sent in (
         "no",
         "",
@@ -119,7 +119,7 @@ def content(file: Path) -> dict[str, str]:
         }
 
 
-def test_it_answers_as_the_host_did(host: Layout, tmp_path: Path) -> None:
+def test_commands_work_on_a_bundle(host: Layout, tmp_path: Path) -> None:
     file = tmp_path / "question.tar.gz"
     ovenbird("bundle", file, "--root", host.root)
     status = ovenbird("--bundle", file, "status")
@@ -127,15 +127,15 @@ def test_it_answers_as_the_host_did(host: Layout, tmp_path: Path) -> None:
     for words in (("check",), ("events", "--since", "1h"), ("get", "hosts"), ("graph", "-o", "svg"), ("host", "list")):
         done = ovenbird("--bundle", file, *words)
         assert (done.status in (0, 4), done.err) == (True, ""), done
-    assert "nothing can be changed" in ovenbird("--bundle", file, "gateway", "drain", "g1").err
-    assert "cannot ask a bundle" in ovenbird("--bundle", file, "apply", "-f", "x").err
-    assert "nothing more happens" in ovenbird("--bundle", file, "events", "--follow").err
-    assert "does not tell that" in ovenbird("--bundle", file, "check", "--without", "c1").err
+    assert "read-only" in ovenbird("--bundle", file, "gateway", "drain", "g1").err
+    assert "cannot be used with --bundle" in ovenbird("--bundle", file, "apply", "-f", "x").err
+    assert "no new events" in ovenbird("--bundle", file, "events", "--follow").err
+    assert "does not contain that information" in ovenbird("--bundle", file, "check", "--without", "c1").err
     (tmp_path / "other").write_text("no archive")
-    assert "cannot be read as a bundle" in ovenbird("--bundle", tmp_path / "other", "status").err
+    assert "not a readable support bundle" in ovenbird("--bundle", tmp_path / "other", "status").err
 
 
-def test_a_host_on_which_nothing_runs_still_gives_its_logs(tmp_path: Path) -> None:
+def test_logs_are_collected_when_nothing_is_running(tmp_path: Path) -> None:
     log = tmp_path / "root/var/log/ovenbird/agent.log"
     log.parent.mkdir(parents=True)
     log.write_text("all is lost\n")

@@ -1,4 +1,4 @@
-"""Declaring by the CLI, as processes against a real API: what is shown, what is refused, and the exit codes."""
+"""Managing objects with the CLI against a real API: output, refusals and exit codes."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ spec: {network: public, port: vm1}
 
 BAD = {
     "malformed YAML": ("kind: [Port\nname: a\n", ""),
-    "a document that is no mapping": ("- kind: Port\n", ""),
+    "a document that is not a mapping": ("- kind: Port\n", ""),
     "unknown kind": ("kind: Netwrok\nname: a\nspec: {}\n", "Network"),
     "unknown field": ("kind: Network\nname: a\nspec: {cdir: 10.0.0.0/24}\n", "cidr"),
     "wrong type": ("kind: ExternalNetwork\nname: a\nspec: {physnet: ext, cidr: 10.0.0.0/24, vlan: many}\n", "vlan"),
@@ -61,7 +61,7 @@ BAD = {
 
 @pytest.fixture
 def declared(tier: Central, tmp_path):
-    """The tier with GOOD declared, and the file that did it."""
+    """The central host with GOOD applied, and the manifest file."""
     file = tmp_path / "good.yaml"
     file.write_text(GOOD)
     Client([tier.socket()]).post("/v1/apply", {"documents": [{"file": "good.yaml", "text": GOOD}]})
@@ -72,7 +72,7 @@ def everything(tier: Central) -> dict[str, Any]:
     return Client([tier.socket()]).get("/v1/objects")
 
 
-def test_plan_shows_each_field_and_apply_does_it(tier, tmp_path):
+def test_plan_shows_each_field_and_apply_creates_the_objects(tier, tmp_path):
     file = tmp_path / "good.yaml"
     file.write_text(GOOD)
     planned = ovenbird("plan", "-f", file, server=tier.socket())
@@ -109,10 +109,10 @@ def test_plan_shows_where_each_rule_of_a_list_ends(declared):
     assert "+ SecurityGroup/web\n    in: {protocol: tcp, ports: [80, 443]}, {protocol: icmp}\nPlan" in done.out
 
 
-def test_plan_tells_whether_an_address_that_is_no_longer_declared_stays(declared):
+def test_plan_shows_whether_an_address_that_is_no_longer_declared_is_kept(declared):
     tier, _ = declared
     stays = ovenbird("plan", "-f", "-", server=tier.socket(), given="kind: Port\nname: vm1\nspec: {network: blue}\n")
-    assert "~ Port/vm1\n    address: 192.168.1.11 (stays, no longer declared)\nPlan" in stays.out
+    assert "~ Port/vm1\n    address: 192.168.1.11 (unchanged, no longer declared)\nPlan" in stays.out
     text = "kind: Network\nname: red\nspec: {cidr: 10.9.0.0/24, router: r1}\n"
     text += "---\nkind: Port\nname: vm1\nspec: {network: red}\n"
     moved = ovenbird("plan", "-f", "-", server=tier.socket(), given=text)
@@ -121,10 +121,10 @@ def test_plan_tells_whether_an_address_that_is_no_longer_declared_stays(declared
 
 @pytest.mark.parametrize("verb", ["apply", "plan"])
 @pytest.mark.parametrize("what", BAD)
-def test_bad_input_is_told_with_its_place_and_nothing_is_applied(declared, tmp_path, what, verb):
+def test_invalid_input_is_reported_with_its_location_and_nothing_is_applied(declared, tmp_path, what, verb):
     tier, _ = declared
     before = everything(tier)
-    text, said = BAD[what]
+    text, expected = BAD[what]
     file = tmp_path / "bad.yaml"
     file.write_text(f"# a comment\nkind: Network\nname: fine\nspec: {{cidr: 10.77.0.0/24}}\n---\n{text}")
     done = ovenbird(verb, "-f", file, server=tier.socket())
@@ -134,12 +134,12 @@ def test_bad_input_is_told_with_its_place_and_nothing_is_applied(declared, tmp_p
     assert place.startswith(f"{file}:")
     line = int(place.removeprefix(f"{file}:").split(":")[0])
     assert line > 4
-    assert said in done.err
+    assert expected in done.err
     assert "Traceback" not in done.err
     assert everything(tier) == before
 
 
-def test_every_problem_of_every_file_is_told_at_once(tier, tmp_path):
+def test_problems_of_all_files_are_reported_together(tier, tmp_path):
     for number, text in enumerate(("kind: Nope\nname: a\n", "kind: Port\nname: b\nspec: {netwrok: x}\n")):
         (tmp_path / f"{number}.yaml").write_text(text)
     done = ovenbird("apply", "-f", tmp_path, "-o", "json", server=tier.socket())
@@ -148,7 +148,7 @@ def test_every_problem_of_every_file_is_told_at_once(tier, tmp_path):
     assert {(str(tmp_path / "0.yaml"), 1), (str(tmp_path / "1.yaml"), 3)} <= places
 
 
-def test_what_get_prints_as_yaml_can_be_applied_again(declared):
+def test_yaml_output_of_get_can_be_applied_again(declared):
     tier, _ = declared
     printed = ovenbird("get", "-o", "yaml", server=tier.socket()).out
     assert len(list(yaml.safe_load_all(printed))) == 5
@@ -157,7 +157,7 @@ def test_what_get_prints_as_yaml_can_be_applied_again(declared):
     assert done.out.startswith("Plan: 5 unchanged")
 
 
-def test_get_shows_kinds_in_tables_of_their_own(declared):
+def test_get_shows_one_table_per_kind(declared):
     tier, _ = declared
     assert ovenbird("get", "fips", server=tier.socket()).out.split() == [
         *("FLOATINGIP", "NETWORK", "ADDRESS", "PORT", "DISTRIBUTED", "REVISION"),
@@ -168,21 +168,21 @@ def test_get_shows_kinds_in_tables_of_their_own(declared):
     assert (one["kind"], one["spec"]) == ("Router", {"external": {"network": "public"}})
 
 
-def test_get_of_what_does_not_exist_offers_a_near_name(declared):
+def test_get_of_an_unknown_object_suggests_a_similar_name(declared):
     tier, _ = declared
     done = ovenbird("get", "net", "bleu", server=tier.socket())
     assert done.status == 2
     assert 'did you mean "blue"?' in done.err
 
 
-def test_describe_tells_who_uses_it(declared):
+def test_describe_lists_the_objects_that_refer_to_it(declared):
     tier, _ = declared
     done = ovenbird("describe", "network", "blue", server=tier.socket())
     assert done.status == 0
     assert "used_by:\n  - Port/vm1\n" in done.out
 
 
-def test_deleting_what_is_used_is_refused_with_its_users(declared):
+def test_deleting_an_object_in_use_is_refused_and_names_its_users(declared):
     tier, file = declared
     before = everything(tier)
     done = ovenbird("delete", "network", "blue", server=tier.socket())
@@ -192,7 +192,7 @@ def test_deleting_what_is_used_is_refused_with_its_users(declared):
     dry = ovenbird("delete", "-f", file, "--dry-run", server=tier.socket())
     assert (dry.status, everything(tier)) == (0, before)
     assert ovenbird("delete", "-f", file, server=tier.socket()).status == 0
-    assert ovenbird("get", server=tier.socket()).out == "nothing is declared\n"
+    assert ovenbird("get", server=tier.socket()).out == "no objects found\n"
 
 
 def test_ports_are_attached_listed_and_detached(declared):
@@ -207,31 +207,31 @@ def test_ports_are_attached_listed_and_detached(declared):
         "port", "attach", "vm1", "--node", "n1", "--static", "--wait", "--timeout", "0.3", server=tier.socket()
     )
     assert late.status == 75
-    assert "n1: no word from the agent" in late.err
+    assert "n1: no report from the agent" in late.err
     assert ovenbird("port", "detach", "vm1", server=tier.socket()).out == "Port/vm1 detached\n"
-    assert ovenbird("port", "list", server=tier.socket()).out == "nothing is attached\n"
+    assert ovenbird("port", "list", server=tier.socket()).out == "no workloads are attached\n"
 
 
 @pytest.mark.parametrize(
-    ("port", "node", "said"), [("none", "n1", "Port/none"), ("vm1", "c1", "c1"), ("vm1", "x", "x")]
+    ("port", "node", "expected"), [("none", "n1", "Port/none"), ("vm1", "c1", "c1"), ("vm1", "x", "x")]
 )
-def test_attaching_what_or_where_does_not_exist(declared, port, node, said):
+def test_attaching_an_unknown_port_or_to_an_unsuitable_host_fails(declared, port, node, expected):
     tier, _ = declared
     done = ovenbird("port", "attach", port, "--node", node, server=tier.socket())
     assert done.status == 2
-    assert said in done.err
+    assert expected in done.err
 
 
-def test_a_router_that_does_not_exist_has_no_history_and_is_not_moved(declared):
+def test_history_and_move_of_an_unknown_router_fail(declared):
     tier, _ = declared
-    assert ovenbird("gateway", "history", "--router", "r1", server=tier.socket()).out == "no change is recorded\n"
+    assert ovenbird("gateway", "history", "--router", "r1", server=tier.socket()).out == "no gateway changes recorded\n"
     unknown = ovenbird("gateway", "history", "--router", "r11", server=tier.socket())
     assert (unknown.status, unknown.out) == (2, "")
     assert 'Router/r11 does not exist\nhint: did you mean "r1"?' in unknown.err
     assert "did you mean 'r1'?" in ovenbird("gateway", "move", "r11", "--to", "g1", server=tier.socket()).err
 
 
-def test_wait_names_the_culprit_and_exits_with_75(declared):
+def test_wait_names_the_lagging_component_and_exits_with_75(declared):
     """There is no ovn-northd here."""
     tier, file = declared
     done = ovenbird("wait", "--timeout", "0.5", server=tier.socket())
@@ -255,14 +255,14 @@ def test_status_is_down_without_northd_and_says_why(tier):
     assert seen.json["controller"]["leader"] == "c1"
 
 
-def test_a_server_that_is_gone_is_passed_over(tier, tmp_path):
+def test_unreachable_server_is_skipped(tier, tmp_path):
     servers = f"unix:{tmp_path / 'gone.sock'},unix:{tier.socket()}"
     assert ovenbird("--server", servers, "get").status == 0
     assert ovenbird("get", env={"OVENBIRD_SERVER": servers}).status == 0
 
 
 def test_a_database_of_another_cluster_is_refused(running):
-    """The description names the same hosts but another cluster: nothing is read, nothing is written."""
+    """The configuration has the same hosts but another cluster name, so nothing is read or written."""
     other = describe(1, name="other")
     wrong = type(other)(name="other", hosts=running.cluster.hosts)
     before = everything(running)

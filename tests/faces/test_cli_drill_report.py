@@ -1,4 +1,4 @@
-"""`drill report`, `compare`, `rejudge` and `figures` on the folders of runs made by hand."""
+"""`drill report`, `compare`, `rejudge` and `figures` on directories of synthetic runs."""
 
 import json
 import shutil
@@ -44,7 +44,7 @@ def one(reports, seed):
     return next(path for path in reports.iterdir() if path.name.endswith(f"-{seed}"))
 
 
-def test_report_prints_the_verdict_and_where_the_page_is(reports):
+def test_report_prints_the_verdict_and_the_html_path(reports):
     folder = one(reports, 3)
     (folder / "index.html").unlink()
     text = call(drill_report.report, folder)
@@ -58,7 +58,7 @@ def test_report_prints_the_verdict_and_where_the_page_is(reports):
     assert data["page"] == str(folder / "index.html")
 
 
-def test_report_of_several_runs_prints_their_repeats(reports):
+def test_report_of_several_runs_prints_their_statistics(reports):
     text = call(drill_report.report, reports)
     assert "2 pass, 1 fail" in text
     data = json.loads(call(drill_report.report, reports, "-o", "json"))
@@ -69,7 +69,7 @@ def test_report_of_several_runs_prints_their_repeats(reports):
     assert len(data["runs"]) == 3
 
 
-def test_compare_shows_ratio_and_what_appeared(reports):
+def test_compare_shows_the_ratio_and_new_failures(reports):
     text = call(drill_report.compare, one(reports, 1), one(reports, 3))
     assert "appeared: snat: over its limit" in text
     data = json.loads(call(drill_report.compare, one(reports, 1), one(reports, 3), "-o", "json"))
@@ -83,7 +83,7 @@ def test_rejudge_by_the_same_rules_changes_nothing(reports, tmp_path):
     assert call(drill_report.rejudge, folder, status=1).startswith("FAIL, as before")
 
 
-def test_rejudge_says_what_todays_rules_change(reports, tmp_path):
+def test_rejudge_reports_what_the_current_rules_change(reports, tmp_path):
     folder = shutil.copytree(one(reports, 3), tmp_path / "run")
     verdict = json.loads((folder / "verdict.json").read_text())
     (folder / "verdict.json").write_text(json.dumps({**verdict, "outcome": "pass", "reasons": []}))
@@ -93,7 +93,7 @@ def test_rejudge_says_what_todays_rules_change(reports, tmp_path):
     assert json.loads((folder / "verdict.json").read_text())["outcome"] == "fail"
 
 
-def test_a_drill_of_another_catalogue_cannot_be_judged_anew(tmp_path):
+def test_run_of_an_unknown_drill_cannot_be_rejudged(tmp_path):
     folder = write(tmp_path, 600, drill="gateway-of-old")
     with pytest.raises(UserError, match="no drill gateway-of-old"):
         call(drill_report.rejudge, folder)
@@ -113,7 +113,7 @@ def test_figures_keep_the_rows_that_were_not_measured(reports, tmp_path):
     assert page.index("| `noop`") < page.index("| `gateway-crash` | pass")
 
 
-def test_broken_figures_are_not_overwritten(reports, tmp_path):
+def test_corrupt_figures_file_is_not_overwritten(reports, tmp_path):
     (tmp_path / "figures.json").write_text("{")
     with pytest.raises(UserError, match="no JSON"):
         call(drill_report.figures, reports, "--into", tmp_path)

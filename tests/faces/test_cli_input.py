@@ -1,4 +1,4 @@
-"""What people type: names with odd characters, several at once, files as shells and systems hand them over."""
+"""Command-line input: names with special characters, several names at once, and files from shells and other systems."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def attached(tier: Central) -> list[str]:
 
 
 @pytest.mark.parametrize("name", ["web?", "web#", "web%3f", "web ", "web\n", "we\tb", "..", "w\u00e4b"])
-def test_a_name_means_itself_and_no_other(declared, name):
+def test_special_characters_in_a_name_never_select_another_object(declared, name):
     assert ovenbird("port", "attach", "web", "--node", "n1", server=declared.socket()).status == 0
     for command in (("port", "detach"), ("get", "port"), ("describe", "port"), ("delete", "port")):
         done = ovenbird(*command, name, server=declared.socket())
@@ -59,14 +59,14 @@ def test_a_name_means_itself_and_no_other(declared, name):
         ["lab", "fault", "heal", ""],
     ],
 )
-def test_an_unset_variable_is_no_name(args, tmp_path):
+def test_empty_argument_is_refused(args, tmp_path):
     (tmp_path / "a.yaml").write_text(GOOD)
     done = subprocess.run([*PROGRAM, *args], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
     assert (done.returncode, done.stdout) == (2, "")
-    assert "is a variable not set?" in done.stderr
+    assert "is a shell variable unset?" in done.stderr
 
 
-def test_folders_and_lists_of_files(tier, tmp_path):
+def test_directories_and_lists_of_files(tier, tmp_path):
     for name, file in (("a", "a.yaml"), ("b", "B.YAML"), ("c", "c.Yml")):
         (tmp_path / file).write_text(f"kind: Network\nname: {name}\nspec: {{cidr: 10.0.0.0/24}}\n")
     (tmp_path / "._a.yaml").write_bytes(b"\0\x05\x16\x07\xff")
@@ -74,7 +74,7 @@ def test_folders_and_lists_of_files(tier, tmp_path):
     (tmp_path / "further" / "d.yaml").write_text("kind: Nothing")
     whole = ovenbird("plan", "-f", tmp_path, server=tier.socket())
     assert "Plan: 3 to create" in whole.out
-    assert "not read: further" in whole.err
+    assert f"skipped subdirectories of {tmp_path}: further" in whole.err
     files = [tmp_path / file for file in ("a.yaml", "B.YAML", "c.Yml")]
     assert ovenbird("apply", "-f", *files, "--dry-run", server=tier.socket()).out.count("created") == 3
     assert ovenbird("apply", "--file", *files, server=tier.socket()).status == 0
@@ -82,7 +82,7 @@ def test_folders_and_lists_of_files(tier, tmp_path):
     assert names(tier, "Network") == ["c"]
 
 
-def test_encodings_of_windows_and_what_cannot_be_told(tier, tmp_path):
+def test_utf16_is_accepted_and_latin1_is_refused(tier, tmp_path):
     file = tmp_path / "a.yaml"
     file.write_bytes(NETWORK.replace("\n", "\r\n").encode("utf-16"))
     assert ovenbird("apply", "-f", file, server=tier.socket()).out == "Network/blue created\n"
@@ -92,7 +92,7 @@ def test_encodings_of_windows_and_what_cannot_be_told(tier, tmp_path):
     assert f"{file}:1: byte 0xFC here is not UTF-8 text (save the file as UTF-8)" in done.err
 
 
-def test_what_is_too_large_is_neither_read_to_its_end_nor_sent(tmp_path):
+def test_oversized_input_is_neither_fully_read_nor_sent(tmp_path):
     assert MAX_REQUEST_BYTES == MAX_BODY_BYTES
     done = ovenbird("apply", "-f", "/dev/zero")
     assert done.status == 2
@@ -101,7 +101,7 @@ def test_what_is_too_large_is_neither_read_to_its_end_nor_sent(tmp_path):
         Client([tmp_path / "nobody.sock"]).post("/v1/apply", {"text": "\n" * (MAX_REQUEST_BYTES // 2)})
 
 
-def test_what_get_prints_of_odd_names_can_be_applied_again(tier):
+def test_yaml_output_of_ambiguous_names_can_be_applied_again(tier):
     odd = ("08", "1e3", "no", "1.10", "0012", "09.5e3", "5.e3", "1.5e3", "null")
     text = "---\n".join(f'kind: Network\nname: "{name}"\nspec: {{cidr: 10.0.0.0/24}}\n' for name in odd)
     assert ovenbird("apply", "-f", "-", server=tier.socket(), given=text).status == 0
@@ -112,7 +112,7 @@ def test_what_get_prints_of_odd_names_can_be_applied_again(tier):
     assert again.out.startswith(f"Plan: {len(odd)} unchanged")
 
 
-def test_objects_are_named_in_any_form(declared):
+def test_objects_can_be_named_in_every_form(declared):
     server = declared.socket()
     assert ovenbird("get", "port/web", "-o", "json", server=server).json["name"] == "web"
     several = ovenbird("get", "ports", "web", "app", "-o", "json", server=server).json
@@ -146,19 +146,19 @@ def test_workloads_are_attached_shown_and_detached_together(declared):
     )
     elsewhere = ovenbird("port", "exec", "web", "--", "true", server=server)
     assert elsewhere.status == 3
-    assert "run there: ip netns exec web true" in elsewhere.err
+    assert "run this on that host: ip netns exec web true" in elsewhere.err
     assert ovenbird("port", "detach", "web", "db", server=server).status == 2
     assert attached(declared) == ["app", "web"]
     assert ovenbird("port", "detach", "web", "app", server=server).status == 0
     assert attached(declared) == []
 
 
-def test_delete_detaches_and_passes_over_what_is_gone_if_told_so(declared):
+def test_delete_with_detach_and_ignore_not_found(declared):
     server = declared.socket()
     assert ovenbird("port", "attach", "web", "app", "--node", "n1", server=server).status == 0
     assert ovenbird("delete", "port", "web", server=server).status == 3
     in_use = ovenbird("delete", "port/web", "net/blue", "--detach", server=server)
-    assert (in_use.status, attached(declared)) == (3, ["app", "web"]), "nothing is done by halves"
+    assert (in_use.status, attached(declared)) == (3, ["app", "web"]), "a refused delete must not detach anything"
     foreseen = ovenbird("delete", "port", "web", "--detach", "--dry-run", server=server)
     assert (foreseen.out, attached(declared)) == ("Port/web deleted (dry run)\n", ["app", "web"])
     assert ovenbird("delete", "port", "web", "gone", "--detach", server=server).status == 2
@@ -168,14 +168,14 @@ def test_delete_detaches_and_passes_over_what_is_gone_if_told_so(declared):
     assert (again.status, names(declared)) == (0, [])
 
 
-def test_watch_shows_what_changes(declared):
+def test_watch_prints_changes(declared):
     command = [*PROGRAM, "--server", f"unix:{declared.socket()}", "get", "ports", "--watch"]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env={**os.environ, "PYTHONUNBUFFERED": "1"})
     assert process.stdout is not None
     try:
         assert any(line.startswith("web") for line in process.stdout)
         assert ovenbird("delete", "port", "db", server=declared.socket()).status == 0
-        assert any(line == "Port/db is deleted\n" for line in process.stdout)
+        assert any(line == "Port/db deleted\n" for line in process.stdout)
     finally:
         process.kill()
         process.wait(30)
@@ -187,7 +187,7 @@ def test_examples_are_printed_and_can_be_applied(tier, tmp_path):
     assert all(name in listed for name in examples())
     text = ovenbird("example", "quickstart").out
     assert ovenbird("plan", "-f", "-", server=tier.socket(), given=text).status == 0
-    assert "there are: " in ovenbird("example", "nothing").err
+    assert "available examples: " in ovenbird("example", "nothing").err
 
 
 def test_tables_of_the_examples_fit_80_columns(tier):
@@ -219,7 +219,7 @@ def test_bare_ovenbird_prints_its_help():
     assert done.err == ""
 
 
-def test_shells_complete_what_is_declared(declared):
+def test_shells_complete_declared_objects(declared):
     def complete(line: str) -> list[str]:
         words = line.split(" ")
         env = {"COMP_WORDS": line, "COMP_CWORD": str(len(words) - 1), "_OVENBIRD_COMPLETE": "bash_complete"}

@@ -1,4 +1,4 @@
-"""The CLI without any server: usage, help, completion, and being unable to ask."""
+"""The CLI without a server: usage, help, completion and connection errors."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_help_lists_every_command_and_the_exit_codes():
 
 
 @pytest.mark.parametrize("name", OURS)
-def test_the_table_says_of_each_command_what_the_command_says_of_itself(name):
+def test_table_summary_matches_the_commands_own(name):
     where, text = LazyGroup.TABLE[name]
     module, attribute = where.split(":")
     command = getattr(importlib.import_module(module), attribute)
@@ -70,7 +70,7 @@ def test_help_imports_nothing_heavy():
     assert not loaded & {"pydantic", "starlette", "uvicorn", "yaml", "asyncio", "http.client", "ovenbird.ovsdb"}
 
 
-def test_kinds_are_those_of_the_model():
+def test_kinds_match_the_model():
     assert list(ALIASES) == list(KINDS)
 
 
@@ -93,14 +93,14 @@ def test_kinds_are_found_by_any_spelling(text, kind):
     assert kind_of(text) == kind
 
 
-def test_an_unknown_kind_is_answered_with_a_near_one():
+def test_unknown_kind_gets_a_suggestion():
     with pytest.raises(UserError) as caught:
         kind_of("netwrok")
     assert "network" in caught.value.hint
 
 
 @pytest.mark.parametrize(
-    ("args", "said"),
+    ("args", "expected"),
     [
         (["stauts"], 'did you mean "status"?'),
         (["apply"], "Missing option '-f'"),
@@ -116,14 +116,14 @@ def test_an_unknown_kind_is_answered_with_a_near_one():
         (["apply", "-f", "/nowhere/a.yaml", "-f", "/nowhere/b.yaml"], "/nowhere/b.yaml: No such file"),
     ],
 )
-def test_wrong_usage_is_told_in_one_block_and_exits_with_2(args, said):
+def test_usage_error_is_one_message_with_exit_status_2(args, expected):
     done = ovenbird(*args)
     assert (done.status, done.out) == (2, "")
     assert done.err.startswith("error: ")
-    assert said in done.err
+    assert expected in done.err
 
 
-def test_an_error_is_one_json_document_on_stdout_when_json_was_asked_for(tmp_path):
+def test_error_is_one_json_document_on_stdout_with_o_json(tmp_path):
     done = ovenbird("apply", "-f", tmp_path / "none.yaml", "-o", "json")
     assert done.status == 2
     assert set(done.json["error"]) == {"code", "message", "subject", "evidence", "hint", "exit_status", "problems"}
@@ -132,18 +132,18 @@ def test_an_error_is_one_json_document_on_stdout_when_json_was_asked_for(tmp_pat
     assert done.err == ""
 
 
-def test_an_error_is_one_yaml_document_when_yaml_was_asked_for(tmp_path):
+def test_error_is_one_yaml_document_with_o_yaml(tmp_path):
     done = ovenbird("apply", "-f", tmp_path / "none.yaml", "-o", "yaml")
     assert yaml.safe_load(done.out)["error"]["exit_status"] == 2
 
 
-def test_a_directory_without_declarations_is_an_error(tmp_path):
+def test_directory_without_manifests_is_an_error(tmp_path):
     done = ovenbird("plan", "-f", tmp_path)
     assert done.status == 2
     assert f"{tmp_path}: no *.yaml" in done.err
 
 
-def test_servers_that_do_not_answer_are_each_named(tmp_path):
+def test_each_unreachable_server_is_named(tmp_path):
     nobody, silent = tmp_path / "nobody.sock", tmp_path / "silent.sock"
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(silent))
@@ -156,30 +156,30 @@ def test_servers_that_do_not_answer_are_each_named(tmp_path):
 def test_without_an_api_the_hint_depends_on_whether_the_host_is_in_a_cluster(tmp_path):
     assert "`ovenbird init`" in no_server_hint(tmp_path)
     assert "`ovenbird join TOKEN`" in no_server_hint(tmp_path)
-    description = tmp_path / "var/lib/ovenbird/cluster.yaml"
-    description.parent.mkdir(parents=True)
+    config = tmp_path / "var/lib/ovenbird/cluster.yaml"
+    config.parent.mkdir(parents=True)
     hosts = "[{name: c1, address: 10.0.0.1, roles: [central]}, {name: n1, address: 10.0.0.2, roles: [compute]}]"
-    description.write_text(f"name: site\nhosts: {hosts}\n")
+    config.write_text(f"name: site\nhosts: {hosts}\n")
     assert "central host: c1 (10.0.0.1);" in no_server_hint(tmp_path)
-    description.write_text("{")
+    config.write_text("{")
     assert "`ovenbird init`" not in no_server_hint(tmp_path)
 
 
-def test_no_server_at_all_says_how_to_have_one(tmp_path):
+def test_unknown_lab_is_named_in_the_error(tmp_path):
     done = ovenbird("--lab", "no-such-lab", "get")
     assert done.status in (2, 69)
     assert "no-such-lab" in done.err
 
 
 @pytest.mark.parametrize(
-    ("answer", "status", "said"),
+    ("answer", "status", "expected"),
     [
         (b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nnope", 70, "not JSON"),
         (b"garbage\r\n\r\n", 69, "connection lost"),
         (b"", 69, "connection lost"),
     ],
 )
-def test_a_server_that_talks_nonsense_is_told_as_such(tmp_path, answer, status, said):
+def test_invalid_server_response_is_reported(tmp_path, answer, status, expected):
     path = tmp_path / "odd.sock"
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(path))
@@ -196,11 +196,11 @@ def test_a_server_that_talks_nonsense_is_told_as_such(tmp_path, answer, status, 
         done = ovenbird("get", server=path)
         thread.join(10)
     assert done.status == status
-    assert said in done.err
+    assert expected in done.err
 
 
-def test_a_change_that_is_not_answered_is_not_sent_to_another_server(tmp_path):
-    """Whether it happened is not known: the caller is told so, with the exit code for trying again."""
+def test_change_without_a_response_is_not_sent_to_another_server(tmp_path):
+    """The outcome is unknown, so the user gets that message and the exit status for retrying."""
     path = tmp_path / "odd.sock"
     (tmp_path / "empty.yaml").write_text("")
     with socket.socket(socket.AF_UNIX) as listener:
@@ -217,10 +217,10 @@ def test_a_change_that_is_not_answered_is_not_sent_to_another_server(tmp_path):
         done = ovenbird("--server", f"{path},{path}", "apply", "-f", tmp_path / "empty.yaml")
         thread.join(10)
     assert done.status == 75
-    assert "not known" in done.err
+    assert "may or may not have been applied" in done.err
 
 
-def test_a_socket_path_longer_than_the_kernel_takes_is_reached(tmp_path):
+def test_socket_path_longer_than_the_kernel_limit_works(tmp_path):
     deep = tmp_path / ("d" * 100)
     deep.mkdir()
     done = ovenbird("get", server=deep / "api.sock")
@@ -228,7 +228,7 @@ def test_a_socket_path_longer_than_the_kernel_takes_is_reached(tmp_path):
     assert "No such file" in done.err
 
 
-def test_version_in_every_form():
+def test_version_in_every_format():
     assert ovenbird("version").out.startswith("ovenbird ")
     version = ovenbird("version", "-o", "json").json["version"]
     assert yaml.safe_load(ovenbird("version", "-o", "yaml").out) == {"version": version}
@@ -241,7 +241,7 @@ def test_schema_needs_no_server():
     assert json.loads(done.out) == json_schema()
 
 
-def test_a_reader_that_goes_away_is_no_traceback():
+def test_broken_pipe_prints_no_traceback():
     reader, writer = os.pipe()
     os.close(reader)
     done = subprocess.run([*PROGRAM, "schema"], stdout=writer, stderr=subprocess.PIPE, timeout=30, check=False)
@@ -255,7 +255,7 @@ def test_ctrl_c_exits_with_130(tmp_path):
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(path))
         listener.listen()
-        # Where the tests run in the background of a shell, it has told all their children to ignore SIGINT.
+        # A shell makes its background jobs ignore SIGINT, and the tests may run as one.
         interruptible = ["env", "--default-signal=INT", *PROGRAM, "--server", f"unix:{path}", "get"]
         process = subprocess.Popen(interruptible, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         connection, _ = listener.accept()
@@ -276,9 +276,9 @@ def test_shells_complete_commands_and_kinds():
     assert "plain,floatingip" in complete("ovenbird get fl")
 
 
-def test_tables_align_and_show_what_is_missing():
+def test_tables_align_and_show_empty_cells_as_a_dash():
     assert table(["a", "long"], [["x", None], ["yyy", 0]]) == "A    LONG\nx    -\nyyy  0"
 
 
-def test_colours_only_for_terminals():
+def test_colors_only_on_terminals():
     assert "\x1b" not in ovenbird("stauts").err

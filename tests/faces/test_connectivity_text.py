@@ -1,4 +1,4 @@
-"""What `ovenbird check connectivity` writes for CI systems."""
+"""The JUnit output of `ovenbird check connectivity`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PING = {
 WHY = {"rule": "host_dead", "message": "n2 is <dead>", "hint": "see `ovenbird status`"}
 
 
-def test_each_ping_is_a_test_case_and_those_without_an_answer_fail() -> None:
+def test_each_probe_is_a_test_case_and_those_without_a_reply_fail() -> None:
     pings = [{**PING, "state": "answered"}, {**PING, "state": "silent", "why": WHY}, {**PING, "state": "refused"}]
     suite = ElementTree.fromstring(as_junit({"cluster": "blue", "pings": pings}))
     assert (suite.get("tests"), suite.get("failures")) == ("3", "1")

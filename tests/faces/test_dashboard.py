@@ -1,4 +1,4 @@
-"""The dashboard for Grafana, compared with the types that Grafana publishes."""
+"""Checks the Grafana dashboard against the TypeScript types that Grafana publishes."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ TYPES = ("@grafana/schema@13.2.3", "typescript@7.1.2")
 HOW = ("--noEmit", "--strict", "--skipLibCheck", "--moduleResolution", "bundler", "--module", "esnext")
 
 
-@pytest.mark.skipif(shutil.which("npm") is None, reason="npm, which brings Grafana's types, is not installed")
-def test_it_is_what_grafana_takes(tmp_path: Path) -> None:
+@pytest.mark.skipif(shutil.which("npm") is None, reason="npm is needed to fetch Grafana's types, and is not installed")
+def test_dashboard_matches_grafanas_schema(tmp_path: Path) -> None:
     def run(*words: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)
 

@@ -1,4 +1,4 @@
-"""The journal as people and programs read it: a list, a stream that can be taken up again, and refusals."""
+"""The event log: the list, the resumable stream, and recorded refusals."""
 
 from __future__ import annotations
 
@@ -29,34 +29,34 @@ def texts(api: Client) -> list[str]:
 
 @pytest.fixture
 def following(tier: Central, tmp_path: Path) -> Iterator[Path]:
-    """`ovenbird events --follow` while the test runs; the file that it writes to."""
-    told = tmp_path / "told"
+    """Run `ovenbird events --follow` during the test, and yield its output file."""
+    output = tmp_path / "output"
     command = [*PROGRAM, "--server", f"unix:{tier.socket()}", "events", "-f", "-o", "json"]
-    with told.open("wb") as out, subprocess.Popen(command, stdout=out, stderr=subprocess.DEVNULL) as process:
-        yield told
+    with output.open("wb") as out, subprocess.Popen(command, stdout=out, stderr=subprocess.DEVNULL) as process:
+        yield output
         process.terminate()
 
 
-def lines(told: Path) -> list[dict[str, Any]]:
-    return [json.loads(line) for line in told.read_text().splitlines()]
+def lines(output: Path) -> list[dict[str, Any]]:
+    return [json.loads(line) for line in output.read_text().splitlines()]
 
 
-def test_events_come_as_they_happen_also_after_the_api_was_away(
+def test_follow_streams_events_and_resumes_after_an_api_restart(
     tier: Central, api: Client, following: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     declare(api, "one", 1)
     eventually_sync(lambda: "created Network/one" in [each["text"] for each in lines(following)], within_s=10)
     tier.stop_api()
-    assert "graceful shutdown" not in caplog.text, "an agent that stops waits for nobody who reads a stream"
+    assert "graceful shutdown" not in caplog.text, "a stopping agent must not wait for stream clients"
     tier.start_api()
     eventually_sync(lambda: api.get("/v1/status", timeout_s=5)["controller"]["leader"], within_s=20)
     declare(api, "two", 2)
     eventually_sync(lambda: "created Network/two" in [each["text"] for each in lines(following)], within_s=20)
     ids = [each["id"] for each in lines(following)]
-    assert len(ids) == len(set(ids)), "what came before the break is not told again"
+    assert len(ids) == len(set(ids)), "events from before the restart must not be repeated"
 
 
-def test_a_stream_begins_after_the_event_that_was_read_last(api: Client) -> None:
+def test_stream_resumes_after_the_last_event_read(api: Client) -> None:
     declare(api, "three", 3)
     (three, *_) = api.get("/v1/events")["events"]
     declare(api, "four", 4)
@@ -64,7 +64,7 @@ def test_a_stream_begins_after_the_event_that_was_read_last(api: Client) -> None
     assert next(stream)["text"] == "created Network/four"
 
 
-def test_a_refusal_is_noted_once_with_who_asked(tier: Central, api: Client) -> None:
+def test_refusal_is_recorded_once_with_its_user(tier: Central, api: Client) -> None:
     declare(api, "blue", 5)
     router = "kind: Router\nname: r9\nspec: {}\n---\n" + NETWORK.format("red", 6).replace("}", ", router: r9}")
     assert ovenbird("apply", "-f", "-", given=router, server=tier.socket()).status == 0

@@ -1,4 +1,4 @@
-"""Names that others have given their rows in NB are shown by `check`, and forge no finding."""
+"""`check` prints the names of other systems' NB rows without letting them forge a finding."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ovenbird.model.cluster import Database
 ODD = "theirs\nUNSAFE  everything: \x1b[2J"
 
 
-def test_a_line_break_in_the_name_of_a_router_forges_no_finding(tier):
+def test_line_break_in_a_router_name_cannot_forge_a_finding(tier):
     nbctl = ["ovn-nbctl", f"--db=unix:{tier.layout('c1').database_run(Database.NB)}.sock", "--timeout=10"]
     words = ["lr-add", ODD, "--", "lrp-add", ODD, "old", "0a:00:00:00:77:01", "10.77.1.1/24"]
     words += ["--", "set", "Logical_Router_Port", "old", "options:redirect-chassis=g1"]

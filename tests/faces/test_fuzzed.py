@@ -1,6 +1,6 @@
-"""Whatever is asked of the API, as its own description allows it or nearly so, no answer is a failure of ours.
+"""Fuzzes the API with valid and nearly valid requests from its OpenAPI document. None may cause a server error.
 
-`OVENBIRD_FUZZ=200` asks more.
+`OVENBIRD_FUZZ=200` sends more requests.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from ovenbird.client.client import Client
 from ovenbird.model.schema import json_schema
 
 EXAMPLES = int(os.environ.get("OVENBIRD_FUZZ", "8"))
-"""Requests for each call that are as described, and as many that are not."""
+"""Number of valid requests per endpoint, and of invalid ones."""
 DECLARED = "/v1/declared"
-"""Not a call: single declarations by their own schema, which are applied."""
+"""Not a real endpoint: single objects are generated from their own schema and sent to /v1/apply."""
 
 
 def send(path: Path, case: Any) -> tuple[int, dict[str, Any]]:
-    """Send a request over the socket, as it is; return status and answer."""
+    """Send a request over the socket unchanged. Return the status and the response body."""
     made = Request(**case.as_transport_kwargs(base_url="http://ovenbird")).prepare()
     target, body = made.path_url, made.body
     if target.startswith(DECLARED):
@@ -44,7 +44,7 @@ def send(path: Path, case: Any) -> tuple[int, dict[str, Any]]:
         connection.request(made.method or "GET", target, body, {"Content-Type": "application/json"})
         response = connection.getresponse()
         is_stream = response.getheader("Content-Type", "").startswith("text/event-stream")
-        text = response.readline() if is_stream else response.read()  # a stream has no end
+        text = response.readline() if is_stream else response.read()  # a stream never ends
         return response.status, json.loads(text) if text.startswith(b"{") else {}
     finally:
         connection.close()
@@ -65,9 +65,9 @@ def test_no_request_makes_the_api_fail(tier: Central) -> None:
             @settings(max_examples=EXAMPLES, database=None, deadline=None, suppress_health_check=list(HealthCheck))
             @given(case=operation.as_strategy(generation_mode=mode))
             def ask(case: Any) -> None:
-                status, told = send(tier.socket(), case)
-                if status >= 500 and "ok" not in told:  # which is how health checks say no
-                    failures.append((case.method, case.formatted_path, case.body, status, told))
+                status, response = send(tier.socket(), case)
+                if status >= 500 and "ok" not in response:  # a failed health check returns 503 with "ok"
+                    failures.append((case.method, case.formatted_path, case.body, status, response))
 
             ask()
     assert not failures

@@ -1,4 +1,4 @@
-"""Hosts that have guests or others' gateway ports stay: real databases, with SB's rows written as OVN writes them."""
+"""Guards for hosts with guests or foreign gateway ports: real databases, with SB rows written as OVN writes them."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def cli(tier: Central, *words: str, given: str = "") -> Done:
 
 
 def refusals(tier: Central, *commands: tuple[str, str]) -> list[str]:
-    """Run commands side by side, as each waits before it refuses; return their errors' codes."""
+    """Run commands concurrently, because each waits before it refuses. Return their error codes."""
     with ThreadPoolExecutor(len(commands)) as pool:
         done = list(pool.map(lambda each: cli(tier, *each[0].split(), given=each[1]), commands))
     assert all(each.status == 3 and "--force" in each.json["error"]["hint"] for each in done), done
@@ -74,7 +74,7 @@ def host(tier: Central, name: str, rest: str) -> str:
     return f"{{kind: Host, name: {name}, spec: {{address: {address}, {rest}}}}}"
 
 
-def test_a_host_keeps_its_place_and_its_roles_until_forced(tier: Central) -> None:
+def test_host_with_workloads_is_not_removed_or_stripped_of_roles_unless_forced(tier: Central) -> None:
     no_compute = host(tier, "n1", "roles: [gateway], uplinks: {ext: eth1}")
     assert refusals(
         tier,
@@ -90,7 +90,7 @@ def test_a_host_keeps_its_place_and_its_roles_until_forced(tier: Central) -> Non
     assert Client([tier.socket()]).get("/v1/attachments")["attachments"] == []
 
 
-def test_no_guard_passes_because_sb_cannot_be_read(tier: Central) -> None:
+def test_guards_refuse_while_sb_cannot_be_read(tier: Central) -> None:
     tier.kill("c1", Database.SB)
     eventually_sync(lambda: Client([tier.socket()]).get("/v1/gateways")["foreign_routers_unknown"], within_s=10)
     assert refusals(tier, ("delete port vm", ""), ("port attach vm --node n1", ""), ("host remove n1", "")) == [

@@ -40,7 +40,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 
 
 def join_request(host: NewHost, token: Token, *roles: str) -> dict[str, Any]:
-    """Return what `join` sends, to see that the server refuses it whatever the client checks."""
+    """Return the body that `join` sends, to test the server's checks without the client's."""
     settings = {"address": host.address, "roles": roles}
     return {"host": host.name, "secret": token.secret, "request": request(new_key(), host.name), "settings": settings}
 
@@ -75,7 +75,7 @@ def test_a_token_serves_only_its_purpose(site: Site) -> None:
     )
 
 
-def test_a_token_with_roles_gives_exactly_those(site: Site) -> None:
+def test_token_with_roles_grants_exactly_those_roles(site: Site) -> None:
     host = site.new_host()
     token = printed_token(site, host.name, "--roles", "compute")
     assert refusal(host.join, token, "central", "compute") == "token_roles"
@@ -89,11 +89,11 @@ def test_a_token_with_roles_gives_exactly_those(site: Site) -> None:
         assert refusal(site.api.post, "/v1/hosts/invite", {"host": "x", **wrong}) == "bad_input"
 
 
-def test_a_repeated_join_changes_nothing_and_ends_with_the_token(site: Site) -> None:
+def test_repeated_join_changes_nothing_and_fails_once_the_token_expires(site: Site) -> None:
     host = site.new_host()
     token = site.token(host.name)
     clashing = NewHost(site, host.name, site.address, host.layout)
-    assert refusal(clashing.join, token) == "bad_input", "a refused join does not spend the token"
+    assert refusal(clashing.join, token) == "bad_input", "a refused join does not use up the token"
     first, revision = host.join(token, "compute"), site.api.get("/v1/objects")["revision"]
     assert host.join(token, "compute") == host.join(token) == first
     assert refusal(host.join, token, "central", "compute") == "token_used"
@@ -114,7 +114,7 @@ def test_a_token_that_renewed_a_certificate_cannot_change_roles(site: Site) -> N
     assert refusal(host.join, token, "central") == "token_used"
 
 
-def test_the_invitation_is_deleted_when_the_host_has_reported(site: Site) -> None:
+def test_join_token_is_deleted_once_the_host_has_reported(site: Site) -> None:
     reinstalled, host = site.new_host(), site.new_host()
     tokens = {each: site.token(each.name) for each in (reinstalled, host)}
     for each, token in tokens.items():
@@ -172,10 +172,10 @@ def test_a_removed_host_is_not_renewed_when_its_name_is_reused(site: Site, is_ol
     assert fetch_membership(cluster, new.name, new.layout.keys) == (False, cluster)
 
 
-def test_hosts_keep_renewing_after_lost_answers_and_older_versions(site: Site) -> None:
+def test_hosts_keep_renewing_after_lost_responses_and_older_versions(site: Site) -> None:
     host = site.new_host()
     cluster = host.join(site.token(host.name), "compute")
-    for _ in range(2):  # answers that are lost
+    for _ in range(2):  # the responses are lost
         site.post("/v1/certificate", {"host": host.name, "request": request(new_key(), host.name)}, host.layout.keys)
     assert renewed(host, cluster)
     certify_without_join_id(host, age=-timedelta(minutes=1))  # by a central host that is not upgraded yet
@@ -188,7 +188,7 @@ def test_hosts_keep_renewing_after_lost_answers_and_older_versions(site: Site) -
 
 
 def record_other_join(site: Site, host: str, *, later_s: int) -> None:
-    """Replace the record of a host's join by that of another token."""
+    """Replace the record of a host's join with that of another token."""
     (result,) = site.transact({"op": "select", "table": "Cluster", "where": [], "columns": ["marks"]})
     mark = joins.MARK + host
     begins_s = json.loads(dict(result["rows"][0]["marks"][1])[mark])["begins_s"] + later_s
@@ -216,7 +216,7 @@ def test_a_host_that_signs_for_itself_keeps_its_join_id(site: Site) -> None:
     assert renewed(host, cluster)
     assert join_id_of(file.read_text()) == before != ""
     host.join(site.token(host.name), "compute")
-    assert not (host.layout.keys / CA_KEY).exists(), "left from a time as a central host"
+    assert not (host.layout.keys / CA_KEY).exists(), "left over from a time as a central host"
 
 
 def test_the_last_host_with_the_ca_key_is_not_removed(site: Site) -> None:
@@ -240,7 +240,7 @@ def send(site: Site, path: str, body: Any, token: str = "") -> tuple[int, str]:
         return response.status, json.loads(response.read()).get("error", {}).get("code", "")
 
 
-def test_a_remote_user_cannot_lead_a_host_to_the_ca_key(site: Site) -> None:
+def test_remote_user_cannot_give_a_host_the_ca_key(site: Site) -> None:
     login = read_login(site.api.post("/v1/access", {"name": "anna", "role": "operate"})["token"])
     host = site.new_host()
     host.join(site.token(host.name), "compute")
@@ -270,7 +270,7 @@ def test_requests_are_small_and_names_are_checked_before_logging(
     host = site.new_host()
     token = replace(site.token(host.name), secret="wrong\ud800")
     body = join_request(host, token) | witness_request(token)
-    monkeypatch.setattr(boundary, "MAX_LARGE_REQUESTS", 0)  # asking for a slot would be answered with 503
+    monkeypatch.setattr(boundary, "MAX_LARGE_REQUESTS", 0)  # a request for a large-body slot would get 503
     monkeypatch.setattr(RateLimiter, "try_acquire", lambda *_: True)  # every refusal is logged
     for size in (limits.MAX_BODY_BYTES, 2 * boundary.LARGE_BODY_BYTES):
         assert send(site, path, {**body, "padding": "x" * size}) == (400, "bad_request")
@@ -281,7 +281,7 @@ def test_requests_are_small_and_names_are_checked_before_logging(
     assert logged == [host.name]
 
 
-def test_an_address_is_limited_in_requests_and_log_lines(
+def test_requests_and_log_lines_are_rate_limited_per_address(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "ADDRESS_RATE", 0.001)
@@ -296,7 +296,7 @@ def test_an_address_is_limited_in_requests_and_log_lines(
     assert [record.msg for record in caplog.records].count(limits.HOST_NOT_CERTIFIED) == limits.LOG_BURST
 
 
-def test_the_cluster_description_is_for_root_alone(site: Site) -> None:
+def test_cluster_configuration_is_readable_only_by_root(site: Site) -> None:
     host = site.new_host()
     host.join(site.token(host.name), "compute")
     assert host.layout.cached_cluster_file.stat().st_mode & 0o777 == 0o600
@@ -308,6 +308,6 @@ def test_the_agent_restricts_files_that_an_older_version_left_readable(tmp_path:
     names = ("cluster.yaml", "cluster.left", "ovenbird.db.former-3")
     files = [*(Layout(tmp_path).state_dir / name for name in names), Layout(tmp_path).former_cluster_file]
     for file in files:
-        write_public(file, "not a description, so the agent ends at once")
+        write_public(file, "not a valid configuration, so the agent exits at once")
     assert ovenbird("agent", "--root", tmp_path).status == 2
     assert {file.stat().st_mode & 0o777 for file in files} == {0o600}

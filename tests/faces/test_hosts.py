@@ -1,4 +1,4 @@
-"""`ovenbird host`, and what status says of members that a database has and should not have: real members, no agents."""
+"""Host and database member commands, and the status of stale members: real database servers, no agents."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def reasons(tier: Central, rule: str):
 
 
 def replace_file(tier: Central, host: str, database: Database) -> None:
-    """Lose a member's file and let its host join anew, as a replaced disk does."""
+    """Delete a member's file and rejoin its host, as after a disk replacement."""
     tier.kill(host, database)
     file = tier.layout(host).database_file(database)
     file.unlink()
@@ -44,7 +44,7 @@ def replace_file(tier: Central, host: str, database: Database) -> None:
     tier.start(host, database)
 
 
-def test_a_former_member_is_counted_shown_and_taken_off(tier):
+def test_stale_member_is_counted_shown_and_removed(tier):
     replace_file(tier, "c2", Database.NB)
     eventually_sync(lambda: reasons(tier, "database.member_gone"), within_s=20)
     seen = status(tier)
@@ -60,7 +60,7 @@ def test_a_former_member_is_counted_shown_and_taken_off(tier):
     assert "after this step 3 of 3, a majority is 2" in shown.out
     assert status(tier)["databases"]["nb"]["counted"] == 4
 
-    # Another host off: 2 of 4 live. Nothing can be removed, and the host that is off is named, not those that run.
+    # With another host down, 2 of 4 members are up. Nothing can be removed, and the hint names the host that is down.
     tier.kill("c3", Database.NB)
     [lost] = eventually_sync(lambda: reasons(tier, "database.no_quorum"), within_s=20)
     assert lost["hint"] == "bring back c3: 3 of 4 members are needed, 2 run"
@@ -80,11 +80,11 @@ def test_a_former_member_is_counted_shown_and_taken_off(tier):
     assert [(one["database"], one["sid"]) for one in done.json["removed"]] == [("nb", stranger["sid"])]
     assert status(tier)["databases"]["nb"]["counted"] == 3
     again = ovenbird("host", "remove", by_id, server=tier.socket())
-    assert again.status == 2, "the id never stands for the member that lives"
+    assert again.status == 2, "the id must never refer to the running member"
     assert "database.member_gone" not in {one["rule"] for one in status(tier)["reasons"]}
 
 
-def test_a_host_that_will_not_come_back_is_taken_out_and_one_that_lives_is_not(tier):
+def test_host_that_is_down_is_removed_and_one_that_is_up_is_not(tier):
     lives = ovenbird("host", "remove", "c2", server=tier.socket())
     assert lives.status == 3, lives
     assert "would join again" in lives.err
@@ -105,7 +105,7 @@ def test_a_host_that_will_not_come_back_is_taken_out_and_one_that_lives_is_not(t
     assert refused.status == 3, refused
 
 
-def test_a_living_member_of_a_host_that_is_central_no_more_leaves(tmp_path):
+def test_running_member_of_a_host_that_is_no_longer_central_is_removed(tmp_path):
     with Central(tmp_path, describe(3)) as tier:
         former = tier.cluster.hosts[2]
         tier.cluster = replace(tier.cluster, hosts=tuple(host for host in tier.cluster.hosts if host is not former))
@@ -119,12 +119,12 @@ def test_a_living_member_of_a_host_that_is_central_no_more_leaves(tmp_path):
         assert {one["counted"] for one in status(tier)["databases"].values()} == {2}
 
 
-def test_hosts_that_a_file_describes_are_shown_and_changed_there(tier):
+def test_hosts_from_a_cluster_file_are_listed_but_cannot_be_applied(tier):
     client = Client([tier.socket()])
     shown = client.get("/v1/objects", query={"kind": "Host"})["objects"]
     assert [one["name"] for one in shown] == [host.name for host in tier.cluster.hosts]
     assert client.get("/v1/objects/Host/g1")["spec"]["uplinks"] == {"ext": "eth1"}
-    assert client.get("/v1/objects")["objects"] == []  # what is printed there can be applied to any cluster
+    assert client.get("/v1/objects")["objects"] == []  # so that the listing can be applied to any cluster
     declared = "{kind: Host, name: g1, spec: {address: 127.0.0.9, roles: [compute]}}"
     refused = ovenbird("apply", "-f", "-", server=tier.socket(), given=declared)
     assert refused.status == 2
@@ -132,14 +132,14 @@ def test_hosts_that_a_file_describes_are_shown_and_changed_there(tier):
 
 
 def why_not(tier: Central, *words: str) -> str:
-    """Return why a command is refused, which must have changed nothing."""
+    """Return the error of a command that must be refused."""
     refused = ovenbird(*words, "-o", "json", server=tier.socket())
     assert refused.status in (2, 3), refused
     error = refused.json["error"]
     return f"{error['code']}: {error['message']}; {error['evidence']}; {error['hint']}"
 
 
-def test_a_member_that_is_slow_to_answer_is_waited_for_and_never_called_dead(tier):
+def test_slow_member_is_waited_for_and_never_reported_as_down(tier):
     follower = next(one["host"] for one in status(tier)["databases"]["nb"]["members"][1:] if one["state"] == "follower")
     other = "c2" if follower == "c3" else "c3"
     server = tier.servers[follower, Database.NB]
@@ -157,10 +157,10 @@ def test_a_member_that_is_slow_to_answer_is_waited_for_and_never_called_dead(tie
     assert len(waited["steps"]) == len(Database)
 
 
-def test_planned_work_that_would_cost_a_quorum_is_refused(tier):
+def test_maintenance_that_would_lose_quorum_is_refused(tier):
     assert "did you mean 'c2'" in why_not(tier, "host", "restart", "c22")
     assert "g1 is no central host" in why_not(tier, "move-leader", "g1")
-    assert "the agent of c2 is silent" in why_not(tier, "host", "restart", "c2")  # there is none in this test
+    assert "the agent of c2 is silent" in why_not(tier, "host", "restart", "c2")  # this test runs no agents
     shown = ovenbird("host", "restart", "c2", "--dry-run", server=tier.socket())
     assert shown.out.count("3 of 3 members live, a majority is 2; without c2 2 of 3") == 3
 
@@ -179,9 +179,9 @@ def test_the_only_central_host_is_not_restarted(running):
     assert why_not(running, "host", "restart", "c1").startswith("only_member: c1 is the only member of nb")
 
 
-def test_hosts_that_a_file_describes_are_replaced_there(tier):
+def test_hosts_from_a_cluster_file_cannot_be_replaced_by_command(tier):
     assert "no host c9" in why_not(tier, "host", "replace", "c9", "c4")
-    assert "cannot take its own place" in why_not(tier, "host", "replace", "c3", "c3")
+    assert "cannot replace itself" in why_not(tier, "host", "replace", "c3", "c3")
     assert "cluster.yaml" in why_not(tier, "host", "replace", "c3", "c4")
     for database in Database:
         tier.kill("c3", database)

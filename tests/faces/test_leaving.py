@@ -1,4 +1,4 @@
-"""Who may ask the door to be let go: a host of the cluster, for itself alone."""
+"""The leave endpoint: a cluster host can remove only itself."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def ask_to_leave(address: str, trusted: Path, own: Path | None) -> Any:
         return json.loads(connection.getresponse().read())
 
 
-def test_a_host_is_known_by_its_certificate(tmp_path: Path) -> None:
+def test_host_is_identified_by_its_certificate(tmp_path: Path) -> None:
     with joinable(tmp_path) as site:
         keys = site.tier.layout("c1").keys
         own = write_keys(tmp_path / "n1", site.authority, "n1", "10.0.0.2")

@@ -1,4 +1,4 @@
-"""A host whose agent writes odd facts: changes reach NB, every question is answered, and the other hosts count."""
+"""A malformed host report does not block changes to NB, API requests, or the reports of other hosts."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ FLAP = {"peer": "g1", "at_s": "x", "waited_ms": 150}
 
 @pytest.fixture
 def report(tier):
-    """Write a host's row as its agent would, or take it away; the rows are gone afterwards."""
+    """Yield a function that writes a host's row as its agent would, or deletes it. The rows are deleted afterwards."""
     remote = f"unix:{tier.layout('c1').database_run(Database.OVENBIRD)}.sock"
     written = set()
 
@@ -33,7 +33,7 @@ def report(tier):
             await client.wait_connected(timeout_s=10)
             await client.transact(txn, timeout_s=10)
 
-    def take_away(*names):
+    def delete(*names):
         txn = Transaction("no agents")
         for name in names:
             txn.delete("Node", uuid=row_uuid("Node", name))
@@ -42,7 +42,7 @@ def report(tier):
 
     def write(name, facts, *, age_s=0):
         if name in written:
-            take_away(name)
+            delete(name)
         if facts is None:
             return
         txn = Transaction("as an agent")
@@ -52,10 +52,10 @@ def report(tier):
         asyncio.run(transact(txn))
 
     yield write
-    take_away(*written)
+    delete(*written)
 
 
-def test_odd_facts_of_one_host_hold_up_nothing(api, report):
+def test_malformed_report_of_one_host_blocks_nothing(api, report):
     odd = [json.dumps({**FACTS, "strain": {"waited_ms": 75, "flaps": [FLAP]}}), TOO_DEEP, '{"bfd": [NaN], "held": 7}']
     for number, facts in enumerate(odd):
         report("g1", facts)
@@ -73,7 +73,7 @@ def test_odd_facts_of_one_host_hold_up_nothing(api, report):
         eventually_sync(lambda: api.get(path)["realised"]["nb"], within_s=10)  # noqa: B023
 
 
-def test_a_host_is_not_called_silent_by_a_row_that_is_gone(api, report):
+def test_deleted_row_no_longer_marks_a_host_as_unresponsive(api, report):
     port = f"{NETWORK}---\nkind: Port\nname: vm1\nspec: {{network: blue, address: 192.168.1.11}}\n"
     api.post("/v1/apply", {"documents": [{"file": "a.yaml", "text": port}]})
     api.post("/v1/attachments", {"port": "vm1", "node": "n1", "spec": {"type": "namespace"}})
@@ -87,20 +87,20 @@ def test_a_host_is_not_called_silent_by_a_row_that_is_gone(api, report):
     eventually_sync(lambda: status() == {}, within_s=10)
 
 
-def test_a_long_log_is_named_with_the_command_that_cures_it(api, report, tier, monkeypatch):
+def test_long_raft_log_is_reported_with_the_command_that_compacts_it(api, report, tier, monkeypatch):
     monkeypatch.setattr(peer_reports, "LONG_LOG", 100)
 
-    def typed(command):
+    def run(command):
         words = command.replace("/run/", f"{tier.layout('c1').root}/run/").split()
         return subprocess.run(words, check=True, capture_output=True, text=True, timeout=30).stdout
 
     def warnings():
-        status = parse_raft_status(typed("ovs-appctl -t /run/ovenbird/db.ctl cluster/status Ovenbird"))
+        status = parse_raft_status(run("ovs-appctl -t /run/ovenbird/db.ctl cluster/status Ovenbird"))
         report("c1", HostFacts(databases={"ovenbird": peer_reports.member_report(status, {})}).to_text())
         return [each for each in api.get("/v1/status")["warnings"] if "the log of ovenbird on c1" in each]
 
     for _ in range(60):
         report("n1", "{}")
     (warning,) = eventually_sync(warnings, within_s=10)
-    typed(warning.split("`")[1])
+    run(warning.split("`")[1])
     eventually_sync(lambda: not warnings(), within_s=10)

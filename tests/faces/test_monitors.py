@@ -1,4 +1,4 @@
-"""What monitors ask of a central host: on its socket, by the CLI, over the network with a certificate or a token."""
+"""A central host's monitoring endpoints: on its socket, through the CLI, and remotely with a certificate or token."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.faces.test_leaving import write_keys
 from tests.waiting import eventually, eventually_sync
 
 from ovenbird.api.monitors import Monitors, monitor_routes
-from ovenbird.api.outside import outside_app
+from ovenbird.api.remote_app import make_remote_app
 from ovenbird.api.server import load_monitors, serve_tls
 from ovenbird.client.client import Client
 from ovenbird.controller.service import ControllerService
@@ -36,7 +36,7 @@ spec: {external: {network: public}}
 """
 
 
-def test_the_command_prints_what_monitors_read(tier: Central) -> None:
+def test_metrics_command_prints_the_metrics_endpoint(tier: Central) -> None:
     done = ovenbird("metrics", server=tier.socket())
     assert (done.status, done.err) == (0, "")
     text = Client([tier.socket()]).get("/metrics")["text"]
@@ -56,14 +56,14 @@ async def monitors(service: ControllerService, running: Central) -> Monitors:
     return await load_monitors(service, running.layout("c1"))
 
 
-async def test_over_the_network_hosts_and_the_token_are_answered(
+async def test_remote_monitoring_accepts_host_certificates_and_the_token(
     tmp_path: Path, service: ControllerService, monitors: Monitors
 ) -> None:
     address = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.1"
     authority = CertificateAuthority.new("ours")
     own, other = (write_keys(tmp_path / name, authority, name, address) for name in ("h1", "h2"))
     token = monitors.reporter.layout.monitor_token
-    serving = asyncio.create_task(serve_tls(outside_app(service, monitor_routes(monitors), token), address, own))
+    serving = asyncio.create_task(serve_tls(make_remote_app(service, monitor_routes(monitors), token), address, own))
 
     def ask(shown: str = "", keys: Path | None = None, path: str = "/metrics") -> int:
         context = ssl.create_default_context(cafile=own / KEY_FILES[0])
@@ -87,7 +87,7 @@ async def test_over_the_network_hosts_and_the_token_are_answered(
         assert await asyncio.to_thread(ask, "", other) == 200
         for shown in ("", "Bearer ", "Bearer another", "Basic a-secret", "Bearer a-secret and more"):
             assert await asyncio.to_thread(ask, shown) == 401, shown
-        assert await asyncio.to_thread(ask, "Bearer a-secret", None, "/v1/status") == 404, "nothing else is told"
+        assert await asyncio.to_thread(ask, "Bearer a-secret", None, "/v1/status") == 404, "no other endpoint is served"
         token.write_text("", encoding="ascii")
         assert await asyncio.to_thread(ask, "Bearer ") == 401
     finally:
@@ -97,7 +97,7 @@ async def test_over_the_network_hosts_and_the_token_are_answered(
 
 
 def health(tier: Central, path: str, host: str = "c1") -> tuple[int, str]:
-    """Return status and reason; HEAD must have the same status, and no body."""
+    """Return the status and reason. HEAD must return the same status and no body."""
     found = {}
     for method in ("HEAD", "GET"):
         with socket.socket(socket.AF_UNIX) as connection:
@@ -109,22 +109,22 @@ def health(tier: Central, path: str, host: str = "c1") -> tuple[int, str]:
             found[method] = (answer.status, answer.read().decode())
             assert connection.recv(10) == b""
     assert found["HEAD"] == (found["GET"][0], "")
-    told = json.loads(found["GET"][1])
-    if "error" not in told:
-        assert told["ok"] is (found["GET"][0] == 200)
-    return found["GET"][0], told.get("reason") or told["error"]["message"]
+    body = json.loads(found["GET"][1])
+    if "error" not in body:
+        assert body["ok"] is (found["GET"][0] == 200)
+    return found["GET"][0], body.get("reason") or body["error"]["message"]
 
 
-def test_health_is_told_by_status_codes(tmp_path: Path) -> None:
+def test_health_endpoints_report_by_status_code(tmp_path: Path) -> None:
     with central(tmp_path, centrals=3) as tier:
         for host in ("c2", "c3"):
             tier.start_api(host)
         assert health(tier, "live") == (200, "the agent of c1 answers")
         eventually_sync(lambda: health(tier, "ready") == (200, "c1 reaches all databases"), within_s=20)
         for database in Database:
-            told = {host: health(tier, f"{database.short}/leader", host) for host in ("c1", "c2", "c3")}
-            assert sorted(status for status, _ in told.values()) == [200, 503, 503], told
-            for host, (status, reason) in told.items():
+            results = {host: health(tier, f"{database.short}/leader", host) for host in ("c1", "c2", "c3")}
+            assert sorted(status for status, _ in results.values()) == [200, 503, 503], results
+            for host, (status, reason) in results.items():
                 state = "leader" if status == 200 else "follower"
                 assert reason == f"the member of {host} in {database.short} is {state}"
         assert health(tier, "northd/active") == (503, "ovn-northd on c1 is not running (no control socket)")
@@ -142,13 +142,13 @@ def test_health_is_told_by_status_codes(tmp_path: Path) -> None:
         assert health(tier, "live")[0] == 200
         late = ovenbird("wait", "--for", "leader", "--timeout", "1", server=tier.socket())
         assert late.status == 75
-        assert "no leader of nb is known" in late.err
+        assert "nb has no known leader" in late.err
 
 
-def test_waiting_for_a_healthy_cluster_ends_with_its_last_status(tier: Central) -> None:
+def test_wait_for_healthy_times_out_with_the_last_status(tier: Central) -> None:
     late = ovenbird("wait", "--for", "healthy", "--timeout", "0", "-o", "json", server=tier.socket())
     assert (late.status, late.json["verdict"], late.json["error"]["code"]) == (75, "down", "not_healthy")
     nobody = ovenbird("wait", "--for", "healthy", "--timeout", "0", server=tier.directory / "none.sock")
     assert nobody.status == 69
     wrong = ovenbird("wait", "--for", "healthy", "--revision", "1", server=tier.socket())
-    assert (wrong.status, "--revision does not go" in wrong.err) == (2, True)
+    assert (wrong.status, "--revision cannot be used" in wrong.err) == (2, True)

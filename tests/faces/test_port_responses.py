@@ -1,4 +1,4 @@
-"""What the API tells of ports in use."""
+"""API responses for ports in use."""
 
 from __future__ import annotations
 

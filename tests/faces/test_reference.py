@@ -1,4 +1,4 @@
-"""The reference of commands is what the commands say of themselves."""
+"""The command reference matches the commands' help."""
 
 from __future__ import annotations
 
@@ -9,5 +9,5 @@ from ovenbird.cli.reference import page
 PAGE = Path(__file__).parents[2] / "docs/cli.md"
 
 
-def test_the_reference_is_fresh():
+def test_reference_is_up_to_date():
     assert PAGE.read_text() == page(), "run scripts/reference-cli"

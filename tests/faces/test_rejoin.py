@@ -1,4 +1,4 @@
-"""What `join` does on a host that is in a cluster already: its certificate counts, or the token must help it."""
+"""`join` on a host that is already in a cluster: its certificate is valid, or the token must renew it."""
 
 from __future__ import annotations
 
@@ -25,29 +25,29 @@ from ovenbird.pki.token import Token
 
 
 def host(root: Path, name: str, authority: CertificateAuthority) -> Layout:
-    """Return a host of a cluster with its certificate."""
+    """Return a cluster host with its certificate."""
     layout = Layout(root)
     write_keys(layout.keys, authority, name, "10.0.0.2")
     layout.node_file.write_text(f"{name}\n")
     return layout
 
 
-async def test_a_token_helps_only_a_host_that_needs_it(tmp_path: Path) -> None:
+async def test_token_is_used_only_if_the_certificate_is_unusable(tmp_path: Path) -> None:
     address = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}.1"
     now, before = CertificateAuthority.new("blue"), CertificateAuthority.new("blue")
-    keys = write_keys(tmp_path / "door", now, "c1", address)
+    keys = write_keys(tmp_path / "central", now, "c1", address)
     write_cas(keys, now)
     cluster = Cluster(name="blue", hosts=(), declared=True, tls=str(keys))
     service: Any = SimpleNamespace(cluster=cluster, store=SimpleNamespace(synced=False))
     serving = asyncio.create_task(serve_tls(make_join_app(service, lambda *_: asyncio.sleep(0)), address, keys))
 
-    def door(authority: CertificateAuthority, invited: str = "h2") -> JoinClient:
+    def join_client(authority: CertificateAuthority, invited: str = "h2") -> JoinClient:
         words = {"cluster": "blue", "host": invited, "doors": (address,), "secret": "s"}
         return JoinClient(Token(authority=fingerprint(authority.certificate), **words))
 
     async def answers() -> bool:
         try:
-            return bool(await asyncio.to_thread(door(now).verify_cluster))
+            return bool(await asyncio.to_thread(join_client(now).verify_cluster))
         except OvenbirdError:
             return False
 
@@ -55,15 +55,17 @@ async def test_a_token_helps_only_a_host_that_needs_it(tmp_path: Path) -> None:
         return await asyncio.to_thread(is_certified, layout, asked)
 
     await eventually(answers, within_s=10)
-    well, left = host(tmp_path / "well", "h2", now), host(tmp_path / "left", "h2", before)
-    assert await certified(well, door(now))
-    assert await certified(well, door(before)), "a token from before the authority was replaced says nothing"
-    with pytest.raises(Refused, match="h2 trusts another authority than cluster blue has now") as caught:
-        await certified(left, door(now))
+    current, outdated = host(tmp_path / "current", "h2", now), host(tmp_path / "outdated", "h2", before)
+    assert await certified(current, join_client(now))
+    assert await certified(current, join_client(before)), (
+        "a token from before the CA rotation must not invalidate the host"
+    )
+    with pytest.raises(Refused, match="h2 does not trust the current CA of cluster blue") as caught:
+        await certified(outdated, join_client(now))
     assert "rm -r /etc/ovenbird/tls" in caught.value.hint
-    (well.keys / "host.pem").unlink()
-    assert not await certified(well, door(now))
-    with pytest.raises(UserError, match="the token is for h3, and this host is h2"):
-        await certified(well, door(now, "h3"))
+    (current.keys / "host.pem").unlink()
+    assert not await certified(current, join_client(now))
+    with pytest.raises(UserError, match="the token is for h3, but this host is h2"):
+        await certified(current, join_client(now, "h3"))
     serving.cancel()
     await asyncio.gather(serving, return_exceptions=True)

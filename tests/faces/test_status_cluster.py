@@ -1,4 +1,4 @@
-"""Status of a three-member tier while its members die, hang and come back: what is known, and what is not."""
+"""The status of three central hosts while database members fail, hang and recover."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def rules(tier: Central) -> set[tuple[str, str]]:
 
 
 def follower(tier: Central, name: str) -> str:
-    """Return a host other than the observer whose member follows."""
+    """Return a host other than the observer whose member is a follower."""
     return next(m["host"] for m in database(tier, name)["members"] if m["state"] == "follower" and m["host"] != "c1")
 
 
@@ -46,7 +46,7 @@ def state(tier: Central, name: str, host: str) -> str:
     return next(m["state"] for m in database(tier, name)["members"] if m["host"] == host)
 
 
-def test_members_leader_term_and_cluster_are_seen(tier):
+def test_status_reports_members_leader_term_and_cluster_id(tier):
     for name in ("nb", "sb", "ovenbird"):
         found = database(tier, name)
         assert found["verdict"] == "healthy"
@@ -80,8 +80,8 @@ def test_a_dead_member_degrades_and_a_hung_one_is_unknown(tier):
     eventually_sync(lambda: database(tier, "nb")["verdict"] == "healthy", within_s=20)
 
 
-def test_without_a_majority_a_database_is_down_and_nothing_can_be_declared(tier, tmp_path):
-    """The API on the survivor says so, with documented exit codes, and nothing is half-applied."""
+def test_without_quorum_a_database_is_down_and_apply_fails(tier, tmp_path):
+    """The surviving host's API reports it with the documented exit codes, and nothing is partly applied."""
     file = tmp_path / "net.yaml"
     file.write_text(NETWORK)
     for host in ("c2", "c3"):
@@ -102,12 +102,12 @@ def test_without_a_majority_a_database_is_down_and_nothing_can_be_declared(tier,
         tier.start(host, Database.OVENBIRD)
     eventually_sync(lambda: database(tier, "ovenbird")["verdict"] == "healthy", within_s=20)
     got = eventually_sync(lambda: (one := ovenbird("get", server=tier.socket())).status == 0 and one, within_s=20)
-    assert got.out == "nothing is declared\n"
+    assert got.out == "no objects found\n"
     assert ovenbird("apply", "-f", file, server=tier.socket()).status == 0
 
 
-def test_a_host_that_reaches_nobody_says_that_it_may_be_cut_off(tier):
-    """The others do not refuse, they are silent: they may live, so the answer says whose view it is."""
+def test_host_that_reaches_no_peer_reports_a_possible_partition(tier):
+    """The other members time out instead of refusing connections. They may be up, so the status names the observer."""
     others = [tier.servers[host, Database.NB] for host in ("c2", "c3")]
     for process in others:
         process.send_signal(signal.SIGSTOP)
@@ -123,7 +123,7 @@ def test_a_host_that_reaches_nobody_says_that_it_may_be_cut_off(tier):
     eventually_sync(lambda: database(tier, "nb")["verdict"] == "healthy", within_s=20)
 
 
-def test_the_host_with_the_acting_controller_is_asked_as_it_alone_knows_problems(tier):
+def test_status_prefers_the_host_of_the_active_controller(tier):
     tier.start_api("c2")
     both = [f"unix:{tier.socket(host)}" for host in ("c1", "c2")]
     eventually_sync(lambda: seen(tier)["controller"]["leader"], within_s=10)

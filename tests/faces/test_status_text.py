@@ -1,4 +1,4 @@
-"""What `ovenbird status` prints for people, from one snapshot in order and one in trouble."""
+"""The text output of `ovenbird status` for a healthy and a degraded snapshot."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ovenbird.plan.health.observation import Member, MemberState, Report
 
 REPORTS = {name: Report(facts=NO_FACTS, host_now_s=0.0) for name in ("g1", "g2")}
 
-IN_ORDER = """\
+HEALTHY = """\
 HEALTHY  cluster lab, as seen from c1 at 13:46:40
 
 DATABASE  LEADER  TERM  QUORUM  MEMBERS
@@ -37,7 +37,7 @@ n2       yes         current  2 s ago      -
 ROUTER  MODE            ACTIVE GATEWAY  SINCE            STANDBYS
 r1      active-standby  g1              3 h ago (unfit)  g2 (99)"""
 
-IN_TROUBLE = """\
+DEGRADED = """\
 DEGRADED  cluster lab, as seen from c1 at 13:46:40
    ! g1 is off or cut off
        r1 is carried by g2, most wanted is g1
@@ -79,15 +79,15 @@ def text_of(snapshot, monkeypatch) -> str:
     return click.unstyle(as_text(seen))
 
 
-def test_in_order(monkeypatch):
-    assert text_of(healthy(reports=REPORTS), monkeypatch) == IN_ORDER
+def test_healthy_cluster(monkeypatch):
+    assert text_of(healthy(reports=REPORTS), monkeypatch) == HEALTHY
 
 
 def test_a_standby_without_a_recent_report_is_unknown(monkeypatch):
     assert text_of(healthy(), monkeypatch).endswith("g2 (99) unknown")
 
 
-def test_on_demand_it_tells_who_does_what(monkeypatch):
+def test_wide_output_shows_who_performs_each_task(monkeypatch):
     tasks = [
         {"what": "remember neighbors", "by": "ovenbird", "why": "OVN forgets them"},
         {"what": "forward", "by": "ovn", "why": ""},
@@ -99,12 +99,12 @@ TASK                DONE BY   WHY NOT BY OVN
 remember neighbors  Ovenbird  OVN forgets them
 forward             OVN       -""")
     assert as_text(seen, is_wide=True).startswith(as_text(seen))
-    assert as_text(render_status(healthy(), evaluate_health(healthy())), is_wide=True).endswith("not known"), (
-        "of an older version"
+    assert as_text(render_status(healthy(), evaluate_health(healthy())), is_wide=True).endswith("unknown"), (
+        "an older server does not report tasks"
     )
 
 
-def test_in_trouble_the_reasons_come_first(monkeypatch):
+def test_degraded_cluster_lists_its_problems_first(monkeypatch):
     seen = told(**DEAD_G1)
     unknown = Member(host="c3", remote="tcp:10.0.0.3:6641", state=MemberState.UNKNOWN, why="no answer within 1 s")
     first, *others = seen.databases
@@ -118,14 +118,14 @@ def test_in_trouble_the_reasons_come_first(monkeypatch):
         controller=type(seen.controller)(why="the Ovenbird database cannot be reached"),
         routers=(router(active="g2"),),
     )
-    assert text_of(trouble, monkeypatch) == IN_TROUBLE
+    assert text_of(trouble, monkeypatch) == DEGRADED
 
 
-def test_a_controller_that_robbed_another_says_so_within_a_line(monkeypatch):
+def test_controller_takeover_is_reported_in_one_line(monkeypatch):
     pulse = ControllerHeartbeat(epoch=12345, holder="central-1", beat=12_345_678, since_s=100.0)
     seen = replace(healthy(), controller=replace(healthy().controller, taken=takeover_evidence(pulse, 103.04)))
     lines = text_of(seen, monkeypatch).splitlines()
-    (line,) = [line for line in lines if "took the place" in line]
+    (line,) = [line for line in lines if "took over" in line]
     assert line.strip().startswith("took the place from central-1: beat 12345678 of epoch 12345 stood still for 3.0")
     assert len(line) <= 120
 

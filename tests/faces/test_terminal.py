@@ -1,4 +1,4 @@
-"""What others have written is shown, and neither steers a terminal nor looks like our lines; JSON has it exactly."""
+"""Untrusted text is printed without controlling the terminal or imitating our output. JSON preserves it exactly."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ ODD = "r1\x1b[2J\nUNSAFE  all: \x9b1A\u202egnp\x07\ud800"
 SHOWN = r"r1\x1b[2J\nUNSAFE  all: \x9b1A\u202egnp\x07\ud800"
 
 
-def test_what_steers_a_terminal_is_written_out():
+def test_control_characters_are_escaped():
     assert visible(ODD) == SHOWN
     assert visible("Zürich 東京 \u2713") == "Zürich 東京 \u2713"
 
@@ -29,7 +29,7 @@ def test_what_steers_a_terminal_is_written_out():
         rendered(UserError(ODD, subject=ODD, evidence=ODD, hint=ODD, problems=[Problem(message=ODD)])),
     ],
 )
-def test_no_layout_lets_it_through(text, capsys):
+def test_every_layout_escapes_control_characters(text, capsys):
     say(text)
     emit({}, "table", lambda: text)
     printed = capsys.readouterr()
@@ -39,12 +39,12 @@ def test_no_layout_lets_it_through(text, capsys):
         assert not any(line.startswith("UNSAFE") for line in stream.splitlines())
 
 
-def test_our_own_colours_and_lines_stay_on_a_terminal():
+def test_our_own_colors_and_line_breaks_are_kept():
     styled = click.style("error:", fg="red", bold=True)
     assert output._printable(f"{styled}\n\tnext") == f"{styled}\n\tnext"
 
 
-def test_json_and_yaml_have_it_exactly(monkeypatch):
+def test_json_and_yaml_preserve_the_text(monkeypatch):
     data = {"name": ODD}
     text = dumped(data, "json")
     text.encode()
@@ -58,14 +58,14 @@ def test_json_and_yaml_have_it_exactly(monkeypatch):
 
 def test_errors_with_several_lines_stay_readable():
     text = rendered(UserError("ip failed", evidence="first line\nsecond line\n"))
-    assert text.splitlines()[1:] == ["seen: first line", "      second line"]
+    assert text.splitlines()[1:] == ["info: first line", "      second line"]
 
 
-def test_the_indentation_of_an_errors_text_is_no_code():
+def test_tabs_in_an_error_are_expanded_not_escaped():
     assert rendered(UserError("choose from:\n\tbash")).endswith("choose from:\n          bash")
 
 
-def test_an_error_about_an_odd_argument_does_not_steer_the_terminal(tmp_path):
+def test_error_about_an_argument_escapes_control_characters(tmp_path):
     done = ovenbird("apply", "-f", tmp_path / "no\x1b[2J\nerror: such")
     assert done.status == 2
     assert r"no\x1b[2J" in done.err

@@ -1,4 +1,4 @@
-"""Networks made by hand with ovn-nbctl come into a cluster beside what is declared, and leave it again."""
+"""Networks created with ovn-nbctl are imported alongside declared objects, and exported again."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ lr-nat-add edge snat 172.31.0.9 192.168.7.0/24
 
 @pytest.fixture(scope="module")
 def theirs(tmp_path_factory) -> Path:
-    """The file of an NB whose networks were made by hand, as its northd left it."""
+    """An NB file with manually created networks, after its northd has processed them."""
     directory = tmp_path_factory.mktemp("theirs")
 
     async def make() -> None:
@@ -79,7 +79,7 @@ def tier(tmp_path_factory) -> Iterator[Central]:
 
 @contextlib.contextmanager
 def child(*command: str | Path) -> Iterator[None]:
-    """Run a daemon of OVN for a while."""
+    """Run an OVN daemon for the duration of the context."""
     running = subprocess.Popen([*command, "-vconsole:off"], stdin=subprocess.DEVNULL)
     try:
         yield
@@ -99,11 +99,11 @@ def ctl(tier: Central, database: Database, *words: str) -> str:
 
 
 def rows(tier: Central, table: str, *columns: str) -> dict[str, list]:
-    """The values of columns of every row, by UUID."""
-    told = json.loads(
+    """Return these columns of every row, by UUID."""
+    result = json.loads(
         ctl(tier, Database.NB, "--format=json", f"--columns={','.join(('_uuid', *columns))}", "list", table)
     )
-    return {row[0][1]: row[1:] for row in told["data"]}
+    return {row[0][1]: row[1:] for row in result["data"]}
 
 
 def query(file: Path, table: str, *columns: str) -> dict[str, list]:
@@ -113,12 +113,12 @@ def query(file: Path, table: str, *columns: str) -> dict[str, list]:
 
 
 def audit(tier: Central) -> tuple[int, int]:
-    """How many of the controller's own rows are not as they should be."""
-    told = Client([tier.socket()]).get("/v1/audit")
-    return told["steps"], told["conflicts"]
+    """Return the number of corrections and conflicts that an audit of NB finds."""
+    result = Client([tier.socket()]).get("/v1/audit")
+    return result["steps"], result["conflicts"]
 
 
-def test_networks_made_by_hand_come_whole_and_live_beside_what_is_declared(theirs: Path, tier: Central) -> None:
+def test_imported_networks_are_complete_and_coexist_with_declared_objects(theirs: Path, tier: Central) -> None:
     before = rows(tier, "Logical_Switch_Port", "name")
     planned = transfer(tier, "import", theirs, "--dry-run", "-o", "json")
     assert planned.status == 0, planned.out
@@ -148,12 +148,12 @@ def test_networks_made_by_hand_come_whole_and_live_beside_what_is_declared(their
     given = {
         name: address for name, address in query(theirs, "Logical_Switch_Port", "name", "dynamic_addresses").values()
     }
-    assert given["vm1"], "their northd gave it an address"
+    assert given["vm1"], "the source's northd assigned it an address"
     assert [given["vm1"]] in [
         row[1:] for row in rows(tier, "Logical_Switch_Port", "name", "dynamic_addresses").values()
     ]
     assert audit(tier) == (0, 0)
-    assert "nothing is missing" in transfer(tier, "import", theirs).out
+    assert "nothing to import" in transfer(tier, "import", theirs).out
 
 
 def test_a_backup_for_another_machine_is_written_to_stdout(tier: Central, tmp_path: Path) -> None:
@@ -164,19 +164,19 @@ def test_a_backup_for_another_machine_is_written_to_stdout(tier: Central, tmp_pa
     assert list(tier.layout("c1").backups.iterdir()) == []
 
 
-def test_a_backup_brings_back_what_was_made_by_hand_in_its_place(tier: Central, tmp_path: Path) -> None:
-    ctl(tier, Database.NB, "lsp-add", "blue", "by-hand")  # in a switch of Ovenbird's
+def test_import_from_a_backup_restores_manually_created_rows(tier: Central, tmp_path: Path) -> None:
+    ctl(tier, Database.NB, "lsp-add", "blue", "by-hand")  # in a switch that Ovenbird owns
     switches = rows(tier, "Logical_Switch", "name", "ports")
     file, _ = asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
     ctl(tier, Database.NB, "lsp-del", "by-hand")
     assert rows(tier, "Logical_Switch", "name", "ports") != switches
     done = transfer(tier, "import", file)
-    assert (done.status, "1 rows came: 1 Logical_Switch_Port" in done.out) == (0, True), done
+    assert (done.status, "1 rows imported: 1 Logical_Switch_Port" in done.out) == (0, True), done
     assert rows(tier, "Logical_Switch", "name", "ports") == switches
     ctl(tier, Database.NB, "lsp-del", "by-hand")
 
 
-def test_names_that_are_taken_are_told_at_once_and_nothing_comes(tier: Central, tmp_path: Path) -> None:
+def test_name_conflicts_are_reported_together_and_nothing_is_imported(tier: Central, tmp_path: Path) -> None:
     file = written(tmp_path, Logical_Switch=[{"name": "blue"}, {"name": "free"}], Address_Set=[{"name": "web"}])
     port = str(uuid.uuid4())
     switch = {"name": "other", "ports": ["uuid", port]}
@@ -189,7 +189,7 @@ def test_names_that_are_taken_are_told_at_once_and_nothing_comes(tier: Central, 
     assert rows(tier, "Logical_Switch", "name") == before
 
 
-def test_ten_thousand_ports_come_at_once(tier: Central, tmp_path: Path) -> None:
+def test_ten_thousand_ports_are_imported_in_one_transaction(tier: Central, tmp_path: Path) -> None:
     file = written(tmp_path)
     ports = {str(uuid.uuid4()): {"name": f"many{number}"} for number in range(10_000)}
     members = ["set", [["uuid", port] for port in ports]]
@@ -202,7 +202,7 @@ def test_ten_thousand_ports_come_at_once(tier: Central, tmp_path: Path) -> None:
     ctl(tier, Database.NB, "ls-del", "many")
 
 
-def test_what_another_version_has_and_this_one_would_lose_is_named(tier: Central, tmp_path: Path) -> None:
+def test_data_in_unsupported_columns_is_reported(tier: Central, tmp_path: Path) -> None:
     schema = json.loads((SCHEMAS / "ovn-nb.ovsschema").read_text())
     schema["version"] = "99.0.0"
     schema["tables"]["Logical_Switch"]["columns"]["novel"] = {"type": "string"}
@@ -213,7 +213,7 @@ def test_what_another_version_has_and_this_one_would_lose_is_named(tier: Central
     assert (refused.status, "Logical_Switch.novel" in refused.err) == (3, True), refused
 
 
-def test_a_member_of_another_cluster_is_read_whole_or_refused(tier: Central, tmp_path: Path) -> None:
+def test_raft_member_file_is_read_completely_or_refused(tier: Central, tmp_path: Path) -> None:
     newer = json.loads((SCHEMAS / "ovn-nb.ovsschema").read_text())
     newer["version"] = "99.0.0"
     (tmp_path / "newer").write_text(json.dumps(newer))
@@ -233,7 +233,7 @@ def test_a_member_of_another_cluster_is_read_whole_or_refused(tier: Central, tmp
             assert whole or (source == file and "cannot be read whole" in done.err), done
 
 
-def test_what_is_no_northbound_database_is_refused(tier: Central, tmp_path: Path) -> None:
+def test_source_that_is_not_a_northbound_database_is_refused(tier: Central, tmp_path: Path) -> None:
     (tmp_path / "text").write_text("hello")
     southbound = tier.layout("c1").database_file(Database.SB)
     for source, why in {
@@ -247,7 +247,7 @@ def test_what_is_no_northbound_database_is_refused(tier: Central, tmp_path: Path
         assert (done.status, why in done.err) == (2, True), done
 
 
-def test_plain_ovn_works_with_what_was_exported(tier: Central, tmp_path: Path) -> None:
+def test_plain_ovn_works_with_the_exported_files(tier: Central, tmp_path: Path) -> None:
     done = transfer(tier, "export", tmp_path, "-o", "json")
     assert done.status == 0, done.out
     assert "exists already" in transfer(tier, "export", tmp_path).err
@@ -265,7 +265,7 @@ def test_plain_ovn_works_with_what_was_exported(tier: Central, tmp_path: Path) -
 
 
 def written(directory: Path, schema: dict | None = None, **tables: list[dict]) -> Path:
-    """Make the file of an NB with these rows."""
+    """Create an NB file with these rows."""
     file, text = directory / "made.db", directory / "schema"
     text.write_text(json.dumps(schema) if schema else (SCHEMAS / "ovn-nb.ovsschema").read_text())
     subprocess.run(["ovsdb-tool", "create", file, text], check=True, timeout=20)
@@ -275,7 +275,7 @@ def written(directory: Path, schema: dict | None = None, **tables: list[dict]) -
 
 
 def append(file: Path, change: dict) -> None:
-    """Add a transaction to a database file that nobody serves (ovsdb(5), "Standalone Format")."""
+    """Append a transaction to a database file that is not being served (ovsdb(5), "Standalone Format")."""
     record = json.dumps(change).encode() + b"\n"
     with file.open("ab") as log:
         log.write(b"OVSDB JSON %d %s\n" % (len(record), hashlib.sha1(record).hexdigest().encode()) + record)

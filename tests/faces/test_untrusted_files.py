@@ -1,4 +1,4 @@
-"""What others have laid into a folder is neither run nor written through, and nobody else can write to our files."""
+"""Files that other users plant in a directory are never executed or followed, and only root can write our files."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ovenbird_lab.drill.report import report
 PLANTED = "open({!r}, 'w').close()\n"
 
 
-def test_a_live_drill_runs_no_python_of_the_folder_that_it_is_started_in(tmp_path, monkeypatch):
+def test_live_drill_imports_no_python_from_the_working_directory(tmp_path, monkeypatch):
     ran = tmp_path / "ran"
     for name in ("json.py", "click.py", "select.py", "ovenbird.py"):
         (tmp_path / name).write_text(PLANTED.format(str(ran)), encoding="utf-8")
@@ -26,7 +26,7 @@ def test_a_live_drill_runs_no_python_of_the_folder_that_it_is_started_in(tmp_pat
     assert not ran.exists()
 
 
-def test_a_report_replaces_links_and_writes_through_none(tmp_path):
+def test_report_replaces_symlinks_without_following_them(tmp_path):
     other = tmp_path / "other"
     other.write_text("theirs", encoding="utf-8")
     run, folder = record(), tmp_path / "run"
@@ -43,7 +43,7 @@ def test_a_report_replaces_links_and_writes_through_none(tmp_path):
     assert not [path for path in folder.rglob(".*")]
 
 
-def test_files_of_the_agent_and_its_daemons_are_not_for_others_to_write(tmp_path):
+def test_agent_umask_denies_write_access_to_others(tmp_path):
     code = """
 import os, sys
 os.umask(int(sys.argv[1], 8))

@@ -1,4 +1,4 @@
-"""The page: what others have written stays text, strangers get nothing by the loopback port, and no green is stale."""
+"""The web UI: untrusted text is never markup, the proxy serves no other site, and stale data is flagged."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from ovenbird.model.cluster import Database
 
 HOSTILE = "</script><script>window.hostile=1</script><img src=x onerror=window.hostile=2>{{data}}"
 TAB = "\ue004"
-"""WebDriver's number for that key."""
+"""WebDriver's code point for the Tab key."""
 SPOIL_TABLES = """
 const text = arguments[0], real = window.fetch, row = {name: text, where: text, note: text, state: "unknown"};
 window.fetch = async (path, ...more) => {
@@ -33,11 +33,11 @@ window.fetch = async (path, ...more) => {
 };
 document.dispatchEvent(new Event("visibilitychange"));
 """
-"""Gives the page a workload with a name as other systems may choose it."""
+"""Injects a workload whose name another system could have chosen."""
 
 
 def plant(tier: Central, text: str) -> None:
-    """Have the journal tell something that a host could have written."""
+    """Insert an event with text that a host could have written."""
     row = {"at_ms": 4_000_000_000_000, "host": "c1", "kind": "host.lost", "text": text}
     asked = json.dumps(["Ovenbird", {"op": "insert", "table": "Event", "row": row}])
     socket = f"unix:{tier.layout('c1').database_run(Database.OVENBIRD)}.sock"
@@ -60,23 +60,23 @@ def planted(tier: Central, api: Client) -> Iterator[None]:
 
 @pytest.fixture
 def address(tier: Central, tmp_path: Path) -> Iterator[str]:
-    """What `ovenbird page` prints, while it runs."""
-    told = tmp_path / "address"
+    """Run `ovenbird ui` and yield the URL that it prints."""
+    output = tmp_path / "address"
     command = [*PROGRAM, "--server", f"unix:{tier.socket()}", "page", "--reports", str(tmp_path)]
-    with told.open("wb") as out, subprocess.Popen(command, stdout=out, stderr=subprocess.DEVNULL) as process:
-        yield eventually_sync(lambda: told.read_text().strip(), within_s=20)
+    with output.open("wb") as out, subprocess.Popen(command, stdout=out, stderr=subprocess.DEVNULL) as process:
+        yield eventually_sync(lambda: output.read_text().strip(), within_s=20)
         process.terminate()
 
 
 def asked(address: str, path: str, method: str = "GET", **headers: str) -> tuple[int, str, str]:
-    """Ask the loopback port; return status, rules for the browser, and text."""
+    """Send a request to the proxy. Return the status, the Content-Security-Policy and the body."""
     with closing(http.client.HTTPConnection("127.0.0.1", urlsplit(address).port, timeout=30)) as connection:
         connection.request(method, path, headers={name.replace("_", "-"): value for name, value in headers.items()})
         answer = connection.getresponse()
         return answer.status, answer.getheader("Content-Security-Policy", ""), answer.read().decode()
 
 
-def test_what_others_have_written_is_data_in_the_page(planted: None, address: str) -> None:
+def test_untrusted_text_is_embedded_as_data(planted: None, address: str) -> None:
     status, rules, text = asked(address, urlsplit(address).path)
     assert status == 200
     assert "default-src 'none'" in rules
@@ -86,7 +86,7 @@ def test_what_others_have_written_is_data_in_the_page(planted: None, address: st
     assert json.loads(data)["events"][0]["text"] == HOSTILE
 
 
-def test_only_the_page_itself_gets_answers_by_the_loopback_port(address: str) -> None:
+def test_proxy_serves_only_the_web_ui_itself(address: str) -> None:
     home = urlsplit(address).path
     data = f"{home}v1/page"
     own = {"Sec_Fetch_Mode": "cors", "Sec_Fetch_Site": "same-origin"}
@@ -101,18 +101,16 @@ def test_only_the_page_itself_gets_answers_by_the_loopback_port(address: str) ->
         assert asked(address, path, **headers)[0] == 403, headers
     for path in ("/", "/v1/page", f"/wrong{home}", f"{home}v1/objects", f"{home}../v1/objects"):
         assert asked(address, path)[0] == 404, path
-    assert asked(address, data, "POST")[0] == 501, "nothing can be changed there"
+    assert asked(address, data, "POST")[0] == 501, "the proxy is read-only"
 
 
 @pytest.mark.skipif(DRIVER is None, reason="no Chromium here: `scripts/setup chromium chromium-driver`")
-def test_a_browser_shows_it_live_and_says_when_it_is_old(
-    planted: None, address: str, tier: Central, api: Client
-) -> None:
+def test_browser_updates_live_and_flags_stale_data(planted: None, address: str, tier: Central, api: Client) -> None:
     with browser() as window:
         window.open(address)
         assert "DEGRADED" in window.text("#verdict") or "DOWN" in window.text("#verdict")
-        assert HOSTILE in window.text("#events"), "it is read as it was written"
-        own_words = window.text().replace(window.text("#events"), "")  # other tests name objects so
+        assert HOSTILE in window.text("#events"), "the text is shown verbatim"
+        own_words = window.text().replace(window.text("#events"), "")  # other tests use such words as object names
         assert not re.search("null|undefined|NaN", own_words)
         assert window.run("return window.hostile ?? null") is None
 
@@ -137,15 +135,15 @@ def test_a_browser_shows_it_live_and_says_when_it_is_old(
 
         tier.stop_api()
         try:
-            eventually_sync(lambda: "NOT KNOWN" in window.text("#verdict"), within_s=20)
-            assert "no central host could answer" in window.text("#verdict")
+            eventually_sync(lambda: "UNKNOWN" in window.text("#verdict"), within_s=20)
+            assert "no central host is available" in window.text("#verdict")
         finally:
             tier.start_api()
-        window.run("document.dispatchEvent(new Event('visibilitychange'))")  # as when a person comes back to it
-        eventually_sync(lambda: "NOT KNOWN" not in window.text("#verdict"), within_s=30)
+        window.run("document.dispatchEvent(new Event('visibilitychange'))")  # as when the user returns to the tab
+        eventually_sync(lambda: "UNKNOWN" not in window.text("#verdict"), within_s=30)
 
 
-def test_of_a_folder_of_reports_only_the_pages_of_runs_are_served(address: str, tmp_path: Path) -> None:
+def test_only_run_reports_are_served_from_the_report_directory(address: str, tmp_path: Path) -> None:
     home, run = urlsplit(address).path, write(tmp_path, 600, seed=1)
     (tmp_path / "index.html").write_text("of no run")
     status, rules, text = asked(address, f"{home}drill?run={run.name}")
@@ -157,10 +155,10 @@ def test_of_a_folder_of_reports_only_the_pages_of_runs_are_served(address: str, 
 
 
 @pytest.mark.skipif(DRIVER is None, reason="no Chromium here: `scripts/setup chromium chromium-driver`")
-def test_a_browser_lists_drills_as_they_end_and_opens_their_reports(address: str, tmp_path: Path) -> None:
+def test_browser_lists_finished_drills_and_opens_their_reports(address: str, tmp_path: Path) -> None:
     with browser() as window:
         window.open(address)
-        eventually_sync(lambda: "No reports here" in window.text("#drills"), within_s=10)
+        eventually_sync(lambda: "No drill reports" in window.text("#drills"), within_s=10)
         (write(tmp_path, 600, seed=1) / "verdict.json").write_text("{")
         write(tmp_path / "<b>a & b #1", 3000, seed=3)
         eventually_sync(lambda: "the limit is 1500 ms" in window.text("#drills"), within_s=10)

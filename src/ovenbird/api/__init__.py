@@ -1,1 +1,1 @@
-"""The HTTP face: parse a request, call a use-case, render the answer."""
+"""The HTTP API: parses a request, calls a use case and renders the response."""

@@ -1,4 +1,4 @@
-"""People's access: the calls behind `ovenbird access` and `ovenbird login`."""
+"""User access: the endpoints behind `ovenbird access` and `ovenbird login`."""
 
 from __future__ import annotations
 
@@ -36,35 +36,35 @@ _NAME = re.compile(NAME_PATTERN)
 
 
 class AccessHandlers:
-    """The handlers."""
+    """Handlers of the access endpoints."""
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
         self._store = service.store
 
     async def list_users(self, _request: Request) -> Any:
-        """List who has access."""
+        """List the users who have remote access."""
         await self._ready()
         return {"access": [_access_json(each) for _, each in sorted(self._store.state.access.items())]}
 
     async def add(self, request: Request) -> Any:
-        """Give a person access; return the token, which nobody can be told again."""
+        """Grant a user access and return the login token, which cannot be retrieved again."""
         body = await json_body(request)
         name, role = field(body, "name", str), field(body, "role", str)
         valid_s = field(body, "valid_s", int, default=DEFAULT_VALIDITY_S)
         if not _NAME.fullmatch(name):
             raise UserError(f"{name!r} is not a valid name", subject=name, hint=name_hint(name))
         if role not in {each.value for each in Role}:
-            raise UserError(f"there is no role {role!r}", subject=name, hint=did_you_mean(role, Role))
+            raise UserError(f"unknown role {role!r}", subject=name, hint=did_you_mean(role, Role))
         if not 0 < valid_s <= MAX_VALIDITY_S:
-            raise UserError(f"access is given for 1 to {MAX_VALIDITY_S} seconds", subject=name)
+            raise UserError(f"the validity must be between 1 and {MAX_VALIDITY_S} seconds", subject=name)
         trusted = _trusted_cas(self._service.cluster)
         await self._ready()
         secret, now_s = new_secret(), int(time.time())
-        given = AccessRecord(
+        record = AccessRecord(
             name=name, role=role, secret=hash_secret(secret), created_s=now_s, expires_s=now_s + valid_s
         )
-        await self._store.write(lambda: access.grant(self._store.state, given))
+        await self._store.write(lambda: access.grant(self._store.state, record))
         login = LoginToken(
             cluster=self._service.cluster.name,
             name=name,
@@ -72,29 +72,29 @@ class AccessHandlers:
             authorities=tuple(fingerprint(each) for each in pem_blocks(trusted)),
             secret=secret,
         )
-        return {**_access_json(given), "token": login.text()}
+        return {**_access_json(record), "token": login.text()}
 
     async def remove(self, request: Request) -> Any:
-        """Take a person's access back."""
+        """Revoke a user's access."""
         await self._ready()
         name = request.path_params["name"]
         await self._store.write(lambda: access.revoke(self._store.state, name))
         return {}
 
     async def context(self, _request: Request) -> Any:
-        """Tell a person elsewhere what they may do, whom to ask and whom to trust."""
-        who = current_requester.get()
-        person = self._store.state.access.get(who.name) if who is not None else None
-        if person is None:
-            raise Refused("only people with a token have a context", code="not_known", hint="see `ovenbird login`")
+        """Return the calling user's role, the addresses of the central hosts and the trusted CA certificates."""
+        caller = current_requester.get()
+        user = self._store.state.access.get(caller.name) if caller is not None else None
+        if user is None:
+            raise Refused("only users with a login token have a context", code="not_known", hint="see `ovenbird login`")
         cluster = self._service.cluster
-        told = {
+        details = {
             "cluster": cluster.name,
-            **_access_json(person),
+            **_access_json(user),
             "doors": _central_addresses(cluster),
             "trusted": _trusted_cas(cluster),
         }
-        return {**told, "mark": context_digest(cluster)}
+        return {**details, "mark": context_digest(cluster)}
 
     async def _ready(self) -> None:
         await self._store.ready(READY_S)
@@ -102,18 +102,18 @@ class AccessHandlers:
 
 
 def check_schema_supported(service: ControllerService) -> None:
-    """Raise Refused where the database has no place for people and events."""
+    """Raise Refused if the database schema is too old to store users and events."""
     if not service.store.keeps_access:
         raise Refused(
-            "this cluster's Ovenbird database is of an older version, and has no place for people and events",
+            "the schema of this cluster's Ovenbird database is too old to store users and events",
             code="older_database",
             subject=service.cluster.name,
-            hint="until it is of schema 1.7.0, people work on central hosts; the agents' logs tell of changes",
+            hint=("until it has schema 1.7.0, run commands on a central host and look for changes in the agents' logs"),
         )
 
 
 def access_calls(service: ControllerService) -> list[Call]:
-    """Return the calls about people."""
+    """Return the access endpoints."""
     handlers = AccessHandlers(service)
     return [
         Call("/v1/access", handlers.list_users, Permission.READ, timeout_s=READ_S),
@@ -124,7 +124,7 @@ def access_calls(service: ControllerService) -> list[Call]:
 
 
 def trust_call(service: ControllerService) -> Call:
-    """Return the call by which somebody learns whom hosts of this cluster trust; a token says whether to believe it."""
+    """Return the endpoint that serves the cluster's CA certificates, which clients verify against their token."""
 
     async def trusted(_request: Request) -> Any:
         return {"trusted": _trusted_cas(service.cluster)}
@@ -133,7 +133,7 @@ def trust_call(service: ControllerService) -> Call:
 
 
 def context_digest(cluster: Cluster) -> str:
-    """Return a word that is another one once there are other central hosts, or another authority."""
+    """Return a digest that changes whenever the central hosts or the CA change."""
     return hashlib.sha256(f"{_central_addresses(cluster)} {_trusted_cas(cluster)}".encode()).hexdigest()[:16]
 
 
@@ -142,17 +142,17 @@ def _central_addresses(cluster: Cluster) -> list[str]:
 
 
 def _access_json(access: AccessRecord) -> dict[str, Any]:
-    """Return a person's access as the API tells it: without its secret."""
+    """Return an access record as JSON, without its secret."""
     return {key: value for key, value in asdict(access).items() if key != "secret"}
 
 
 def _trusted_cas(cluster: Cluster) -> str:
-    """Return the certificates of the authorities that hosts of this cluster trust."""
+    """Return the CA certificates that the cluster's hosts trust."""
     if not cluster.tls:
         raise Refused(
-            "this cluster speaks plain TCP, in which tokens could be read",
+            "this cluster does not use TLS, so tokens could be intercepted",
             code="not_encrypted",
             subject=cluster.name,
-            hint="people work on its central hosts, or it is encrypted: `tls` in the cluster file",
+            hint="run commands on a central host, or enable TLS: set `tls` in the cluster file",
         )
     return (Path(cluster.tls) / KEY_FILES[0]).read_text("ascii")

@@ -1,4 +1,4 @@
-"""The API's endpoints (docs/architecture.md, "HTTP API"): parse, call the service, render. Nothing is decided here."""
+"""The API's endpoints: parse the request, call the service, render the response. Nothing is decided here."""
 
 from __future__ import annotations
 
@@ -59,12 +59,12 @@ READ_S = 10.0
 WRITE_S = 110.0
 AUDIT_S = 60.0
 READY_S = 4.0
-"""How long a question waits for the Ovenbird database, through an election or two."""
+"""How long a request waits for the Ovenbird database; long enough for one or two elections."""
 MAX_WAIT_S = 3600.0
 
 
 class Api:
-    """The handlers, over one service."""
+    """Handlers of the main endpoints."""
 
     def __init__(self, service: ControllerService, monitors: Monitors) -> None:
         self._service = service
@@ -75,12 +75,12 @@ class Api:
         self._hosts = Hosts(service, monitors.reporter.layout)
 
     async def apply(self, request: Request) -> Any:
-        """Declare objects."""
+        """Create or update objects."""
         body = await json_body(request)
         files = field(body, "documents", list)
         dry_run, force = _flag(body, "dry_run"), _flag(body, "force")
         documents = await asyncio.to_thread(parse_files, files)
-        arithmetic = await self._hosts.check_roles(documents)
+        quorum_warnings = await self._hosts.check_roles(documents)
         interfaces = None if force else reported_interfaces(self._service)
         apply = partial(self._store.apply, documents, dry_run=dry_run, interfaces=interfaces)
         outcome = await self._addresses.probing(
@@ -88,21 +88,21 @@ class Api:
                 self._service, lambda guard: apply(guard=_authorized(guard), probed=probed), force=force
             )
         )
-        return await asyncio.to_thread(outcome_json, replace(outcome, warnings=(*outcome.warnings, *arithmetic)))
+        return await asyncio.to_thread(outcome_json, replace(outcome, warnings=(*outcome.warnings, *quorum_warnings)))
 
     async def restore(self, request: Request) -> Any:
-        """Declare again what the rows of a backup hold."""
+        """Restore the objects in a backup."""
         body = await json_body(request)
-        then = await asyncio.to_thread(state_from_rows, field(body, "rows", dict))
+        backup_state = await asyncio.to_thread(state_from_rows, field(body, "rows", dict))
         dry_run = field(body, "dry_run", bool, default=False)
         if not dry_run:
             await self._store.ready(READ_S)
             check_cluster(self._store, field(body, "cluster", str, default=""))
-        outcome = await restore(self._service, then, dry_run=dry_run, force=_flag(body, "force"))
+        outcome = await restore(self._service, backup_state, dry_run=dry_run, force=_flag(body, "force"))
         return await asyncio.to_thread(outcome_json, outcome)
 
     async def delete(self, request: Request) -> Any:
-        """Take objects out of what is declared."""
+        """Delete objects."""
         body = await json_body(request)
         dry_run, force = _flag(body, "dry_run"), _flag(body, "force")
         if "documents" in body:
@@ -115,17 +115,17 @@ class Api:
         return await asyncio.to_thread(outcome_json, outcome)
 
     async def objects(self, request: Request) -> Any:
-        """List what is declared."""
+        """List the declared objects."""
         kind = request.query_params.get("kind", "")
-        # What is listed without a kind can be applied to any cluster: hosts are this one's own.
+        # Omit hosts unless they are requested, so that the listing can be applied to any cluster.
         kinds = [_kind(kind)] if kind else [each for each in KINDS if each not in HOST_KINDS]
         await self._store.ready(READY_S)
         found = [list(of_kind(self._service, each).values()) for each in kinds]
-        # 60,000 ports take 1.6 s: a controller that did nothing else meanwhile would be taken for dead.
+        # Rendering 60,000 ports takes 1.6 s. A controller that is blocked for that long would be considered dead.
         return await asyncio.to_thread(list_response, self._store.revision, found)
 
     async def one_object(self, request: Request) -> Any:
-        """Tell everything known about one object."""
+        """Return one object with its status and related information."""
         key = Key(_kind(request.path_params["kind"]), request.path_params["name"])
         await self._store.ready(READY_S)
         found = describe_object(self._service, key)
@@ -138,28 +138,28 @@ class Api:
         if not 0 <= timeout_s <= MAX_WAIT_S:
             raise UserError(f'"timeout_s" must be between 0 and {MAX_WAIT_S:g}', code=BAD_REQUEST)
         revision = field(body, "revision", int, default=None)
-        # A host that is cut off would wait in vain for what others have long realised: let another one be asked.
+        # A partitioned host would wait for a revision that is already realised. Fail, so the client tries another.
         await self._store.ready(READY_S)
         refuse_waiting(self._service, revision)
         return (await self._service.realisation.wait(revision, timeout_s)).to_json()
 
     async def audit(self, request: Request) -> Any:
-        """Tell what a full audit would do to NB, by the acting controller only; others are unavailable for it."""
+        """Return the changes that a full audit would make to NB. Only the active controller serves this."""
         await self._store.ready(READY_S)
         return await audit_json(self._service)
 
     async def check(self, request: Request) -> Any:
-        """Tell what is unsafe as it is built."""
+        """Check for single points of failure and misconfiguration."""
         await self._store.ready(READY_S)
         return await check_json(self._service)
 
     async def loss(self, request: Request) -> Any:
-        """Tell what would stop if a host died now."""
+        """Return the impact that the failure of a host would have now."""
         await self._store.ready(READY_S)
         return await loss_json(self._service, self._reporter, request.path_params["name"])
 
     async def status(self, request: Request) -> Any:
-        """Tell how it is."""
+        """Return the health of the cluster and its components."""
         return await self._reporter.report()
 
     async def attachments(self, request: Request) -> Any:
@@ -168,12 +168,12 @@ class Api:
         return {"attachments": attachments_json(self._service)}
 
     async def guests(self, request: Request) -> Any:
-        """List the guests that have plugged themselves in."""
+        """List the workloads that other systems have plugged in."""
         await self._store.ready(READY_S)
         return {"guests": guests_json(self._service)}
 
     async def attach(self, request: Request) -> Any:
-        """Want a port on a node."""
+        """Attach a port on a host."""
         body = await json_body(request)
         port, node, spec = field(body, "port", str), field(body, "node", str), field(body, "spec", dict, default={})
         if not _flag(body, "force"):
@@ -182,16 +182,16 @@ class Api:
         return (await self._store.attach(port, node, spec)).to_json()
 
     async def detach(self, request: Request) -> Any:
-        """No longer want a port anywhere."""
+        """Detach a port."""
         await self._store.detach(request.path_params["port"])
         return {}
 
     async def gateways(self, request: Request) -> Any:
-        """List gateways and the routers that they carry."""
+        """List the gateways, and the routers that are active on them."""
         return (await self._gateways.view()).to_json() | foreign_routers(self._service.running.now())
 
     async def drain(self, request: Request) -> Any:
-        """Have a gateway carry nothing."""
+        """Move all routers off a gateway."""
         refuse_paused(self._service)
         body = await json_body(request)
         node = field(body, "node", str)
@@ -199,39 +199,39 @@ class Api:
         return outcome.to_json() | foreign_routers(self._service.running.now(), node)
 
     async def undrain(self, request: Request) -> Any:
-        """Let a gateway carry routers again."""
+        """Return a drained gateway to service."""
         refuse_paused(self._service)
         body = await json_body(request)
         return (await self._gateways.undrain(field(body, "node", str), **_dry_run_option(body))).to_json()
 
     async def move(self, request: Request) -> Any:
-        """Make a gateway a router's home."""
+        """Set a router's preferred gateway and move the router there."""
         refuse_paused(self._service)
         body = await json_body(request)
         router, to = field(body, "router", str), field(body, "to", str)
         return (await self._gateways.move(router, to, force=_flag(body, "force"), **_dry_run_option(body))).to_json()
 
     async def rebalance(self, request: Request) -> Any:
-        """Spread routers over gateways."""
+        """Spread the routers evenly over the gateways."""
         refuse_paused(self._service)
         return (await self._gateways.rebalance(**_dry_run_option(await json_body(request)))).to_json()
 
     async def gateway_history(self, request: Request) -> Any:
-        """Tell which gateway carried which router when, newest first."""
+        """List the changes of active gateway, newest first."""
         await self._store.ready(READY_S)
         router = request.query_params.get("router", "")
         changes = sorted(self._store.state.gateway_changes.values(), key=lambda change: (-change.at_ms, change.router))
-        told = (change for change in changes if router in ("", change.router, router_of(change.router)))
+        selected = (change for change in changes if router in ("", change.router, router_of(change.router)))
         pinned = self._service.gateways.pinned
-        return {"changes": [change.to_json(pinned=change.router in pinned) for change in told]}
+        return {"changes": [change.to_json(pinned=change.router in pinned) for change in selected]}
 
     async def schema(self, request: Request) -> Any:
-        """Return the JSON Schema of declarations."""
+        """Return the JSON Schema of manifests."""
         return json_schema()
 
 
 def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
-    """Return every call that can be made on a central host's own socket."""
+    """Return all endpoints that a central host serves on its Unix socket."""
     api, layout, events = Api(service, monitors), monitors.reporter.layout, EventCalls(service)
     one, tracer = "/v1/objects/{kind}/{name}", Tracer(service)
     calls = [
@@ -304,7 +304,7 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
             call.respond = events.recording_refusals(call.respond)
 
     async def openapi(_: Request) -> Any:
-        """Return this description."""
+        """Return this OpenAPI document."""
         return described_calls(calls)
 
     calls.append(Call("/v1/openapi.json", openapi, Permission.READ, timeout_s=READ_S))
@@ -312,14 +312,14 @@ def calls_of(service: ControllerService, monitors: Monitors) -> list[Call]:
 
 
 def make_app(calls: Iterable[Call]) -> Starlette:
-    """Return the application for the socket, whose users may make every call."""
+    """Return the application for the Unix socket, whose users may call every endpoint."""
     return Starlette(
         routes=[_with_local_user(call) for call in calls], exception_handlers={HTTPException: on_http_exception}
     )
 
 
 def _with_local_user(call: Call) -> Route:
-    """Return a call that says on behalf of which user of this host it works."""
+    """Return a route that records which local user makes a change."""
 
     async def asked(request: Request) -> Response:
         user = getattr(request.state, USER)
@@ -355,5 +355,5 @@ def _dry_run_option(body: dict[str, Any]) -> dict[str, bool]:
 
 def _kind(text: str) -> str:
     if text not in KINDS:
-        raise UserError(f'unknown kind "{text}"', code="unknown_kind", hint=f"kinds are {', '.join(KINDS)}")
+        raise UserError(f'unknown kind "{text}"', code="unknown_kind", hint=f"valid kinds: {', '.join(KINDS)}")
     return text

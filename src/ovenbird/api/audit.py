@@ -1,4 +1,4 @@
-"""A full audit as the API shows it: everything that the acting controller would still change in NB, and why."""
+"""The result of a full audit: everything that the active controller would still change in NB, with reasons."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.errors import Unavailable
 
 MAX_LISTED = 100
-"""At most so many steps and conflicts are told one by one; the counts are of all."""
+"""Maximum number of steps, and of conflicts, that are listed. The counts cover all of them."""
 
 
 async def audit_json(service: ControllerService) -> dict[str, Any]:
-    """Return what `GET /v1/audit` answers; raises Unavailable `not_acting` anywhere but at the acting controller."""
+    """Return the response to `GET /v1/audit`. Raises Unavailable (`not_acting`) on a standby controller."""
     try:
         plan = await service.reconciler.audit()
     except LeadershipLost as error:
         raise Unavailable(
-            f"the controller on {service.node} cannot tell: {error}",
+            f"the controller on {service.node} cannot run an audit: {error}",
             code="not_acting",
             subject=service.node,
-            evidence=f"acting: {service.leadership.holder or 'unknown'}",
-            hint="ask the host of the acting controller; see `ovenbird status`",
+            evidence=f"active controller: {service.leadership.holder or 'unknown'}",
+            hint="send the request to the host of the active controller; see `ovenbird status`",
         ) from None
     return {
         "revision": service.store.revision,

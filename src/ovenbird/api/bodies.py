@@ -1,4 +1,7 @@
-"""What requests of the API carry, for its description (`ovenbird.api.openapi`). The handlers check it."""
+"""Request bodies for the OpenAPI document (`ovenbird.api.openapi`). The handlers do the validation.
+
+The class names are published as schema titles, and the class docstrings as descriptions.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ Text = Annotated[str, Field(examples=[_EXAMPLE])]
 
 @dataclass(frozen=True, slots=True)
 class File:
-    """A text with declarations, and its name for messages."""
+    """The text of a manifest, and a file name for error messages."""
 
     text: Text
     file: str = ""
@@ -25,17 +28,17 @@ class File:
 
 @dataclass(frozen=True, slots=True)
 class Apply:
-    """Declarations; all files are one change."""
+    """Manifests to apply in one transaction."""
 
     documents: list[File]
     dry_run: bool = False
     force: bool = False
-    """Also if that cuts off running workloads."""
+    """Proceed even if running workloads would be disconnected."""
 
 
 @dataclass(frozen=True, slots=True)
 class Named:
-    """An object."""
+    """A reference to an object."""
 
     kind: Kind
     name: str
@@ -43,29 +46,29 @@ class Named:
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """Objects that go, by name."""
+    """The objects to delete."""
 
     objects: list[Named]
     dry_run: bool = False
     force: bool = False
-    """Also if that cuts off running workloads."""
+    """Proceed even if running workloads would be disconnected."""
 
 
 @dataclass(frozen=True, slots=True)
 class Restore:
-    """Rows of a backup."""
+    """The rows of a backup to restore."""
 
     rows: dict[Literal["Object", "Batch", "Attachment"], list[dict[str, Any]]]
     dry_run: bool = False
     cluster: str = ""
-    """Whose backup it is: refused where another cluster has networks of its own. Empty: not looked at."""
+    """Name of the backup's cluster. Another cluster that already has networks refuses it; empty skips the check."""
     force: bool = False
-    """Also if that cuts off running workloads."""
+    """Proceed even if running workloads would be disconnected."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """For which revision, and how long."""
+    """The revision to wait for, and the timeout."""
 
     revision: int | None = None
     timeout_s: Annotated[float, Field(ge=0, le=3600)] = 30
@@ -82,18 +85,18 @@ class Way:
 
 @dataclass(frozen=True, slots=True)
 class Attach:
-    """A port that is wanted on a host."""
+    """The port to attach, and its host."""
 
     port: str
     node: str
     spec: Way = field(default_factory=Way)
     force: bool = False
-    """Also if that cuts off running workloads."""
+    """Proceed even if running workloads would be disconnected."""
 
 
 @dataclass(frozen=True, slots=True)
 class Drain:
-    """A gateway that is to carry nothing."""
+    """The gateway to drain."""
 
     node: str
     force: bool = False
@@ -102,7 +105,7 @@ class Drain:
 
 @dataclass(frozen=True, slots=True)
 class Undrain:
-    """A gateway that may carry routers again."""
+    """The gateway to return to service."""
 
     node: str
     dry_run: bool = False
@@ -110,7 +113,7 @@ class Undrain:
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """A router, and the gateway that is to be its home."""
+    """A router and its new preferred gateway."""
 
     router: str
     to: str
@@ -120,14 +123,14 @@ class Move:
 
 @dataclass(frozen=True, slots=True)
 class Plain:
-    """Nothing but whether it is meant."""
+    """A request whose only option is `dry_run`."""
 
     dry_run: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Databases:
-    """The model that they are to have."""
+    """The database model to convert to."""
 
     databases: Literal["raft", "active-backup"]
     address: str = ""
@@ -137,7 +140,7 @@ class Databases:
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """Why, and for how long."""
+    """The reason for the pause, and its duration."""
 
     reason: str
     for_s: Annotated[int, Field(ge=1, le=24 * 3600)] = 30 * 60
@@ -145,7 +148,7 @@ class Pause:
 
 @dataclass(frozen=True, slots=True)
 class Ports:
-    """Attached ports; none are some of every network and host."""
+    """The attached ports to test. If empty, a sample of every network and host is tested."""
 
     ports: list[str] = field(default_factory=list)
     tcp: int = 0
@@ -154,7 +157,7 @@ class Ports:
 
 @dataclass(frozen=True, slots=True)
 class OfHost:
-    """A host, by name."""
+    """The host to act on."""
 
     host: str
     dry_run: bool = False
@@ -162,17 +165,17 @@ class OfHost:
 
 @dataclass(frozen=True, slots=True)
 class RemoveHost:
-    """A host that leaves the cluster."""
+    """The host to remove from the cluster."""
 
     host: str
     dry_run: bool = False
     force: bool = False
-    """Also if that cuts off running workloads."""
+    """Proceed even if running workloads would be disconnected."""
 
 
 @dataclass(frozen=True, slots=True)
 class UpgradeHost:
-    """A host that gets newer packages; `again`: also if it got some within the last hour."""
+    """The host to upgrade. `again` starts a new upgrade even if one finished within the last hour."""
 
     host: str
     again: bool = False
@@ -182,7 +185,7 @@ class UpgradeHost:
 
 @dataclass(frozen=True, slots=True)
 class Lead:
-    """A host that is not to lead these databases; none are all."""
+    """The host that gives up leadership of these databases; of all databases if the list is empty."""
 
     host: str
     databases: list[Literal["nb", "sb", "ovenbird"]] = field(default_factory=list)
@@ -191,7 +194,7 @@ class Lead:
 
 @dataclass(frozen=True, slots=True)
 class Invite:
-    """A host or witness that may join, and for how long. Without roles, the host's first join chooses them."""
+    """The host or witness to issue a join token for. Without roles, the host chooses them when it first joins."""
 
     host: str
     valid_s: int = 24 * 3600
@@ -201,7 +204,7 @@ class Invite:
 
 @dataclass(frozen=True, slots=True)
 class Renew:
-    """A host that is to have a new certificate; "" is every host."""
+    """The host whose certificate to renew; "" means every host."""
 
     host: str = ""
 
@@ -213,7 +216,7 @@ class Nothing:
 
 @dataclass(frozen=True, slots=True)
 class OwnAuthority:
-    """The site's own certificate authority, both in PEM form."""
+    """The certificate and private key of an external CA, in PEM format."""
 
     certificate: str
     key: str
@@ -221,7 +224,7 @@ class OwnAuthority:
 
 @dataclass(frozen=True, slots=True)
 class Give:
-    """A person who gets access."""
+    """The user to grant access to."""
 
     name: str
     role: Role

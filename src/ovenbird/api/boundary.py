@@ -1,7 +1,7 @@
-"""The HTTP boundary: sizes, deadlines, and every failure as JSON with the right status.
+"""The HTTP boundary: size limits, deadlines, and conversion of every failure to JSON with the right status.
 
-This is the one place of the API that may catch everything: whatever a handler raises becomes an answer, and what nobody
-raised on purpose is logged with an id that the answer carries too.
+This is the only place in the API that may catch all exceptions. An unexpected exception is logged with an id, and the
+response contains the same id.
 """
 
 from __future__ import annotations
@@ -22,22 +22,22 @@ from ovenbird.model.errors import Bug, OvenbirdError, Refused, Timeout, Unavaila
 
 API_BUG = "api.bug"
 MAX_BODY_BYTES = 32 * 1024 * 1024
-"""Declarations of 100,000 ports take about 10 MB."""
+"""Manifests for 100,000 ports take about 10 MB."""
 LARGE_BODY_BYTES = 1024 * 1024
 MAX_LARGE_REQUESTS = 4
-"""Requests of more than `GREAT_BODY_BYTES` that are taken at once: reading one takes many times its size in memory."""
+"""Maximum number of concurrent requests above `LARGE_BODY_BYTES`: parsing one takes many times its size in memory."""
 BODY_TIMEOUT_S = 30.0
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-"""Prometheus' text format (its document "Exposition formats")."""
+"""The Prometheus text format (see "Exposition formats" in its documentation)."""
 NOT_FOUND = "not_found"
-"""Code of a UserError that means: there is no such thing."""
+"""Code of a UserError for something that does not exist."""
 BAD_REQUEST = "bad_request"
-"""Code of a request that no client of ours sends."""
+"""Code of a malformed request, which Ovenbird's own client never sends."""
 
 REFUSED = "refused"
-"""Key of a request's state: the `Refused` that it was answered with."""
+"""Key in the request state: the `Refused` error that the request ended with."""
 DRY_RUN = "dry_run"
-"""Key of a request's state: whether it only asks what would be done."""
+"""Key in the request state: whether the request is a dry run."""
 
 _STATUS = {
     "not_known": 401,
@@ -48,7 +48,7 @@ _STATUS = {
     "paused": 409,
     "too_many_requests": 429,
 }
-"""By code, of errors that HTTP has better words for."""
+"""Error codes that have a more specific HTTP status than their class."""
 
 _LOG = logging.getLogger("ovenbird.api")
 Handler = Callable[[Request], Awaitable[Any]]
@@ -76,18 +76,18 @@ def http_status(error: OvenbirdError) -> int:
 
 
 def json_response(data: Any, status: int = 200) -> Response:
-    """Return data as JSON; half a character, which UTF-8 does not have, as JSON writes it."""
+    """Return data as a JSON response. Lone surrogates, which UTF-8 cannot encode, are written as JSON escapes."""
     text = json.dumps(data, ensure_ascii=False).encode("utf-8", "backslashreplace")
     return Response(text, status_code=status, media_type="application/json")
 
 
-def health_response(is_so: bool, reason: str) -> Response:
-    """Return the answer to a health check."""
-    return json_response({"ok": is_so, "reason": reason}, 200 if is_so else 503)
+def health_response(is_ok: bool, reason: str) -> Response:
+    """Return the response to a health check."""
+    return json_response({"ok": is_ok, "reason": reason}, 200 if is_ok else 503)
 
 
 def error_response(error: OvenbirdError) -> Response:
-    """Return an error as the API tells it."""
+    """Return an error as a JSON response."""
     status = http_status(error)
     refused = json_response({"error": error.to_json()}, status)
     if status == 401:
@@ -96,15 +96,18 @@ def error_response(error: OvenbirdError) -> Response:
 
 
 async def drain_body(request: Request) -> None:
-    """Return when a request that is refused has come, or will not: a client that still sends hears no answer."""
-    with suppress(ClientDisconnect, TimeoutError, RuntimeError):  # the last one: it was read already
+    """Read and discard the body of a refused request: a client that is still sending does not see the response."""
+    with suppress(ClientDisconnect, TimeoutError, RuntimeError):  # RuntimeError: the body was already read
         async with asyncio.timeout(BODY_TIMEOUT_S):
             async for _ in request.stream():
                 pass
 
 
 def endpoint(handler: Handler, *, timeout_s: float | None) -> Endpoint:
-    """Return a handler of JSON, or of a whole answer, as an endpoint with a deadline (None: it keeps its own)."""
+    """Wrap a handler in an endpoint with a deadline and error handling.
+
+    The handler returns JSON data or a complete response. With `timeout_s=None` it enforces its own deadline.
+    """
 
     async def guarded(request: Request) -> Response:
         try:
@@ -117,12 +120,12 @@ def endpoint(handler: Handler, *, timeout_s: float | None) -> Endpoint:
             return error_response(error)
         except TimeoutError:
             message = f"{request.method} {request.url.path} took longer than {timeout_s:g} s"
-            return error_response(Timeout(message, hint="see `ovenbird status`: a database may be without quorum"))
+            return error_response(Timeout(message, hint="see `ovenbird status`: a database may have lost quorum"))
         except ClientDisconnect:
-            return Response(status_code=400)  # nobody hears it
-        except asyncio.CancelledError:  # the agent ends, and waits for this answer alone
+            return Response(status_code=400)  # the client is gone
+        except asyncio.CancelledError:  # the agent is stopping and waits only for this response
             return error_response(_shutdown_error(request))
-        except Exception as error:  # the boundary: a client must get an answer, and we must get to know
+        except Exception as error:  # the client must get a response, and the bug must be logged
             return error_response(_bug(request, error))
         finally:
             _large_requests.discard(id(request))
@@ -131,28 +134,28 @@ def endpoint(handler: Handler, *, timeout_s: float | None) -> Endpoint:
 
 
 def _shutdown_error(request: Request) -> OvenbirdError:
-    """Return what a client hears whose request was not done when the agent was told to end."""
+    """Return the error for a request that was still running when the agent began to shut down."""
     if request.method == "GET":
-        return Unavailable("the agent of this host ends", hint="ask another central host")
+        return Unavailable("the agent on this host is shutting down", hint="try another central host")
     return Timeout(
-        "the agent of this host ended before the change was confirmed: it may or may not have been made",
+        "the agent on this host stopped before the change was confirmed; it may or may not have been applied",
         code="outcome_unknown",
-        hint="the same again does no harm: what was made already is left unchanged",
+        hint="it is safe to retry: whatever was already applied is left unchanged",
     )
 
 
 _large_requests: set[int] = set()
-"""Great requests that are being answered."""
+"""Ids of the large requests in progress."""
 
 
 def _acquire_large_slot(request: Request) -> None:
-    """Let a request be a great one; raises Unavailable while there are enough of them."""
+    """Reserve a slot for a large request. Raises Unavailable if all slots are in use."""
     if id(request) not in _large_requests and len(_large_requests) >= MAX_LARGE_REQUESTS:
         size = f"{LARGE_BODY_BYTES // 1024 // 1024} MiB"
         raise Unavailable(
-            f"{MAX_LARGE_REQUESTS} requests of more than {size} are being answered, and no more are taken at once",
+            f"the limit of {MAX_LARGE_REQUESTS} concurrent requests larger than {size} has been reached",
             code="too_many_great_requests",
-            hint="try again once they are done: changes are made one after the other in any case",
+            hint="try again when they have finished; changes are applied one at a time in any case",
         )
     _large_requests.add(id(request))
 
@@ -163,20 +166,20 @@ def _bug(request: Request, error: Exception) -> Bug:
     return Bug(
         f"{request.method} {request.url.path} failed: {type(error).__name__}",
         evidence=f"id {number}",
-        hint="this is a bug of Ovenbird; the agent's log on this host has the details under that id",
+        hint="this is a bug in Ovenbird; search the agent's log on this host for the id",
     )
 
 
 async def on_http_exception(request: Request, error: Exception) -> Response:
-    """Tell what the router refuses (unknown path or method) as JSON too."""
+    """Return routing errors (unknown path or method) as JSON too."""
     status = error.status_code if isinstance(error, HTTPException) else 500
     code = NOT_FOUND if status == 404 else BAD_REQUEST
-    told = UserError(f"{request.method} {request.url.path}: {error}", code=code)
-    return json_response({"error": told.to_json()}, status)
+    user_error = UserError(f"{request.method} {request.url.path}: {error}", code=code)
+    return json_response({"error": user_error.to_json()}, status)
 
 
 async def json_body(request: Request, *, max_bytes: int = MAX_BODY_BYTES) -> dict[str, Any]:
-    """Return the request's JSON object; raises UserError `bad_request` when it is too large, late or malformed."""
+    """Return the request's JSON object. Raises UserError `bad_request` if it is too large, late or malformed."""
     body = bytearray()
     try:
         async with asyncio.timeout(BODY_TIMEOUT_S):
@@ -193,7 +196,7 @@ async def json_body(request: Request, *, max_bytes: int = MAX_BODY_BYTES) -> dic
     except ValueError as error:
         raise UserError(f"the request is not JSON: {error}", code=BAD_REQUEST) from None
     except RecursionError:
-        raise UserError("the request has too many brackets within each other", code=BAD_REQUEST) from None
+        raise UserError("the request's JSON is nested too deeply", code=BAD_REQUEST) from None
     if not isinstance(data, dict):
         raise UserError("the request is not a JSON object", code=BAD_REQUEST)
     setattr(request.state, DRY_RUN, data.get("dry_run") is True)
@@ -203,16 +206,18 @@ async def json_body(request: Request, *, max_bytes: int = MAX_BODY_BYTES) -> dic
 def _too_large(max_bytes: int) -> UserError:
     if max_bytes < 2**20:
         return UserError(f"the request is larger than {max_bytes // 2**10} KiB", code=BAD_REQUEST)
-    return UserError(f"the request is larger than {max_bytes // 2**20} MiB", code=BAD_REQUEST, hint="apply it in parts")
+    return UserError(
+        f"the request is larger than {max_bytes // 2**20} MiB", code=BAD_REQUEST, hint="apply it in smaller parts"
+    )
 
 
 def field(data: dict[str, Any], name: str, *types: type, default: Any = ...) -> Any:
-    """Return a field of a request; raises UserError `bad_request` when it is missing or of another type."""
+    """Return a field of a request. Raises UserError `bad_request` if it is missing or has the wrong type."""
     value = data.get(name, default)
     if value is ...:
-        raise UserError(f'the request lacks "{name}"', code=BAD_REQUEST)
-    good = isinstance(value, types) and not (isinstance(value, bool) and bool not in types)
-    if not good and value is not default:
+        raise UserError(f'"{name}" is missing from the request', code=BAD_REQUEST)
+    is_valid = isinstance(value, types) and not (isinstance(value, bool) and bool not in types)
+    if not is_valid and value is not default:
         wanted = " or ".join(each.__name__ for each in types)
-        raise UserError(f'"{name}" of the request must be {wanted}', code=BAD_REQUEST)
+        raise UserError(f'"{name}" in the request must be {wanted}', code=BAD_REQUEST)
     return value

@@ -1,6 +1,6 @@
-"""What the API can be asked: each call with its path, who may make it from elsewhere, and what answers it.
+"""API endpoints: each has a path, a handler and the permission that remote clients need.
 
-On a central host's own socket everybody may make every call who can open it (`ovenbird.api.server`).
+On a central host's Unix socket, anyone who can open the socket may call every endpoint (`ovenbird.api.server`).
 """
 
 from __future__ import annotations
@@ -14,24 +14,24 @@ from ovenbird.api.boundary import Handler, endpoint
 
 
 class Permission(Enum):
-    """What somebody elsewhere needs to make a call. It has nothing to do with the HTTP method."""
+    """The permission that a remote client needs for an endpoint. It is independent of the HTTP method."""
 
     NONE = "none"
-    """Nothing: the call itself asks for a proof, as those do by which hosts join."""
+    """No permission: the endpoint is public or authenticates the request itself, as the join endpoints do."""
     MONITOR = "monitor"
-    """To be a host of the cluster, a monitor, or a person with any role."""
+    """Cluster hosts, monitoring systems, and users with any role."""
     READ = "read"
-    """To be a person with any role."""
+    """Users with any role."""
     OPERATE = "operate"
-    """To be a person who may change things."""
+    """Users with the role `operate`."""
     CENTRAL = "central"
-    """To be on a central host: what gives access to others is not for those whose own can be taken back."""
+    """Only local users of a central host: a user whose access can be revoked must not be able to grant access."""
 
 
 class Call(Route):
-    """One call. None can be made without a right that is named.
+    """One endpoint. Every endpoint must name its permission.
 
-    `takes` is what a request carries (`ovenbird.api.bodies`), `query` what may stand behind the path.
+    `takes` is the type of the request body (`ovenbird.api.bodies`), and `query` lists the query parameters.
     """
 
     def __init__(
@@ -49,9 +49,9 @@ class Call(Route):
         super().__init__(path, self.respond, methods=[method])
         self.right = right
         self.is_mutating = right in (Permission.OPERATE, Permission.CENTRAL)
-        """Whether it changes something."""
+        """Whether the endpoint changes state."""
         self.has_deadline = timeout_s is not None
-        """Whether it is answered as soon as that can be; others wait for something."""
+        """Whether it responds as soon as it can, within a deadline. Other endpoints wait for a condition."""
         self.takes = takes
         self.query = tuple(query)
         self.summary = (handler.__doc__ or "").partition("\n")[0]

@@ -1,6 +1,7 @@
-"""What monitors ask of a host that is not central: itself alone, so it answers also while no central host does.
+"""Monitoring endpoints of a host that is not central.
 
-This module takes 0.3 s to import: load it in a thread.
+They report only on this host, so they work while no central host is reachable. This module takes 0.3 s to import: load
+it in a thread.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ READ_S = 5.0
 
 
 def chassis_app(look: Callable[[], ChassisCollector], token: Path) -> Starlette:
-    """Return an application that answers who shows the monitors' token."""
+    """Return an application that serves clients with the monitoring token."""
     addresses = RateLimiter(ADDRESS_RATE, ADDRESS_BURST)
 
     def route(path: str, answering: Callable[[ChassisCollector], Response]) -> Route:
@@ -41,23 +42,23 @@ def chassis_app(look: Callable[[], ChassisCollector], token: Path) -> Starlette:
             addresses.acquire(client_address(request))
             if not is_monitor_token(bearer_token(request), token):
                 await asyncio.sleep(REFUSAL_DELAY_S)
-                raise Refused(
-                    "only monitors with its token are told how it is", code="not_known", hint=token_hint(token)
-                )
+                raise Refused("this endpoint requires the monitoring token", code="not_known", hint=token_hint(token))
             return answering(look())
 
         return Route(path, endpoint(guarded, timeout_s=READ_S))
 
     routes = [
         route("/metrics", lambda seen: Response(render_metrics(seen), media_type=METRICS_TYPE)),
-        route("/health/live", lambda seen: health_response(True, f"the agent of {seen.name} answers")),
+        route("/health/live", lambda seen: health_response(True, f"the agent on {seen.name} is running")),
         route("/health/ready", _ready),
     ]
     return Starlette(routes=routes, exception_handlers={HTTPException: on_http_exception})
 
 
 def _ready(seen: ChassisCollector) -> Response:
-    """Tell whether a workload that starts on this host would get its network."""
-    wrong = [f"{name} does not run" for name, runs in seen.facts.running.items() if not runs]
-    wrong += [f"{seen.name} does not reach {name}" for name, is_reached in seen.reached.items() if not is_reached]
-    return health_response(not wrong, "; ".join(wrong) or f"{seen.name} reaches its databases, and its daemons run")
+    """Report whether a workload that starts on this host would get network connectivity."""
+    problems = [f"{name} is not running" for name, runs in seen.facts.running.items() if not runs]
+    problems += [f"{seen.name} cannot reach {name}" for name, is_reached in seen.reached.items() if not is_reached]
+    return health_response(
+        not problems, "; ".join(problems) or f"{seen.name} can reach its databases and its daemons are running"
+    )

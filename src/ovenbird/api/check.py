@@ -1,7 +1,7 @@
-"""Looks at how the cluster is built, for `plan.health.topology` to judge: the description, NB, SB, and agents' facts.
+"""Collects the input of the topology checks: the cluster configuration, NB, SB and the host reports.
 
-Foreign rows are read like ours: what others have made in NB can be as unsafe. This module must never judge, and never
-take what could not be asked for absent.
+Rows that other systems created are read too, because they can be just as unsafe. This module only collects data, and
+must never treat data that it could not read as absent.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ Selects = tuple[tuple[str, tuple[tuple[str, str, Any], ...], tuple[str, ...]], .
 
 
 async def check_json(service: ControllerService, layout: Layout | None = None) -> dict[str, Any]:
-    """Return what `GET /v1/check` answers; `layout` says where this host's control sockets are."""
+    """Return the response to `GET /v1/check`. `layout` locates this host's control sockets."""
     unknown: list[str] = []
     chassis: Mapping[str, ChassisView] | None = None
     ports: tuple[GatewayPort, ...] | None = None
@@ -118,29 +118,29 @@ def gateway_ports(
     localnets: Mapping[str, Row],
     peers: Mapping[str, Row],
 ) -> Iterator[GatewayPort]:
-    """Yield the router ports of NB that somebody gave gateways, in whichever form."""
+    """Yield the NB router ports that have gateway chassis, in any of the forms that OVN has for them."""
     reached = _physnets_by_router_port(switches, localnets, peers)
     for router in sorted(routers.values(), key=lambda row: str(row["name"])):
         for port in (ports[uuid] for uuid in sorted(router["ports"]) if uuid in ports):
             group = groups.get(port["ha_chassis_group"] or "")
             in_group = [members[uuid]["chassis_name"] for uuid in (group["ha_chassis"] if group else ())]
-            by_itself = [gateway_chassis[uuid]["chassis_name"] for uuid in port["gateway_chassis"]]
+            direct = [gateway_chassis[uuid]["chassis_name"] for uuid in port["gateway_chassis"]]
             redirect = port["options"].get("redirect-chassis", "")
-            if group or by_itself or redirect:
+            if group or direct or redirect:
                 yield GatewayPort(
                     name=port["name"],
                     router=router["name"],
-                    listed=tuple(sorted(in_group or by_itself)),
+                    listed=tuple(sorted(in_group or direct)),
                     physnets=reached.get(port["name"], frozenset()),
                     has_group=group is not None,
-                    has_gateway_chassis=bool(by_itself),
+                    has_gateway_chassis=bool(direct),
                     redirect_chassis=redirect,
                     pinned_to=router["options"].get("chassis", ""),
                 )
 
 
 def parse_switches(switches: Mapping[str, Row], leading: Mapping[str, Row]) -> Iterator[SwitchView]:
-    """Yield the switches that lead to physical networks; `leading`: the localnet and l2gateway ports."""
+    """Yield the switches that connect to physical networks. `leading` holds the localnet and l2gateway ports."""
     for switch in sorted(switches.values(), key=lambda row: str(row["name"])):
         physnets = [leading[uuid]["options"].get("network_name", "") for uuid in switch["ports"] if uuid in leading]
         if physnets:
@@ -162,15 +162,15 @@ def _physnets_by_router_port(
 
 
 def _access(service: ControllerService) -> dict[str, AccessReport | None]:
-    """Return how central hosts keep apart what others may write, where their certificates name them."""
+    """Return each central host's report on database RBAC, if the cluster's certificates identify hosts."""
     nodes, now_s = service.store.state.nodes, time.time()
     names = [host.name for host in service.cluster.centrals] if service.cluster.has_host_identities else []
-    heard = {name for name in names if name in nodes and nodes[name].age_s(now_s) <= HEARTBEAT_STALE_S}
-    return {name: nodes[name].facts.access if name in heard else None for name in names}
+    reporting = {name for name in names if name in nodes and nodes[name].age_s(now_s) <= HEARTBEAT_STALE_S}
+    return {name: nodes[name].facts.access if name in reporting else None for name in names}
 
 
 def _next_hops(service: ControllerService) -> dict[str, dict[str, str]]:
-    """Return where gateways that were heard lately see upstream routers: network -> gateway -> hardware address."""
+    """Return the upstream routers' MAC addresses from recent gateway reports: network -> gateway -> MAC."""
     now_s, found = time.time(), dict[str, dict[str, str]]()
     for node in service.store.nodes():
         if node.age_s(now_s) <= HEARTBEAT_STALE_S:

@@ -1,7 +1,7 @@
-"""How many may ask the API at once, and for how long one may say nothing: each connection is a file of the agent's.
+"""Limits on concurrent and idle API connections, each of which uses one of the agent's file descriptors.
 
-Whoever comes when the API is full is told so by an error, and so asks another central host. This module takes 0.3 s to
-import: load it in a thread.
+A client that connects while the API is full gets an error, and so tries another central host. This module takes 0.3 s
+to import: load it in a thread.
 """
 
 from __future__ import annotations
@@ -21,35 +21,39 @@ from ovenbird.client.event_stream import PATH as STREAM
 from ovenbird.model.errors import Unavailable
 
 MAX_CONNECTIONS = 250
-"""Connections that are served at once; `ovenbird wait` holds one for as long as it waits."""
+"""Maximum number of concurrent connections. `ovenbird wait` holds one for as long as it waits."""
 MAX_PER_ADDRESS = 50
-"""Connections of one address elsewhere that are served at once."""
+"""Maximum number of concurrent connections from one remote address."""
 MAX_REFUSED = 250
-"""Connections beyond these that are told why they are not served; more are closed without a word."""
+"""This many connections over the limit get an error response. Any further ones are closed without one."""
 IDLE_TIMEOUT_S = 10.0
-"""A connection whose first request has not begun to come by then is closed."""
+"""A connection is closed if its first request has not started by this time."""
 
 PEER = "peer"
-"""Key of a request's state: the host of the cluster whose certificate the client has shown, or ""."""
+"""Key in the request state: the host name in the client's certificate, or ""."""
 PEER_CERTIFICATE = "peer_certificate"
-"""Key of a request's state: that certificate as PEM, or ""."""
+"""Key in the request state: the client's certificate as PEM, or ""."""
 USER = "user"
-"""Key of a request's state: the `User` of this host who has opened the socket; None from elsewhere."""
+"""Key in the request state: the local `User` who opened the socket; None for a remote client."""
 
 
 class Connection(H11Protocol):
-    """One connection, within the limits."""
+    """An HTTP connection that enforces the limits."""
 
     _idle_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """Serve it, or refuse to."""
+        """Accept the connection, or refuse it if a limit is exceeded."""
         super().connection_made(transport)
-        who = {
+        identity = {
             PEER: _common_name(transport.get_extra_info("peercert")),
             USER: peer_user(transport.get_extra_info("socket")),
         }
-        self.app_state = {**self.app_state, **who, PEER_CERTIFICATE: _peer_pem(transport.get_extra_info("ssl_object"))}
+        self.app_state = {
+            **self.app_state,
+            **identity,
+            PEER_CERTIFICATE: _peer_pem(transport.get_extra_info("ssl_object")),
+        }
         if len(self.connections) > MAX_CONNECTIONS + MAX_REFUSED:
             transport.abort()
             return
@@ -60,17 +64,17 @@ class Connection(H11Protocol):
     def _exceeds_address_limit(self) -> bool:
         if self.client is None:
             return False
-        there = [getattr(each, "client", None) for each in self.connections]
-        return [each[0] for each in there if each].count(self.client[0]) > MAX_PER_ADDRESS
+        clients = [getattr(each, "client", None) for each in self.connections]
+        return [each[0] for each in clients if each].count(self.client[0]) > MAX_PER_ADDRESS
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Forget it."""
+        """Cancel the idle timer."""
         if self._idle_timer is not None:
             self._idle_timer.cancel()
         super().connection_lost(exc)
 
     def shutdown(self) -> None:
-        """End it when the server stops; a stream, which has no end, at once: who reads it goes on elsewhere."""
+        """Close the connection when the server stops; an event stream at once, as its client resumes elsewhere."""
         super().shutdown()
         if self.cycle is not None and self.cycle.scope["path"] == STREAM:
             self.transport.close()
@@ -81,7 +85,7 @@ class Connection(H11Protocol):
 
 
 def _common_name(certificate: Mapping[str, Any] | None) -> str:
-    """Return whose certificate it is, as ssl(3) tells of one that the authority has signed."""
+    """Return the common name of a verified peer certificate, as returned by the `ssl` module."""
     names = dict(pair for part in (certificate or {}).get("subject", ()) for pair in part)
     return str(names.get("commonName", ""))
 
@@ -92,12 +96,12 @@ def _peer_pem(connection: ssl.SSLObject | None) -> str:
 
 
 async def refuse(scope: Scope, receive: Receive, send: Send) -> None:
-    """Answer that the API is full."""
+    """Respond that the connection limit has been reached."""
     await drain_body(Request(scope, receive))
     error = Unavailable(
-        f"this host's API serves {MAX_CONNECTIONS} connections at once, {MAX_PER_ADDRESS} of one address, and all are taken",
+        f"this host's API has reached its limit of {MAX_CONNECTIONS} connections, or {MAX_PER_ADDRESS} per address",
         code="too_many_connections",
-        hint="ask another central host, or again once others have their answers",
+        hint="try another central host, or try again later",
     )
     answer = error_response(error)
     answer.headers["Connection"] = "close"

@@ -1,7 +1,7 @@
-"""Real pings, connections or datagrams between workloads, and to outside: `ovenbird check connectivity`.
+"""The server side of `ovenbird check connectivity`: real ICMP, TCP or UDP probes from workloads.
 
-Hosts send them in their workloads' names (`host.workload.echo_sender`). Which one a rule of a security group keeps back as
-declared is found out by OVN's tracer afterwards, and is no failure.
+Hosts inject the probes on behalf of their workloads (`host.workload.echo_sender`). Probes without a reply are then
+traced with ovn-trace. One that a security group rule blocks does not count as a failure.
 """
 
 from __future__ import annotations
@@ -32,25 +32,25 @@ from ovenbird.plan.packet.tunnels import Crossing, crossings, find_failing_tunne
 
 READY_S = 4.0
 RESPONSE_TIMEOUT_S = 10.0
-"""How long hosts have; they need 3 s at most."""
+"""How long to wait for the hosts, which need at most 3 s."""
 MAX_LISTED = 20
 MAX_TRACED = 8
-"""Pings without an answer whose way is followed: each takes a second or more."""
-BUSY = "somebody else has workloads ping just now"
+"""Maximum number of failed probes that are traced: each trace takes a second or more."""
+BUSY = "another connectivity check is running"
 
 Reports = Mapping[str, EchoReport | None]
-"""By host."""
+"""Each host's report; None if it sent none."""
 
 
 class Connectivity:
-    """Has workloads ping each other."""
+    """Runs connectivity checks."""
 
     def __init__(self, service: ControllerService, tracer: Tracer) -> None:
         self._service = service
         self._tracer = tracer
 
     async def check(self, request: Request) -> Any:
-        """Send pings between workloads and to the outside, and tell which are not answered, and why."""
+        """Send probes between workloads and to external networks, and report which ones fail and why."""
         body = await json_body(request)
         named = [str(each) for each in field(body, "ports", list, default=[])]
         is_dry = field(body, "dry_run", bool, default=False)
@@ -64,8 +64,8 @@ class Connectivity:
         if not is_dry and pings:
             reports = await self._send(pings, places)
             answers = [
-                {**told, "state": _state(ping, at, reports, places)}
-                for at, (told, ping) in enumerate(zip(answers, pings, strict=True))
+                {**planned, "state": _state(ping, at, reports, places)}
+                for at, (planned, ping) in enumerate(zip(answers, pings, strict=True))
             ]
             await self._explain(pings, answers, places)
         return {
@@ -78,7 +78,7 @@ class Connectivity:
         }
 
     def _pings(self, ports: Sequence[str], places: Mapping[str, str], protocol: Protocol, to: str) -> list[Ping]:
-        """Return what is sent: to `to`, if it is given. Raises UserError when no port can send anything there."""
+        """Return the probes to send; only to `to` if it is given. Raises UserError if no port can send to it."""
         view = self._service.store.inventory
         context = CompileContext(underlay_mtu=self._service.cluster.underlay_mtu)
         if not to:
@@ -94,31 +94,31 @@ class Connectivity:
         return pings
 
     async def _send(self, pings: Sequence[Ping], places: Mapping[str, str]) -> Reports:
-        """Have the hosts send them; return what each says, None of those that say nothing."""
+        """Have the hosts send the probes. Return each host's report, or None if it failed or did not respond."""
         echoes = tuple(_echo(at, ping, places) for at, ping in enumerate(pings))
         order = partial(EchoBatchRequest, echoes=echoes)
-        asking = RequestKind(
+        kind = RequestKind(
             mark=MARK,
-            started_text=f"had workloads send {len(echoes)} pings",
-            finished_text="pings of workloads are over",
+            started_text=f"started a connectivity check with {len(echoes)} probes",
+            finished_text="finished the connectivity check",
             busy_message=BUSY,
         )
         hosts, store = {host for echo in echoes for host in (echo.host, echo.to_host) if host}, self._service.store
         reports = await request_from_hosts(
-            store, asking, order, hosts, lambda facts: facts.echoes, timeout_s=RESPONSE_TIMEOUT_S
+            store, kind, order, hosts, lambda facts: facts.echoes, timeout_s=RESPONSE_TIMEOUT_S
         )
         return {host: each if each and not each.trouble else None for host, each in reports.items()}
 
     async def _explain(
         self, pings: Sequence[Ping], answers: Sequence[dict[str, Any]], places: Mapping[str, str]
     ) -> None:
-        """Say of pings that failed what drops them: OVN's tables, or else a tunnel on their path."""
+        """Add the cause to each failed probe: OVN's logical flows, or else a tunnel on its path."""
         failed = [
             at for state in ("silent", "sent", "small") for at, one in enumerate(answers) if one["state"] == state
         ]
         crossed = {at: await self._trace(pings[at], answers[at]) for at in failed[:MAX_TRACED]}
         for at in failed[MAX_TRACED:]:
-            if (ping := pings[at]).about in ("network", "router"):  # these go straight to the receiver's host
+            if (ping := pings[at]).about in ("network", "router"):  # these go directly to the destination host
                 crossed[at] = crossings([("", ping.host), ("", places.get(ping.receiver, ""))])
         path_mtus = await self._probe({each for some in crossed.values() for each in some})
         for at, some in crossed.items():
@@ -127,7 +127,7 @@ class Connectivity:
                 answers[at].update(state="small" if is_small else "silent", why=asdict(stop))
 
     async def _trace(self, ping: Ping, answer: dict[str, Any]) -> list[Crossing]:
-        """Add what OVN's tracer finds to the answer; return the tunnels that may be the cause instead."""
+        """Add the result of ovn-trace to a probe's result. Return the tunnels that could be the cause instead."""
         try:
             traced = await self._tracer.follow(ping.source, ping.target, ping.flow.protocol)
         except OvenbirdError as error:
@@ -141,7 +141,7 @@ class Connectivity:
         return crossings((hop["object"], hop["host"]) for hop in traced["hops"])
 
     async def _probe(self, tunnels: Collection[Crossing]) -> dict[Crossing, int]:
-        """Have hosts probe tunnels now; return the path MTU of those that fail, 0 where nothing passes."""
+        """Have hosts probe these tunnels now. Return the path MTU of each faulty one, or 0 if it passes nothing."""
         store = self._service.store
         reports = {
             node.name: node.facts.tunnels for node in store.nodes() if node.age_s(time.time()) <= HEARTBEAT_STALE_S
@@ -153,14 +153,17 @@ class Connectivity:
         if not peers:
             return {}
         order = partial(EchoBatchRequest, echoes=(), tunnels=peers, underlay_mtu=self._service.cluster.underlay_mtu)
-        asking = RequestKind(
-            mark=MARK, started_text="had hosts probe tunnels", finished_text="tunnel probes are over", busy_message=BUSY
+        kind = RequestKind(
+            mark=MARK,
+            started_text="started tunnel probes",
+            finished_text="finished the tunnel probes",
+            busy_message=BUSY,
         )
         try:
             found = await request_from_hosts(
-                store, asking, order, peers, lambda facts: facts.echoes, timeout_s=RESPONSE_TIMEOUT_S
+                store, kind, order, peers, lambda facts: facts.echoes, timeout_s=RESPONSE_TIMEOUT_S
             )
-        except Refused:  # the results of the pings are worth having without this
+        except Refused:  # the connectivity results are useful without this
             return {}
         answering = {host for host, report in reports.items() if report is not None and report.answers}
         return {
@@ -172,17 +175,21 @@ class Connectivity:
 
 
 def _failure_reason(ping: Ping, traced: Mapping[str, Any]) -> dict[str, str]:
-    """Return what keeps a ping from being answered, or what people may look at."""
+    """Return why a probe got no reply, or what the user should check."""
     found: dict[str, str] | None = traced["why"]
     notes = [note for hop in traced["hops"] for note in hop["notes"]]
-    if found is not None and found["rule"] == "not_learnt":  # though packets have made the router ask
+    if found is not None and found["rule"] == "not_learnt":  # although real packets have triggered ARP or ND
         asked = next(
             (note for note in reversed(notes) if note.startswith("next hop ")), f"next hop {ping.target.address}"
         )
-        return {"rule": "no_next_hop", "message": f"{asked} does not answer who it is", "hint": "is it there, and on?"}
+        return {
+            "rule": "no_next_hop",
+            "message": f"{asked} does not answer ARP or neighbor solicitations",
+            "hint": "check that it is connected and running",
+        }
     if found is not None:
         return found
-    hint = "ask the way back, too: `ovenbird trace` with the ends exchanged"
+    hint = "check the return path too: run `ovenbird trace` with the endpoints swapped"
     is_translated = any(note.startswith("sender becomes") for note in notes)
     if (
         traced["verdict"] == "arrives"
@@ -190,28 +197,29 @@ def _failure_reason(ping: Ping, traced: Mapping[str, Any]) -> dict[str, str]:
         and not is_translated
     ):
         message = (
-            f"{ping.source} has no translated address: behind its own router, {ping.target} answers from another one"
+            f"{ping.source} is not source-NATed, so {ping.target}, behind the same router, replies from its "
+            "internal address"
         )
-        return {"rule": "not_translated", "message": message, "hint": "ask that address instead"}
+        return {"rule": "not_translated", "message": message, "hint": "use the internal address instead"}
     if traced["verdict"] == "leaves" and not is_translated:
-        hint = f"does it know a way back to {ping.flow.source}, which is not translated?"
-    message = f"nothing on the way drops it: does {ping.target} answer {ping.flow.protocol}?"
+        hint = f"check that the destination has a route back to {ping.flow.source}, which is not source-NATed"
+    message = f"OVN does not drop the packet; check that {ping.target} responds to {ping.flow.protocol}"
     return {"rule": "no_answer", "message": message, "hint": hint}
 
 
 def _protocol(body: dict[str, Any]) -> Protocol:
-    """Return what is to be sent; raises UserError."""
+    """Return the protocol and port to probe with. Raises UserError."""
     ports = {name: field(body, name, int, default=0) for name in ("tcp", "udp")}
     for name, port in ports.items():
         if not 0 <= port < 1 << 16:
             raise UserError(f'"{name}" must be a port from 1 to 65535, not {port}', code=BAD_REQUEST)
     if all(ports.values()):
-        raise UserError('"tcp" and "udp" are different packets: give one', code=BAD_REQUEST)
+        raise UserError('"tcp" and "udp" are mutually exclusive', code=BAD_REQUEST)
     return next((Protocol(name, port) for name, port in ports.items() if port), Protocol())
 
 
 def _workload_hosts(attachments: Mapping[str, Mapping[str, Any]], named: Sequence[str]) -> dict[str, str]:
-    """Return the host of each workload that can ping; raises UserError for a named one that cannot."""
+    """Return the host of each attached workload. Raises UserError if a named port is not attached."""
     able = {port: str(each["node"]) for port, each in attachments.items() if each["status"].get("state") == "attached"}
     for port in named:
         if port not in able:
@@ -221,13 +229,13 @@ def _workload_hosts(attachments: Mapping[str, Mapping[str, Any]], named: Sequenc
                 code="not_attached",
                 subject=port,
                 evidence=str(status.get("detail") or ""),
-                hint="`ovenbird port list` shows the workloads",
+                hint="`ovenbird port list` lists the workloads",
             )
     return able
 
 
 def _unattached(attachments: Mapping[str, Mapping[str, Any]]) -> dict[str, str]:
-    """Return the first workloads that are not attached as they should be, each with the reason."""
+    """Return up to `MAX_LISTED` workloads whose attachment is not up, each with the reason."""
     found = ((port, each["status"]) for port, each in attachments.items() if each["status"].get("state") != "attached")
     return {port: str(status.get("detail") or "") for port, status in islice(found, MAX_LISTED)}
 
@@ -264,7 +272,7 @@ def _echo(number: int, ping: Ping, places: Mapping[str, str]) -> Echo:
 
 
 def _state(ping: Ping, number: int, reports: Reports, places: Mapping[str, str]) -> str:
-    """Return what became of a ping."""
+    """Return the result of one probe."""
     report = reports.get(ping.host)
     if report is None:
         return "unknown"
@@ -274,6 +282,6 @@ def _state(ping: Ping, number: int, reports: Reports, places: Mapping[str, str])
     if size or ping.flow.protocol.name == "tcp":
         return {0: "silent", CLOSED: "closed", OPEN: "answered"}.get(size, "unknown")
     if ping.receiver not in places:
-        return "sent"  # and who gets a datagram need not answer
-    there = reports.get(places[ping.receiver])
-    return "unknown" if there is None else "arrived" if number in there.arrived else "silent"
+        return "sent"  # a UDP receiver need not reply
+    receiver_report = reports.get(places[ping.receiver])
+    return "unknown" if receiver_report is None else "arrived" if number in receiver_report.arrived else "silent"

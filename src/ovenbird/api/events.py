@@ -1,7 +1,7 @@
-"""What has happened, as a list and as a stream, and the notes of what was refused: the calls behind `ovenbird events`.
+"""The endpoints behind `ovenbird events`: the event log as a list and as a stream. Also records refused requests.
 
-A stream can be taken up again, at any central host: events have ids. What came within the last `LATE_MS` may come
-twice then, because hosts' clocks differ and some events are told a little later; who reads drops ids that it knows.
+Events have ids, so a client can resume a stream on any central host. Events from the last `MAX_DELAY_MS` may then be
+repeated, because clocks differ and some events are recorded late. Clients discard ids that they have already seen.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ from ovenbird.ovsdb import Transaction
 READ_S = 10.0
 READY_S = 4.0
 KEEPALIVE_S = 5.0
-"""A stream says at least so often that it is still there."""
+"""A stream sends a keepalive at least this often."""
 MAX_BACKLOG = 1000
-"""A reader that is so many events behind is let go; it can go on where it was."""
+"""A client that falls this many events behind is disconnected. It can resume where it stopped."""
 REFUSAL_INTERVAL_MS = 600_000
-"""The same refusal is noted once within this time: scripts try again and again."""
+"""Identical refusals are recorded only once in this interval, because scripts retry."""
 RECORD_TIMEOUT_S = 5.0
 
 
 class EventCalls:
-    """The handlers, over one service."""
+    """Handlers of the event endpoints."""
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
@@ -53,7 +53,7 @@ class EventCalls:
         self._store.subscribe(self._on_change)
 
     def _on_change(self, change: StateChange) -> None:
-        # A copy that is made anew brings all events again.
+        # After a resynchronization, the replica delivers all events again.
         new = {event_id(each): each for each in change.events}
         for each in (each for key, each in new.items() if key not in self._known):
             for reader in tuple(self._readers):
@@ -67,23 +67,23 @@ class EventCalls:
             self._known = dict.fromkeys(deque(self._known, maxlen=most // 2))
 
     async def list_events(self, request: Request) -> Any:
-        """List what has happened, newest first; also while the database cannot be asked."""
+        """List events, newest first. Works from the local replica while the database is unreachable."""
         since_ms = _milliseconds(request.query_params.get("since_ms", "0"))
         await self._check_schema_supported()
         return {"events": [event_json(each) for each in reversed(self.since(since_ms))]}
 
     def since(self, at_ms: int) -> list[EventRecord]:
-        """Return the events since then, oldest first."""
+        """Return the events since `at_ms`, oldest first."""
         return sorted((each for each in self._store.state.events if each.at_ms >= at_ms), key=lambda each: each.at_ms)
 
     async def stream(self, request: Request) -> Response:
-        """Tell each event as it happens, as server-sent events; after `Last-Event-ID`, or since `since_ms`."""
+        """Stream events as server-sent events, starting after `Last-Event-ID` or at `since_ms`."""
         last = request.headers.get("Last-Event-ID") or request.query_params.get("after", "")
         since = request.query_params.get("since_ms", "")
-        await self._store.ready(READY_S)  # a host that is cut off would be silent: let another one be asked
+        await self._store.ready(READY_S)  # a partitioned host would send nothing; let the client try another
         await self._check_schema_supported()
         reader: asyncio.Queue[EventRecord] = asyncio.Queue(MAX_BACKLOG)
-        self._readers.add(reader)  # one that is never read is let go when it is full
+        self._readers.add(reader)  # a queue that is never read is dropped when it fills up
         missed: Iterable[EventRecord] = ()
         if last:
             missed = self.since(_milliseconds(last.partition("-")[0]) - MAX_DELAY_MS)
@@ -97,33 +97,33 @@ class EventCalls:
         )
 
     async def _stream_chunks(
-        self, reader: asyncio.Queue[EventRecord], missed: Iterable[EventRecord], still_counts: Callable[[], bool]
+        self, reader: asyncio.Queue[EventRecord], missed: Iterable[EventRecord], is_authorized: Callable[[], bool]
     ) -> AsyncIterator[str]:
         try:
             yield ": events\n\n"
             for each in missed:
                 yield _sse_message(each)
-            while still_counts() and reader in self._readers:
+            while is_authorized() and reader in self._readers:
                 try:
                     async with asyncio.timeout(KEEPALIVE_S):
                         event = await reader.get()
                 except TimeoutError:
                     if not self._store.synced:
                         return
-                    yield ": still here\n\n"
+                    yield ": keepalive\n\n"
                 else:
-                    yield _sse_message(event) if still_counts() else ""
+                    yield _sse_message(event) if is_authorized() else ""
         finally:
             self._readers.discard(reader)
 
     def _access_check(self) -> Callable[[], bool]:
-        """Return what tells whether the person who asks still has the access of now."""
-        who, access = event_log.current_requester.get(), self._store.state.access
-        if who is None or not who.address:
+        """Return a function that checks whether the calling user's access is unchanged and unexpired."""
+        caller, access = event_log.current_requester.get(), self._store.state.access
+        if caller is None or not caller.address:
             return lambda: True
-        person = access.get(who.name)
+        user = access.get(caller.name)
         return lambda: (
-            person is not None and self._store.state.access.get(who.name) == person and person.expires_s > time.time()
+            user is not None and self._store.state.access.get(caller.name) == user and user.expires_s > time.time()
         )
 
     async def _check_schema_supported(self) -> None:
@@ -131,41 +131,41 @@ class EventCalls:
             await self._store.ready(READY_S)
         check_schema_supported(self._service)
 
-    # What was refused.
+    # Refused requests.
 
     def recording_refusals(self, answering: Endpoint) -> Endpoint:
-        """Return a call that changes something, with a note for everybody when a safety rule has refused it."""
+        """Wrap a mutating endpoint so that an event is recorded when a safety check refuses the request."""
 
         async def answered(request: Request) -> Response:
             answer = await answering(request)
-            error, who = getattr(request.state, REFUSED, None), event_log.current_requester.get()
-            if error is not None and who is not None and not getattr(request.state, DRY_RUN, False):
-                self._record_refusal(error, who)
+            error, caller = getattr(request.state, REFUSED, None), event_log.current_requester.get()
+            if error is not None and caller is not None and not getattr(request.state, DRY_RUN, False):
+                self._record_refusal(error, caller)
             return answer
 
         return answered
 
-    def _record_refusal(self, error: Refused, who: event_log.Requester) -> None:
+    def _record_refusal(self, error: Refused, caller: event_log.Requester) -> None:
         text, since_ms = f"refused: {error.message}", int(1000 * time.time()) - REFUSAL_INTERVAL_MS
-        if any((each.by, each.text) == (who.name, text) for each in self.since(since_ms)):
+        if any((each.by, each.text) == (caller.name, text) for each in self.since(since_ms)):
             return
 
         async def note() -> None:
-            deed = event_log.ChangeSummary(text=text, subject=error.subject, kind=event_log.REFUSED)
+            change = event_log.ChangeSummary(text=text, subject=error.subject, kind=event_log.REFUSED)
             try:
                 await self._store.write(
-                    lambda: Proposal(None, Transaction("a refusal"), summary=deed), timeout_s=RECORD_TIMEOUT_S
+                    lambda: Proposal(None, Transaction("a refusal"), summary=change), timeout_s=RECORD_TIMEOUT_S
                 )
             except OvenbirdError:
-                return  # who was refused has been told
+                return  # the client has received the refusal in any case
 
-        task = asyncio.create_task(note(), name="note a refusal")
+        task = asyncio.create_task(note(), name="record a refusal")
         self._record_tasks.add(task)
         task.add_done_callback(self._record_tasks.discard)
 
 
 def event_calls(events: EventCalls) -> list[Call]:
-    """Return the calls about events."""
+    """Return the event endpoints."""
     return [
         Call("/v1/events", events.list_events, Permission.READ, timeout_s=READ_S, query=("since_ms",)),
         Call("/v1/events/stream", events.stream, Permission.READ, timeout_s=None, query=("since_ms", "after")),
@@ -173,13 +173,13 @@ def event_calls(events: EventCalls) -> list[Call]:
 
 
 def event_id(event: EventRecord) -> str:
-    """Return the name of an event, which is the same at every host."""
-    told = "\n".join(map(str, asdict(event).values()))
-    return f"{event.at_ms}-{zlib.crc32(told.encode('utf-8', 'backslashreplace')):08x}"
+    """Return the id of an event, which is the same on every host."""
+    content = "\n".join(map(str, asdict(event).values()))
+    return f"{event.at_ms}-{zlib.crc32(content.encode('utf-8', 'backslashreplace')):08x}"
 
 
 def event_json(event: EventRecord) -> dict[str, Any]:
-    """Return an event as the API tells it."""
+    """Return an event as JSON."""
     return {"id": event_id(event), **asdict(event)}
 
 
@@ -189,5 +189,8 @@ def _sse_message(event: EventRecord) -> str:
 
 def _milliseconds(text: str) -> int:
     if not text.isascii() or not text.isdecimal():
-        raise UserError('"since_ms" must be milliseconds since 1970, and an id that of an event', code=BAD_REQUEST)
+        raise UserError(
+            '"since_ms" must be a Unix time in milliseconds, and "after" or Last-Event-ID must be an event id',
+            code=BAD_REQUEST,
+        )
     return int(text)

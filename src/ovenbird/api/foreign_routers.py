@@ -1,4 +1,4 @@
-"""Gateway ports of routers that others created, as the API shows them."""
+"""JSON for the gateway ports of routers that other systems created."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
 
 
 def foreign_routers(running: WorkloadInventory, host: str | None = None) -> dict[str, Any]:
-    """Return them, or those on one host. While SB cannot be read they are the last known, and the answer says so."""
+    """Return all of them, or those on one host. If SB is unreadable, return the last known ones and the reason."""
     ports = running.gateway_ports if host is None else running.gateway_ports_on(host)
     return {
         "foreign_routers": [

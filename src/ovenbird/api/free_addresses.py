@@ -1,6 +1,6 @@
-"""Has a gateway probe the external addresses that admission chooses before they are stored.
+"""Has a gateway probe automatically allocated external addresses for conflicts before they are stored.
 
-It must never fail an apply: what cannot be probed in time is allocated with a warning.
+Probing must never make an apply fail: an address that cannot be probed in time is allocated with a warning.
 """
 
 from __future__ import annotations
@@ -33,29 +33,29 @@ from ovenbird.plan.gateways.health import BRIDGE, OVS_VSWITCHD, UPLINK
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 
 SEARCH_TIMEOUT_S = 10.0
-"""No survey begins later than this after an apply's first."""
+"""No survey starts later than this after the first survey of an apply."""
 RESPONSE_TIMEOUT_S = 2.0
-"""How long a gateway may take, beside the time for sending its probes."""
+"""How long a gateway may take to respond, in addition to the time for sending its probes."""
 BUSY_S = 0.1
 SURVEY = RequestKind(
     mark=SURVEY_MARK,
     started_text="probed external addresses",
-    finished_text="external addresses are probed",
+    finished_text="finished probing external addresses",
     busy_message="addresses are being probed for another change",
 )
 
 
 @dataclass(slots=True)
 class _Search:
-    """The probes of one apply."""
+    """The probing state of one apply."""
 
     until_s: float
     failed: dict[str, str] = field(default_factory=dict)
-    """Gateway -> why it is not asked again."""
+    """Gateway -> why it is not used again."""
 
 
 class FreeAddresses:
-    """The applies of one central host. One survey runs at a time, and those who waited for it share its result."""
+    """Probes addresses for the applies on one central host. One survey runs at a time; waiters share its result."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -63,7 +63,7 @@ class FreeAddresses:
         self._latest = ProbeResults()
 
     async def probing(self, apply: Callable[[ProbeResults], Awaitable[ApplyOutcome]]) -> ApplyOutcome:
-        """Call `apply` with what is known of addresses, and again after each survey that it asks for."""
+        """Call `apply` with the probe results so far, and again after each survey that it requests."""
         probed, search = ProbeResults(), None
         while True:
             seen = self._latest
@@ -76,11 +76,11 @@ class FreeAddresses:
                 if self._latest is not seen and time.monotonic() < search.until_s:
                     probed = probed.merged(self._latest)
                 else:
-                    # In a task of its own, whose writes are not journalled as the user's changes.
+                    # Use a separate task, so that its writes are not logged as the user's changes.
                     probed = probed.merged(await asyncio.create_task(self._probe(wanted, search)))
 
     async def _probe(self, wanted: Sequence[Candidates], search: _Search) -> ProbeResults:
-        """Return what one survey finds, or which networks cannot be probed."""
+        """Return the result of one survey, or the networks that cannot be probed."""
         current_requester.set(None)
         hosts = {each.name: self._gateway(each.network.physnet, search) for each in wanted}
         if given_up := {each.name: self._unavailable_reason(each, search) for each in wanted if not hosts[each.name]}:
@@ -97,7 +97,7 @@ class FreeAddresses:
             await asyncio.sleep(BUSY_S)
             return ProbeResults()
         if report is None or report.trouble:
-            search.failed[host] = f"{host}: {report.trouble}" if report else f"{host} did not answer"
+            search.failed[host] = f"{host}: {report.trouble}" if report else f"{host} did not respond"
             return ProbeResults()
         self._latest = ProbeResults(is_free={each.name: self._free(each, report) for each in asked})
         return self._latest
@@ -110,7 +110,7 @@ class FreeAddresses:
         return (await request_from_hosts(self._store, SURVEY, order, [host], _survey, timeout_s=timeout_s))[host]
 
     def _free(self, asked: Candidates, report: SurveyReport) -> dict[int, bool]:
-        """Return whether each address is free. Our own routers answer for a moment for what was just deleted."""
+        """Return whether each address is free. Ignore our own routers, which briefly answer for deleted addresses."""
         taken = report.taken.get(asked.name, {})
         foreign = {address for address, mac in taken.items() if not self._store.inventory.mac_owners(mac)}
         return {address: format_address(address) not in foreign for address in asked.addresses}
@@ -120,7 +120,7 @@ class FreeAddresses:
         return [host.name for host in hosts if Role.GATEWAY in host.roles and physnet in host.uplinks]
 
     def _gateway(self, physnet: str, search: _Search) -> str:
-        """Return the gateway that should probe on a physical network, the one with the fewest faults; "" if none."""
+        """Return the gateway with the fewest faults that can probe on a physical network; "" if there is none."""
         faults = {}
         for name in self._gateways(physnet):
             node = self._store.state.nodes.get(name)
@@ -144,12 +144,12 @@ def _survey(facts: HostFacts) -> SurveyReport | None:
 
 
 def _limited(wanted: Iterable[Candidates]) -> Iterator[Candidates]:
-    """Yield as much as one order may hold."""
-    room = MAX_SURVEY_ADDRESSES
+    """Yield as many candidates as fit in one request."""
+    remaining = MAX_SURVEY_ADDRESSES
     for each in wanted:
-        if room > 0:
-            yield Candidates(each.name, each.network, each.addresses[:room])
-        room -= len(each.addresses)
+        if remaining > 0:
+            yield Candidates(each.name, each.network, each.addresses[:remaining])
+        remaining -= len(each.addresses)
 
 
 def _surveyed(wanted: Candidates) -> SurveyedNetwork:

@@ -1,4 +1,7 @@
-"""Asks all hosts at once: an order as a mark that they follow (`model.host_requests`), their answers in their facts."""
+"""Sends a request to several hosts at once and collects their responses.
+
+The request is a record in `Cluster.marks` that the agents watch. Each agent responds in its host report.
+"""
 
 from __future__ import annotations
 
@@ -19,15 +22,15 @@ from ovenbird.model.host_requests import HostRequest, read_request
 
 
 class Report(Protocol):
-    """What a host answers."""
+    """A host's response to a request."""
 
     @property
     def id(self) -> str:
-        """Of the order."""
+        """The id of the request."""
 
     @property
     def trouble(self) -> str:
-        """Why it could not do it."""
+        """Why the host could not execute the request; "" on success."""
 
 
 R = TypeVar("R", bound=Report)
@@ -35,38 +38,39 @@ R = TypeVar("R", bound=Report)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RequestKind:
-    """One sort of questions; hosts get one of a sort at a time."""
+    """One kind of request. Only one request of each kind runs at a time."""
 
     mark: str
     started_text: str
-    """What the hosts do then, in the past tense, for the events."""
+    """Event text for the start of the request, in the past tense."""
     finished_text: str
     busy_message: str
-    """What is said while somebody else asks."""
+    """Error message for when another request of this kind is running."""
 
 
 async def request_from_hosts(
     store: Store,
-    asking: RequestKind,
+    kind: RequestKind,
     make: Callable[..., HostRequest],
     hosts: Collection[str],
-    told: Callable[[HostFacts], R | None],
+    report_of: Callable[[HostFacts], R | None],
     *,
     timeout_s: float,
 ) -> Mapping[str, R | None]:
-    """Return each host's answer, None of those that give none in time. Raises Refused while somebody else asks.
+    """Return each host's response, or None for a host that does not respond in time.
 
-    `make` makes the order, and gets what every order has.
+    `make` builds the request from the fields that all requests share. Raises Refused while another request of this kind
+    is running.
     """
     order = make(id=uuid4().hex[:12], until_s=int(time.time() + 2 * timeout_s))
 
     def reports() -> dict[str, R | None]:
-        found = {host: told(store.state.nodes[host].facts) for host in hosts if host in store.state.nodes}
+        found = {host: report_of(store.state.nodes[host].facts) for host in hosts if host in store.state.nodes}
         mine = {host: each for host, each in found.items() if each is not None and each.id == order.id}
         return {host: mine.get(host) for host in hosts}
 
-    await store.write(lambda: _propose_request(store, asking, order))
-    current_requester.set(None)  # what follows is tidying up
+    await store.write(lambda: _propose_request(store, kind, order))
+    current_requester.set(None)  # the cleanup below is not the user's change
     try:
         async with asyncio.timeout(timeout_s):
             await store.wait_for(lambda: None not in reports().values(), timeout_s=timeout_s)
@@ -74,16 +78,16 @@ async def request_from_hosts(
         pass
     finally:
         found = reports()
-        await asyncio.shield(store.write(lambda: drop_mark(store.state, asking.mark, asking.finished_text)))
+        await asyncio.shield(store.write(lambda: drop_mark(store.state, kind.mark, kind.finished_text)))
     return found
 
 
-def _propose_request(store: Store, asking: RequestKind, order: HostRequest) -> Proposal[None]:
+def _propose_request(store: Store, kind: RequestKind, order: HostRequest) -> Proposal[None]:
     marks = store.state.cluster.marks if store.state.cluster is not None else None
     if marks is None:
-        message = "this cluster's Ovenbird database is of an older version, and has no place for orders"
+        message = "the schema of this cluster's Ovenbird database is too old to store requests to hosts"
         raise Refused(message, code="older_database", hint="upgrade Ovenbird on all central hosts")
-    there = read_request(HostRequest, marks.get(asking.mark, ""))
-    if there is not None and there.id != order.id and there.until_s > time.time():
-        raise Refused(asking.busy_message, code="busy", hint="try again in a moment")
-    return put_mark(store.state, asking.mark, order.to_text(), asking.started_text)
+    running = read_request(HostRequest, marks.get(kind.mark, ""))
+    if running is not None and running.id != order.id and running.until_s > time.time():
+        raise Refused(kind.busy_message, code="busy", hint="try again in a moment")
+    return put_mark(store.state, kind.mark, order.to_text(), kind.started_text)

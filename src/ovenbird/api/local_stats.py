@@ -1,4 +1,4 @@
-"""What a host's disk tells of its databases, its backups and its certificates, for monitors. It must never write."""
+"""Reads metrics about this host's database files, backups and certificates from disk. It must never write."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ from ovenbird.pki.ca import read_certificate
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LocalStats:
-    """One central host. What could not be read is absent."""
+    """Statistics of one central host. Values that could not be read are omitted."""
 
     name: str
     file_bytes: Mapping[str, int]
-    """By database."""
+    """File size by database."""
     free_bytes: Mapping[str, int]
-    """Room on the disk of each database."""
+    """Free space on each database's file system."""
     backup_s: int
-    """When the newest backup that is kept there was made, unix seconds; 0: there is none."""
+    """Unix time of the newest local backup; 0 if there is none."""
     expiry_s: Mapping[str, int]
-    """When certificates end, unix seconds: `ca` is the authority's, `host` the host's own."""
+    """Unix time at which each certificate expires: `ca` for the CA, `host` for this host."""
 
 
-def read_own(cluster: Cluster, name: str, layout: Layout) -> LocalStats:
-    """Return what there is on this host."""
+def read_local_stats(cluster: Cluster, name: str, layout: Layout) -> LocalStats:
+    """Return this host's statistics."""
     sizes, free = {}, {}
     for database in Database:
         file = layout.database_file(database)
@@ -47,7 +47,7 @@ def read_own(cluster: Cluster, name: str, layout: Layout) -> LocalStats:
 
 
 def read_expiry_s(cluster: Cluster) -> dict[str, int]:
-    """Return when this host's certificates end; nothing where databases speak plain TCP."""
+    """Return when this host's certificates expire; empty if the cluster does not use TLS."""
     found = {}
     for file in KEY_FILES[:2] if cluster.tls else ():
         with suppress(OSError, ValueError):

@@ -1,4 +1,4 @@
-"""Which user of this host asks, by what the kernel says of the socket's other end."""
+"""Identifies the local user at the other end of a Unix socket from the kernel's peer credentials."""
 
 from __future__ import annotations
 
@@ -9,33 +9,35 @@ from dataclasses import dataclass
 from pathlib import Path
 
 _CREDENTIALS = struct.Struct("3i")
-"""Process, user and group (unix(7))."""
+"""struct ucred: pid, uid and gid (see unix(7))."""
 _UNSET_LOGINUID = 2**32 - 1
-"""In /proc/PID/loginuid: nobody has logged in to start it (proc(5))."""
+"""The value of /proc/PID/loginuid for a process that was not started from a login (see proc(5))."""
 
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """The other end of a unix socket."""
+    """The peer of a Unix socket."""
 
     process: int
     number: int
 
     def name(self, proc: Path = Path("/proc")) -> str:
-        """Return who it is; with sudo(8), who has logged in before. It may ask the network: call it in a thread."""
+        """Return the user's name, with the login user if sudo(8) was used. NSS may block: call this in a thread."""
         own = _user_name(self.number)
         try:
             login = int((proc / str(self.process) / "loginuid").read_text("ascii"))
-        except (OSError, ValueError):  # it has ended, or this kernel notes no logins
+        except (OSError, ValueError):  # the process has exited, or the kernel does not record logins
             login = _UNSET_LOGINUID
         return own if login in (_UNSET_LOGINUID, self.number) else f"{_user_name(login)} as {own}"
 
 
-def peer_user(there: socket.socket | None) -> User | None:
-    """Return the user at the other end; None where that is no unix socket."""
-    if there is None or there.family != socket.AF_UNIX:
+def peer_user(connection: socket.socket | None) -> User | None:
+    """Return the peer's user; None if this is not a Unix socket."""
+    if connection is None or connection.family != socket.AF_UNIX:
         return None
-    process, number, _ = _CREDENTIALS.unpack(there.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size))
+    process, number, _ = _CREDENTIALS.unpack(
+        connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    )
     return User(process, number)
 
 

@@ -1,4 +1,4 @@
-"""Answers what would be lost if a host died now, from the look that `status` takes."""
+"""Reports the impact that a host's failure would have now, based on the same snapshot as `status`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ovenbird.plan.health.failure_impact import consequences
 
 
 async def loss_json(service: ControllerService, reporter: StatusReporter, host: str) -> dict[str, Any]:
-    """Return what `GET /v1/hosts/{name}/loss` answers."""
+    """Return the response to `GET /v1/hosts/{name}/loss`."""
     names = [one.name for one in service.cluster.hosts]
     if host not in names:
         raise unknown_host(host, names)

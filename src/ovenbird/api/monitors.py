@@ -1,7 +1,7 @@
-"""What monitors, load balancers and scripts ask of a central host. Reading only; many may ask, and often.
+"""A central host's read-only endpoints for monitoring systems, load balancers and scripts, which poll them often.
 
-Over the network it is for hosts of the cluster, by their certificates, and for who has a token (`ovenbird.api.auth`): a
-certificate would open the databases, too.
+Over the network they accept a host certificate or a token (`ovenbird.api.auth`). Monitoring systems use the token,
+because a certificate would also give access to the databases.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.plan.health.flapping import FAILURE_CAUSES
 
 READ_S = 9.0
-"""Prometheus gives up after 10 s."""
+"""The default scrape timeout of Prometheus is 10 s."""
 
 
 class Failovers:
-    """Counts failovers by router, and how long they were felt.
+    """Counts failovers by router, and sums their outage time.
 
-    The database keeps the latest changes alone, and a counter must never fall.
+    The database keeps only the latest gateway changes, but a counter must never decrease.
     """
 
     def __init__(self, began_ms: float) -> None:
@@ -40,27 +40,27 @@ class Failovers:
         self._known: frozenset[tuple[int, str]] | None = None
         self.counts = Counter[str]()
         self.outage_ms = Counter[str]()
-        """By cause, as far as it can be estimated."""
+        """Estimated outage time by cause."""
         self._with_outage = frozenset[tuple[int, str]]()
 
     def update(self, changes: Mapping[tuple[int, str], GatewayChangeRecord]) -> None:
-        """Count what is new among the changes that are kept."""
+        """Count the stored changes that have not been counted yet."""
         known = self._known
         if known is None:
             known = frozenset(each for each in changes if each[0] < self._began_ms)
         new = (changes[each] for each in changes.keys() - known)
         self.counts.update(change.router for change in new if change.cause in FAILURE_CAUSES)
         self._known = frozenset(changes)
-        felt = frozenset(
+        with_outage = frozenset(
             key for key, one in changes.items() if key[0] >= self._began_ms and one.estimate.outage_ms is not None
         )
-        for key in felt - self._with_outage:
+        for key in with_outage - self._with_outage:
             self.outage_ms[changes[key].cause] += changes[key].estimate.outage_ms or 0
-        self._with_outage = felt
+        self._with_outage = with_outage
 
 
 class Monitors:
-    """The handlers, over one service."""
+    """Handlers of the monitoring endpoints."""
 
     def __init__(self, service: ControllerService, reporter: StatusReporter) -> None:
         self._service = service
@@ -69,13 +69,13 @@ class Monitors:
         self._failovers = Failovers(1000 * time.time())
 
     async def metrics(self, _request: Request) -> Response:
-        """Tell how it is in numbers."""
+        """Return the metrics in the Prometheus text format."""
         service = self._service
-        own_host, metrics = await asyncio.to_thread(_load)
+        local_stats, metrics = await asyncio.to_thread(_load)
         snapshot, health = await self.reporter.cached_status()
         if service.store.synced:
             self._failovers.update(service.store.state.gateway_changes)
-        own = await asyncio.to_thread(own_host.read_own, service.cluster, service.node, self.reporter.layout)
+        own = await asyncio.to_thread(local_stats.read_local_stats, service.cluster, service.node, self.reporter.layout)
         seen = metrics.Seen(
             snapshot=snapshot,
             health=health,
@@ -89,10 +89,10 @@ class Monitors:
 
 
 def _load() -> tuple[ModuleType, ModuleType]:
-    """Load what only monitored hosts need: it takes 0.2 s, and 20 MB."""
+    """Import the metrics modules on first use: they take 0.2 s and 20 MB."""
     return importlib.import_module("ovenbird.api.local_stats"), importlib.import_module("ovenbird.api.metrics")
 
 
 def monitor_routes(monitors: Monitors) -> list[Call]:
-    """Return the calls of monitors."""
+    """Return the monitoring endpoints."""
     return [Call("/metrics", monitors.metrics, Permission.MONITOR, timeout_s=READ_S), *health_routes(monitors.checks)]

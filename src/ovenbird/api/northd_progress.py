@@ -1,8 +1,9 @@
-"""Whether ovn-northd keeps up: the number that NB asks for (`NB_Global.nb_cfg`) against SB's own (`SB_Global.nb_cfg`).
+"""Detects a stalled ovn-northd by comparing `NB_Global.nb_cfg` with `SB_Global.nb_cfg`.
 
-northd calls itself active while it hangs, or tries one impossible commit for ever; in the latter case OVN 23.03 even
-notes in `NB_Global.sb_cfg` that it is done. The numbers tell only if somebody raises NB's: the acting controller's host
-does, once after each change. It must never be raised by looking alone, since every chassis answers with a write.
+ovn-northd reports itself as active even while it hangs or endlessly retries an impossible commit. In the latter case,
+OVN 23.03 even updates `NB_Global.sb_cfg` as if it had finished. The comparison works only if nb_cfg is incremented,
+which the active controller's host does once after each change. A status query must never increment it, because every
+chassis responds with a write.
 """
 
 from __future__ import annotations
@@ -15,31 +16,31 @@ from ovenbird.controller.declared.nb_watch import NbChange
 from ovenbird.controller.service import ControllerService
 
 SETTLE_S = 3.0
-"""Changes within this time are asked about once."""
+"""Changes within this interval share one increment."""
 SETTLE_PER_OBJECT_S = 0.002
-"""For one question OVN 23.03's northd computes everything three times, and the next change waits for that."""
+"""For each increment, northd in OVN 23.03 recomputes everything three times, which delays the next change."""
 TIMEOUT_S = 15.0
 TIMEOUT_PER_OBJECT_S = 0.002
-"""northd computes a great network for a minute and more: 60,000 declared objects have two."""
+"""northd needs a minute or more for a large network, so 60,000 declared objects get two minutes."""
 
 
 class NorthdProgress:
-    """Follows both numbers, as NB has them."""
+    """Tracks nb_cfg in NB and SB."""
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
         self._requested_revision = 0
         self._timer: asyncio.TimerHandle | None = None
         self._lag: tuple[int, float] | None = None
-        """SB's number while it is behind, and since when it has been that."""
+        """While SB is behind: its nb_cfg, and since when it has had that value."""
         self.nb_cfg: int | None = None
         self._published: deque[tuple[float, int]] = deque()
-        """When each recent number was first seen in SB, oldest first."""
+        """When each recent nb_cfg was first seen in SB, oldest first."""
         self.due = 0
-        """The newest number that SB has had for longer than a chassis may take to confirm it."""
+        """The newest nb_cfg that has been in SB for longer than a chassis may take to confirm it."""
 
     def on_nb_change(self, change: NbChange) -> None:
-        """Take notice of a change of NB."""
+        """Handle a change in NB."""
         self._follow()
         revision = change.control.revision if change.control is not None else 0
         if revision > self._requested_revision and self._service.leadership.is_leader:
@@ -54,7 +55,7 @@ class NorthdProgress:
             self._service.realisation.prompt()
 
     def progress(self) -> tuple[int | None, float | None]:
-        """Return SB's number, and for how long northd has owed a greater one without progress; None: it does not."""
+        """Return SB's nb_cfg, and how long it has been behind without progress (None if it is not behind)."""
         self._follow()
         return self._service.sb.nb_cfg, None if self._lag is None else time.monotonic() - self._lag[1]
 
@@ -62,12 +63,12 @@ class NorthdProgress:
         known = self._service.nb.synced
         row = next(iter(self._service.nb.replica.table("NB_Global").values()), None) if known else None
         self.nb_cfg = row["nb_cfg"] if row is not None else None
-        there = self._service.sb.nb_cfg
-        self._follow_published(there)
-        if self.nb_cfg is None or there is None or there >= self.nb_cfg:
+        sb_nb_cfg = self._service.sb.nb_cfg
+        self._follow_published(sb_nb_cfg)
+        if self.nb_cfg is None or sb_nb_cfg is None or sb_nb_cfg >= self.nb_cfg:
             self._lag = None
-        elif self._lag is None or self._lag[0] != there:
-            self._lag = (there, time.monotonic())
+        elif self._lag is None or self._lag[0] != sb_nb_cfg:
+            self._lag = (sb_nb_cfg, time.monotonic())
 
     def _follow_published(self, number: int | None) -> None:
         now_s = time.monotonic()
@@ -82,5 +83,5 @@ class NorthdProgress:
 
     @property
     def timeout_s(self) -> float:
-        """How long it may take."""
+        """How long northd, or a chassis, may take to catch up."""
         return TIMEOUT_S + TIMEOUT_PER_OBJECT_S * len(self._service.store.inventory)

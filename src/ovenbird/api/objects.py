@@ -1,4 +1,4 @@
-"""Declared objects as the API takes and shows them."""
+"""Parses declared objects from requests, and renders them as JSON."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ HIDDEN = "(hidden)"
 
 
 def parse_files(files: Sequence[Any]) -> list[Document]:
-    """Return the documents of every file; raises one UserError with the problems of all of them.
+    """Return the documents of all files. Raises one UserError that lists the problems of all of them.
 
-    It takes seconds for great files: call it in a thread.
+    Large files take seconds: call this in a thread.
     """
     documents: list[Document] = []
     problems: list[Problem] = []
@@ -55,7 +55,7 @@ def parse_files(files: Sequence[Any]) -> list[Document]:
 
 
 def keys_of(objects: Sequence[Any]) -> list[Key]:
-    """Return the keys that a request names."""
+    """Return the keys of the objects named in a request."""
     keys = []
     for each in objects:
         if not isinstance(each, dict) or each.get("kind") not in KINDS or not isinstance(each.get("name"), str):
@@ -65,7 +65,7 @@ def keys_of(objects: Sequence[Any]) -> list[Key]:
 
 
 def object_json(declared: Declared) -> dict[str, Any]:
-    """Return an object as the API shows it; who may only read is not told passwords."""
+    """Return an object as JSON. Passwords are hidden from read-only users."""
     by = current_requester.get()
     spec = spec_to_json(declared.spec)
     return {
@@ -84,18 +84,18 @@ def _without_passwords(value: Any) -> Any:
 
 
 def list_response(revision: int, kinds: Sequence[Sequence[Declared]]) -> Response:
-    """Return the answer that lists objects, each kind by name."""
+    """Return the response that lists objects, sorted by name within each kind."""
     objects = [object_json(each) for of_kind in kinds for each in sorted(of_kind, key=lambda one: one.name)]
     return json_response({"revision": revision, "objects": objects})
 
 
 def outcome_json(outcome: ApplyOutcome) -> dict[str, Any]:
-    """Return what an apply or a delete did, or would do, with its warnings."""
+    """Return the outcome of an apply or delete, or of its dry run, with its warnings."""
     return {**outcome.to_json(), "warnings": [asdict(problem) for problem in outcome.warnings]}
 
 
 def of_kind(service: ControllerService, kind: str) -> Mapping[str, Declared]:
-    """Return the objects of a kind by name; hosts and settings also where a file describes them."""
+    """Return the objects of a kind by name, including Host and Cluster objects derived from a cluster file."""
     found = service.store.inventory.of_kind(kind)
     if found or service.cluster.declared or kind not in HOST_KINDS:
         return found
@@ -107,7 +107,7 @@ def of_kind(service: ControllerService, kind: str) -> Mapping[str, Declared]:
 
 
 def describe_object(service: ControllerService, key: Key) -> dict[str, Any]:
-    """Return an object with everything known about it; raises UserError `not_found`."""
+    """Return an object with its status and related information. Raises UserError `not_found`."""
     inventory = service.store.inventory
     declared = of_kind(service, key.kind).get(key.name)
     if declared is None:
@@ -132,53 +132,56 @@ def describe_object(service: ControllerService, key: Key) -> dict[str, Any]:
 
 
 def _gateways(service: ControllerService, key: Key) -> dict[str, Any]:
-    """Return a router's legs: who carries each, its gateways in NB, most wanted first, and why one is unfit."""
+    """Return a router's gateway ports, each with its active gateway and its gateways' priorities and health."""
     declared = service.store.inventory.get(key)
-    why = service.lacking()
+    unhealthy = service.lacking()
     placement = placement_in_nb(service.store.inventory, service.nb.index)
-    carriers, latest = service.gateways.active_gateways(), latest_changes(service.store.state.gateway_changes)
-    legs = [
+    active, latest = service.gateways.active_gateways(), latest_changes(service.store.state.gateway_changes)
+    ports = [
         {
-            "name": leg.name,
-            "address": leg.address,
-            "active": carriers.get(leg.name),
-            **_since(latest, leg.name, carriers.get(leg.name)),
-            "home": placement.preferred_gateway(leg.name),
+            "name": port.name,
+            "address": port.address,
+            "active": active.get(port.name),
+            **_since(latest, port.name, active.get(port.name)),
+            "home": placement.preferred_gateway(port.name),
             "gateways": [
-                {"chassis": name, "priority": priority, "unfit": why.get(leg.name, {}).get(name, "")}
-                for name, priority in placement.routers.get(leg.name, ())
+                {"chassis": name, "priority": priority, "unfit": unhealthy.get(port.name, {}).get(name, "")}
+                for name, priority in placement.routers.get(port.name, ())
             ],
         }
-        for leg in (gateway_ports_of(declared) if declared is not None else ())
+        for port in (gateway_ports_of(declared) if declared is not None else ())
     ]
-    return {"legs": legs}
+    return {"legs": ports}
 
 
-def _since(latest: Mapping[str, GatewayChangeRecord], leg: str, active: str | None) -> dict[str, Any]:
-    found = active_since(latest, leg, active)
+def _since(latest: Mapping[str, GatewayChangeRecord], port: str, active: str | None) -> dict[str, Any]:
+    found = active_since(latest, port, active)
     at_ms = found["since_ms"]
     at = datetime.fromtimestamp(int(at_ms) // 1000, UTC) if at_ms else None
     return {"since": f"{at:%Y-%m-%d %H:%M:%S} UTC" if at else None, "cause": found["cause"]}
 
 
 def _realised(service: ControllerService, declared: Declared) -> dict[str, Any]:
-    """Return whether NB holds the object as declared; None is not known. For chassis, there is `wait`."""
+    """Return whether NB matches the declared object; None if unknown. `wait` covers the chassis."""
     control = service.nb.control
     if control is None:
         return {"nb": None, "detail": "NB cannot be read"}
     if control.revision < declared.revision:
-        return {"nb": False, "detail": f"NB holds revision {control.revision}, not yet {declared.revision}"}
-    return {"nb": not service.problems.get(declared.key), "detail": f"NB holds revision {control.revision}"}
+        return {
+            "nb": False,
+            "detail": f"NB is at revision {control.revision} and has not reached {declared.revision} yet",
+        }
+    return {"nb": not service.problems.get(declared.key), "detail": f"NB is at revision {control.revision}"}
 
 
 def similar_name_hint(named: Mapping[str, Declared], key: Key) -> str:
-    """Return a hint for a name that does not exist; among very many names, none is looked for."""
+    """Return a hint for an unknown name. No similar name is suggested if there are too many to search."""
     found = difflib.get_close_matches(key.name, named, n=1) if len(named) <= MAX_SUGGESTION_CANDIDATES else ()
     return f'did you mean "{found[0]}"?' if found else f"see `ovenbird get {key.kind.lower()}`"
 
 
 def _plain(value: Any) -> Any:
-    """Return a value of OVSDB as JSON has it: sets as sorted lists."""
+    """Convert an OVSDB value to JSON, with sets as sorted lists."""
     if isinstance(value, Mapping):
         return {str(key): _plain(item) for key, item in value.items()}
     if isinstance(value, frozenset | set):

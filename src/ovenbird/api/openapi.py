@@ -1,4 +1,4 @@
-"""The API's description in the form of OpenAPI 3.1, made from the calls themselves."""
+"""Generates the OpenAPI 3.1 document from the endpoint definitions."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _PARAMETER = re.compile(r"{(\w+)}")
 
 
 def openapi_document(calls: Iterable[Call]) -> dict[str, Any]:
-    """Return the description of these calls."""
+    """Return the OpenAPI document for these endpoints."""
     paths: dict[str, dict[str, Any]] = {}
     for call in calls:
         method = min(call.methods or ()).lower()
@@ -31,19 +31,19 @@ def openapi_document(calls: Iterable[Call]) -> dict[str, Any]:
 
 
 def _operation(call: Call) -> dict[str, Any]:
-    """Return what OpenAPI has of one call."""
+    """Return the OpenAPI operation object of one endpoint."""
     parameters = [
         {"name": name, "in": where, "required": where == "path", "schema": {"type": "string"}}
         for where, names in (("path", _PARAMETER.findall(call.path)), ("query", call.query))
         for name in names
     ]
-    told = {
+    operation = {
         "description": call.summary,
         "x-right": call.right.value,
         "parameters": parameters,
-        "responses": {"200": {"description": "done"}, "default": {"description": 'an error: {"error": {...}}'}},
+        "responses": {"200": {"description": "Success"}, "default": {"description": 'An error: {"error": {...}}'}},
     }
     if call.takes is None:
-        return told
+        return operation
     schema = TypeAdapter(call.takes).json_schema()
-    return told | {"requestBody": {"required": True, "content": {"application/json": {"schema": schema}}}}
+    return operation | {"requestBody": {"required": True, "content": {"application/json": {"schema": schema}}}}

@@ -1,4 +1,4 @@
-"""Pausing a cluster: the calls behind `ovenbird pause` and `ovenbird resume`, and what is refused meanwhile."""
+"""The endpoints behind `ovenbird pause` and `ovenbird resume`, and the checks that refuse requests during a pause."""
 
 from __future__ import annotations
 
@@ -25,75 +25,75 @@ MAX_REASON_LENGTH = 200
 
 
 def cluster_pause(service: ControllerService) -> Pause | None:
-    """Return the pause that there is now."""
+    """Return the current pause, if any."""
     record = service.store.state.cluster
     return current_pause(record.marks, time.time()) if record is not None else None
 
 
 def pause_json(pause: Pause | None) -> dict[str, Any] | None:
-    """Return a pause as the API tells it."""
+    """Return a pause as JSON."""
     return asdict(pause) if pause is not None else None
 
 
 def describe_until(pause: Pause) -> str:
-    """Return in words how long a pause lasts."""
+    """Return the end time and the reason of a pause as text."""
     return f"until {time.strftime('%FT%TZ', time.gmtime(pause.until_s))}: {pause.reason}"
 
 
 def _paused(pause: Pause) -> str:
-    return f"the cluster is paused by {pause.by or 'somebody'} {describe_until(pause)}"
+    return f"the cluster was paused by {pause.by or 'an unknown user'} {describe_until(pause)}"
 
 
 def refuse_paused(service: ControllerService) -> None:
-    """Raise Refused during a pause: what is asked would be left undone."""
+    """Raise Refused during a pause, because the request would not be carried out."""
     if pause := cluster_pause(service):
         raise Refused(
             _paused(pause),
             code="paused",
-            hint="`ovenbird resume` ends that; nothing was changed",
+            hint="nothing was changed; run `ovenbird resume` first",
         )
 
 
 def refuse_waiting(service: ControllerService, revision: int | None) -> None:
-    """Raise Degraded where somebody waits for what is not done before a pause ends."""
+    """Raise Degraded if the revision cannot be realised until the pause ends."""
     wanted = service.store.revision if revision is None else revision
     if (pause := cluster_pause(service)) and service.nb.synced and service.nb.last_control.revision < wanted:
         raise Degraded(
             _paused(pause),
             code="paused",
-            hint="what is declared is stored, and done afterwards; `ovenbird resume` ends the pause",
+            hint="the change is stored and takes effect after the pause; `ovenbird resume` ends it",
         )
 
 
 def pause_calls(service: ControllerService) -> list[Call]:
-    """Return the calls."""
+    """Return the pause endpoints."""
     store = service.store
 
     async def pause(request: Request) -> Any:
-        """Have controller and agents leave everything as it is for some time."""
+        """Suspend reconciliation by the controller and the agents for a limited time."""
         body = await json_body(request)
         reason, for_s = field(body, "reason", str).strip(), field(body, "for_s", int, default=30 * 60)
         if not reason or len(reason) > MAX_REASON_LENGTH:
             raise UserError(f"a pause needs a reason of 1 to {MAX_REASON_LENGTH} characters", code="reason")
         if not 0 < for_s <= MAX_DURATION_S:
-            raise UserError(f"a pause lasts 1 to {MAX_DURATION_S} seconds", code="too_long")
+            raise UserError(f"a pause must last between 1 and {MAX_DURATION_S} seconds", code="too_long")
         await store.ready(READY_S)
         if store.state.cluster is None or store.state.cluster.marks is None:
-            message = "this cluster's Ovenbird database is of an older version, and has no place for a pause"
+            message = "the schema of this cluster's Ovenbird database is too old to store a pause"
             raise Refused(message, code="older_database", hint="upgrade Ovenbird on all central hosts")
         by, now_s = current_requester.get(), int(time.time())
         wanted = Pause(by=by.name if by else "", reason=reason, since_s=now_s, until_s=now_s + for_s)
         await store.write(
             lambda: put_mark(store.state, MARK, wanted.to_text(), f"paused the cluster {describe_until(wanted)}")
         )
-        pinned = sorted({router_of(leg) for leg in service.gateways.pinned})
+        pinned = sorted({router_of(port) for port in service.gateways.pinned})
         return {**asdict(wanted), "without_failover": pinned}
 
     async def resume(_request: Request) -> Any:
-        """End a pause."""
+        """End a pause and resume reconciliation."""
         await store.ready(READY_S)
         ended = cluster_pause(service)
-        await store.write(lambda: drop_mark(store.state, MARK, "ended the pause of the cluster"))
+        await store.write(lambda: drop_mark(store.state, MARK, "resumed the cluster"))
         return {"ended": pause_json(ended)}
 
     return [

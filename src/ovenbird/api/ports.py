@@ -1,4 +1,4 @@
-"""Ports in use as the API shows them: where each is, with which addresses, and how its workload does."""
+"""JSON for ports in use: their host, their addresses and the state of their workload."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ def attachments_json(service: ControllerService) -> list[dict[str, Any]]:
 def attachment_json(
     service: ControllerService, each: AttachmentRecord, running: WorkloadInventory | None = None
 ) -> dict[str, Any]:
-    """Return an attachment, with what is declared of its port beside it.
+    """Return an attachment together with the addresses of its port.
 
-    What its agent has said of it holds for what was declared then: a workload that lacks something now is not attached
-    as declared, and that is said until its agent has set it up anew, even if that agent is dead.
+    The agent's status refers to the declaration at the time of its report. If the declaration has changed since, the
+    attachment is shown as pending until the agent has reconfigured the workload, even if that agent is down.
     """
     inventory, answer = service.store.inventory, each.to_json()
     lacks = pending_settings(each, inventory, service.cluster.underlay_mtu)
     if lacks and each.status.get("state") == "attached":
-        detail = f"{each.status.get('detail', '')}: has not taken {lacks}"
+        detail = f"{each.status.get('detail', '')}: not yet applied: {lacks}"
         answer["status"] = {**answer["status"], "state": "pending", "detail": detail}
     running = running or service.running.now()
     seen = running.find(each.node, each.port)
@@ -43,12 +43,16 @@ def attachment_json(
         answer["status"] = {**answer["status"], **_status(seen)}
     why = running.down.get(each.node)
     if why is not None:
-        answer["status"] = {**answer["status"], "state": "unknown", "detail": f"{each.node} is dead or cut off: {why}"}
+        answer["status"] = {
+            **answer["status"],
+            "state": "unknown",
+            "detail": f"{each.node} is down or unreachable: {why}",
+        }
     return {**answer, **_addresses_json(each.port, inventory)}
 
 
 def _addresses_json(name: str, inventory: InventoryView) -> dict[str, Any]:
-    """Return by which addresses a port is reached; nothing for one that is not declared."""
+    """Return a port's network, addresses and floating IPs; empty if the port is not declared."""
     port = inventory.get(Key("Port", name))
     if port is None or not isinstance(port.spec, Port):
         return {}
@@ -60,7 +64,7 @@ def _addresses_json(name: str, inventory: InventoryView) -> dict[str, Any]:
 
 
 def guests_json(service: ControllerService) -> list[dict[str, Any]]:
-    """Return the workloads that others have plugged in, as attachments are shown. Raises Unavailable."""
+    """Return the workloads that other systems plugged in, in the form of attachments. Raises Unavailable."""
     running = service.running.now()
     if running.unreadable:
         raise Unavailable(f"SB: {running.unreadable}", code="no_southbound", hint="see `ovenbird status`")
@@ -79,16 +83,16 @@ def guests_json(service: ControllerService) -> list[dict[str, Any]]:
 
 def _status(each: Workload) -> dict[str, str]:
     detail = f"{each.detail}: {each.cure}" if each.cure else each.detail
-    told = {"state": each.state.value, "detail": detail, "fault": each.fault.value if each.fault else ""}
-    return {key: value for key, value in told.items() if value}
+    fields = {"state": each.state.value, "detail": detail, "fault": each.fault.value if each.fault else ""}
+    return {key: value for key, value in fields.items() if value}
 
 
 def port_json(service: ControllerService, name: str) -> dict[str, Any]:
-    """Return what the description of a Port has beside that of every object."""
-    inventory, there = service.store.inventory, service.store.state.attachments.get(name)
+    """Return the fields that a Port has in addition to those of every object."""
+    inventory, attachment = service.store.inventory, service.store.state.attachments.get(name)
     port = inventory.spec(Port, name)
     network = inventory.spec(Network, port.network) if port else None
-    shown = attachment_json(service, there) if there is not None else None
+    shown = attachment_json(service, attachment) if attachment is not None else None
     return {
         "attachment": {key: shown[key] for key in ("node", "spec", "status")} if shown else None,
         "floating_ips": floating_ips(name, inventory),
@@ -97,14 +101,14 @@ def port_json(service: ControllerService, name: str) -> dict[str, Any]:
 
 
 async def where_bound(service: ControllerService, port: str) -> dict[str, str | None]:
-    """Return a port's host, also of a guest that nobody attached, and the holder of an address that wanders.
+    """Return the host that a port is bound to and, for a virtual IP, the port that holds it.
 
-    "" is nowhere, None not known.
+    This includes guests that Ovenbird did not attach. "" means unbound, and None means unknown.
     """
-    asked = Transaction()
-    asked.select("Port_Binding", where=[("logical_port", "==", port)], columns=["chassis", "virtual_parent"])
+    txn = Transaction()
+    txn.select("Port_Binding", where=[("logical_port", "==", port)], columns=["chassis", "virtual_parent"])
     try:
-        rows = (await service.sb.client.transact(asked, timeout_s=READ_S)).rows(0)
+        rows = (await service.sb.client.transact(txn, timeout_s=READ_S)).rows(0)
     except OvsdbError:
         return {"host": None}
     names = {row.uuid: name for name, row in service.sb.chassis().items()}
@@ -117,7 +121,7 @@ async def where_bound(service: ControllerService, port: str) -> dict[str, str | 
 
 
 def floating_ips(port: str, view: InventoryView) -> list[dict[str, Any]]:
-    """Return the floating IPs that lead to a port: their names and addresses."""
+    """Return the names and addresses of a port's floating IPs."""
     found = []
     for key in sorted(view.users(Key("Port", port))):
         each = view.get(key)

@@ -1,4 +1,4 @@
-"""How often somebody may ask: so many times at once, and then as fast as they are allowed again."""
+"""Token bucket rate limiting."""
 
 from __future__ import annotations
 
@@ -8,21 +8,21 @@ from collections.abc import Callable
 from ovenbird.model.errors import Unavailable
 
 PRUNE_THRESHOLD = 1000
-"""From so many names on, those are forgotten who may ask as often as anybody."""
+"""With this many buckets or more, the full ones are discarded."""
 
 
 class RateLimiter:
-    """Counts for each name how often it may still ask."""
+    """Keeps one token bucket for each name."""
 
-    def __init__(self, a_second: float, at_once: int, *, clock: Callable[[], float] = time.monotonic) -> None:
-        self._per_second = a_second
-        self._burst = at_once
+    def __init__(self, per_second: float, burst: int, *, clock: Callable[[], float] = time.monotonic) -> None:
+        self._per_second = per_second
+        self._burst = burst
         self._clock = clock
         self._buckets: dict[str, tuple[float, float]] = {}
-        """How often, and when that was so."""
+        """Name -> remaining tokens, and the time of that count."""
 
     def try_acquire(self, name: str) -> bool:
-        """Take one time, if there is one."""
+        """Take a token if one is available; return whether there was one."""
         now_s = self._clock()
         if len(self._buckets) >= PRUNE_THRESHOLD:
             self._buckets = {
@@ -33,13 +33,13 @@ class RateLimiter:
         return left >= 1
 
     def acquire(self, name: str) -> None:
-        """Take one time. Raises Unavailable when there is none."""
+        """Take a token. Raises Unavailable if there is none."""
         if not self.try_acquire(name):
             raise Unavailable(
-                f"{name} asks more than {self._per_second:g} times a second",
+                f"{name} has exceeded the limit of {self._per_second:g} requests per second",
                 code="too_many_requests",
                 subject=name,
-                hint="nothing was done; ask again more slowly",
+                hint="nothing was changed; retry at a lower rate",
             )
 
     def _refilled(self, known: tuple[float, float], now_s: float) -> float:

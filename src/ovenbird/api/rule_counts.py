@@ -1,7 +1,7 @@
-"""What the rules of a security group have let pass and dropped, counted by the switches of all hosts.
+"""Packet counters of security group rules, summed over the switches of all hosts.
 
-OVN makes logical flows of each rule and says so in SB; the flows that a host's switch has for one bear the first digits
-of its UUID. Nobody keeps what was counted: a flow that is made anew begins at 0.
+OVN translates each rule into logical flows in SB. The cookie of an OpenFlow flow is the first 32 bits of its logical
+flow's UUID. Counts are not stored: a flow that is reinstalled starts at 0.
 """
 
 from __future__ import annotations
@@ -32,23 +32,23 @@ from ovenbird.plan.packet.rules import describe_rules
 READY_S = 4.0
 READ_S = 3.0
 RESPONSE_TIMEOUT_S = 4.0
-"""How long hosts have; they need half a second."""
+"""How long to wait for the hosts, which need half a second."""
 QUEUE_TIMEOUT_S = 2 * RESPONSE_TIMEOUT_S
-"""How long somebody waits for those who asked before."""
+"""How long a request waits for earlier ones to finish."""
 CALL_S = READY_S + READ_S + QUEUE_TIMEOUT_S + RESPONSE_TIMEOUT_S + 10
 STAGES = ("ls_in_acl", "ls_out_acl", "ls_in_acl_eval", "ls_out_acl_eval")
-"""Tables of SB that have the rules, as OVN 23.03 calls them and as newer versions do."""
+"""The SB pipeline stages that hold ACLs, as named in OVN 23.03 and in newer versions."""
 
 
 class RuleCounts:
-    """Has hosts count."""
+    """Collects rule counters from the hosts."""
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
         self._lock = asyncio.Lock()
 
     async def counts(self, request: Request) -> Any:
-        """Tell what the rules of a security group have let pass and dropped since their flows were made."""
+        """Return the packets that each rule of a security group has allowed or dropped since it was installed."""
         key = Key("SecurityGroup", request.path_params["name"])
         store = self._service.store
         await store.ready(READY_S)
@@ -57,23 +57,23 @@ class RuleCounts:
             hint = similar_name_hint(store.inventory.of_kind(key.kind), key)
             raise UserError(f"{key} does not exist", code=NOT_FOUND, subject=str(key), hint=hint)
         cookies = await self._cookies(rules_by_acl(declared, declared.spec))
-        current_requester.set(None)  # who only looks has done nothing that others should hear of
+        current_requester.set(None)  # a read is not logged as a user's change
         away = self._service.gateways.unreachable()
         hosts = sorted(self._service.sb.chassis().keys() - away.keys())
         async with self._lock:
             reports = await self._collect_counts(cookies, hosts) if cookies else {}
-        silent = {host: (each.trouble if each else "did not answer") for host, each in reports.items()}
+        failed = {host: (each.trouble if each else "did not respond") for host, each in reports.items()}
         totals = _totals(reports)
         return {
             "rules": [
                 {"rule": rule, "text": text, "packets": totals[rule][0], "bytes": totals[rule][1]}
                 for rule, text in describe_rules(declared.spec)
             ],
-            "not_counted": {host: why for host, why in sorted({**away, **silent}.items()) if why},
+            "not_counted": {host: why for host, why in sorted({**away, **failed}.items()) if why},
         }
 
     async def _cookies(self, rules: Mapping[str, str]) -> dict[str, tuple[int, ...]]:
-        """Return the cookies of each rule's flows, by what SB says of where its logical flows come from."""
+        """Return the cookies of each rule's flows, using the `stage-hint` of the logical flows in SB."""
         txn = Transaction()
         for stage in STAGES:
             where = [("external_ids", "includes", {"stage-name": stage})]
@@ -93,12 +93,12 @@ class RuleCounts:
     async def _collect_counts(
         self, cookies: Mapping[str, tuple[int, ...]], hosts: list[str]
     ) -> Mapping[str, FlowCountReport | None]:
-        """Have hosts count; whoever asks through another central host comes first, if only for a moment."""
+        """Request the counters from the hosts, after briefly waiting for a request from another central host."""
         store = self._service.store
 
         def is_free() -> bool:
-            there = read_request(HostRequest, store.state.marks.get(MARK, ""))
-            return there is None or there.until_s <= time.time()
+            running = read_request(HostRequest, store.state.marks.get(MARK, ""))
+            return running is None or running.until_s <= time.time()
 
         with suppress(TimeoutError):
             await store.wait_for(is_free, timeout_s=QUEUE_TIMEOUT_S)
@@ -110,14 +110,14 @@ class RuleCounts:
 
 COUNT_REQUEST = RequestKind(
     mark=MARK,
-    started_text="had hosts count the packets of rules",
-    finished_text="packets of rules are counted",
-    busy_message="somebody else has rules counted just now",
+    started_text="requested security group counters from the hosts",
+    finished_text="collected security group counters",
+    busy_message="another request for security group counters is running",
 )
 
 
 def _totals(reports: Mapping[str, FlowCountReport | None]) -> defaultdict[str, tuple[int, int]]:
-    """Return packets and bytes of each rule, of all hosts together."""
+    """Return each rule's packets and bytes, summed over all hosts."""
     found = defaultdict[str, tuple[int, int]](lambda: (0, 0))
     for report in reports.values():
         for rule, counted in (report.counts if report else {}).items():

@@ -1,7 +1,7 @@
-"""Serves the HTTP API on a unix socket until cancelled.
+"""Serves the HTTP API on a Unix socket and over TLS.
 
-Who may open the socket may change the network: mode 0660, owned by root. uvicorn takes no signals here: the agent has
-them. Starlette and uvicorn (0.3 s of imports) are loaded in a thread, so that nothing else of the agent waits for them.
+Anyone who can open the socket can change the network, so it is owned by root with mode 0660. The agent handles signals,
+not uvicorn. Starlette and uvicorn take 0.3 s to import and are loaded in a thread, so they do not block the agent.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ SHUTDOWN_S = 3
 
 
 async def load_calls(service: ControllerService, layout: Layout) -> Sequence[Call]:
-    """Return what `serve` and `serve_door` answer; `layout` says where this host's control sockets are."""
+    """Return the endpoints for `serve` and `serve_network`. `layout` locates this host's control sockets."""
     monitors = await load_monitors(service, layout)
     module = await asyncio.to_thread(importlib.import_module, "ovenbird.api.app")
     calls: Sequence[Call] = module.calls_of(service, monitors)
@@ -42,7 +42,7 @@ async def load_calls(service: ControllerService, layout: Layout) -> Sequence[Cal
 
 
 async def load_monitors(service: ControllerService, layout: Layout) -> Monitors:
-    """Return what tells how it is."""
+    """Return the handlers of the monitoring endpoints."""
     module = await asyncio.to_thread(importlib.import_module, "ovenbird.api.monitors")
     monitors: Monitors = module.Monitors(service, sys.modules["ovenbird.api.status"].StatusReporter(service, layout))
     return monitors
@@ -51,10 +51,10 @@ async def load_monitors(service: ControllerService, layout: Layout) -> Monitors:
 async def serve(
     service: ControllerService, *, socket_path: Path, layout: Layout | None = None, calls: Sequence[Call] = ()
 ) -> None:
-    """Serve until cancelled; the socket file is removed at the end.
+    """Serve on a Unix socket until canceled, then remove the socket file.
 
-    A socket file that nobody listens on is replaced. Raises Refused when somebody listens on it. Without `calls` it
-    has its own, for `layout`.
+    A stale socket file is replaced. Raises Refused if another process listens on it. Without `calls`, the endpoints are
+    built for `layout`.
     """
     calls = calls or await load_calls(service, layout or Layout())
     app_module = await asyncio.to_thread(importlib.import_module, "ovenbird.api.app")
@@ -70,27 +70,29 @@ async def serve(
 
 
 async def serve_network(service: ControllerService, host: Host, layout: Layout, calls: Sequence[Call]) -> None:
-    """Serve people and monitors elsewhere, and hosts that join or leave, over TLS at this host's address.
+    """Serve over TLS on this host's address until canceled.
 
-    It ends when it is cancelled.
+    The clients are remote users, monitoring systems, and hosts that join or leave.
     """
     cluster = service.cluster
     if not cluster.tls:
         return
-    outside = await asyncio.to_thread(importlib.import_module, "ovenbird.api.outside")
-    app = outside.outside_app(service, calls, layout.monitor_token)
+    remote_app = await asyncio.to_thread(importlib.import_module, "ovenbird.api.remote_app")
+    app = remote_app.make_remote_app(service, calls, layout.monitor_token)
     if cluster.declared:
-        door = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.join_endpoint")
-        await door.declare_own(service)
+        join_endpoint = await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.join_endpoint")
+        await join_endpoint.declare_initial_config(service)
         hosts = (await asyncio.to_thread(importlib.import_module, "ovenbird.api.hosts.hosts")).Hosts(service, layout)
-        app = door.make_door(service, lambda name, force: hosts.remove(name, dry_run=False, force=force), app.routes)
+        app = join_endpoint.make_join_app(
+            service, lambda name, force: hosts.remove(name, dry_run=False, force=force), app.routes
+        )
     await serve_tls(app, host.address, Path(cluster.tls))
 
 
 async def serve_tls(app: Any, address: str, keys: Path) -> None:
-    """Serve with a host's keys at `DOOR_PORT` until cancelled. Clients may show a certificate of its authority.
+    """Serve on the API port with a host's keys until canceled. Clients may present a certificate from its CA.
 
-    The keys are read again for each connection: they are replaced while this goes on.
+    The keys are reloaded for each connection, because they are renewed while the server runs.
     """
     uvicorn = await asyncio.to_thread(importlib.import_module, "uvicorn")
     connections = await asyncio.to_thread(importlib.import_module, "ovenbird.api.connections")
@@ -99,7 +101,7 @@ async def serve_tls(app: Any, address: str, keys: Path) -> None:
 
 
 def server_context(keys: Path) -> ssl.SSLContext:
-    """Return a context that shows a host's certificate, read again for each connection. Raises OSError."""
+    """Return a TLS context that reloads the host's certificate for each connection. Raises OSError."""
     trusted, certificate, key = (keys / name for name in KEY_FILES)
 
     def present() -> ssl.SSLContext:
@@ -113,7 +115,7 @@ def server_context(keys: Path) -> ssl.SSLContext:
         connection.context = present()
 
     first = present()
-    first.sni_callback = renew  # called for each connection, whether it names a server or not
+    first.sni_callback = renew  # called for every connection, with or without SNI
     return first
 
 
@@ -124,12 +126,12 @@ def _family(address: str) -> socket.AddressFamily:
 async def _run(
     uvicorn: Any, app: Any, listener: socket.socket, *, tls: ssl.SSLContext | None = None, **options: Any
 ) -> None:
-    """Run uvicorn; on cancellation let it finish what it is answering, for a bounded time."""
+    """Run uvicorn. On cancellation, give requests in progress a limited time to finish."""
     config = uvicorn.Config(
         app,
         log_config=None,
         access_log=False,
-        proxy_headers=False,  # nobody says for another from where they come
+        proxy_headers=False,  # never trust X-Forwarded-For
         lifespan="off",
         ws="none",
         timeout_graceful_shutdown=SHUTDOWN_S,
@@ -154,11 +156,15 @@ def _no_signals() -> Iterator[None]:
 
 
 def listen(path: Path) -> socket.socket:
-    """Return a listening unix socket at a path, with the right mode from its first moment on."""
+    """Return a listening Unix socket that has the right mode from the moment it appears at the path."""
     path.parent.mkdir(parents=True, exist_ok=True)
     if _is_served(path):
-        raise Refused(f"another process serves {path}", code="socket_in_use", hint="is another agent running?")
-    # Bound under another name first: there is no moment without a socket, nor one with a wrong mode.
+        raise Refused(
+            f"another process is listening on {path}",
+            code="socket_in_use",
+            hint="check whether another agent is running",
+        )
+    # Bind under a temporary name and rename, so the socket is never missing and never has the wrong mode.
     early = path.with_name(f".{path.name}.{os.getpid()}")
     early.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -175,7 +181,7 @@ def listen(path: Path) -> socket.socket:
 
 
 def remove(path: Path) -> None:
-    """Remove our socket file."""
+    """Remove the socket file."""
     path.unlink(missing_ok=True)
 
 

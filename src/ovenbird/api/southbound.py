@@ -1,4 +1,4 @@
-"""One read of what SB says of chassis and gateways: a single transaction of selects, asked live. Nothing is kept."""
+"""Reads chassis and gateway bindings from SB in a single transaction. Nothing is cached."""
 
 from __future__ import annotations
 
@@ -15,43 +15,43 @@ from ovenbird.plan.declared.rows import VACANT
 READ_TIMEOUT_S = 2.0
 CONNECT_TIMEOUT_S = 1.0
 NAME_HINT = "chassis-name"
-"""external_ids key of an HA_Chassis whose chassis has not registered; northd sets it."""
+"""The external_ids key that northd sets on an HA_Chassis whose chassis has not registered."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Binding:
-    """A port of a router's leg: chassisredirect, or a gateway router's."""
+    """The binding of a gateway port: a chassisredirect port, or a gateway router's port."""
 
     active: str = ""
-    """Chassis that has claimed it."""
+    """The chassis that has claimed it."""
     gateways: tuple[tuple[str, int], ...] = ()
-    """(chassis, priority), greatest first."""
+    """(chassis, priority), highest priority first."""
     peers: frozenset[str] = frozenset()
-    """Chassis with workloads behind it."""
+    """The chassis that have workloads behind it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Southbound:
-    """What SB says."""
+    """The state of SB."""
 
     chassis: frozenset[str] = frozenset()
-    """Chassis with both of their records: one without the other is an orphan, and its host is not served."""
+    """Chassis with both a Chassis and a Chassis_Private row. The host of an orphan with only one gets no service."""
     orphans: frozenset[str] = frozenset()
-    """Those with a Chassis record alone."""
+    """Chassis that have only a Chassis row."""
     nb_cfg: Mapping[str, int] = field(default_factory=dict)
-    """Chassis -> nb_cfg that it has confirmed."""
+    """Chassis -> the nb_cfg that it has confirmed."""
     bindings: Mapping[str, Binding] = field(default_factory=dict)
-    """By logical port; see `plan.declared.gateway_ports.Leg`."""
+    """By logical port; see `plan.declared.gateway_ports`."""
 
 
 async def read_southbound(client: Client, answering: Sequence[str]) -> Southbound:
-    """Read it from a member that is known to answer: over `client` if it is connected to such a one, else afresh.
+    """Read SB from a member in `answering`: over `client` if it is connected to one, else over a new connection.
 
-    A connection to a member that has just been cut off hangs until its probes fail. Raises OvsdbError when SB cannot
-    be asked within `READ_TIMEOUT_S`.
+    A connection to a member that has just become unreachable hangs until its inactivity probe fails. Raises OvsdbError
+    if SB does not respond within `READ_TIMEOUT_S`.
     """
     if not answering:
-        raise NotConnected("no member answers and is in contact with a majority")
+        raise NotConnected("no reachable member is in contact with a majority")
     if client.remote in answering:
         return await _read(client)
     async with Client(Database.SB.value, answering, tls=client.tls, leader_only=False) as fresh:
@@ -83,7 +83,7 @@ def southbound(
     groups: Iterable[Row],
     members: Iterable[Row],
 ) -> Southbound:
-    """Return the rows as values."""
+    """Convert SB rows to a `Southbound`."""
     names = {row.uuid: row["name"] for row in chassis}
     by_member = {row.uuid: _gateway(row, names) for row in members}
     by_group = {row.uuid: row for row in groups}

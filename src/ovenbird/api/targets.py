@@ -14,11 +14,11 @@ from ovenbird.plan.health.load_balancer_view import LoadBalancerView
 from ovenbird.plan.northbound.load_balancer import router_and_listeners
 
 Monitors = Mapping[tuple[str, str, int, str], ServiceMonitor]
-"""By port, address, port number and protocol."""
+"""Keyed by port, address, port number and protocol."""
 
 
 def targets_json(service: ControllerService, name: str) -> list[dict[str, Any]]:
-    """Return what a load balancer's health check knows of its targets; `answers` is None while that is not known."""
+    """Return the health check results for a load balancer's targets. `answers` is None while it is unknown."""
     declared = service.store.inventory.get(Key("LoadBalancer", name))
     view = _view(declared, service.store.inventory, _monitors(service)) if declared else None
     return [
@@ -28,7 +28,7 @@ def targets_json(service: ControllerService, name: str) -> list[dict[str, Any]]:
 
 
 def load_balancer_views(service: ControllerService) -> tuple[LoadBalancerView, ...]:
-    """Return all load balancers, by name."""
+    """Return all load balancers, sorted by name."""
     inventory, monitors = service.store.inventory, _monitors(service)
     return tuple(_view(each, inventory, monitors) for _, each in sorted(inventory.of_kind("LoadBalancer").items()))
 

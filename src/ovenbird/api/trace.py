@@ -1,7 +1,7 @@
-"""The way of one packet, as `ovenbird trace` asks for it: OVN's own tracer runs, and its answer is put into words.
+"""The server side of `ovenbird trace`: runs ovn-trace and summarizes its output.
 
-The tracer reads all of SB and may need much memory and time where there is much. It is a process of its own, one at a
-time on each central host, ended when it takes too long or writes too much; so nobody who asks can hold up the agent.
+ovn-trace reads all of SB, which takes much memory and time in a large network. Each central host runs one trace at a
+time in a subprocess, and kills it if it takes too long or writes too much, so a client cannot block the agent.
 """
 
 from __future__ import annotations
@@ -28,25 +28,25 @@ from ovenbird.process.keys import tls_options
 
 TOOL_S = 20.0
 QUEUE_TIMEOUT_S = 10.0
-"""How long somebody waits for those who asked before."""
+"""How long a request waits for earlier ones to finish."""
 CALL_S = 2 * TOOL_S + QUEUE_TIMEOUT_S + 5
 READY_S = 4.0
 READ_S = 3.0
 MAX_OUTPUT_BYTES = 256 * 1024
-"""What the tracer may write. A packet's own way is much shorter; a question that goes to everybody may be endless."""
+"""Limit on the output of ovn-trace. A unicast path is much shorter, but a flooded packet's can be endless."""
 NEW = ("--ct=new",) * 12
-"""Every connection tracker on the way sees a new connection."""
+"""Makes every connection tracking lookup on the path return a new connection."""
 
 
 class Tracer:
-    """Follows packets, one after the other."""
+    """Traces packets, one at a time."""
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
         self._lock = asyncio.Lock()
 
     async def trace(self, request: Request) -> Any:
-        """Tell the way of a packet, and where and by what it is dropped."""
+        """Trace the path of a packet, and report where and why it is dropped."""
         query = request.query_params
         protocol = _protocol(query.get("protocol", "icmp"), query.get("port", ""))
         await self._service.store.ready(READY_S)
@@ -54,34 +54,38 @@ class Tracer:
         source = resolve_source(_required(query.get("from")), view)
         target = resolve_target(_required(query.get("to")), source, view)
         if source.key is not None and source.key == target.key:
-            raise UserError(f"both ends are {source.key}", code="same_end", subject=str(source.key))
+            raise UserError(
+                f"the source and the destination are both {source.key}", code="same_end", subject=str(source.key)
+            )
         return await self.follow(source, target, protocol, is_raw=query.get("raw") == "1")
 
     async def follow(
         self, source: Endpoint, target: Endpoint, protocol: Protocol, *, is_raw: bool = False
     ) -> dict[str, Any]:
-        """Return the answer for two known ends."""
+        """Return the trace between two resolved endpoints."""
         if not target.address:
-            raise UserError(f"{target.key} has no address of that family", code="no_address", subject=str(target.key))
-        way, raw = await self._path(source, target, protocol)
+            raise UserError(
+                f"{target.key} has no address of that IP version", code="no_address", subject=str(target.key)
+            )
+        path, raw = await self._path(source, target, protocol)
         external = external_of(target.address, self._service.store.inventory)
-        if way.verdict is TraceResult.UNKNOWN and source.key and target.key and external:
-            # Another router has that address: what comes from outside finds it without asking.
+        if path.verdict is TraceResult.UNKNOWN and source.key and target.key and external:
+            # Another of our routers owns the address. Continue as a packet from the external network, without ARP.
             seen_as = outside_address(source.key, external, self._service.store.inventory)
             if seen_as:
                 onward, more = await self._path(Endpoint(None, seen_as), target, protocol)
-                way, raw = replace(onward, hops=(*way.hops, *onward.hops)), f"{raw}\n{more}"
-        if way.verdict is TraceResult.LEAVES and target.key:
-            message = f"{target} is elsewhere in this cluster: routers outside must lead to it"
-            way = replace(way, why=DropReason("by_way_of_outside", message))
+                path, raw = replace(onward, hops=(*path.hops, *onward.hops)), f"{raw}\n{more}"
+        if path.verdict is TraceResult.LEAVES and target.key:
+            message = f"{target} is elsewhere in this cluster; the upstream routers must have a route to it"
+            path = replace(path, why=DropReason("by_way_of_outside", message))
         return {
             "from": str(source),
             "to": str(target),
             "protocol": str(protocol),
-            "verdict": way.verdict.value,
-            "why": asdict(way.why) if way.why else None,
-            "hops": [{"object": hop.name, "host": hop.host, "notes": list(hop.notes)} for hop in way.hops],
-            "warnings": list(self._warnings(way.hops)),
+            "verdict": path.verdict.value,
+            "why": asdict(path.why) if path.why else None,
+            "hops": [{"object": hop.name, "host": hop.host, "notes": list(hop.notes)} for hop in path.hops],
+            "warnings": list(self._warnings(path.hops)),
             **({"raw": raw.splitlines()} if is_raw else {}),
         }
 
@@ -96,33 +100,33 @@ class Tracer:
         return packet_path(steps, flow, places, self._service.store.inventory), raw
 
     async def _run_ovn_trace(self, flow: Flow) -> str:
-        """Return what OVN's tracer says."""
+        """Return the output of ovn-trace."""
         remote = self._service.sb.client.remote
         if not remote:
-            raise Unavailable("no member of SB can be asked", code="no_southbound", hint="see `ovenbird status`")
+            raise Unavailable("no SB member is reachable", code="no_southbound", hint="see `ovenbird status`")
         try:
             async with asyncio.timeout(QUEUE_TIMEOUT_S):
                 await self._lock.acquire()
         except TimeoutError:
-            message = f"{self._service.node} follows other packets, one at a time"
-            raise Unavailable(message, code="too_many_requests", hint="ask again") from None
+            message = f"{self._service.node} is busy with other traces"
+            raise Unavailable(message, code="too_many_requests", hint="try again") from None
         argv = ("ovn-trace", f"--db={remote}", "--no-leader-only", *tls_options(self._service.cluster), *NEW)
         try:
             found = await run(*argv, flow.microflow(), timeout_s=TOOL_S, most_bytes=MAX_OUTPUT_BYTES)
         except Timeout:
-            hint = "SB is very great or busy: see `ovenbird status`"
-            raise Timeout(f"OVN's tracer was not done in {TOOL_S:g} s", code="tracer_slow", hint=hint) from None
+            hint = "SB is very large or busy; see `ovenbird status`"
+            raise Timeout(f"ovn-trace did not finish within {TOOL_S:g} s", code="tracer_slow", hint=hint) from None
         except CommandFailed as error:
-            raise Unavailable("OVN's tracer failed", code="tracer_failed", evidence=error.evidence) from None
+            raise Unavailable("ovn-trace failed", code="tracer_failed", evidence=error.evidence) from None
         finally:
             self._lock.release()
         if found.startswith("unknown port"):
-            hint = "`ovenbird wait` says when every host has what is declared"
+            hint = "run `ovenbird wait` to wait until the change has reached every host"
             raise Unavailable(f"SB does not have port {flow.inport} yet", code="not_realised", hint=hint)
         return found
 
     async def _chassis(self, ports: set[str]) -> dict[str, str]:
-        """Return the chassis of each logical port that SB has, "" for none."""
+        """Return the chassis of each of these ports that exists in SB; "" if it is unbound."""
         txn, wanted = Transaction(), sorted(ports)
         txn.select("Chassis", columns=["name"])
         for port in wanted:
@@ -136,29 +140,29 @@ class Tracer:
         return {row["logical_port"]: names.get(row["chassis"] or "", "") for row in rows}
 
     def _warnings(self, hops: Iterable[Hop]) -> Iterator[str]:
-        """Yield what may make real packets fare otherwise than OVN's tables say."""
+        """Yield the reasons why real packets may behave differently from the trace."""
         service = self._service
-        lacking, away = service.lacking(), service.gateways.unreachable()
+        unhealthy, away = service.lacking(), service.gateways.unreachable()
         hops = [hop for hop in hops if hop.host not in away]
         for router in service.store.inventory.of_kind("Router").values():
-            for leg in gateway_ports_of(router):
-                if any(hop.binding == leg.binding and hop.host in lacking.get(leg.name, {}) for hop in hops):
-                    host = next(hop.host for hop in hops if hop.binding == leg.binding)
-                    yield f"{host} carries Router/{router.name} though it is unfit: {lacking[leg.name][host]}"
+            for port in gateway_ports_of(router):
+                if any(hop.binding == port.binding and hop.host in unhealthy.get(port.name, {}) for hop in hops):
+                    host = next(hop.host for hop in hops if hop.binding == port.binding)
+                    yield f"Router/{router.name} is active on {host}, which is unhealthy: {unhealthy[port.name][host]}"
         for hop in hops:
-            there = service.store.state.attachments.get(hop.binding)
-            status = attachment_json(service, there)["status"] if there else {}
+            attachment = service.store.state.attachments.get(hop.binding)
+            status = attachment_json(service, attachment)["status"] if attachment else {}
             if hop.host and status.get("state") not in (None, "attached"):
-                yield f"{hop.name} is {status['state']}: {status.get('detail') or 'its host says no more'}"
+                yield f"{hop.name} is {status['state']}: {status.get('detail') or 'its host reports no details'}"
         wanted, private = service.sb.nb_cfg, service.sb.chassis_private()
         for host in dict.fromkeys(hop.host for hop in hops if hop.host in private):
             if wanted is not None and private[host]["nb_cfg"] < wanted:
-                yield f"{host} has not done the latest changes yet; `ovenbird wait` says when it has"
+                yield f"{host} has not applied the latest changes yet; run `ovenbird wait` to wait for it"
 
 
 def _required(text: str | None) -> str:
     if not text:
-        raise UserError('the request lacks "from" or "to"', code=BAD_REQUEST)
+        raise UserError('the request needs both "from" and "to"', code=BAD_REQUEST)
     return text
 
 

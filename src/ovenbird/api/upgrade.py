@@ -1,8 +1,8 @@
-"""Hosts that get newer packages one after the other: how it stands, and what is done before and after one reboots.
+"""Rolling upgrades: their status, and the steps before and after a host's reboot.
 
-What a host carries and leads goes to others first. Then its administrator upgrades the packages and reboots it; the
-acting controller puts it back in service (`ovenbird.controller.reconcile.upgrade`). Whoever asks again goes on
-from wherever that is.
+First the host's routers and database leadership move to other hosts. Then the operator upgrades the packages and
+reboots it, and the active controller returns it to service (`ovenbird.controller.reconcile.upgrade`). Repeating the
+request resumes from the current stage.
 """
 
 from __future__ import annotations
@@ -50,11 +50,11 @@ READY_S = 4.0
 READ_S = 10.0
 WRITE_S = 30.0
 RECENT_S = 3600
-"""Who asks for a host so long after its upgrade wants the next one."""
+"""A request this long after a host's upgrade has finished starts a new upgrade."""
 
 
 class Upgrades:
-    """The upgrade of hosts as one central host sees it, and goes on with it."""
+    """Reports on and advances the rolling upgrade from one central host."""
 
     def __init__(self, service: ControllerService, layout: Layout) -> None:
         self._service = service
@@ -63,14 +63,14 @@ class Upgrades:
         self._gateways = GatewayOperations(service)
 
     async def view(self) -> dict[str, Any]:
-        """Return the hosts in the order of their upgrades, with reasons, and what the databases wait for."""
+        """Return the hosts in upgrade order with their impact and blockers, and the databases' schema versions."""
         await self._store.ready(READY_S)
-        hosts, there = upgrade_order(await self._hosts()), self._current()
+        hosts, current = upgrade_order(await self._hosts()), self._current()
         versions = newest_versions(hosts)
         behind = [one for one in hosts if is_behind(one, versions)]
         blocked = await asyncio.gather(*(self._blockers(one, hosts) for one in hosts))
         clients = (self._service.nb.client, self._service.sb.client, self._store.client)
-        now = next((one for one in hosts if there is not None and one.host.name == there.host), None)
+        now = next((one for one in hosts if current is not None and one.host.name == current.host), None)
         return {
             "cluster": self._service.cluster.name,
             "hosts": [
@@ -90,48 +90,48 @@ class Upgrades:
                 for database, client in zip(Database, clients, strict=True)
             },
             "next": next((one.host.name for one in behind), None),
-            "under_way": {"host": there.host, "stage": stage_of(there, now).value} if there and now else None,
+            "under_way": {"host": current.host, "stage": stage_of(current, now).value} if current and now else None,
             "way_back": rollback_note(),
             "ovn_path": ovn_path(hosts),
         }
 
     async def advance(self, name: str, *, again: bool, dry_run: bool, force: bool = False) -> dict[str, Any]:
-        """Make a host ready for its packages and a reboot, or tell how far it is. Raises Refused with all reasons."""
+        """Prepare a host for its upgrade and reboot, or return its current stage. Raises Refused with all blockers."""
         refuse_paused(self._service)
         await self._store.ready(READY_S)
         hosts = await self._hosts()
         one = next((each for each in hosts if each.host.name == name), None)
         if one is None:
             raise unknown_host(name, (each.host.name for each in hosts))
-        there = self._current()
-        stage = stage_of(there, one) if there is not None and self._concerns(there, one) else None
+        current = self._current()
+        stage = stage_of(current, one) if current is not None and self._concerns(current, one) else None
         if again and stage is Stage.DONE:
             stage = None
         if stage in (Stage.AWAY, Stage.RETURNING, Stage.DONE):
             return self._stage_json(one, stage, dry_run=dry_run)
-        any_release = force or stage is not None  # an upgrade that has begun is not refused halfway
+        any_release = force or stage is not None  # an upgrade that has started is not refused halfway
         if stage is not Stage.HALF and (reasons := await self._blockers(one, hosts, any_release=any_release)):
             raise Refused(
                 f"{name} cannot be upgraded now",
                 code="upgrade_blocked",
                 subject=name,
                 problems=[Problem(message=reason) for reason in reasons],
-                hint="`ovenbird upgrade plan` shows all hosts; nothing was changed",
+                hint="nothing was changed; `ovenbird upgrade plan` shows the blockers of all hosts",
             )
         if not dry_run:
             await self._make_ready(one)
         return self._stage_json(one, stage or Stage.READY, dry_run=dry_run)
 
     async def abort(self, name: str) -> dict[str, Any]:
-        """Put a host back in service as it is."""
+        """Abort a host's upgrade and return the host to service as it is."""
         refuse_paused(self._service)
         await self._store.ready(READY_S)
-        there = self._current()
-        if there is None or there.ended_s or there.host != name:
+        current = self._current()
+        if current is None or current.ended_s or current.host != name:
             return {"host": name, "called_off": False}
-        if not there.was_drained and name in self._store.state.drained:
+        if not current.was_drained and name in self._store.state.drained:
             await self._gateways.undrain(name)
-        await self._store.write(lambda: drop_mark(self._store.state, MARK, f"called the upgrade of {name} off"))
+        await self._store.write(lambda: drop_mark(self._store.state, MARK, f"aborted the upgrade of {name}"))
         return {"host": name, "called_off": True}
 
     async def _make_ready(self, one: HostUpgradeState) -> None:
@@ -140,34 +140,36 @@ class Upgrades:
         mark = Upgrading(host=name, boot_id=one.boot_id, since_s=int(time.time()), was_drained=name in state.drained)
         await self._store.write(lambda: self._begin(mark))
         if self._is_gateway(one.host):
-            await self._gateways.drain(name, force=not one.active_routers)  # the last one may go if nobody needs it
+            await self._gateways.drain(
+                name, force=not one.active_routers
+            )  # even the last gateway, if it has no routers
             await wait_until_drained(self._gateways, name)
         if one.leads:
             await run_maintenance(self._service, self._layout, name, (), restarts=False, dry_run=False)
 
     def _begin(self, mark: Upgrading) -> Proposal[None]:
-        """Propose that a host is the one that is upgraded; another one may have been faster."""
-        record, there = self._store.state.cluster, self._current()
+        """Propose to record the start of a host's upgrade. Raises Refused if another host's upgrade started first."""
+        record, current = self._store.state.cluster, self._current()
         if record is None or record.marks is None:
-            message = "this cluster's Ovenbird database is of an older version, and has no place for it"
+            message = "the schema of this cluster's Ovenbird database is too old to store an upgrade"
             raise Refused(message, code="older_database", hint="upgrade Ovenbird on all central hosts first")
-        if there is not None and not there.ended_s:
-            if there.host == mark.host:
+        if current is not None and not current.ended_s:
+            if current.host == mark.host:
                 return Proposal(None, None)
-            raise Refused(f"{there.host} is being upgraded", code="upgrade_blocked", subject=there.host)
-        return put_mark(self._store.state, MARK, mark.to_text(), f"began to upgrade {mark.host}")
+            raise Refused(f"{current.host} is being upgraded", code="upgrade_blocked", subject=current.host)
+        return put_mark(self._store.state, MARK, mark.to_text(), f"started the upgrade of {mark.host}")
 
     def _current(self) -> Upgrading | None:
         record = self._store.state.cluster
-        there = read_upgrading(record.marks) if record is not None else None
-        return there if there is not None and self._service.cluster.host(there.host) is not None else None
+        current = read_upgrading(record.marks) if record is not None else None
+        return current if current is not None and self._service.cluster.host(current.host) is not None else None
 
-    def _concerns(self, there: Upgrading, one: HostUpgradeState) -> bool:
-        """Whether that upgrade is the one that is asked for."""
-        if there.host != one.host.name:
+    def _concerns(self, current: Upgrading, one: HostUpgradeState) -> bool:
+        """Whether the recorded upgrade is the one that the request refers to."""
+        if current.host != one.host.name:
             return False
-        is_recent = time.time() - there.ended_s < RECENT_S
-        return not there.ended_s or (is_recent and one.facts.packages.are_settled)
+        is_recent = time.time() - current.ended_s < RECENT_S
+        return not current.ended_s or (is_recent and one.facts.packages.are_settled)
 
     def _stage_json(self, one: HostUpgradeState, stage: Stage, *, dry_run: bool) -> dict[str, Any]:
         return {
@@ -185,14 +187,14 @@ class Upgrades:
     async def _blockers(
         self, one: HostUpgradeState, hosts: Sequence[HostUpgradeState], *, any_release: bool = False
     ) -> list[str]:
-        """Return all that is in the way of a host's upgrade."""
+        """Return everything that blocks a host's upgrade."""
         found = list(upgrade_blockers(one, hosts, self._current()))
         found += () if any_release else unsupported_upgrade(one, hosts)
-        has_backups = self._service.cluster.is_active_backup
+        is_active_backup = self._service.cluster.is_active_backup
         try:
             if one.host.is_central:
                 await run_maintenance(
-                    self._service, self._layout, one.host.name, (), restarts=not has_backups, dry_run=True
+                    self._service, self._layout, one.host.name, (), restarts=not is_active_backup, dry_run=True
                 )
         except OvenbirdError as error:
             found.append(error.message)
@@ -206,19 +208,19 @@ class Upgrades:
     async def _hosts(self) -> list[HostUpgradeState]:
         state, age_s = self._store.state, self._service.realisation.heartbeat_age_s
         try:
-            carriers = {router.name: router.active for router in (await self._gateways.view()).routers}
+            active = {router.name: router.active for router in (await self._gateways.view()).routers}
         except OvenbirdError:
-            carriers = {}  # NB cannot be read, which then is in the way of every gateway
+            active = {}  # NB is unreadable, which blocks the upgrade of every gateway
         running = self._service.running.now()
-        silent = {host.name: age_s(host.name) for host in self._service.cluster.hosts}
+        ages = {host.name: age_s(host.name) for host in self._service.cluster.hosts}
         return [
             HostUpgradeState(
                 host=host,
                 facts=node.facts,
                 boot_id=node.boot_id,
-                is_reporting=(silent_s := silent[host.name]) is not None and silent_s <= AGENT_TIMEOUT_S,
+                is_reporting=(host_age_s := ages[host.name]) is not None and host_age_s <= AGENT_TIMEOUT_S,
                 is_active_controller=state.cluster is not None and state.cluster.holder == host.name,
-                active_routers=tuple(sorted(router for router, carrier in carriers.items() if carrier == host.name)),
+                active_routers=tuple(sorted(router for router, gateway in active.items() if gateway == host.name)),
                 workloads=tuple(each.port for each in running.on(host.name)),
                 foreign_routers=tuple(sorted({each.router for each in running.gateway_ports_on(host.name)})),
                 is_listed=not (running.unreadable and host.is_chassis),
@@ -229,25 +231,25 @@ class Upgrades:
 
 
 def upgrade_calls(service: ControllerService, layout: Layout) -> list[Call]:
-    """Return the calls."""
+    """Return the upgrade endpoints."""
     upgrades = Upgrades(service, layout)
 
     async def view(_: Request) -> Any:
-        """Tell which versions the hosts run, which host is to be upgraded next, and what is in the way."""
+        """Return the hosts' versions, the next host to upgrade, and any blockers."""
         return await upgrades.view()
 
-    async def go_on(request: Request) -> Any:
-        """Have a host carry and lead nothing, so that its packages can be upgraded; or tell how far that is."""
+    async def advance(request: Request) -> Any:
+        """Prepare a host for its upgrade by moving routers and leadership away, or return its current stage."""
         body = await json_body(request)
         options = {name: field(body, name, bool, default=False) for name in ("again", "dry_run", "force")}
         return await upgrades.advance(field(body, "host", str), **options)
 
-    async def call_off(request: Request) -> Any:
-        """Put a host back in service that was to be upgraded."""
+    async def abort(request: Request) -> Any:
+        """Abort a host's upgrade and return the host to service."""
         return await upgrades.abort(request.path_params["name"])
 
     return [
         Call("/v1/upgrade", view, Permission.READ, timeout_s=READ_S),
-        Call("/v1/upgrade/hosts", go_on, Permission.OPERATE, timeout_s=None, method="POST", takes=bodies.UpgradeHost),
-        Call("/v1/upgrade/hosts/{name}", call_off, Permission.OPERATE, timeout_s=WRITE_S, method="DELETE"),
+        Call("/v1/upgrade/hosts", advance, Permission.OPERATE, timeout_s=None, method="POST", takes=bodies.UpgradeHost),
+        Call("/v1/upgrade/hosts/{name}", abort, Permission.OPERATE, timeout_s=WRITE_S, method="DELETE"),
     ]

@@ -1,7 +1,7 @@
-"""The page that shows a cluster at a glance: one answer with all that it needs, and the same data again as it changes.
+"""The web UI: one HTML response with everything it needs, and an endpoint for refreshing its data.
 
-It only reads, and shows what `status`, `gateway list`, `gateway history` and `events` print. Texts of people and hosts
-go as data, never as markup. People who look at the same time share a look.
+The UI is read-only and shows what `status`, `gateway list`, `gateway history` and `events` print. Text from users and
+hosts is passed as data, never as markup. Concurrent viewers share one snapshot.
 """
 
 from __future__ import annotations
@@ -44,19 +44,19 @@ from ovenbird.plan.health.observation import RouterView, Snapshot
 
 READ_S = 10.0
 CACHE_S = 1.0
-"""Who asks within this time is shown the same."""
+"""Requests within this interval get the same data."""
 MAX_EVENTS = 40
 MAX_HOSTS = 100
 MAX_ROUTERS = 60
 MAX_CHANGES = 8
-"""Of each router's changes of gateways, so many are told."""
+"""Maximum number of gateway changes shown for each router."""
 _FILES = files("ovenbird.api") / "web"
 _SCRIPT_ESCAPES = {ord(each): f"\\u{ord(each):04x}" for each in "<>&\u2028\u2029"}
-"""What could end a script element, or a line of it."""
+"""Characters that could end a script element or a line in it."""
 
 
 class WebUi:
-    """The handlers, over one service."""
+    """Handlers of the web UI endpoints."""
 
     def __init__(self, service: ControllerService, monitors: Monitors, events: EventCalls) -> None:
         self._service = service
@@ -66,12 +66,12 @@ class WebUi:
         self._cached: tuple[float, dict[str, Any]] | None = None
 
     async def page(self, _request: Request) -> Response:
-        """Return the page, for a browser that `ovenbird page` has opened the way for."""
+        """Return the HTML of the web UI, which `ovenbird ui` forwards to the browser."""
         shown = await self._current()
         return _with_cut_off_header(html(shown), shown)
 
     async def data(self, _request: Request) -> Any:
-        """Tell what the page shows now."""
+        """Return the current data of the web UI."""
         shown = await self._current()
         return _with_cut_off_header(json_response(shown), shown)
 
@@ -105,33 +105,33 @@ class WebUi:
         }
 
     def _routers(self, conditions: Conditions, health: Health) -> dict[str, Any]:
-        """Return who carries each router, those that are not well first, with their gateways and latest changes."""
+        """Return each router's active gateway, standbys and latest changes, with unhealthy routers first."""
         changes: dict[str, list[dict[str, Any]]] = {}
         pinned = self._service.gateways.pinned
         known = self._service.store.state.gateway_changes
         for _, change in sorted(known.items(), reverse=True):
-            told = changes.setdefault(change.router, [])
-            if len(told) < MAX_CHANGES:
-                told.append(change.to_json(pinned=change.router in pinned))
+            recent = changes.setdefault(change.router, [])
+            if len(recent) < MAX_CHANGES:
+                recent.append(change.to_json(pinned=change.router in pinned))
         snapshot, latest = conditions.snapshot, latest_changes(known)
-        live, legs = gateway_liveness(snapshot), snapshot.routers or ()
-        shown = sorted(legs, key=lambda leg: (WORST_FIRST.index(conditions.router_port(leg).state), leg.name))
+        live, ports = gateway_liveness(snapshot), snapshot.routers or ()
+        shown = sorted(ports, key=lambda port: (WORST_FIRST.index(conditions.router_port(port).state), port.name))
         return {
             "are_known": snapshot.routers is not None,
-            "count": len(legs),
+            "count": len(ports),
             "shown": [
                 {
-                    **_router_json(conditions, health, leg, live),
-                    **active_since(latest, leg.name, leg.active),
-                    "changes": changes.get(leg.name, []),
+                    **_router_json(conditions, health, port, live),
+                    **active_since(latest, port.name, port.active),
+                    "changes": changes.get(port.name, []),
                 }
-                for leg in shown[:MAX_ROUTERS]
+                for port in shown[:MAX_ROUTERS]
             ],
         }
 
 
 def web_ui_calls(page: WebUi) -> list[Call]:
-    """Return the calls of the page."""
+    """Return the web UI endpoints."""
     return [
         Call("/page", page.page, Permission.READ, timeout_s=READ_S),
         Call("/v1/page", page.data, Permission.READ, timeout_s=READ_S),
@@ -139,14 +139,14 @@ def web_ui_calls(page: WebUi) -> list[Call]:
 
 
 def _with_cut_off_header(response: Response, shown: Mapping[str, Any]) -> Response:
-    """Return an answer that says whether its host is cut off."""
+    """Add the header that shows that this host is partitioned, if it is."""
     if shown["cut_off"]:
         response.headers[CUT_OFF_HEADER] = "yes"
     return response
 
 
 def html(data: Mapping[str, Any]) -> Response:
-    """Return the page with its data in it. The browser runs no script but ours, and asks nobody but who sent it."""
+    """Return the HTML with embedded data. Its CSP allows only our script, and requests only to the same origin."""
     nonce = secrets.token_urlsafe(16)
     parts = {
         "{{nonce}}": nonce,
@@ -155,7 +155,7 @@ def html(data: Mapping[str, Any]) -> Response:
         "{{data}}": json.dumps(data).translate(_SCRIPT_ESCAPES),
     }
     text = (_FILES / "page.html").read_text("utf-8")
-    for name, part in parts.items():  # the data last: nothing in it is taken for a name
+    for name, part in parts.items():  # the data comes last, so nothing in it is treated as a placeholder
         text = text.replace(name, part)
     rules = (
         f"default-src 'none'; script-src 'nonce-{nonce}'; style-src 'nonce-{nonce}'; img-src data:; "
@@ -171,35 +171,37 @@ def html(data: Mapping[str, Any]) -> Response:
 
 
 def traffic(snapshot: Snapshot, health: Health) -> str:
-    """Return whether routers have gateways: what people ask first."""
+    """Return a summary of whether all routers have an active gateway."""
     if snapshot.routers is None or any(reason.rule == "router.unknown" for reason in health.reasons):
-        return "whether routers have gateways is not known"
+        return "the routers' active gateways are unknown"
     stranded = [reason.subject for reason in health.reasons if reason.rule == "router.no_gateway"]
     if not stranded:
-        return "every router has a gateway" if snapshot.routers else ""
-    return f"{len(stranded)} of {len(snapshot.routers)} routers have no gateway: {first_few(stranded)}"
+        return "every router has an active gateway" if snapshot.routers else ""
+    return f"{len(stranded)} of {len(snapshot.routers)} routers have no active gateway: {first_few(stranded)}"
 
 
 def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> dict[str, Any]:
-    """Return what each host is and does, those that are not well first."""
+    """Return each host's state and activity, with unhealthy hosts first."""
     snapshot = conditions.snapshot
     members = {(member.host, view.name): member.state.value for view in snapshot.databases for member in view.members}
     northds = {one.host: one.state for one in snapshot.northds}
     silent = {one.name: one.heartbeat_age_s for one in snapshot.chassis}
     silent |= {one.host: one.age_s for one in snapshot.northds if one.host not in silent}
-    carried: dict[str, list[str]] = {}
+    routers_by_gateway: dict[str, list[str]] = {}
     for router in snapshot.routers or ():
-        carried.setdefault(router.active or "", []).append(router.name)
+        routers_by_gateway.setdefault(router.active or "", []).append(router.name)
 
-    def told(host: Host) -> dict[str, Any]:
+    def host_json(host: Host) -> dict[str, Any]:
         states = {view.name: members.get((host.name, view.name), "") for view in snapshot.databases}
         age_s = silent.get(host.name)
         found = conditions.host(host.name)
         is_silent = age_s is not None and age_s > HEARTBEAT_STALE_S
-        does = ["acts as controller"] if active_controller(snapshot.controller) == host.name else []
+        does = ["active controller"] if active_controller(snapshot.controller) == host.name else []
         does += ["active ovn-northd"] if northds.get(host.name) is NorthdState.ACTIVE else []
-        if there := carried.get(host.name):
-            does.append(f"carries {', '.join(there[:3])}{f' and {len(there) - 3} more' if len(there) > 3 else ''}")
+        if there := routers_by_gateway.get(host.name):
+            does.append(
+                f"active gateway for {', '.join(there[:3])}{f' and {len(there) - 3} more' if len(there) > 3 else ''}"
+            )
         if count := len(snapshot.running.on(host.name)):
             does.append(f"{count} workload{'s' * (count != 1)}")
         return {
@@ -213,28 +215,28 @@ def hosts(conditions: Conditions, declared: tuple[Host, ...]) -> dict[str, Any]:
             "does": does,
         }
 
-    found = sorted(map(told, declared), key=lambda host: (WORST_FIRST.index(host["state"]), host["name"]))
+    found = sorted(map(host_json, declared), key=lambda host: (WORST_FIRST.index(host["state"]), host["name"]))
     return {"count": len(found), "shown": found[:MAX_HOSTS]}
 
 
 def _router_json(
-    conditions: Conditions, health: Health, leg: RouterView, live: Mapping[str, bool | None]
+    conditions: Conditions, health: Health, port: RouterView, live: Mapping[str, bool | None]
 ) -> dict[str, Any]:
     snapshot = conditions.snapshot
-    names = dict.fromkeys((*(name for name, _ in leg.gateways), *filter(None, (leg.active,))))
+    names = dict.fromkeys((*(name for name, _ in port.gateways), *filter(None, (port.active,))))
     return {
-        "name": leg.name,
-        "mode": leg.mode,
-        "verdict": health.about("router", leg.name).value,
-        **asdict(conditions.router_port(leg)),
-        "active": leg.active,
+        "name": port.name,
+        "mode": port.mode,
+        "verdict": health.about("router", port.name).value,
+        **asdict(conditions.router_port(port)),
+        "active": port.active,
         "gateways": [
             {
                 "name": name,
                 "alive": live.get(name),
                 "drained": name in snapshot.drained,
-                "unfit": why_unhealthy(snapshot, leg, name),
-                **asdict(conditions.gateway(name, leg)),
+                "unfit": why_unhealthy(snapshot, port, name),
+                **asdict(conditions.gateway(name, port)),
             }
             for name in names
         ],

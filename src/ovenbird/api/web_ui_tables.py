@@ -1,4 +1,4 @@
-"""The web UI's tables of workloads, floating IPs, load balancers and others' gateway ports; the worst rows first."""
+"""The web UI's tables of workloads, floating IPs, load balancers and foreign gateway ports, worst rows first."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Guards that keep commands from cutting off what is running."""
+"""Guards that stop commands from disconnecting running workloads."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from ovenbird.plan.workloads.workload_inventory import WorkloadInventory
 
 T = TypeVar("T")
 SETTLE_S = 3.0
-"""A guest that has just been stopped stays in the inventory for a moment: a guard waits so long before it refuses."""
+"""A guest stays in the inventory briefly after it stops, so a guard waits this long before it refuses."""
 POLL_S = 0.2
 
 
@@ -30,7 +30,7 @@ class _Threatened(Exception):
 
 
 async def require_safe(service: ControllerService, refusal: Callable[[WorkloadInventory], Refused | None]) -> None:
-    """Raise what `refusal` finds in the inventory, unless that is gone within `SETTLE_S`."""
+    """Raise the error that `refusal` returns for the inventory, unless it clears within `SETTLE_S`."""
     deadline_s = time.monotonic() + SETTLE_S
     while (found := refusal(service.running.now())) is not None:
         if time.monotonic() > deadline_s:
@@ -39,7 +39,7 @@ async def require_safe(service: ControllerService, refusal: Callable[[WorkloadIn
 
 
 async def guarded(service: ControllerService, change: Callable[[Guard | None], Awaitable[T]], *, force: bool) -> T:
-    """Make a change of declarations. Raises Refused if it would cut off running workloads, unless forced."""
+    """Change the desired state. Raises Refused if that would disconnect running workloads, unless forced."""
     state, cluster = service.store.state, service.cluster
 
     def guard(admission: Admission) -> None:
@@ -57,7 +57,7 @@ async def guarded(service: ControllerService, change: Callable[[Guard | None], A
 
 
 async def require_no_guest(service: ControllerService, port: str, node: str) -> None:
-    """Raise Refused if attaching a port would take it from a running guest."""
+    """Raise Refused if attaching a port would take it away from a running guest."""
     spec = service.store.inventory.spec(Port, port)
     if spec is not None and port not in service.store.state.attachments:
         moves = len(spec.hosts) > 1
@@ -65,6 +65,6 @@ async def require_no_guest(service: ControllerService, port: str, node: str) -> 
 
 
 def reported_interfaces(service: ControllerService) -> dict[str, tuple[str, ...] | None]:
-    """Return the interfaces that could be uplinks, by host that has reported lately."""
+    """Return the interfaces that could be uplinks, for each host that has reported recently."""
     now_s, nodes = time.time(), service.store.state.nodes
     return {name: node.facts.interfaces for name, node in nodes.items() if node.age_s(now_s) <= HEARTBEAT_STALE_S}

@@ -1,1 +1,1 @@
-"""The command line: one file per verb, thin over the HTTP API and the lab."""
+"""The command line: one module per command, each a thin layer over the HTTP API or the lab."""

@@ -1,4 +1,4 @@
-"""`ovenbird agent`: runs this host's agent in the foreground until it is told to end."""
+"""`ovenbird agent`: runs this host's agent in the foreground until it is stopped."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 
 UMASK = 0o022
-"""Nobody but root writes to files of the agent and of its daemons, wherever it was started from."""
+"""Only root may write to the files of the agent and its daemons, whatever umask the agent inherits."""
 
 
 @click.command()
@@ -15,17 +15,18 @@ UMASK = 0o022
     "--cluster",
     "cluster_file",
     type=click.Path(path_type=Path),
-    help="Cluster description.  [default: /etc/ovenbird/cluster.yaml]",
+    help="Cluster configuration file.  [default: /etc/ovenbird/cluster.yaml]",
 )
 @click.option("--node", default="", help="Name of this host.  [default: /etc/ovenbird/node, else the hostname]")
 @click.option(
-    "--root", type=click.Path(path_type=Path), default=Path("/"), hidden=True, help="Directory that stands for /."
+    "--root", type=click.Path(path_type=Path), default=Path("/"), hidden=True, help="Directory to use in place of /."
 )
-@click.option("--verbose", is_flag=True, help="Log more.")
+@click.option("--verbose", is_flag=True, help="Log more detail.")
 def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> None:
-    """Run this host's agent.
+    """Run this host's agent in the foreground.
 
-    Starts or adopts the daemons of the host's roles and keeps them. The daemons go on when the agent ends.
+    The agent starts or adopts the daemons for the host's roles, and supervises them. They keep running when the agent
+    stops. Normally systemd runs this command as ovenbird.service.
     """
     import asyncio
     import faulthandler
@@ -43,24 +44,24 @@ def agent(cluster_file: Path | None, node: str, root: Path, verbose: bool) -> No
     from ovenbird.process.pidfd import require_pidfd
 
     require_pidfd()
-    faulthandler.enable()  # where it stood when systemd ended it because it stood still
+    faulthandler.enable()  # prints a traceback when systemd's watchdog kills a hung agent
     os.umask(os.umask(UMASK) | UMASK)
     layout = Layout(root)
     restrict_old_files(layout)
-    described = read_cluster_config(layout, cluster_file)
+    config = read_cluster_config(layout, cluster_file)
     name = node_name(layout, node)
-    find_host(described.cluster, name)
+    find_host(config.cluster, name)
     start_logging(name, verbose=verbose)
-    for warning in described.warnings:
+    for warning in config.warnings:
         logging.getLogger(__name__).warning("cluster_file.warning", extra={"problem": warning.render()})
     with agent_lock(layout.agent_pidfile):
         while True:
-            cluster, host = described.cluster, find_host(described.cluster, name)
+            cluster, host = config.cluster, find_host(config.cluster, name)
             match asyncio.run(run_with_watchdog(Agent(cluster, host, layout).run())):
                 case ExitReason.REQUESTED:
                     break
                 case ExitReason.CONFIG_CHANGED:
-                    described = read_cluster_config(layout, cluster_file)
+                    config = read_cluster_config(layout, cluster_file)
                 case ExitReason.HOST_REMOVED:
                     asyncio.run(run_with_watchdog(leave(cluster, host, layout)))
                     break

@@ -11,15 +11,17 @@ from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
 
 APPLY_TIMEOUT_S = 120.0
-"""Deadline of the change itself; 11,000 objects take a few seconds."""
+"""Deadline for the change itself; 11,000 objects take a few seconds."""
 
 
 @click.command(cls=FilesCommand, epilog="Example: ovenbird apply -f networks.yaml ports/ --wait")
 @files_option(required=True)
-@click.option("--dry-run", is_flag=True, help="Check everything and show the outcome, change nothing.")
-@click.option("--wait", "wait_", is_flag=True, help="Wait until every chassis has it (as `ovenbird wait`).")
+@click.option("--dry-run", is_flag=True, help="Validate and show the outcome without changing anything.")
 @click.option(
-    "--timeout", "timeout_s", default=30.0, show_default=True, metavar="SECONDS", help="Longest time to --wait."
+    "--wait", "wait_", is_flag=True, help="Wait until every chassis has applied the change, as `ovenbird wait` does."
+)
+@click.option(
+    "--timeout", "timeout_s", default=30.0, show_default=True, metavar="SECONDS", help="Time limit for --wait."
 )
 @apply_force_option
 @output_option
@@ -27,10 +29,10 @@ APPLY_TIMEOUT_S = 120.0
 def apply(
     ctx: click.Context, files: tuple[str, ...], dry_run: bool, wait_: bool, timeout_s: float, force: bool, output: str
 ) -> None:
-    """Make the declared state that of these files.
+    """Create or update the objects in manifest files.
 
-    All files are one change: either everything in them is accepted, or nothing is. Objects that the files do not
-    name are left alone.
+    All files are applied in one transaction: if any object is invalid, nothing is changed. Objects that are not in the
+    files are never deleted; use `ovenbird delete` for that.
     """
     servers: Servers = ctx.obj
     body = {"documents": documents(files), "dry_run": dry_run, "force": force}
@@ -39,13 +41,13 @@ def apply(
     changes = answer["changes"]
     text = as_lines(changes, dry_run=dry_run)
     warn(answer)
-    told = f"{summary(changes, planned=dry_run)} (revision {answer['revision']})"
+    counts = f"{summary(changes, planned=dry_run)} (revision {answer['revision']})"
     if not wait_ or dry_run:
         emit(answer, output, lambda: text)
-        say(told)
+        say(counts)
         return
     from ovenbird.cli.wait import finish, shortfall, wait_for
 
-    say(f"{told}; waiting for the chassis")
+    say(f"{counts}; waiting for the chassis")
     realised = wait_for(client, answer["revision"], timeout_s)
     finish(ctx, {**answer, "realised": realised}, output, text, shortfall(realised, timeout_s))

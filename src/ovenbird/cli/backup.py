@@ -1,4 +1,4 @@
-"""`ovenbird backup create|list|verify|restore`: on a central host, whose databases and files these are."""
+"""`ovenbird backup create|list|verify|restore`: they work on a central host's local databases and files."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ NODE = click.option("--node", default="", hidden=True)
 
 @click.group()
 def backup() -> None:
-    """Keep what is declared, and bring it back.
+    """Create, list, verify and restore backups.
 
-    Each central host makes a backup every hour, and keeps those of a day, one a day for two weeks and one a week for
-    twelve.
+    Every central host makes a backup each hour. It keeps the hourly backups for a day, one backup per day for two
+    weeks, and one per week for twelve weeks.
     """
 
 
@@ -40,7 +40,11 @@ def backup() -> None:
 @NODE
 @output_option
 def create(file: Path | None, root: Path, node: str, output: str) -> None:
-    """Make a backup now, into FILE if one is given; - is stdout, for a copy on another machine."""
+    """Create a backup of all databases now.
+
+    Run this on a central host. Without FILE, the backup is stored with the automatic ones. Use - as FILE to write it to
+    stdout, for example to copy it to another machine over SSH.
+    """
     import asyncio
 
     backups = _local_backups(root, node)
@@ -51,7 +55,7 @@ def create(file: Path | None, root: Path, node: str, output: str) -> None:
 
 
 def _send(backups: Backups) -> None:
-    """Write a backup to stdout, once it is whole."""
+    """Create a backup, and write it to stdout once it is complete."""
     import asyncio
     import shutil
     import sys
@@ -59,7 +63,10 @@ def _send(backups: Backups) -> None:
     from ovenbird.model.errors import UserError
 
     if sys.stdout.isatty():
-        raise UserError("a backup is not for a terminal", hint="ssh c1 ovenbird backup create - > FILE")
+        raise UserError(
+            "refusing to write a backup to a terminal",
+            hint="redirect it, for example: ssh c1 ovenbird backup create - > FILE",
+        )
     with backups.scratch_directory() as directory:
         made, about = asyncio.run(backups.make(directory / "made"))
         with made.open("rb") as content:
@@ -70,20 +77,23 @@ def _send(backups: Backups) -> None:
 @backup.command("list", epilog="Example: ovenbird backup list")
 @output_option
 def list_(output: str) -> None:
-    """List the backups that this host keeps."""
+    """List the backups stored on this host."""
     found: list[dict[str, Any]] = [
         {"file": str(file), "made_s": made_s, "bytes": file.stat().st_size}
         for made_s, file in _local_backups().times().items()
     ]
     rows = [[_format_time(one["made_s"]), f"{one['bytes'] / 1e6:.1f} MB", one["file"]] for one in found]
-    emit({"backups": found}, output, lambda: table(["made", "size", "file"], rows))
+    emit({"backups": found}, output, lambda: table(["created", "size", "file"], rows))
 
 
 @backup.command(epilog="Example: ovenbird backup verify /mnt/safe/before-the-change.tar.gz")
 @click.argument("file", type=FILE)
 @output_option
 def verify(file: Path, output: str) -> None:
-    """Open every database in FILE, and tell what it holds."""
+    """Check that a backup is intact and summarize its contents.
+
+    Opens every database in FILE. The cluster is not changed.
+    """
     import asyncio
 
     from ovenbird.central import backups
@@ -94,16 +104,22 @@ def verify(file: Path, output: str) -> None:
 
 @backup.command(epilog="Example: ovenbird backup restore FILE --dry-run")
 @click.argument("file", type=FILE)
-@click.option("--dry-run", is_flag=True, help="Show what would change, change nothing.")
-@click.option("--from-other-cluster", "is_others", is_flag=True, help="Also where other networks are declared.")
+@click.option("--dry-run", is_flag=True, help="Show what would change without changing anything.")
+@click.option(
+    "--from-other-cluster",
+    "is_others",
+    is_flag=True,
+    help="Restore another cluster's backup even if this cluster already has networks.",
+)
 @force_option
 @output_option
 @click.pass_obj
 def restore(servers: Servers, file: Path, dry_run: bool, is_others: bool, force: bool, output: str) -> None:
-    """Declare again what was declared when FILE was made, into this or another cluster.
+    """Restore the declared objects from a backup.
 
-    What is gone comes back with its addresses, what was changed becomes as it was, and workloads are attached again.
-    Objects that are newer stay. Hosts and settings of the cluster are not touched.
+    Deleted objects are recreated with their former addresses, changed objects are reverted, and workloads are attached
+    again. Objects created after the backup are kept. Hosts and cluster settings are not changed. The backup may come
+    from this cluster or from another one.
     """
     import asyncio
 
@@ -115,7 +131,10 @@ def restore(servers: Servers, file: Path, dry_run: bool, is_others: bool, force:
     changes = answer["changes"]
     warn(answer)
     emit(answer, output, lambda: as_lines(changes, dry_run=dry_run))
-    say(f"{summary(changes, planned=dry_run)} (as cluster {about.cluster} was on {_format_time(about.made_s)})")
+    say(
+        f"{summary(changes, planned=dry_run)} (from the backup of cluster {about.cluster} of "
+        f"{_format_time(about.made_s)})"
+    )
 
 
 def _local_backups(root: Path = Path("/"), node: str = "") -> Backups:
@@ -128,7 +147,7 @@ def _local_backups(root: Path = Path("/"), node: str = "") -> Backups:
 
 
 def local_central(layout: Layout, node: str = "") -> tuple[Cluster, Host]:
-    """Return the cluster and this host. Raises UserError where there are no databases."""
+    """Return the cluster and this host. Raises UserError if this is not a central host."""
     from ovenbird.agent.cluster_config import read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
     from ovenbird.model.errors import UserError
@@ -136,8 +155,8 @@ def local_central(layout: Layout, node: str = "") -> tuple[Cluster, Host]:
     cluster = read_cluster_config(layout).cluster
     host = find_host(cluster, node_name(layout, node))
     if not host.is_central:
-        hint = f"type it on {cluster.centrals[0].name}"
-        raise UserError(f"{host.name} keeps no databases", subject=host.name, hint=hint)
+        hint = f"run the command on {cluster.centrals[0].name}"
+        raise UserError(f"{host.name} is not a central host and has no databases", subject=host.name, hint=hint)
     return cluster, host
 
 
@@ -148,9 +167,12 @@ def _as_json(about: BackupMetadata) -> dict[str, Any]:
 
 
 def as_text(about: BackupMetadata) -> str:
-    """Return what a backup holds."""
+    """Return a summary of a backup's contents."""
     counts = f"{about.rows['ovenbird']} declared objects, {about.rows['nb']} ports in NB, {about.rows['sb']} in SB"
-    return f"whole: {about.cluster} as {about.host} had it on {_format_time(about.made_s)}, revision {about.revision}: {counts}"
+    return (
+        f"intact backup of cluster {about.cluster}, created on {about.host} at {_format_time(about.made_s)}, "
+        f"revision {about.revision}: {counts}"
+    )
 
 
 def _format_time(at_s: int) -> str:

@@ -21,16 +21,19 @@ if TYPE_CHECKING:
 FORMAT = 1
 
 
-@click.command(epilog="Example: ovenbird bundle /tmp/question.tar.gz")
+@click.command(epilog="Example: ovenbird bundle /tmp/support.tar.gz")
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False), required=False)
 @click.option("--root", type=click.Path(path_type=Path), default=Path("/"), hidden=True)
 @output_option
 def bundle(file: Path | None, root: Path, output: str) -> None:
-    """Put what others need to answer a question into one archive.
+    """Collect logs and cluster state into a support bundle.
 
-    What this host knows of the whole cluster, how its databases and its switch do, its logs, and the ends of those of
-    all other hosts. Passwords, keys and tokens are taken out; names and addresses stay. Nothing is sent anywhere.
-    `manifest.json` in it says where each part comes from, and what could not be got.
+    The archive contains the cluster's state as this host sees it, the status of this host's databases and Open vSwitch,
+    its logs, and the most recent log lines of all other hosts. Passwords, keys and tokens are removed; names and
+    addresses are not. Nothing is uploaded. `manifest.json` in the archive lists the source of each file and anything
+    that could not be collected.
+
+    Run this as root. To inspect a bundle, use `ovenbird --bundle FILE status`.
     """
     import asyncio
     import os
@@ -43,7 +46,7 @@ def bundle(file: Path | None, root: Path, output: str) -> None:
     from ovenbird.model.redaction import redacted
 
     if os.geteuid() != 0:
-        raise UserError("only root may read all logs", code="not_root", hint="sudo ovenbird bundle")
+        raise UserError("reading all logs requires root", code="not_root", hint="sudo ovenbird bundle")
     layout = Layout(root)
     host = node_name(layout)
     name = f"ovenbird-{host}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
@@ -70,12 +73,12 @@ def bundle(file: Path | None, root: Path, output: str) -> None:
     size_kb, lacking = target.stat().st_size // 1024, len(manifest["missing"])
     say(
         f"{len(texts)} files, {size_kb} kB"
-        + (f"; {lacking} could not be got: see manifest.json in it" if lacking else "")
+        + (f"; {lacking} could not be collected: see manifest.json in the bundle" if lacking else "")
     )
 
 
 def known_secrets(layout: Layout, parts: Iterable[CollectedPart]) -> Iterator[str]:
-    """Yield the secrets that are known on this host, to find them wherever they were written."""
+    """Yield the secrets known on this host, so that they can be redacted wherever they appear."""
     from ovenbird.model.redaction import secrets_in
     from ovenbird.process.local_secrets import local_secrets
 
@@ -86,17 +89,17 @@ def known_secrets(layout: Layout, parts: Iterable[CollectedPart]) -> Iterator[st
 
 
 def _write(target: Path, name: str, texts: dict[str, str]) -> None:
-    """Write the archive, whole or not at all; only its owner may read it."""
-    half = target.with_name(f".{target.name}.half")
-    half.unlink(missing_ok=True)
+    """Write the archive atomically, readable only by its owner."""
+    temporary = target.with_name(f".{target.name}.half")
+    temporary.unlink(missing_ok=True)
     try:
-        half.touch(mode=0o600)
-        with tarfile.open(half, "w:gz") as archive:
+        temporary.touch(mode=0o600)
+        with tarfile.open(temporary, "w:gz") as archive:
             for path, text in texts.items():
                 content = text.encode(errors="replace")
                 entry = tarfile.TarInfo(f"{name}/{path}")
                 entry.size, entry.mtime, entry.mode = len(content), int(time.time()), 0o600
                 archive.addfile(entry, io.BytesIO(content))
-        half.replace(target)
+        temporary.replace(target)
     finally:
-        half.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)

@@ -1,6 +1,7 @@
-"""What a bundle holds, and how each part is got: from this host's API, daemons, logs and system.
+"""Collects the parts of a support bundle from this host's API, daemons, logs and system tools.
 
-Each part has a time and a size that it may take, and one that cannot be got is an entry of the manifest, not a failure.
+Each part has a time limit and a size limit. A part that cannot be collected is listed in the manifest and does not fail
+the command.
 """
 
 from __future__ import annotations
@@ -26,13 +27,13 @@ from ovenbird.process.log_files import SYSTEMD, journalctl_command, log_files, r
 
 REQUEST_TIMEOUT_S = 15.0
 LOG_BYTES = 2 * 1024 * 1024
-"""Of each log, the end."""
+"""Only this much of the end of each log is included."""
 MAX_PART_BYTES = 16 * 1024 * 1024
-"""Of anything else, the beginning; an answer that is greater is left out, as half of it could not be read."""
+"""Size limit for other parts. A larger API response is omitted, because truncated JSON cannot be parsed."""
 MAX_CONCURRENT = 4
 JOURNAL_LINES = 20000
 REMOTE_LOGS_TIMEOUT_S = 300.0
-"""Hosts that do not answer are waited for."""
+"""Includes the time spent waiting for unresponsive hosts."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,13 +42,13 @@ class Part:
 
     name: str
     source: str
-    """Where it comes from, as a person would ask for it."""
+    """The command, request or path that the part comes from."""
     get: Callable[[], Awaitable[str]]
 
 
 @dataclass(frozen=True, slots=True)
 class CollectedPart:
-    """A part as it was got."""
+    """A part's content, or the error that prevented collecting it."""
 
     name: str
     source: str
@@ -56,26 +57,26 @@ class CollectedPart:
 
 
 async def collect_parts(layout: Layout) -> list[CollectedPart]:
-    """Return every part."""
-    turns = asyncio.Semaphore(MAX_CONCURRENT)
+    """Collect all parts."""
+    slots = asyncio.Semaphore(MAX_CONCURRENT)
 
-    async def got(part: Part) -> CollectedPart:
-        async with turns:
+    async def collect(part: Part) -> CollectedPart:
+        async with slots:
             try:
                 async with asyncio.timeout(2 * REQUEST_TIMEOUT_S):
                     text = await part.get()
             except (OvenbirdError, OvsdbError, OSError, TimeoutError) as error:
                 return CollectedPart(part.name, part.source, error=str(error) or type(error).__name__)
         if len(text) > MAX_PART_BYTES:
-            return CollectedPart(part.name, part.source, error=f"left out: it has {len(text)} characters")
+            return CollectedPart(part.name, part.source, error=f"omitted: too large ({len(text)} characters)")
         return CollectedPart(part.name, part.source, text)
 
     parts = (*_api_parts(layout), *_databases(layout), *_files(layout), *_commands())
-    return [*await asyncio.gather(*map(got, parts)), *await _remote_logs(layout)]
+    return [*await asyncio.gather(*map(collect, parts)), *await _remote_logs(layout)]
 
 
 def _api_parts(layout: Layout) -> Iterator[Part]:
-    """Yield what this host's API knows of the whole cluster."""
+    """Yield the parts that come from this host's API."""
     client = Client((layout.api_socket,))
 
     def ask(path: str, show: Callable[[Any], str], **query: str) -> Callable[[], Awaitable[str]]:
@@ -92,11 +93,11 @@ def _api_parts(layout: Layout) -> Iterator[Part]:
     for kind in ("Host", "Cluster"):
         yield Part(f"cluster/{kind.lower()}.json", f"ovenbird get {kind}", ask("/v1/objects", as_json, kind=kind))
     yield Part("cluster/metrics.txt", "ovenbird metrics", ask("/metrics", lambda answer: str(answer["text"])))
-    yield Part("cluster/facts.json", "what each host's agent says of it", lambda: _facts(layout))
+    yield Part("cluster/facts.json", "the report of each host's agent", lambda: _facts(layout))
 
 
 async def _facts(layout: Layout) -> str:
-    """Return what all agents report, from any member of the Ovenbird database: every host may ask."""
+    """Return all host reports, read from any member of the Ovenbird database, which every host may do."""
     cluster = read_cluster_config(layout).cluster
     remotes, tls = cluster.remotes(Database.OVENBIRD), tls_of(cluster)
     txn = Transaction()
@@ -104,14 +105,14 @@ async def _facts(layout: Layout) -> str:
     async with DatabaseClient(Database.OVENBIRD.value, remotes, tls=tls, leader_only=False) as client:
         await client.wait_connected(timeout_s=REQUEST_TIMEOUT_S)
         rows = (await client.transact(txn, timeout_s=REQUEST_TIMEOUT_S)).rows(0)
-    told = {row["name"]: {key: row[key] for key in ("address", "boot_id", "heartbeat_s")} for row in rows}
+    reports = {row["name"]: {key: row[key] for key in ("address", "boot_id", "heartbeat_s")} for row in rows}
     for row in rows:
-        told[row["name"]]["facts"] = json.loads(row["facts"] or "{}")
-    return json.dumps(told, indent=1, ensure_ascii=False, sort_keys=True)
+        reports[row["name"]]["facts"] = json.loads(row["facts"] or "{}")
+    return json.dumps(reports, indent=1, ensure_ascii=False, sort_keys=True)
 
 
 def _databases(layout: Layout) -> Iterator[Part]:
-    """Yield how this host's databases see their clusters."""
+    """Yield the Raft and memory status of this host's database servers."""
     for database in Database:
         control = layout.database_run(database).with_name(f"{layout.database_run(database).name}.ctl")
         for command, *words in (("cluster/status", database.value), ("memory/show",)):
@@ -124,7 +125,7 @@ def _databases(layout: Layout) -> Iterator[Part]:
 
 
 def _files(layout: Layout) -> Iterator[Part]:
-    """Yield logs and the description of the cluster; keys and tokens are never opened."""
+    """Yield the logs and the cluster configuration. Key and token files are never opened."""
     for path in (layout.cluster_file, layout.cached_cluster_file, layout.term_file):
         if path.exists():
             yield Part(f"host/{path.parent.name}-{path.name}", str(path), lambda path=path: _tail(path))  # type: ignore[misc]
@@ -137,21 +138,23 @@ async def _tail(path: Path) -> str:
 
 
 async def _remote_logs(layout: Layout) -> list[CollectedPart]:
-    """Return the ends of all other hosts' logs."""
+    """Return the most recent log lines of all other hosts."""
     source, client = "POST /v1/hosts/logs", Client((layout.api_socket,))
     try:
         answer = await asyncio.to_thread(client.post, "/v1/hosts/logs", {}, timeout_s=REMOTE_LOGS_TIMEOUT_S)
     except OvenbirdError as error:
         return [CollectedPart("hosts", source, error=str(error))]
     found = []
-    for host, told in sorted(answer["hosts"].items()):
-        found += [CollectedPart(f"hosts/{host}/{Path(name).name}", source, text) for name, text in told["logs"].items()]
-        found += [CollectedPart(f"hosts/{host}", source, error=told["why"])] if told["why"] else []
+    for host, result in sorted(answer["hosts"].items()):
+        found += [
+            CollectedPart(f"hosts/{host}/{Path(name).name}", source, text) for name, text in result["logs"].items()
+        ]
+        found += [CollectedPart(f"hosts/{host}", source, error=result["why"])] if result["why"] else []
     return found
 
 
 def _commands() -> Iterator[Part]:
-    """Yield what other tools say of this host."""
+    """Yield the output of system tools."""
     wanted = {
         "host/system.txt": ("uname -a", "cat /etc/os-release", "uptime", "free -m", "df -h"),
         "host/network.txt": ("ip -br link", "ip -br address", "ip route", "ip -6 route"),
@@ -169,7 +172,7 @@ def _commands() -> Iterator[Part]:
 
 
 async def _command_output(commands: tuple[str, ...]) -> str:
-    """Return what commands print, each below its own line; one that fails says so there."""
+    """Return each command line followed by its output, or by its error if it fails."""
     found = []
     for command in commands:
         try:

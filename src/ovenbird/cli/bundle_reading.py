@@ -1,4 +1,4 @@
-"""Answers questions from a bundle (`ovenbird --bundle FILE status`): what its host's API said when it was made."""
+"""Serves commands from the API responses recorded in a support bundle: `ovenbird --bundle FILE status`."""
 
 from __future__ import annotations
 
@@ -16,32 +16,34 @@ from ovenbird.model.errors import Unavailable, UserError
 from ovenbird.process.archive import MIB, BadArchive, members
 
 COMMANDS = frozenset({"status", "check", "events", "get", "graph", "gateway", "host"})
-"""Those that may be asked of it."""
+"""The commands that work with a bundle."""
 MAX_RESPONSE_BYTES = 64 * MIB
-"""`ovenbird bundle` leaves out answers of more than 16 Mi characters."""
+"""`ovenbird bundle` omits responses of more than 16 Mi characters."""
 _MANIFEST = "manifest.json"
 
 
 class BundleClient(Client):
-    """A client of one host's API as it once was."""
+    """A client that replays the API responses recorded in a bundle."""
 
     def __init__(self, file: Path) -> None:
         super().__init__(())
         self._file = file
 
     def responses(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
-        """Yield what the bundle has; it can only be read."""
-        asked = urlsplit(path)
+        """Yield the recorded response. Only GET requests are supported."""
+        url = urlsplit(path)
         if method != "GET":
-            hint = "without --bundle the command works on the cluster"
-            raise UserError(f"{self._file} is a bundle: nothing can be changed in it", code="is_bundle", hint=hint)
-        query = {name: values[0] for name, values in parse_qs(asked.query).items()}
+            hint = "omit --bundle to run the command on the cluster"
+            raise UserError(f"{self._file} is a support bundle, which is read-only", code="is_bundle", hint=hint)
+        query = {name: values[0] for name, values in parse_qs(url.query).items()}
         parts = self._parts
-        name = next((name for name, told in parts["files"].items() if told["from"] == f"GET {asked.path}"), "")
+        name = next((name for name, entry in parts["files"].items() if entry["from"] == f"GET {url.path}"), "")
         if not name or query.keys() - {"kind", "since_ms"}:
-            lacking = {told["from"]: told["why"] for told in parts["missing"].values()}
-            why = lacking.get(f"GET {asked.path}", "")
-            raise Unavailable(f"{self._file} does not tell that", code="not_in_bundle", subject=path, evidence=why)
+            lacking = {entry["from"]: entry["why"] for entry in parts["missing"].values()}
+            why = lacking.get(f"GET {url.path}", "")
+            raise Unavailable(
+                f"{self._file} does not contain that information", code="not_in_bundle", subject=path, evidence=why
+            )
         answer = self._read(name)
         if kind := query.get("kind"):
             answer["objects"] = [each for each in answer["objects"] if each["kind"].lower() == kind.lower()]
@@ -65,11 +67,13 @@ class BundleClient(Client):
                     text = member.read(MAX_RESPONSE_BYTES)
             found = json.loads(text or "null")
         except (BadArchive, ValueError, RecursionError, MemoryError) as error:
-            raise self._unreadable(str(error) or f"{name} does not fit into memory") from None
+            raise self._unreadable(str(error) or f"{name} does not fit in memory") from None
         if not isinstance(found, dict):
             raise self._unreadable(f"it has no valid {name}")
         return found
 
     def _unreadable(self, evidence: str) -> UserError:
-        hint = "`ovenbird bundle` makes one"
-        return UserError(f"{self._file} cannot be read as a bundle", code="bad_bundle", evidence=evidence, hint=hint)
+        hint = "create one with `ovenbird bundle`"
+        return UserError(
+            f"{self._file} is not a readable support bundle", code="bad_bundle", evidence=evidence, hint=hint
+        )

@@ -1,4 +1,4 @@
-"""`ovenbird cert list|renew|rotate-ca`."""
+"""`ovenbird cert list|renew|rotate-ca|encrypt`."""
 
 from __future__ import annotations
 
@@ -17,25 +17,25 @@ from ovenbird.cli.words import WORD
 
 RENEW_TIMEOUT_S = 70.0
 ROTATE_TIMEOUT_S = 300.0
-"""Three steps; the API gives up long before, if nothing goes on."""
+"""Covers three steps. The API times out much earlier if there is no progress."""
 
 
 @click.group()
 def cert() -> None:
-    """See and renew the hosts' certificates."""
+    """Manage host certificates, the CA and TLS."""
 
 
 @cert.command("list", epilog="Example: ovenbird cert list -o json")
 @output_option
 @click.pass_obj
 def list_(servers: Servers, output: str) -> None:
-    """List every host's certificate: who issued it, and for how many days it still counts.
+    """List each host's certificate, its issuer and its expiry.
 
-    Hosts renew theirs by themselves when a third of its life is left. "Signs" are those that have the key of the
-    cluster's authority: they certify other hosts.
+    Hosts renew their certificates automatically when a third of the lifetime remains. The CA KEY column shows which
+    hosts hold the CA's private key and can issue certificates to other hosts.
     """
-    seen = servers.client().get("/v1/certificates")
-    emit(seen, output, lambda: as_text(seen))
+    response = servers.client().get("/v1/certificates")
+    emit(response, output, lambda: as_text(response))
 
 
 @cert.command(epilog="Examples: ovenbird cert renew h2 · ovenbird cert renew")
@@ -43,9 +43,9 @@ def list_(servers: Servers, output: str) -> None:
 @output_option
 @click.pass_obj
 def renew(servers: Servers, host: str, output: str) -> None:
-    """Give HOST, or without it every host, a new key and certificate now.
+    """Renew the key and certificate of HOST, or of every host.
 
-    Its daemons take them without a restart: changes and traffic go on.
+    The daemons load them without a restart, so neither traffic nor changes are interrupted.
     """
     answer = servers.client().post("/v1/certificates/renew", {"host": host}, timeout_s=RENEW_TIMEOUT_S)
     emit(answer, output, lambda: as_text(answer))
@@ -56,50 +56,57 @@ def renew(servers: Servers, host: str, output: str) -> None:
 @output_option
 @click.pass_obj
 def rotate(servers: Servers, ca_cert: Path | None, ca_key: Path | None, output: str) -> None:
-    """Replace the cluster's certificate authority, as when a removed central host may still have its key.
+    """Replace the cluster's certificate authority (CA).
 
-    In steps, while changes and traffic go on: every host trusts both, every host gets a new certificate, the old
-    authority counts no more. All hosts have to be on. If it is interrupted, the same command goes on from there.
-    Invitations that were not used yet are void afterwards.
+    Use this when the CA key may be compromised, for example because a removed central host may still have it. The
+    rotation has three steps: all hosts trust both CAs, all hosts get new certificates, and the old CA is removed.
+    Neither traffic nor changes are interrupted.
+
+    All hosts must be online. If the command is interrupted, run it again to resume. Unused join tokens become invalid.
     """
     own = read_ca_options(ca_cert, ca_key)
     path = f"/v1/certificates/{'own-authority' if own else 'rotate-authority'}"
     answer = servers.client().post(path, own, timeout_s=ROTATE_TIMEOUT_S)
     emit(answer, output, lambda: as_text(answer))
-    say("Prometheus cannot scrape until its copy of the CA certificate is replaced by /etc/ovenbird/tls/ca.pem")
-    if people := answer.get("people"):
+    say("Prometheus cannot scrape until you replace its copy of the CA certificate with /etc/ovenbird/tls/ca.pem")
+    if users := answer.get("people"):
         say(
-            f"{', '.join(people)}: whoever of them has not used the cluster meanwhile needs a new token for `ovenbird "
-            "login`: `ovenbird access add NAME`"
+            f"{', '.join(users)}: users who did not connect during the rotation need a new login token from "
+            "`ovenbird access add NAME`"
         )
 
 
 @cert.command(epilog="Example: ovenbird cert encrypt")
-@click.option("--dry-run", is_flag=True, help="Say what is in the way, and change nothing.")
+@click.option("--dry-run", is_flag=True, help="Run the preflight checks without changing anything.")
 @output_option
 @click.pass_obj
 def encrypt(servers: Servers, dry_run: bool, output: str) -> None:
-    """Have a cluster that speaks plain TCP speak TLS, host by host, while changes and traffic go on.
+    """Enable TLS on a cluster that uses plain TCP.
 
-    For clusters that a cluster file describes. Every host gets keys, which it renews by itself from then on, and hosts
-    become declared objects: the file counts no more. If it is interrupted, the same command goes on from there.
+    This applies to clusters that are configured by a cluster file. Hosts switch one at a time, and neither traffic nor
+    changes are interrupted. Every host gets a certificate, which it then renews automatically. The hosts become Host
+    objects, and the cluster file is no longer used.
+
+    If the command is interrupted, run it again to resume.
     """
     done = take_steps(servers.client(), "/v1/encryption", {"dry_run": dry_run})
     emit(done, output, lambda: "")
 
 
-def as_text(seen: Mapping[str, Any]) -> str:
-    """Return the certificates for people."""
-    if not seen["encrypted"]:
-        return f"the databases of {seen['cluster']} speak plain TCP: there are no certificates"
+def as_text(response: Mapping[str, Any]) -> str:
+    """Return the certificates as a table."""
+    if not response["encrypted"]:
+        return f"cluster {response['cluster']} does not use TLS and has no certificates"
     rows = [
         [
             one["host"],
             one["issuer"],
-            "unknown" if one["days_left"] is None else one["days_left"] if one["days_left"] >= 0 else "ENDED",
+            "unknown" if one["days_left"] is None else one["days_left"] if one["days_left"] >= 0 else "EXPIRED",
             "yes" if one["signs"] else "",
-            one["trouble"] if one.get("current", True) else "unknown: its agent does not report; see `ovenbird status`",
+            one["trouble"]
+            if one.get("current", True)
+            else "unknown: its agent is not reporting; see `ovenbird status`",
         ]
-        for one in seen["certificates"]
+        for one in response["certificates"]
     ]
-    return table(["host", "issued by", "days left", "signs", "trouble"], rows)
+    return table(["host", "issued by", "days left", "ca key", "problem"], rows)

@@ -1,4 +1,4 @@
-"""How a set of changes to declared objects is shown, by plan, apply and delete."""
+"""Renders changes to declared objects for plan, apply and delete."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ovenbird.model.errors import Problem
 SIGNS = {"create": ("+", "green"), "update": ("~", "yellow"), "delete": ("-", "red")}
 PAST = {"create": "created", "update": "updated", "delete": "deleted", "unchanged": "unchanged"}
 _CHOSEN = ("address", "mac")
-"""Fields that admission fills in where nobody declares them."""
+"""Fields that admission allocates if they are not declared."""
 ORDER = ("create", "update", "delete", "unchanged")
 
 
@@ -24,7 +24,7 @@ def subject(change: Mapping[str, Any]) -> str:
 
 
 def effective(changes: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
-    """Return the changes that change something."""
+    """Return the changes other than "unchanged"."""
     return [change for change in changes if change["action"] in SIGNS]
 
 
@@ -32,14 +32,14 @@ def as_diff(changes: Sequence[Mapping[str, Any]]) -> str:
     """Return every change with its fields, old -> new."""
     lines = []
     for change in effective(changes):
-        sign, colour = SIGNS[change["action"]]
-        lines.append(click.style(f"{sign} {subject(change)}", fg=colour))
+        sign, color = SIGNS[change["action"]]
+        lines.append(click.style(f"{sign} {subject(change)}", fg=color))
         lines += [f"    {line}" for line in _fields(change["action"], change.get("fields", {}))]
     return "\n".join(lines)
 
 
 def _fields(action: str, fields: Mapping[str, Sequence[Any]]) -> Iterator[str]:
-    """Yield each field that differs; of addresses what the object has, whoever has chosen it."""
+    """Yield each changed field. For addresses, show the effective value, whether declared or allocated."""
     for field, (old, new) in fields.items():
         where, _, name = field.rpartition(".")
         if where == "assigned":
@@ -52,7 +52,7 @@ def _fields(action: str, fields: Mapping[str, Sequence[Any]]) -> Iterator[str]:
             if new is not None:
                 yield f"{field}: {_transition(action, chosen[0], new)}"
         else:
-            yield f"{field}: {scalar(old or new)} (stays, {'now' if old is None else 'no longer'} declared)"
+            yield f"{field}: {scalar(old or new)} (unchanged, {'now' if old is None else 'no longer'} declared)"
 
 
 def _transition(action: str, old: Any, new: Any) -> str:
@@ -77,10 +77,10 @@ def summary(changes: Sequence[Mapping[str, Any]], *, planned: bool) -> str:
         for action in ORDER
         if counts[action]
     ]
-    return ", ".join(words) or "nothing declared"
+    return ", ".join(words) or "no objects"
 
 
 def warn(answer: Mapping[str, Any]) -> None:
-    """Tell the warnings of an answer: accepted, but probably not what was meant."""
+    """Print a response's warnings: input that was accepted but is probably a mistake."""
     for warning in answer.get("warnings", ()):
         say(f"{click.style('warning:', fg='yellow')} {Problem(**warning).render()}")

@@ -27,17 +27,19 @@ CHECK_TIMEOUT_S = 12.0
     metavar="HOST",
     type=WORD,
     shell_complete=complete_hosts,
-    help="Tell instead what would stop, and what go on, if HOST died now.",
+    help="Instead, show what would fail and what would keep working if HOST failed now.",
 )
 @output_option
 @click.pass_context
 def check(ctx: click.Context, host: str, output: str) -> None:
-    """Tell what is unsafe as it is built, even while all works.
+    """Check for single points of failure and misconfiguration.
 
-    Single points of failure, lists of gateways that cannot work, physical networks that could loop, and forms that
-    OVN no longer follows, in our rows and in those of others; each with the reason and what to do. What is broken now
-    is told by `status`. Exits with 0 when nothing is unsafe (there may be warnings), 4 when something is (or something
-    would stop without HOST), 69 when something could not be asked and nothing else is unsafe.
+    Reports risks in a cluster that works at the moment: single points of failure, gateway lists that cannot work,
+    physical networks that could form a loop, and settings that OVN no longer supports. Rows that other systems created
+    are checked too. Each finding comes with a reason and a fix. For current failures, use `ovenbird status`.
+
+    Exits with 0 if nothing is unsafe (there may be warnings), 4 if something is unsafe or would stop without HOST, and
+    69 if a check could not run and nothing else is unsafe.
     """
     if ctx.invoked_subcommand:
         return
@@ -45,27 +47,27 @@ def check(ctx: click.Context, host: str, output: str) -> None:
     if host:
         lost = servers.client().get(path_to("hosts", host, "loss"), timeout_s=CHECK_TIMEOUT_S)
         rows = [[one["fate"], one["text"]] for one in lost["consequences"]]
-        emit(lost, output, lambda: wrapped_table(["then", "what"], rows))
+        emit(lost, output, lambda: wrapped_table(["impact", "detail"], rows))
         ctx.exit(Degraded.exit_status if any(fate == "stops" for fate, _ in rows) else 0)
-    seen = servers.client().get("/v1/check", timeout_s=CHECK_TIMEOUT_S)
-    emit(seen, output, lambda: as_text(seen))
-    for unknown in seen["unknown"]:
-        say(f"could not ask: {unknown}")
-    if any(finding["severity"] == "unsafe" for finding in seen["findings"]):
+    response = servers.client().get("/v1/check", timeout_s=CHECK_TIMEOUT_S)
+    emit(response, output, lambda: as_text(response))
+    for unknown in response["unknown"]:
+        say(f"could not check: {unknown}")
+    if any(finding["severity"] == "unsafe" for finding in response["findings"]):
         ctx.exit(Degraded.exit_status)
-    if seen["unknown"]:
+    if response["unknown"]:
         ctx.exit(Unavailable.exit_status)
 
 
 check.add_command(connectivity)
 
 
-def as_text(seen: Mapping[str, Any]) -> str:
-    """Return the findings for people."""
-    if not seen["findings"]:
-        return "nothing unsafe was found" if not seen["unknown"] else "nothing unsafe was found in what could be asked"
+def as_text(response: Mapping[str, Any]) -> str:
+    """Return the findings as text."""
+    if not response["findings"]:
+        return "no problems found" if not response["unknown"] else "no problems found by the checks that could run"
     lines = []
-    for finding in seen["findings"]:
+    for finding in response["findings"]:
         lines.append(f"{finding['severity'].upper()}  {finding['subject']}: {finding['message']}  [{finding['rule']}]")
         if finding["hint"]:
             lines.append(f"        {finding['hint']}")

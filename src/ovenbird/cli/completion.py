@@ -1,6 +1,6 @@
-"""What shells offer at TAB: objects, hosts, labs, nodes and drills, as far as they can be asked for at once.
+"""Shell completion of objects, hosts, labs, nodes and drills.
 
-Runs at every press of a key: it must never print anything, fail, or keep anybody waiting.
+This runs on every press of Tab, so it must never print, fail or block.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ Complete = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
 def quietly(find: Callable[[click.Context, str], Iterable[str]]) -> Complete:
-    """Return a completion that offers what `find` finds, and nothing when it fails."""
+    """Return a completion function that offers the results of `find`, or nothing if it fails."""
 
     def complete(ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[str]:
         found: list[str] = []
@@ -29,7 +29,7 @@ def quietly(find: Callable[[click.Context, str], Iterable[str]]) -> Complete:
 
 
 def api_get(ctx: click.Context, path: str, **query: str) -> dict[str, Any]:
-    """Return an answer of the API that the line so far chooses."""
+    """Send a GET request to the API that the command line so far selects."""
     from ovenbird.cli.servers import Servers
 
     given = ctx.find_root().params
@@ -43,12 +43,12 @@ def names_of(ctx: click.Context, kind: str) -> list[str]:
 
 
 def complete_kind(kind: str) -> Complete:
-    """Return a completion of the objects of a kind."""
+    """Return a completion function for the objects of a kind."""
     return quietly(lambda ctx, _: names_of(ctx, kind))
 
 
 def _objects(ctx: click.Context, incomplete: str) -> list[str]:
-    """Offer kinds first, then names of that kind; and names behind `port/`."""
+    """Offer kinds first, then the names of that kind. Also completes the form `port/NAME`."""
     from ovenbird.cli.kinds import ALIASES, kind_of
 
     words = ctx.params.get("words") or ()

@@ -8,13 +8,10 @@ from click.shell_completion import get_completion_class
 SHELLS = ("bash", "zsh", "fish")
 
 
-@click.command(epilog='Example: eval "$(ovenbird completion bash)", in ~/.bashrc')
+@click.command(epilog='Example: add eval "$(ovenbird completion bash)" to ~/.bashrc')
 @click.argument("shell", type=click.Choice(SHELLS))
 def completion(shell: str) -> None:
-    """Print the completion script of a shell.
-
-    It completes commands, options, objects, hosts, labs and drills.
-    """
+    """Print the completion script for bash, zsh or fish."""
     click.echo(script(shell))
 
 
@@ -25,5 +22,5 @@ def script(shell: str) -> str:
     found = get_completion_class(shell)
     assert found is not None
     source = found(cli, {}, "ovenbird", "_OVENBIRD_COMPLETE").source()
-    # click's test for a file in zsh's fpath holds only at the first call, so the second Tab would complete nothing.
+    # click's test for a file in zsh's fpath is true only on the first call, so a second Tab would complete nothing.
     return source.replace("$zsh_eval_context[-1] == loadautofunc", "$funcstack[1] == _ovenbird")

@@ -21,13 +21,13 @@ REQUEST_TIMEOUT_S = 300.0
 FAILED = ("silent", "small")
 RESULT_TEXTS = {
     "answered": "ok",
-    "arrived": "arrived; says nothing, as UDP may",
-    "closed": "reached; nobody listens there",
-    "refused": "kept back by rules, as declared",
-    "sent": "sent on; nothing came back, as UDP may",
-    "silent": "NO ANSWER",
+    "arrived": "delivered; no reply (normal for UDP)",
+    "closed": "reachable; port closed",
+    "refused": "blocked by a security group",
+    "sent": "sent; no reply (normal for UDP)",
+    "silent": "NO REPLY",
     "small": "ONLY SMALL PACKETS",
-    "unknown": "unknown: its host does not tell",
+    "unknown": "unknown: no report from its host",
     None: "",
 }
 
@@ -36,11 +36,18 @@ RESULT_TEXTS = {
     epilog="Examples: ovenbird check connectivity --list · ovenbird check connectivity vm1 --to 9.9.9.9 --udp 53"
 )
 @click.argument("ports", metavar="[PORT]...", nargs=-1, type=WORD, callback=port_name, shell_complete=complete_attached)
-@click.option("--tcp", type=L4_PORT, metavar="PORT", help="Begin TCP connections to this port instead of pinging.")
+@click.option("--tcp", type=L4_PORT, metavar="PORT", help="Open TCP connections to this port instead of pinging.")
 @click.option("--udp", type=L4_PORT, metavar="PORT", help="Send UDP datagrams to this port instead of pinging.")
-@click.option("--to", type=WORD, help="Only to this: an address, port, floating IP, load balancer or router.")
-@click.option("--junit", type=click.File("w", encoding="utf-8"), metavar="FILE", help="Write a JUnit file as well.")
-@click.option("--list", "is_list", is_flag=True, help="Only say what would be sent.")
+@click.option(
+    "--to", type=WORD, help="Probe only this destination: an address, port, floating IP, load balancer or router."
+)
+@click.option(
+    "--junit",
+    type=click.File("w", encoding="utf-8"),
+    metavar="FILE",
+    help="Also write the results to FILE as JUnit XML.",
+)
+@click.option("--list", "is_list", is_flag=True, help="List the probes without sending them.")
 @output_option
 @click.pass_context
 def connectivity(
@@ -53,38 +60,43 @@ def connectivity(
     is_list: bool,
     output: str,
 ) -> None:
-    """Have workloads ping each other and the outside, and tell what is not answered, and why.
+    """Test connectivity between workloads with real packets.
 
-    Real packets, by IPv4 and IPv6, small ones and the greatest that should pass, enter the switch at the workloads' own
-    ports: nothing is run in them, and nothing is left behind. Without PORT, workloads of every network on every host
-    take part, 30 at most. With --tcp and --udp, the outside is asked only by --to. Exits with 0 when all is answered or
-    kept back by rules, 4 when something is not, 69 when a host does not tell and nothing else fails.
+    Workloads ping each other and the external network, over IPv4 and IPv6, with small and full-MTU packets. The cause
+    of each failure is reported. Packets are injected at the workloads' switch ports, so nothing runs inside the
+    workloads and nothing is left behind.
+
+    Without PORT, up to 30 workloads are chosen to cover every network and host. With --tcp or --udp, external addresses
+    are probed only if you name one with --to.
+
+    Exits with 0 if every probe succeeds or is blocked by a security group, 4 if a probe fails, and 69 if a host does
+    not report and nothing else fails.
     """
     if tcp and udp:
-        raise click.UsageError("--tcp and --udp are different packets: give one", ctx)
+        raise click.UsageError("--tcp and --udp are mutually exclusive", ctx)
     servers: Servers = ctx.obj
-    asked = {
+    body = {
         "ports": list(ports),
         "tcp": tcp or 0,
         "udp": udp or 0,
         "to": endpoint_name(to) if to else "",
         "dry_run": is_list,
     }
-    answer = servers.client().post(path_to("connectivity"), asked, timeout_s=REQUEST_TIMEOUT_S)
+    answer = servers.client().post(path_to("connectivity"), body, timeout_s=REQUEST_TIMEOUT_S)
     if junit is not None:
         junit.write(as_junit(answer))
     emit(answer, output, lambda: as_text(answer, is_sized=not (tcp or udp)))
     if answer["workloads"] < answer["attached"] and not ports:
-        say(f"{answer['workloads']} of {answer['attached']} workloads took part; name others to have them ping")
+        say(f"tested {answer['workloads']} of {answer['attached']} workloads; name other ports to test them")
     for port, why in answer["left_out"].items():
-        say(f"Port/{port} could not take part: {why or 'its host has not attached it yet'}")
+        say(f"Port/{port} was not tested: {why or 'its host has not attached it yet'}")
     states = {"unknown"} if answer["left_out"] else set()
     states |= {ping["state"] for ping in answer["pings"]}
     ctx.exit(Degraded.exit_status if states & set(FAILED) else Unavailable.exit_status if "unknown" in states else 0)
 
 
 def as_junit(answer: Mapping[str, Any]) -> str:
-    """Return the pings as test cases, which every CI system reads."""
+    """Return the probes as JUnit test cases for CI systems."""
     from xml.etree import ElementTree
 
     failed = sum(ping["state"] in FAILED for ping in answer["pings"])
@@ -96,20 +108,20 @@ def as_junit(answer: Mapping[str, Any]) -> str:
     suite = ElementTree.Element("testsuite", about)
     for ping in answer["pings"]:
         name = {"classname": ping["about"], "name": f"{ping['from']} to {ping['to']}"}
-        case, said = ElementTree.SubElement(suite, "testcase", name), RESULT_TEXTS[ping["state"]]
+        case, result = ElementTree.SubElement(suite, "testcase", name), RESULT_TEXTS[ping["state"]]
         if ping["state"] in FAILED:
             why = ping["why"] or {"message": "", "hint": ""}
-            ElementTree.SubElement(case, "failure", message=said).text = f"{why['message']} {why['hint']}".strip()
+            ElementTree.SubElement(case, "failure", message=result).text = f"{why['message']} {why['hint']}".strip()
         elif ping["state"] in ("refused", "unknown", None):
-            ElementTree.SubElement(case, "skipped", message=said)
+            ElementTree.SubElement(case, "skipped", message=result)
     return ElementTree.tostring(suite, encoding="unicode", xml_declaration=True)
 
 
 def as_text(answer: Mapping[str, Any], *, is_sized: bool) -> str:
-    """Return the pings for people, and below them what is known of those without an answer."""
+    """Return the probes as a table, followed by the cause of each failure."""
     if not answer["pings"]:
-        return "no workload is attached that could ping anybody"
-    columns = {"what": "about", "from": "from", "on": "host", "to": "to", **({"bytes": "bytes"} if is_sized else {})}
+        return "there are no attached workloads to send probes from"
+    columns = {"path": "about", "from": "from", "host": "host", "to": "to", **({"bytes": "bytes"} if is_sized else {})}
     rows = [[*(ping[each] for each in columns.values()), RESULT_TEXTS[ping["state"]]] for ping in answer["pings"]]
     lines = [wrapped_table([*columns, "result"], rows)]
     for ping in answer["pings"]:

@@ -1,6 +1,6 @@
-"""Clusters that this user has logged in to: a file for each, which nobody else may read, and the chosen one's name.
+"""Stores the clusters that this user has logged in to: one private file per context, and the current context's name.
 
-A context follows its cluster: each answer says whether central hosts or the authority are others than before.
+A context updates itself: every response shows whether the central hosts or the CA have changed.
 """
 
 from __future__ import annotations
@@ -26,34 +26,34 @@ EXPIRY_WARNING_S = 7 * 24 * 3600
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Context:
-    """One person's access to one cluster."""
+    """One user's access to one cluster."""
 
     cluster: str
     name: str
-    """The person's."""
+    """The user's name."""
     role: str
     expires_s: int
     doors: tuple[str, ...]
-    """Addresses of the central hosts, first the one that answered last time."""
+    """Addresses of the central hosts, starting with the one that responded last."""
     trusted: str = field(repr=False)
     secret: str = field(repr=False)
     mark: str = ""
-    """Of this state of the cluster; see `client.remote.MARK`."""
+    """Digest of the central hosts and the CA; see `remote.CONTEXT_HEADER`."""
 
     def servers(self) -> tuple[RemoteServer, ...]:
-        """Return whom to ask."""
-        again = (
-            f"`ovenbird access add {self.name} --role {self.role}` on a central host prints a new token for "
+        """Return the servers to try, in order."""
+        hint = (
+            f"run `ovenbird access add {self.name} --role {self.role}` on a central host to get a new token for "
             "`ovenbird login`"
         )
         token = f"{self.name}:{self.secret}"
-        return tuple(RemoteServer(address, self.trusted, token, again) for address in self.doors)
+        return tuple(RemoteServer(address, self.trusted, token, hint) for address in self.doors)
 
-    def updated(self, told: dict[str, Any], answered: str) -> Context:
-        """Return the context as the cluster tells it now."""
-        doors = tuple(sorted(map(str, told["doors"]), key=lambda address: address != answered))
-        trusted, mark = str(told["trusted"]), str(told["mark"])
-        role, expires_s = str(told["role"]), int(told["expires_s"])
+    def updated(self, response: dict[str, Any], answered: str) -> Context:
+        """Return the context updated from a `GET /v1/context` response."""
+        doors = tuple(sorted(map(str, response["doors"]), key=lambda address: address != answered))
+        trusted, mark = str(response["trusted"]), str(response["mark"])
+        role, expires_s = str(response["role"]), int(response["expires_s"])
         return replace(self, role=role, expires_s=expires_s, doors=doors, trusted=trusted, mark=mark)
 
 
@@ -63,26 +63,30 @@ def names() -> list[str]:
 
 
 def read(name: str) -> Context:
-    """Return a context. Raises UserError when there is none of that name."""
+    """Return a context. Raises UserError if it does not exist."""
     try:
         found = json.loads(_file(name).read_text("utf-8"))
         return Context(**{**found, "doors": tuple(found["doors"])})
     except FileNotFoundError:
-        there = ", ".join(names())
-        hint = f"there are: {there}" if there else "`ovenbird login` makes one, with a token from a central host"
-        raise UserError(f'there is no context "{name}"', code="not_found", subject=name, hint=hint) from None
+        available = ", ".join(names())
+        hint = (
+            f"available contexts: {available}"
+            if available
+            else "create one with `ovenbird login` and a token from a central host"
+        )
+        raise UserError(f'context "{name}" does not exist', code="not_found", subject=name, hint=hint) from None
     except (ValueError, KeyError, TypeError) as error:
-        hint = f"`ovenbird context remove {name}`, then log in again"
+        hint = f"run `ovenbird context remove {name}`, then log in again"
         raise UserError(f"{_file(name)} cannot be read: {error}", subject=name, hint=hint) from None
 
 
 def store(name: str, context: Context) -> None:
-    """Keep a context under a name."""
+    """Save a context under a name."""
     _write(_file(name), json.dumps(asdict(context), indent=2))
 
 
 def remove(name: str) -> None:
-    """Forget a context. Raises UserError when there is none of that name."""
+    """Delete a context. Raises UserError if it does not exist."""
     if name not in names():
         read(name)
     _file(name).unlink()
@@ -91,20 +95,20 @@ def remove(name: str) -> None:
 
 
 def choose(name: str) -> None:
-    """Have commands ask this cluster where nothing else is said."""
+    """Make this the current context, which commands use by default."""
     read(name)
     _write(_chosen_file(), name)
 
 
 def chosen() -> str:
-    """Return the name of the context that was chosen, or ""."""
+    """Return the name of the current context, or ""."""
     with suppress(OSError):
         return _chosen_file().read_text("utf-8").strip()
     return ""
 
 
 class ContextClient(EscapingClient):
-    """A client of a context's cluster. It remembers who answered, so that a host that is off is waited for once."""
+    """A client for a context. It saves which host responded, so an offline host delays only one command."""
 
     def __init__(self, name: str) -> None:
         context = read(name)
@@ -112,11 +116,13 @@ class ContextClient(EscapingClient):
         self._name = name
         if 0 < context.expires_s - time.time() < EXPIRY_WARNING_S:
             when = time.strftime("%Y-%m-%d %H:%M", time.localtime(context.expires_s))
-            say(f"your access to cluster {context.cluster} ends at {when}: ask for a new token")
+            say(f"your access to cluster {context.cluster} expires at {when}; ask for a new login token")
 
     def on_response(self, server: Server, connection: HTTPConnection, answer: HTTPResponse) -> None:
-        """Follow when central hosts or the authority change: a host that is believed already tells of them."""
-        with suppress(OvenbirdError, OSError, HTTPException, ValueError, KeyError):  # there will be other answers
+        """Update the context from this already verified host if the central hosts or the CA have changed."""
+        with suppress(
+            OvenbirdError, OSError, HTTPException, ValueError, KeyError
+        ):  # a later response will trigger another attempt
             context = read(self._name)
             if not isinstance(server, RemoteServer) or answer.getheader(CONTEXT_HEADER, context.mark) == context.mark:
                 return
@@ -126,7 +132,7 @@ class ContextClient(EscapingClient):
             self.servers = context.servers()
 
     def on_server_changed(self) -> None:
-        """Keep the order."""
+        """Save the new order of the servers."""
         store(self._name, replace(read(self._name), doors=tuple(map(str, self.servers))))
 
 
@@ -143,9 +149,9 @@ def _chosen_file() -> Path:
 
 
 def _write(path: Path, text: str) -> None:
-    """Store what only this user may read, whole or not at all."""
+    """Write a file atomically, readable only by this user."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    descriptor, half = tempfile.mkstemp(dir=path.parent)  # with mode 0600
+    descriptor, temporary = tempfile.mkstemp(dir=path.parent)  # created with mode 0600
     with os.fdopen(descriptor, "w", encoding="utf-8") as file:
         file.write(text)
-    Path(half).replace(path)
+    Path(temporary).replace(path)

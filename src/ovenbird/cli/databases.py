@@ -1,4 +1,4 @@
-"""`ovenbird databases`."""
+"""`ovenbird db convert`."""
 
 from __future__ import annotations
 
@@ -12,30 +12,33 @@ from ovenbird.model.errors import UserError
 
 
 @click.command(
-    epilog="Examples: ovenbird databases active-backup --address 10.0.0.100 · ovenbird databases raft",
+    epilog="Examples: ovenbird db convert active-backup --address 10.0.0.100 · ovenbird db convert raft",
 )
 @click.argument("model", type=click.Choice(["raft", "active-backup"]))
-@click.option("--address", type=WORD, default="", help="With active-backup: a free one, which goes with the databases.")
+@click.option(
+    "--address", type=WORD, default="", help="For active-backup: an unused address to be the databases' virtual IP."
+)
 @click.option(
     "--accept-risk",
     type=click.Choice(["two-actives"]),
-    help="Keep databases on two hosts though both may become active.",
+    help="Allow active-backup on two hosts even though both could become active.",
 )
-@click.option("--dry-run", is_flag=True, help="Say what is in the way, and change nothing.")
+@click.option("--dry-run", is_flag=True, help="Run the preflight checks without changing anything.")
 @output_option
 @click.pass_obj
 def databases(servers: Servers, model: str, address: str, accept_risk: str | None, dry_run: bool, output: str) -> None:
-    """Change the databases to RAFT, or to active-backup.
+    """Convert the databases between Raft and active-backup.
 
-    With RAFT a majority of the central hosts keeps them; with active-backup one host does, and the others follow it.
+    With Raft, a majority of the central hosts must confirm each write. With active-backup, one host is active and the
+    others replicate from it.
 
-    Type it on a central host, which has them alone for about two minutes. Traffic flows all the while, and nothing that
-    is declared is lost. If it is interrupted, the same command goes on from there, and that for the former model goes
-    back.
+    Run this on a central host. For about two minutes, that host has the only copy of the databases. Traffic is not
+    interrupted, and no declared objects are lost. If the command is interrupted, run it again to resume, or run it with
+    the previous model to roll back.
     """
     if (model == "active-backup") != bool(address):
-        hint = "ovenbird databases active-backup --address 10.0.0.100"
-        raise UserError("active-backup databases need --address, and only they", code="usage", hint=hint)
+        hint = "example: ovenbird db convert active-backup --address 10.0.0.100"
+        raise UserError("--address is required for active-backup, and not allowed for raft", code="usage", hint=hint)
     body = {"databases": model, "address": address, "accepted_risk": accept_risk or "", "dry_run": dry_run}
     done = take_steps(servers.client(), "/v1/databases", body)
     emit(done, output, lambda: "")

@@ -26,9 +26,9 @@ Wanted = Sequence[tuple[str, str]]
 )
 @objects_argument(required=False)
 @files_option(required=False)
-@click.option("--dry-run", is_flag=True, help="Check and show the outcome, change nothing.")
-@click.option("--detach", is_flag=True, help="Detach the workloads of ports first.")
-@click.option("--ignore-not-found", is_flag=True, help="Leave out what does not exist.")
+@click.option("--dry-run", is_flag=True, help="Validate and show the outcome without changing anything.")
+@click.option("--detach", is_flag=True, help="Detach the ports' workloads first.")
+@click.option("--ignore-not-found", is_flag=True, help="Skip objects that do not exist.")
 @force_option
 @output_option
 @click.pass_obj
@@ -44,8 +44,9 @@ def delete(
 ) -> None:
     """Delete declared objects.
 
-    By KIND and NAMEs, or all those that files name. It is one change: if any of them is still used by something that
-    stays, nothing is deleted and the users are named. A port that a guest is running on is not deleted either.
+    Name the objects by KIND and NAME, or use -f to delete the objects in manifest files. All are deleted in one
+    transaction: if a remaining object still refers to one of them, nothing is deleted and the error lists the
+    references. A port that a running guest uses is not deleted without --force.
     """
     kind, wanted = named(words) if words else ("", [])
     if bool(files) == bool(words) or (kind and not wanted):
@@ -60,7 +61,7 @@ def delete(
     body = {"force": force, **({"documents": given} if given else {"objects": objects})}
     attached = _attached(client, body) if detach else []
     if attached and dry_run:
-        say(f"to be detached first: {', '.join(attached)}")
+        say(f"would detach first: {', '.join(attached)}")
         answer = _simulated_response(client, wanted)
     else:
         for port in attached:
@@ -73,29 +74,29 @@ def delete(
 
 
 def _keys(given: Sequence[dict[str, str]]) -> list[tuple[str, str]]:
-    """Return the objects that files name."""
+    """Return the keys of the objects in the manifests."""
     from ovenbird.model.documents import parse_documents
 
     return list(dict.fromkeys(each.key for one in given for each in parse_documents(one["text"], one["file"])))
 
 
 def _existing(client: Client, wanted: Wanted) -> list[tuple[str, str]]:
-    there = {(one["kind"], one["name"]) for one in client.get(path_to("objects"))["objects"]}
+    existing = {(one["kind"], one["name"]) for one in client.get(path_to("objects"))["objects"]}
     for kind, name in wanted:
-        if (kind, name) not in there:
+        if (kind, name) not in existing:
             say(f"{kind}/{name} does not exist")
-    return [each for each in wanted if each in there]
+    return [each for each in wanted if each in existing]
 
 
 def _simulated_response(client: Client, wanted: Wanted) -> dict[str, Any]:
-    """Return what the API would answer if the workloads were detached: all else has been checked."""
+    """Return the dry-run response as if the workloads were detached. Everything else has been validated."""
     revision = client.get(path_to("objects"), query={"kind": "Router"})["revision"]
     changes = [{"kind": kind, "name": name, "action": "delete", "fields": {}} for kind, name in wanted]
     return {"revision": revision, "changes": changes, "warnings": []}
 
 
 def _attached(client: Client, body: dict[str, Any]) -> list[str]:
-    """Return the ports that only their workloads keep from being deleted; raises what else is in the way."""
+    """Return the ports whose deletion is blocked only by an attachment. Raises any other error."""
     try:
         client.post(path_to("delete"), {**body, "dry_run": True}, timeout_s=APPLY_TIMEOUT_S)
     except Refused as error:

@@ -34,11 +34,11 @@ _FIRST = (
 @output_option
 @click.pass_obj
 def describe(servers: Servers, words: tuple[str, ...], output: str) -> None:
-    """Show one object with everything known about it.
+    """Show the details and status of objects.
 
-    What was declared, what was assigned, whether it is realised, who refers to it, and its rows in OVN's northbound
-    database; of a port also its host, its floating IP and its security groups; of a security group how many packets
-    each rule has let pass, and how many were dropped. Several names show several objects.
+    Shows the spec, the assigned addresses, whether the object is realised, the objects that refer to it, and its rows
+    in the OVN northbound database. For a port, also shows its host, floating IP and security groups. For a security
+    group, also shows how many packets each rule has allowed and how many were dropped.
     """
     _, wanted = named(words)
     if not wanted:
@@ -50,7 +50,7 @@ def describe(servers: Servers, words: tuple[str, ...], output: str) -> None:
 
 
 def fetch_object(client: Client, kind: str, name: str) -> dict[str, Any]:
-    """Return everything that is known about an object."""
+    """Return an object with its status and related information."""
     answer = client.get(path_to("objects", kind, name))
     if kind == "SecurityGroup":
         return {**answer, "counters": _counters(client, name)}
@@ -58,7 +58,7 @@ def fetch_object(client: Client, kind: str, name: str) -> dict[str, Any]:
 
 
 def _counters(client: Client, group: str) -> dict[str, Any]:
-    """Return what hosts have counted of each rule; the rest of a description is worth reading without it."""
+    """Return the rule counters. A failure is not fatal, because the rest of the output is useful without them."""
     try:
         return client.get(path_to("security-groups", group, "counters"), timeout_s=COUNTERS_S)
     except OvenbirdError as error:
@@ -66,7 +66,7 @@ def _counters(client: Client, group: str) -> dict[str, Any]:
 
 
 def as_text(answer: Mapping[str, Any]) -> str:
-    """Return everything as an outline, rows one to a line."""
+    """Return an object as an outline, with one line per NB row."""
     rows = [f"{row['table']} {row['uuid']}  {_columns(row['columns'])}" for row in answer["rows"]]
     if "counters" in answer:
         answer = {**answer, "counters": _counted(answer["counters"])}
@@ -75,12 +75,12 @@ def as_text(answer: Mapping[str, Any]) -> str:
 
 
 def _counted(counters: Mapping[str, Any]) -> dict[str, str]:
-    """Return a line for each rule, and one for each host that did not count."""
+    """Return one line per rule, and one per host whose counters are missing."""
     lines = {
         f"{each['rule']} ({each['text']})": f"{each['packets']} packets, {each['bytes']} bytes"
         for each in counters["rules"]
     }
-    return lines | {f"without {host}": why for host, why in counters["not_counted"].items()}
+    return lines | {f"not counted on {host}": why for host, why in counters["not_counted"].items()}
 
 
 def _columns(columns: Mapping[str, Any]) -> str:

@@ -1,4 +1,4 @@
-"""Answers of servers as people may read them: what hosts, OVN's rows or others have written never steers a terminal."""
+"""Escapes control characters in API responses, so that text from hosts, OVN or users cannot control a terminal."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from ovenbird.client.client import Client, Server
 
 
 class EscapingClient(Client):
-    """A client whose answers are for printing; what is printed as JSON or YAML stays as it came."""
+    """A client whose responses are safe to print. With JSON or YAML output, they are left unchanged."""
 
     def request_one(self, server: Server, method: str, path: str, body: Any, *, timeout_s: float) -> dict[str, Any]:
-        """Ask one server."""
+        """Send a request to one server and escape the response."""
         answer: dict[str, Any] = escape_response(super().request_one(server, method, path, body, timeout_s=timeout_s))
         return answer

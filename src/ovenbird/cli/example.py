@@ -1,4 +1,4 @@
-"""`ovenbird example`: the examples of the documents, which come with every installation."""
+"""`ovenbird example`: prints the example files that are installed with Ovenbird."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ovenbird.model.errors import UserError
 
 PACKAGED = Path(__file__).parents[1] / "examples"
 CHECKOUT = Path(__file__).parents[3] / "examples"
-"""Where they are written; the wheel has a copy."""
+"""Location in a source checkout; the wheel contains a copy."""
 
 
 def examples() -> dict[str, Path]:
@@ -25,19 +25,21 @@ def examples() -> dict[str, Path]:
 @click.command(epilog="Example: ovenbird example quickstart > networks.yaml")
 @click.argument("name", required=False, type=WORD, shell_complete=complete_examples)
 def example(name: str | None) -> None:
-    """Print an example file; without NAME, list them."""
+    """Print an example file, or list the examples."""
     found = examples()
     if name is None:
-        click.echo(wrapped_table(["name", "what"], [[each, _summary(path)] for each, path in found.items()]))
+        click.echo(wrapped_table(["name", "description"], [[each, _summary(path)] for each, path in found.items()]))
         return
     path = found.get(name.removesuffix(".yaml"))
     if path is None:
-        raise UserError(f'there is no example "{name}"', code="not_found", hint=f"there are: {', '.join(found)}")
+        raise UserError(
+            f'example "{name}" does not exist', code="not_found", hint=f"available examples: {', '.join(found)}"
+        )
     click.echo(path.read_text(encoding="utf-8"), nl=False)
 
 
 def _summary(path: Path) -> str:
-    """Return the first sentence of the comment that a file begins with."""
+    """Return the first sentence of a file's leading comment."""
     comment = []
     for line in path.read_text(encoding="utf-8").splitlines():
         if not line.startswith("#"):

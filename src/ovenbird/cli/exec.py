@@ -1,4 +1,4 @@
-"""`ovenbird exec`: OVN's own tools, with what they need to reach this cluster's databases."""
+"""`ovenbird db exec`: runs OVN's own tools with the options for connecting to this cluster's databases."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ TOOLS = {"ovn-nbctl": "NB", "ovn-sbctl": "SB"}
 @click.command(
     "exec",
     context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False},
-    epilog="Examples: ovenbird exec ovn-nbctl show · ovenbird exec ovn-sbctl --no-leader-only list Chassis",
+    epilog="Examples: ovenbird db exec ovn-nbctl show · ovenbird db exec ovn-sbctl --no-leader-only list Chassis",
 )
 @click.argument("tool", type=click.Choice(list(TOOLS)))
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 @click.option("--root", type=click.Path(path_type=Path), default=Path("/"), hidden=True)
 @click.option("--node", default="", hidden=True)
 def exec_(tool: str, arguments: tuple[str, ...], root: Path, node: str) -> None:
-    """Run ovn-nbctl or ovn-sbctl against whoever leads NB or SB.
+    """Run ovn-nbctl or ovn-sbctl against this cluster.
 
-    It gets the addresses of all members and this host's keys, and becomes the tool: its output and exit code are the
-    tool's own. NB answers central hosts alone.
+    Passes the addresses of all database members and this host's TLS keys to the tool, which connects to the leader. The
+    output and exit status are the tool's own. ovn-nbctl works only on central hosts.
     """
     from ovenbird.agent.cluster_config import read_cluster_config
     from ovenbird.agent.identity import find_host, node_name
@@ -40,9 +40,11 @@ def exec_(tool: str, arguments: tuple[str, ...], root: Path, node: str) -> None:
     database = Database[TOOLS[tool]]
     if database is Database.NB and not host.is_central:
         raise UserError(
-            f"NB does not answer {host.name}", subject=host.name, hint=f"type it on {cluster.centrals[0].name}"
+            f"NB accepts connections only from central hosts, and {host.name} is not one",
+            subject=host.name,
+            hint=f"run the command on {cluster.centrals[0].name}",
         )
     program = shutil.which(tool)
     if program is None:
-        raise UserError(f"{tool} is not installed here", subject=tool, hint="Debian has it in ovn-common")
+        raise UserError(f"{tool} is not installed on this host", subject=tool, hint="on Debian, install ovn-common")
     os.execv(program, [tool, *command_options(cluster, database), *arguments])

@@ -1,4 +1,4 @@
-"""`ovenbird fence`."""
+"""`ovenbird host fencing`."""
 
 from __future__ import annotations
 
@@ -23,20 +23,29 @@ def _pairs(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]
     return found
 
 
-@click.command(epilog="Example: ovenbird fence h2 --address 10.1.0.2 --user ha --password-file /root/card")
+@click.command(
+    epilog="Example: ovenbird host fencing h2 --address 10.1.0.2 --user ha --password-file /root/bmc-password"
+)
 @click.argument("host", type=WORD, shell_complete=complete_kind("Host"))
-@click.option("--address", type=WORD, default="", help="Of HOST's management card.")
-@click.option("--user", type=WORD, default="", help="Who may switch HOST off there.")
+@click.option("--address", type=WORD, default="", help="Address of HOST's BMC.")
+@click.option("--user", type=WORD, default="", help="BMC user that is allowed to power off HOST.")
 @click.option(
     "--password-file",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
-    help="Has that user's password.  [default: asked for]",
+    help="File that contains the BMC user's password.  [default: prompt]",
 )
-@click.option("--agent", type=WORD, default="fence_ipmilan", show_default=True, help="Other cards: see fence-agents.")
 @click.option(
-    "--option", "options", multiple=True, callback=_pairs, metavar="NAME=VALUE", help="Of that agent; repeat for more."
+    "--agent", type=WORD, default="fence_ipmilan", show_default=True, help="Fence agent, from the fence-agents package."
 )
-@click.option("--remove", is_flag=True, help="Switch HOST off no more.")
+@click.option(
+    "--option",
+    "options",
+    multiple=True,
+    callback=_pairs,
+    metavar="NAME=VALUE",
+    help="Option for the fence agent. Repeatable.",
+)
+@click.option("--remove", is_flag=True, help="Remove the fencing device for HOST.")
 @output_option
 def fence(
     host: str,
@@ -48,11 +57,14 @@ def fence(
     remove: bool,
     output: str,
 ) -> None:
-    """Let this host switch HOST off before it takes over.
+    """Configure fencing (STONITH) of HOST through its BMC.
 
-    For central hosts with active-backup databases and management cards. Type it on each of them for the other one.
-    The card is asked at once, and nothing changes if it does not answer. Once every central host has a fence, none
-    takes over from another one that may still run.
+    This applies to central hosts with active-backup databases. It lets this host power off HOST before taking over from
+    it; the command itself powers off nothing. Run it on each central host, naming the other one. The BMC is tested
+    immediately, and nothing is changed if it does not respond.
+
+    Fencing takes effect once every central host has a fencing device. From then on, no host takes over from one that
+    may still be running.
     """
     from ovenbird.install.bootstrap import known_cluster
     from ovenbird.model.layout import Layout
@@ -64,15 +76,19 @@ def fence(
     layout = Layout()
     cluster = known_cluster(layout)
     if cluster is None or not cluster.is_active_backup:
-        hint = "with RAFT a majority decides, and nobody needs to be switched off"
-        raise Refused("only hosts with active-backup databases have fences", code="no_backups", hint=hint)
+        hint = "Raft prevents split brain by majority, so it needs no fencing"
+        raise Refused("fencing applies only to clusters with active-backup databases", code="no_backups", hint=hint)
     site, own = site_of(cluster), layout.node_file.read_text("utf-8").strip()
     if remove:
         had = asyncio.run(remove_fencing(site, own, host))
-        emit({"host": host, "removed": had}, output, lambda: f"{host} has {'no fence any more' if had else 'no fence'}")
+        emit(
+            {"host": host, "removed": had},
+            output,
+            lambda: f"{host} {'no longer has a' if had else 'has no'} fencing device",
+        )
         return
     if not (address and user):
-        raise UserError("--address and --user of the management card are needed", code="usage", subject=host)
+        raise UserError("--address and --user of the BMC are required", code="usage", subject=host)
     password = password_file.read_text("utf-8").strip() if password_file else _prompt_password(host)
     given = {
         "ip": address,
@@ -82,16 +98,19 @@ def fence(
         **options,
     }
     have = asyncio.run(put(site, own, Fence(host=host, agent=agent, options=given)))
-    lacking = sorted(site.hosts.keys() - have)
-    told = {"host": host, "agent": agent, "address": address, "without_fence": lacking}
-    emit(told, output, lambda: f"{host} can be switched off from here; {_next_step(lacking)}")
+    unfenced = sorted(site.hosts.keys() - have)
+    result = {"host": host, "agent": agent, "address": address, "without_fence": unfenced}
+    emit(result, output, lambda: f"this host can now fence {host}; {_next_step(unfenced)}")
 
 
 def _prompt_password(host: str) -> str:
-    return str(click.prompt(f"Password for {host}'s card", hide_input=True, err=True))
+    return str(click.prompt(f"Password for the BMC of {host}", hide_input=True, err=True))
 
 
-def _next_step(lacking: list[str]) -> str:
-    if lacking:
-        return f"fences count once {', '.join(lacking)} can be, too: type the same on another central host"
-    return "every central host has a fence now"
+def _next_step(unfenced: list[str]) -> str:
+    if unfenced:
+        return (
+            f"fencing takes effect once {', '.join(unfenced)} can be fenced too: run this command on another "
+            "central host"
+        )
+    return "every central host now has a fencing device"

@@ -1,10 +1,12 @@
-"""The option `--force` of commands that are refused when they would cut off running workloads."""
+"""The option `--force` for commands that refuse to disconnect running workloads."""
 
 from __future__ import annotations
 
 import click
 
-force_option = click.option("--force", is_flag=True, help="Also if that cuts off running workloads.")
+force_option = click.option("--force", is_flag=True, help="Proceed even if running workloads would be disconnected.")
 apply_force_option = click.option(
-    "--force", is_flag=True, help="Also if that cuts off running workloads, or an uplink does not exist yet."
+    "--force",
+    is_flag=True,
+    help="Proceed even if running workloads would be disconnected or an uplink does not exist yet.",
 )

@@ -27,15 +27,15 @@ _HEALTHY = {True: "yes", False: "no", None: "unknown"}
 
 @click.group()
 def gateway() -> None:
-    """See and move what gateways carry."""
+    """List and drain gateways, and move routers between them."""
 
 
 def _change_options(function: F) -> F:
     for option in (
-        click.option("--dry-run", is_flag=True, help="Show what would move, change nothing."),
-        click.option("--wait", "wait_", is_flag=True, help="Wait until the routers are carried where they should be."),
+        click.option("--dry-run", is_flag=True, help="Show which routers would move without changing anything."),
+        click.option("--wait", "wait_", is_flag=True, help="Wait until the routers are active on their new gateways."),
         click.option(
-            "--timeout", "timeout_s", default=30.0, show_default=True, metavar="SECONDS", help="Longest time to --wait."
+            "--timeout", "timeout_s", default=30.0, show_default=True, metavar="SECONDS", help="Time limit for --wait."
         ),
     ):
         function = option(function)
@@ -46,7 +46,7 @@ def _change_options(function: F) -> F:
 @output_option
 @click.pass_obj
 def list_(servers: Servers, output: str) -> None:
-    """List gateways, whether they are good, and what they carry."""
+    """List the gateways, their health and their routers."""
     answer = servers.client().get("/v1/gateways")
     emit(answer, output, lambda: as_table(answer))
     _say_unknown(answer)
@@ -54,14 +54,17 @@ def list_(servers: Servers, output: str) -> None:
 
 @gateway.command(epilog="Example: ovenbird gateway drain g1 --dry-run")
 @click.argument("node", type=WORD, shell_complete=complete_gateways)
-@click.option("--force", is_flag=True, help="Also when some router then has no good gateway; it stays where it is.")
+@click.option(
+    "--force", is_flag=True, help="Drain even if a router has no other healthy gateway; that router stays on NODE."
+)
 @_change_options
 @click.pass_obj
 def drain(servers: Servers, /, node: str, force: bool, **options: Any) -> None:
-    """Have NODE carry nothing, before work on it.
+    """Move all routers off gateway NODE for maintenance.
 
-    Its routers move to other good gateways, and none comes back before `undrain`. It stays their last resort. Refused
-    when a router has no other good gateway. Routers that others created stay, and are named.
+    The routers move to other healthy gateways and do not fail back until you run `ovenbird gateway undrain`. NODE
+    remains their gateway of last resort. The command is refused if a router has no other healthy gateway. Routers that
+    other systems created are not moved; they are listed in a warning.
     """
     _change(servers, "drain", {"node": node, "force": force}, **options)
 
@@ -71,10 +74,10 @@ def drain(servers: Servers, /, node: str, force: bool, **options: Any) -> None:
 @_change_options
 @click.pass_obj
 def undrain(servers: Servers, /, node: str, **options: Any) -> None:
-    """Let NODE carry routers again.
+    """Return drained gateway NODE to service.
 
-    Routers whose home it is come back by their own failback policy: at once (preempt), later (delayed), or not by
-    themselves (manual; see `rebalance`).
+    Routers that prefer NODE move back according to their failback policy: immediately (preempt), after a delay
+    (delayed), or only when you move or rebalance them (manual).
     """
     _change(servers, "undrain", {"node": node}, **options)
 
@@ -82,13 +85,20 @@ def undrain(servers: Servers, /, node: str, **options: Any) -> None:
 @gateway.command(epilog="Example: ovenbird gateway move r1 --to g2 --wait")
 @click.argument("router", type=WORD, shell_complete=complete_kind("Router"))
 @click.option(
-    "--to", required=True, type=WORD, metavar="NODE", shell_complete=complete_gateways, help="Its new home gateway."
+    "--to",
+    required=True,
+    type=WORD,
+    metavar="NODE",
+    shell_complete=complete_gateways,
+    help="The new preferred gateway.",
 )
-@click.option("--force", is_flag=True, help="Also when NODE is not known to be good; the router moves when it is.")
+@click.option(
+    "--force", is_flag=True, help="Proceed even if NODE is not known to be healthy; the router moves once it is."
+)
 @_change_options
 @click.pass_obj
 def move(servers: Servers, /, router: str, to: str, force: bool, **options: Any) -> None:
-    """Make another gateway the home of ROUTER, and move it there."""
+    """Set the preferred gateway of ROUTER and move it there."""
     _change(servers, "move", {"router": router, "to": to, "force": force}, **options)
 
 
@@ -96,9 +106,10 @@ def move(servers: Servers, /, router: str, to: str, force: bool, **options: Any)
 @_change_options
 @click.pass_obj
 def rebalance(servers: Servers, /, **options: Any) -> None:
-    """Spread routers evenly over the good gateways, by the fewest moves.
+    """Spread the routers evenly over the healthy gateways.
 
-    Nothing moves if it is even already. A router that waits for its home gateway to come back is left alone.
+    Uses as few moves as possible, and none if the routers are already balanced. A router that is waiting to fail back
+    to its preferred gateway is not moved.
     """
     _change(servers, "rebalance", {}, **options)
 
@@ -110,25 +121,27 @@ def rebalance(servers: Servers, /, **options: Any) -> None:
     type=WORD,
     metavar="NAME",
     shell_complete=complete_kind("Router"),
-    help="Only of this router.",
+    help="Show only this router.",
 )
 @click.option(
-    "--last", default=50, show_default=True, type=click.IntRange(min=1), help="At most so many, newest first."
+    "--last", default=50, show_default=True, type=click.IntRange(min=1), help="Maximum number of changes to show."
 )
 @wide_output_option
 @click.pass_obj
 def history(servers: Servers, router: str, last: int, output: str) -> None:
-    """Tell when and why routers changed gateways, and how long that was felt.
+    """Show failovers and moves with their cause and outage.
 
-    outage: until the outside had answered the new gateway; "for new connections" where running ones were forwarded all
-    the time. With -o wide also noticed: from the last sign that all was well until something was found wrong; and
-    outside: how long after the claim the next hop answered the router at its new gateway. These are estimates (-o json
-    has the evidence), empty where nothing is known.
+    OUTAGE is the time until the upstream router responded to the new gateway. "for new connections" means that
+    established connections were not interrupted.
+
+    With -o wide, DETECTED is the time from the last sign of health until the failure was detected, and UPSTREAM is the
+    time from the new gateway's claim until the next hop responded. All times are estimates, and are empty if unknown;
+    -o json includes the evidence.
     """
     client = servers.client()
     answer = client.get("/v1/gateways/history", query={"router": router})
     if router and not answer["changes"]:
-        client.get(path_to("objects", "Router", router.partition("_")[0]))  # refused if there is no such router
+        client.get(path_to("objects", "Router", router.partition("_")[0]))  # fails if the router does not exist
     shown = {"changes": answer["changes"][:last]}
     wide = output == WIDE
     emit(shown, "table" if wide else output, lambda: as_history(shown["changes"], wide=wide))
@@ -146,16 +159,16 @@ def _change(
     if dry_run:
         say(f"{count} to move; nothing was changed")
     else:
-        say(f"{count} moved" if wait_ else f"{count} to move; the controller moves them")
+        say(f"{count} moved" if wait_ else f"{count} to move; the controller moves them in the background")
     if staying := sorted({one["name"] for one in answer.get("foreign_routers", ())}):
-        say(f"warning: {body['node']} is still the gateway of routers that others created: {first_few(staying)}")
-        say("Ovenbird does not move them: move them in the system that created them")
+        say(f"warning: routers that other systems created are still active on {body['node']}: {first_few(staying)}")
+        say("Ovenbird does not move them; move them in the system that created them")
     _say_unknown(answer)
 
 
 def _say_unknown(answer: Mapping[str, Any]) -> None:
     if why := answer.get("foreign_routers_unknown"):
-        say(f"warning: where others' routers are is unknown: SB cannot be read ({why})")
+        say(f"warning: the gateways of other systems' routers are unknown: SB cannot be read ({why})")
 
 
 def as_table(answer: Mapping[str, Any]) -> str:
@@ -180,9 +193,9 @@ def as_table(answer: Mapping[str, Any]) -> str:
         for one in answer["routers"]
     ]
     routers += [[one["name"], "foreign", one["active"], "", "", "", ""] for one in foreign]
-    told = wrapped_table(["gateway", "good", "state", "carries", "home of", "why"], gateways)
-    headers = ["router", "mode", "active", "since", "home", "order", "failback"]
-    return f"{told}\n\n{table(headers, routers)}" if routers else told
+    gateway_table = wrapped_table(["gateway", "healthy", "state", "routers", "preferred by", "reason"], gateways)
+    headers = ["router", "mode", "active", "since", "preferred", "order", "failback"]
+    return f"{gateway_table}\n\n{table(headers, routers)}" if routers else gateway_table
 
 
 def _active_count(gateway: Mapping[str, Any], others: Mapping[str, int]) -> str:
@@ -191,27 +204,29 @@ def _active_count(gateway: Mapping[str, Any], others: Mapping[str, int]) -> str:
 
 
 def since(router: Mapping[str, Any], now_s: float) -> str:
-    """Return for how long a router has been where it is, and why it went there; "" where that is not told."""
+    """Return when and why a router moved to its active gateway; "" if unknown."""
     at_ms = router.get("since_ms")
     return f"{ago(now_s - at_ms / 1000)} ({router['cause']})" if at_ms else ""
 
 
 def _state(one: Mapping[str, Any]) -> str:
-    said = ", ".join(word for word in ("drained", "unfit") if one[word])
-    return said or {True: "in service", False: "out of service", None: "unknown"}[one["good"]]
+    flags = ", ".join(word for key, word in (("drained", "drained"), ("unfit", "unhealthy")) if one[key])
+    return flags or {True: "in service", False: "out of service", None: "unknown"}[one["good"]]
 
 
 def as_moves(answer: Mapping[str, Any]) -> str:
-    """Return one line per move; nothing when nothing moves."""
+    """Return one line per move; "" if there are none."""
     rows = [[one["router"], one["from"], one["to"], "now"] for one in answer["moves"]]
-    rows += [[one["router"], one["from"], one["to"], f"when good for {one['after_s']:g} s"] for one in answer["later"]]
+    rows += [
+        [one["router"], one["from"], one["to"], f"when healthy for {one['after_s']:g} s"] for one in answer["later"]
+    ]
     return table(["router", "from", "to", "when"], rows) if rows else ""
 
 
 def as_history(changes: list[dict[str, Any]], *, wide: bool = False) -> str:
-    """Return one line per change; `wide`: with who decided it, and how it was noticed inside and outside."""
+    """Return one line per change. `wide` adds who decided it, the detection time and the upstream response."""
     if not changes:
-        return "no change is recorded"
+        return "no gateway changes recorded"
     columns: dict[str, Callable[[Mapping[str, Any]], Any]] = {
         "time (UTC)": lambda one: format_time_ms(one["at_ms"]) if wide else format_time_ms(one["at_ms"])[:-4],
         **{name: itemgetter(name) for name in ("router", "from", "to", "cause")},
@@ -220,37 +235,37 @@ def as_history(changes: list[dict[str, Any]], *, wide: bool = False) -> str:
     if wide:
         columns |= {
             "decided by": itemgetter("decided_by"),
-            "noticed": lambda one: estimated(one["detected_ms"]),
-            "outside": upstream_result,
+            "detected": lambda one: estimated(one["detected_ms"]),
+            "upstream": upstream_result,
         }
     return table(list(columns), [[cell(one) for cell in columns.values()] for one in changes])
 
 
 def estimated(value_ms: int | None) -> str:
-    """Return an estimate as people read it; "" when there is none."""
+    """Format an estimated duration; "" if there is none."""
     return "" if value_ms is None else f"~{value_ms} ms"
 
 
 def upstream_result(change: Mapping[str, Any]) -> str:
-    """Return whether the outside has learnt of a change."""
+    """Return whether the upstream router has responded to the new gateway."""
     match change["outside"]:
         case "answered":
-            return f"answered after {change['outside_ms']} ms"
+            return f"responded after {change['outside_ms']} ms"
         case "silent":
-            return "has not learnt"
+            return "no response"
         case "unknown":
-            return "not known"
+            return "unknown"
         case other:
             return str(other)
 
 
 def format_time_ms(at_ms: int) -> str:
-    """Return unix milliseconds as people read them."""
+    """Format a Unix time in milliseconds as UTC."""
     return datetime.fromtimestamp(at_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]
 
 
 def wait_moved(client: Client, moves: list[dict[str, Any]], timeout_s: float) -> None:
-    """Return once each router is carried where it should be; raises Timeout naming those that are not."""
+    """Wait until each router is active on its target gateway. Raises Timeout, naming one that is not."""
     deadline = time.monotonic() + timeout_s
     while True:
         active = {one["name"]: one["active"] for one in client.get("/v1/gateways")["routers"]}
@@ -263,6 +278,6 @@ def wait_moved(client: Client, moves: list[dict[str, Any]], timeout_s: float) ->
                 f"{len(late)} of {len(moves)} routers have not moved after {timeout_s:g} s",
                 code="not_moved",
                 evidence=f"Router/{first['router']} is on {active[first['router']] or 'none'}, not on {first['to']}",
-                hint="what is wanted is recorded and goes on; see `ovenbird status` and `ovenbird gateway list`",
+                hint="the moves are recorded and remain pending; see `ovenbird status` and `ovenbird gateway list`",
             )
         time.sleep(POLL_S)

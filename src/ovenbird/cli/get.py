@@ -19,7 +19,7 @@ from ovenbird.model.errors import Unavailable
 
 POLL_S = 1.0
 Cell = Callable[[Mapping[str, Any], Mapping[str, Any]], Any]
-"""From an object's spec and what was assigned to it, one cell."""
+"""Computes one cell from an object's spec and assigned values."""
 
 COLUMNS: dict[str, dict[str, Cell]] = {
     "ExternalNetwork": {
@@ -29,7 +29,7 @@ COLUMNS: dict[str, dict[str, Cell]] = {
         "gateway": lambda spec, _: spec.get("gateway"),
     },
     "SecurityGroup": {
-        "in": lambda spec, _: _counted(spec.get("in")) or "answers only",
+        "in": lambda spec, _: _counted(spec.get("in")) or "replies only",
         "out": lambda spec, _: _counted(spec.get("out")) or "everything",
     },
     "Network": {
@@ -40,7 +40,7 @@ COLUMNS: dict[str, dict[str, Cell]] = {
     },
     "Router": {
         "external": lambda spec, _: ", ".join(
-            leg["network"] for leg in (spec.get("external"), *spec.get("further", ())) if leg
+            each["network"] for each in (spec.get("external"), *spec.get("further", ())) if each
         ),
         "address": lambda spec, assigned: (
             ", ".join([assigned["address"], *assigned.get("others", ())])
@@ -79,7 +79,7 @@ COLUMNS: dict[str, dict[str, Cell]] = {
         "encrypted": lambda spec, _: scalar(bool(spec.get("tls"))),
     },
 }
-"""What fits a terminal of 80 columns."""
+"""The default columns, which fit in 80 characters."""
 
 WIDE_COLUMNS: dict[str, dict[str, Cell]] = {
     "ExternalNetwork": {
@@ -120,7 +120,7 @@ WIDE_COLUMNS: dict[str, dict[str, Cell]] = {
         "mtu": lambda spec, _: spec.get("underlay_mtu", 1500),
     },
 }
-"""What `-o wide` shows beside it."""
+"""The columns that `-o wide` adds."""
 
 
 def _counted(rules: Sequence[Any] | None) -> str:
@@ -159,12 +159,14 @@ def tables(objects: Sequence[Mapping[str, Any]], *, wide: bool = False) -> str:
         ]
         if rows:
             parts.append(table([kind, *columns, "revision"], rows))
-    return "\n\n".join(parts) or "nothing is declared"
+    return "\n\n".join(parts) or "no objects found"
 
 
 @click.command(
-    epilog=f"Kinds: {', '.join(ALIASES)}; also in the plural and short (net, extnet, fip, lb, sg)."
-    "  Examples: ovenbird get ports · ovenbird get port/web · ovenbird get ports --network blue -o wide"
+    epilog=(
+        f"Kinds: {', '.join(ALIASES)}. Plurals and short forms (net, extnet, fip, lb, sg) work too.\n\nExamples: "
+        "ovenbird get ports · ovenbird get port/web · ovenbird get ports --network blue -o wide"
+    )
 )
 @objects_argument(required=False)
 @click.option(
@@ -172,20 +174,20 @@ def tables(objects: Sequence[Mapping[str, Any]], *, wide: bool = False) -> str:
     type=WORD,
     metavar="NAME",
     shell_complete=complete_kind("Network"),
-    help="Only what is in this network.",
+    help="Show only objects in this network.",
 )
-@click.option("-w", "--watch", is_flag=True, help="Go on, and show what changes, until Ctrl-C.")
+@click.option("-w", "--watch", is_flag=True, help="Keep printing changes until Ctrl-C.")
 @wide_output_option
 @click.pass_obj
 def get(servers: Servers, words: tuple[str, ...], network: str | None, watch: bool, output: str) -> None:
     """List declared objects.
 
-    All but hosts, those of a KIND, or those that are named. With -o yaml they are printed as declarations that can be
-    applied again; -o wide shows more columns.
+    Lists the named objects, all objects of a KIND, or, without arguments, everything except Host and Cluster objects.
+    -o yaml prints manifests that can be applied again, and -o wide shows more columns.
     """
     kind, wanted = named(words)
     if watch and output in ("json", "yaml"):
-        raise click.UsageError("--watch shows tables; ask again for data")
+        raise click.UsageError("--watch cannot be used with -o json or -o yaml")
     client = servers.client()
     if watch:
         follow(lambda: _select(client, kind, wanted, network), wide=output == WIDE)
@@ -199,7 +201,7 @@ def get(servers: Servers, words: tuple[str, ...], network: str | None, watch: bo
 
 
 def _select(client: Client, kind: str, wanted: Sequence[tuple[str, str]], network: str | None) -> dict[str, Any]:
-    """Return the answer of the API with the objects that are meant. One that is named and missing is an error."""
+    """Return the API response with only the selected objects. A named object that is missing is an error."""
     if wanted:
         objects = [_listed(client.get(path_to("objects", *each))) for each in wanted]
         answer = {"revision": max(one["revision"] for one in objects), "objects": objects}
@@ -208,33 +210,33 @@ def _select(client: Client, kind: str, wanted: Sequence[tuple[str, str]], networ
     if network:
         answer["objects"] = [one for one in answer["objects"] if network in _networks(one)]
         if not answer["objects"]:
-            client.get(path_to("objects", "Network", network))  # says so when there is no such network
+            client.get(path_to("objects", "Network", network))  # fails if the network does not exist
     return answer
 
 
 def _listed(described: Mapping[str, Any]) -> dict[str, Any]:
-    """Return of one object what a list has of each."""
+    """Reduce a detailed object to the fields of a listing."""
     return {key: described[key] for key in ("kind", "name", "spec", "assigned", "revision") if key in described}
 
 
 def _networks(one: Mapping[str, Any]) -> list[str]:
-    """Return the networks that an object is, or is in."""
+    """Return the networks that an object belongs to, or its own name if it is a network."""
     spec = one["spec"]
-    legs = [spec.get("external") or {}, *spec.get("further", ())] if one["kind"] == "Router" else []
+    externals = [spec.get("external") or {}, *spec.get("further", ())] if one["kind"] == "Router" else []
     own = [one["name"]] if one["kind"] in ("Network", "ExternalNetwork") else []
-    return [*own, *(leg["network"] for leg in (spec, *legs) if "network" in leg)]
+    return [*own, *(each["network"] for each in (spec, *externals) if "network" in each)]
 
 
-def follow(look: Callable[[], dict[str, Any]], *, wide: bool) -> None:
-    """Show objects, and then those that change, until interrupted."""
+def follow(fetch: Callable[[], dict[str, Any]], *, wide: bool) -> None:
+    """Print the objects, and then each change, until interrupted."""
     before: dict[tuple[str, str], Mapping[str, Any]] | None = None
     while True:
         try:
-            now = {(one["kind"], one["name"]): one for one in look()["objects"]}
+            now = {(one["kind"], one["name"]): one for one in fetch()["objects"]}
         except Unavailable as error:
             if before is None:
                 raise
-            say(f"cannot ask just now: {error.message}")
+            say(f"temporarily unavailable: {error.message}")
         else:
             if before is None:
                 click.echo(tables(list(now.values()), wide=wide))
@@ -243,18 +245,18 @@ def follow(look: Callable[[], dict[str, Any]], *, wide: bool) -> None:
                 if changed:
                     click.echo("\n" + tables(changed, wide=wide))
                 for kind, name in sorted(before.keys() - now):
-                    click.echo(f"\n{kind}/{name} is deleted")
+                    click.echo(f"\n{kind}/{name} deleted")
             before = now
         time.sleep(POLL_S)
 
 
 def show(answer: Any, objects: Sequence[Mapping[str, Any]], output: str) -> None:
-    """Print objects; as YAML they are declarations, which can be applied again."""
+    """Print objects. The YAML form is a manifest that can be applied again."""
     if output == "yaml":
         from ovenbird.model.yaml_text import yaml_documents
 
-        declarations = [{key: one[key] for key in ("kind", "name", "spec")} for one in objects]
-        click.echo(yaml_documents(declarations).rstrip("\n"))
+        manifests = [{key: one[key] for key in ("kind", "name", "spec")} for one in objects]
+        click.echo(yaml_documents(manifests).rstrip("\n"))
     else:
         wide = output == WIDE
         emit(answer, "table" if wide else output, lambda: tables(objects, wide=wide))

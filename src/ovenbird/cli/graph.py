@@ -1,4 +1,4 @@
-"""`ovenbird graph`: what is declared as a drawing, with who carries each router now."""
+"""`ovenbird graph`: draws the declared topology with each router's active gateway."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from ovenbird.client.client import path_to
 
 FORMATS = ("mermaid", "svg", "dot", "json")
 MAX_PORTS = 8
-"""Of a network that are drawn one by one; more are one box with their number."""
+"""A network with more ports than this gets a single box with their count."""
 _MERMAID = {"ExternalNetwork": '{{"%s"}}', "Router": '(("%s"))', "Network": '["%s"]', "Port": '("%s")'}
 _BREAK = "\\n"
-"""Of a line, as Graphviz reads it."""
+"""A line break in Graphviz syntax."""
 _DOT = {"ExternalNetwork": "hexagon", "Router": "circle", "Network": "box", "Port": "ellipse"}
 
 
@@ -44,7 +44,7 @@ class Edge:
 
 
 def _format_option(function: Any) -> Any:
-    """Give a verb the option -o with forms of drawings."""
+    """Add the option -o with the diagram formats."""
     decorated: Any = output_option(function)
     option = decorated.__click_params__[-1]
     option.type, option.default = click.Choice(FORMATS), FORMATS[0]
@@ -55,23 +55,24 @@ def _format_option(function: Any) -> Any:
 @_format_option
 @click.pass_obj
 def graph(servers: Servers, output: str) -> None:
-    """Draw what is declared, and who carries it now.
+    """Draw the network topology as Mermaid, SVG or Graphviz.
 
-    As text for Mermaid, which Markdown pages of many sites draw, as a picture for browsers, or for Graphviz.
+    The diagram shows the declared objects, each router's active gateway and each workload's host. Many sites render
+    Mermaid inside Markdown; SVG opens in a browser.
     """
     client = servers.client()
     objects = client.get(path_to("objects"))["objects"]
     routers = client.get(path_to("gateways"))["routers"]
     places = {each["port"]: each["node"] for each in client.get(path_to("attachments"))["attachments"]}
-    nodes, edges = build_graph(objects, {each["name"]: each["active"] or "nobody" for each in routers}, places)
+    nodes, edges = build_graph(objects, {each["name"]: each["active"] or "none" for each in routers}, places)
     draw = {"mermaid": mermaid, "svg": svg, "dot": dot, "json": as_json}[output]
     click.echo(draw(nodes, edges))
 
 
 def build_graph(
-    objects: Sequence[Mapping[str, Any]], carriers: Mapping[str, str], places: Mapping[str, str]
+    objects: Sequence[Mapping[str, Any]], active: Mapping[str, str], places: Mapping[str, str]
 ) -> tuple[list[Node], list[Edge]]:
-    """Return boxes and lines; `carriers`: router's leg -> gateway, `places`: port -> host."""
+    """Return the nodes and edges. `active` maps gateway ports to gateways, and `places` maps ports to hosts."""
     of_kind: dict[str, list[Mapping[str, Any]]] = defaultdict(list)
     for each in objects:
         of_kind[each["kind"]].append(each)
@@ -79,7 +80,7 @@ def build_graph(
     edges: list[Edge] = []
     for each in of_kind["Router"]:
         nodes.append(_node(each))
-        edges += _gateway_edges(each, carriers)
+        edges += _gateway_edges(each, active)
     for each in of_kind["Network"]:
         nodes.append(_node(each, each["spec"]["cidr"]))
         if router := each["spec"].get("router"):
@@ -102,17 +103,17 @@ def _node(declared: Mapping[str, Any], *more: str) -> Node:
     return Node(f"{declared['kind']}/{declared['name']}", declared["kind"], (declared["name"], *more))
 
 
-def _gateway_edges(router: Mapping[str, Any], carriers: Mapping[str, str]) -> Iterator[Edge]:
-    """Yield a router's lines to the outside, each with the gateways that carry it now."""
+def _gateway_edges(router: Mapping[str, Any], active: Mapping[str, str]) -> Iterator[Edge]:
+    """Yield a router's edges to its external networks, labeled with the active gateways."""
     name, spec = router["name"], router["spec"]
-    for at, leg in enumerate((spec["external"], *spec.get("further", ())) if spec.get("external") else ()):
-        own = (f"{name}_{leg['network']}",) if at else (name, *(f"{name}_{number}" for number in range(1, 6)))
-        gateways = dict.fromkeys(carriers[each] for each in own if each in carriers)
-        yield Edge(f"ExternalNetwork/{leg['network']}", f"Router/{name}", ", ".join(gateways))
+    for at, external in enumerate((spec["external"], *spec.get("further", ())) if spec.get("external") else ()):
+        own = (f"{name}_{external['network']}",) if at else (name, *(f"{name}_{number}" for number in range(1, 6)))
+        gateways = dict.fromkeys(active[each] for each in own if each in active)
+        yield Edge(f"ExternalNetwork/{external['network']}", f"Router/{name}", ", ".join(gateways))
 
 
 def _inbound_edges(declared: Mapping[str, Any], boxes: Mapping[str, str]) -> Iterator[Edge]:
-    """Yield the lines by which an address outside leads to ports."""
+    """Yield the edges from a floating IP's or load balancer's external network to its ports."""
     spec, address = declared["spec"], declared.get("assigned", {}).get("address", "")
     outside = f"ExternalNetwork/{spec['network']}"
     if declared["kind"] == "FloatingIP":
@@ -126,7 +127,7 @@ def _inbound_edges(declared: Mapping[str, Any], boxes: Mapping[str, str]) -> Ite
 def _ports(
     network: str, ports: Sequence[Mapping[str, Any]], places: Mapping[str, str]
 ) -> Iterator[tuple[Node, list[str]]]:
-    """Yield the boxes of a network's ports, with the ports that each stands for."""
+    """Yield the nodes for a network's ports, each with the ports that it represents."""
     if len(ports) > MAX_PORTS:
         yield Node(f"Port/*{network}", "Port", (f"{len(ports)} ports",)), [each["name"] for each in ports]
         return
@@ -136,7 +137,7 @@ def _ports(
 
 
 def mermaid(nodes: Sequence[Node], edges: Sequence[Edge]) -> str:
-    """Return a flowchart of Mermaid."""
+    """Return a Mermaid flowchart."""
     ids = {node.id: f"n{at}" for at, node in enumerate(nodes)}
     lines = ["flowchart TD"]
     lines += [f"  {ids[node.id]}{_MERMAID[node.kind] % '<br>'.join(node.lines)}" for node in nodes]
@@ -147,7 +148,7 @@ def mermaid(nodes: Sequence[Node], edges: Sequence[Edge]) -> str:
 
 
 def dot(nodes: Sequence[Node], edges: Sequence[Edge]) -> str:
-    """Return a graph of Graphviz."""
+    """Return a Graphviz graph."""
     lines = ["graph network {"]
     lines += [f'  "{node.id}" [label="{_BREAK.join(node.lines)}", shape={_DOT[node.kind]}];' for node in nodes]
     lines += [f'  "{edge.source}" -- "{edge.target}" [label="{edge.label}"];' for edge in edges]
@@ -155,5 +156,5 @@ def dot(nodes: Sequence[Node], edges: Sequence[Edge]) -> str:
 
 
 def as_json(nodes: Sequence[Node], edges: Sequence[Edge]) -> str:
-    """Return boxes and lines as data."""
+    """Return the nodes and edges as JSON."""
     return json.dumps({"nodes": [asdict(node) for node in nodes], "edges": [asdict(edge) for edge in edges]}, indent=2)

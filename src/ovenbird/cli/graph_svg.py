@@ -1,4 +1,4 @@
-"""The drawing of `ovenbird graph` as SVG: a layer for each kind, from the outside to workloads, ordered by name."""
+"""Renders `ovenbird graph` as SVG: one row per kind, from external networks down to workloads, sorted by name."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 _LAYERS = ("ExternalNetwork", "Router", "Network", "Port")
 _ROUND = {"ExternalNetwork": 0, "Router": 20, "Network": 0, "Port": 8}
-"""Corners of boxes."""
+"""Corner radius of each kind's box."""
 _LETTER, _LINE, _GAP, _LAYER = 7.5, 16, 24, 130
 """Pixels."""
 _STYLE = (
@@ -21,7 +21,7 @@ _STYLE = (
 
 
 def svg(nodes: Sequence[Node], edges: Sequence[Edge]) -> str:
-    """Return a drawing that browsers show."""
+    """Return the diagram as SVG."""
     layers = [[node for node in nodes if node.kind == kind] for kind in _LAYERS]
     widths = {node.id: 20 + _LETTER * max(map(len, node.lines)) for node in nodes}
     spans = [sum(widths[node.id] + _GAP for node in layer) for layer in layers]

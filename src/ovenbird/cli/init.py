@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from ovenbird.pki.token import Token
 
 UP_S = 90.0
-"""Databases, controller and switch of a slow host are up by then."""
+"""Long enough for the databases, the controller and Open vSwitch to start on a slow host."""
 
 
 def _uplinks(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
@@ -38,10 +38,12 @@ def _uplinks(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ..
 
 
 def parse_roles(_ctx: click.Context, _param: click.Parameter, value: str) -> tuple[str, ...]:
-    """Return the roles in an option's value."""
+    """Parse a comma-separated list of roles."""
     words = tuple(word.strip() for word in value.split(",") if word.strip())
     if unknown := set(words) - {"central", "gateway", "compute"}:
-        raise click.BadParameter(f"unknown: {', '.join(sorted(unknown))}; roles are central, gateway, compute")
+        raise click.BadParameter(
+            f"unknown role: {', '.join(sorted(unknown))}; valid roles are central, gateway, compute"
+        )
     return words
 
 
@@ -51,21 +53,26 @@ ignore_firewall_option = click.option(
 
 
 def host_options(function: Any) -> Any:
-    """Give a verb the options that say what a host cannot find out."""
+    """Add the options that `init` and `join` share."""
     for option in (
-        click.option("--dry-run", is_flag=True, help="Check everything, change nothing."),
+        click.option("--dry-run", is_flag=True, help="Run the preflight checks without changing anything."),
         ignore_firewall_option,
         click.option(
-            "-y", "--yes", is_flag=True, help="Install packages and units without asking, where there is no .deb."
+            "-y", "--yes", is_flag=True,
+            help="Install packages and systemd units without asking (not needed with the .deb).",
         ),
         click.option("--name", type=WORD, default="", help="Name of this host.  [default: its hostname]"),
-        click.option("--address", type=WORD, default="", help="Its address for the other hosts.  [default: found out]"),
         click.option(
-            "--roles", callback=parse_roles, default="", metavar="ROLE,...", help="central, gateway, compute."
+            "--address", type=WORD, default="",
+            help="Address at which other hosts reach this host.  [default: detected]",
+        ),
+        click.option(
+            "--roles", callback=parse_roles, default="", metavar="ROLE,...",
+            help="Roles of this host: central, gateway, compute.",
         ),
         click.option(
             "--uplink", "uplinks", multiple=True, callback=_uplinks, metavar="NET=IF",
-            help="Interface that leads to a physical network, such as ext=eth1; repeat for more.",
+            help="Interface that connects to a physical network, such as ext=eth1. Repeatable.",
         ),
     ):  # fmt: skip
         function = option(function)
@@ -81,27 +88,28 @@ def host_options(function: Any) -> Any:
     type=click.Choice(["raft", "active-backup"]),
     default="raft",
     show_default=True,
-    help="active-backup is for two hosts, or where Pacemaker runs; --address is then the one that all databases share.",
+    help=(
+        "Database model. Use active-backup for two hosts or with Pacemaker; --address is then the databases' "
+        "virtual IP."
+    ),
 )
 @click.option(
     "--host-address",
     type=WORD,
     default="",
-    help="With active-backup: this host's own address for the other hosts.  [default: found out]",
+    help="With active-backup: the address at which other hosts reach this host.  [default: detected]",
 )
-@click.option(
-    "--load-balancer", is_flag=True, help="With active-backup: --address is that of a load balancer of yours."
-)
+@click.option("--load-balancer", is_flag=True, help="With active-backup: --address belongs to your own load balancer.")
 @click.option(
     "--accept-risk",
     type=click.Choice(["two-actives"]),
-    help="Keep databases on two hosts though both may become active.",
+    help="Allow active-backup on two hosts even though both could become active.",
 )
 @click.option(
     "--print",
     "prints",
     is_flag=True,
-    help="With active-backup: print what pcs or crm would need to set the same up by hand, and change nothing.",
+    help="With active-backup: print the equivalent pcs and crm commands without changing anything.",
 )
 @ca_options
 @host_options
@@ -124,10 +132,10 @@ def init(
     dry_run: bool,
     output: str,
 ) -> None:
-    """Make this host the first of a new cluster.
+    """Create a new cluster with this host as its first member.
 
-    Databases, gateway and workloads may all be on it; `ovenbird host add` invites more hosts. Everything that is in
-    the way is told before anything is changed, and the command may be repeated.
+    By default the host gets the roles central and compute, and also gateway if it has an --uplink. Add more hosts with
+    `ovenbird host add`. All preflight checks run before anything is changed, and it is safe to run the command again.
     """
     from ovenbird.install.bootstrap import create_cluster, known_cluster
     from ovenbird.install.system_setup import missing_setup
@@ -137,39 +145,39 @@ def init(
 
     layout, own_ca = Layout(), _external_ca(ca_cert, ca_key)
     preflight = _preflight(ignore_firewall=ignore_firewall or prints)
-    cluster, lack = known_cluster(layout), missing_setup()
+    cluster, missing = known_cluster(layout), missing_setup()
     is_new = cluster is None
-    backups = {
+    active_backup = {
         "databases": databases, "address": address, "load_balancer": load_balancer, "accepted_risk": accept_risk or ""
     }  # fmt: skip
     if cluster is None:
         host = _detect_host(name, *_own_address(databases, address, host_address), uplinks)
         wanted = roles or ("central", *(["gateway"] if uplinks else []), "compute")
         if Role.CENTRAL.value not in wanted:
-            raise UserError("the first host keeps the databases", hint="give it the role central, too")
-        asked = (_valid_cluster_name(cluster_name), host, [Role(role) for role in wanted], layout)
-        settings = backups if databases != "raft" else {}
-        cluster = preflight.first_host(*asked, lack.packages, settings)
+            raise UserError("the first host must be a central host", hint="add central to --roles")
+        arguments = (_valid_cluster_name(cluster_name), host, [Role(role) for role in wanted], layout)
+        settings = active_backup if databases != "raft" else {}
+        cluster = preflight.first_host(*arguments, missing.packages, settings)
         if prints:
             return _print_resources(cluster)
         own = host.name
-        _prepare_system(lack, yes=yes, dry_run=dry_run)
+        _prepare_system(missing, yes=yes, dry_run=dry_run)
         if not dry_run:
-            # Debian's tools see more by now.
-            create_cluster(preflight.first_host(*asked, (), settings) if lack else cluster, layout, own_ca)
+            # Check again: the newly installed tools can detect more.
+            create_cluster(preflight.first_host(*arguments, (), settings) if missing else cluster, layout, own_ca)
             if cluster.is_active_backup and read_shared() is None:
                 write_shared(new_shared())
     else:
         own = layout.node_file.read_text("utf-8").strip()
         if own_ca is not None:
-            hint = "`ovenbird cert rotate-ca --ca-cert FILE --ca-key FILE` replaces it"
-            raise UserError(f"cluster {cluster.name} has its authority already", code="has_authority", hint=hint)
-        say(f"{own} is in cluster {cluster.name} already")
+            hint = "to replace it, run `ovenbird cert rotate-ca --ca-cert FILE --ca-key FILE`"
+            raise UserError(f"cluster {cluster.name} already has a CA", code="has_authority", hint=hint)
+        say(f"{own} is already in cluster {cluster.name}")
         preflight.member(own, cluster)
-        _prepare_system(lack, yes=yes, dry_run=dry_run)
-    _finish(cluster, own, changed=is_new or bool(lack), dry_run=dry_run, output=output)
+        _prepare_system(missing, yes=yes, dry_run=dry_run)
+    _finish(cluster, own, changed=is_new or bool(missing), dry_run=dry_run, output=output)
     if not dry_run and len(cluster.hosts) == 1:
-        say("next: `ovenbird host add NAME` prints what to type on another host")
+        say("next: run `ovenbird host add NAME` to get the join command for another host")
 
 
 @click.command(epilog="Example: ovenbird join TOKEN --uplink ext=eth1")
@@ -191,11 +199,13 @@ def join(
     replace_ca: bool,
     output: str,
 ) -> None:
-    """Make this host part of a cluster.
+    """Join this host to an existing cluster.
 
-    TOKEN is what `ovenbird host add` has printed on a host of that cluster. The first three hosts keep the databases,
-    unless the token or --roles says otherwise. All problems are reported before anything is changed, and the command
-    may be repeated. A host of the cluster whose certificate has expired gets a new one, and keeps all that it has.
+    Get TOKEN by running `ovenbird host add` on a host of that cluster. The first three hosts become central hosts,
+    unless the token or --roles specifies otherwise. All preflight checks run before anything is changed, and it is safe
+    to run the command again.
+
+    On a host that is already in the cluster, the command replaces an expired certificate and keeps everything else.
     """
     from ovenbird.install.bootstrap import join_cluster, known_cluster
     from ovenbird.install.system_setup import missing_setup
@@ -205,46 +215,46 @@ def join(
     from ovenbird.pki.join_client import JoinClient
     from ovenbird.pki.renewal import is_certified, renew_with_token
 
-    layout, invited = Layout(), _host_token(token, roles)
+    layout, join_token = Layout(), _host_token(token, roles)
     preflight = _preflight(ignore_firewall=ignore_firewall)
-    cluster, lack = known_cluster(layout), missing_setup()
+    cluster, missing = known_cluster(layout), missing_setup()
     is_new = cluster is None
-    if cluster is not None and cluster.name != invited.cluster:
+    if cluster is not None and cluster.name != join_token.cluster:
         raise Refused(
-            f"this host is in cluster {cluster.name}, and the token is of {invited.cluster}",
+            f"this host is in cluster {cluster.name}, but the token is for cluster {join_token.cluster}",
             code="another_cluster",
-            hint="a host leaves its cluster by `ovenbird host remove` there",
+            hint="first remove this host from its current cluster with `ovenbird host remove`",
         )
     if cluster is None:
-        host = _check_token_host(invited.host, _detect_host(name, address, "--address", uplinks))
-        door = JoinClient(invited)
-        preflight.joining_host(door, host, roles, layout, lack.packages)
-        _prepare_system(lack, yes=yes, dry_run=dry_run)
+        host = _check_token_host(join_token.host, _detect_host(name, address, "--address", uplinks))
+        client = JoinClient(join_token)
+        preflight.joining_host(client, host, roles, layout, missing.packages)
+        _prepare_system(missing, yes=yes, dry_run=dry_run)
         if dry_run:
-            say(f"{host.name} can join {invited.cluster}; nothing was changed")
-            told = {"cluster": invited.cluster, "host": host.name, "address": host.address}
-            emit({**told, "changed": True, "dry_run": True}, output, str)
+            say(f"{host.name} can join {join_token.cluster}; nothing was changed")
+            result = {"cluster": join_token.cluster, "host": host.name, "address": host.address}
+            emit({**result, "changed": True, "dry_run": True}, output, str)
             return
-        if lack:
-            preflight.joining_host(door, host, roles, layout)  # Debian's tools see more
-        cluster = join_cluster(door, host, [Role(role) for role in roles], layout, _store_corosync_secrets)
+        if missing:
+            preflight.joining_host(client, host, roles, layout)  # the newly installed tools can detect more
+        cluster = join_cluster(client, host, [Role(role) for role in roles], layout, _store_corosync_secrets)
     else:
-        door = JoinClient(invited)
-        preflight.member(invited.host, cluster)
-        is_new = not is_certified(layout, door, replace_ca=replace_ca)
-        _prepare_system(lack, yes=yes, dry_run=dry_run)
+        client = JoinClient(join_token)
+        preflight.member(join_token.host, cluster)
+        is_new = not is_certified(layout, client, replace_ca=replace_ca)
+        _prepare_system(missing, yes=yes, dry_run=dry_run)
         if not is_new:
-            say(f"{invited.host} is in cluster {cluster.name} already")
+            say(f"{join_token.host} is already in cluster {cluster.name}")
         elif dry_run:
-            say(f"{invited.host} would get a new certificate of cluster {cluster.name}")
+            say(f"{join_token.host} would get a new certificate from cluster {cluster.name}")
         else:
-            cluster = renew_with_token(door, layout)
-            say(f"{invited.host} has a new certificate of cluster {cluster.name}")
-    _finish(cluster, invited.host, changed=is_new or bool(lack), dry_run=dry_run, output=output)
+            cluster = renew_with_token(client, layout)
+            say(f"{join_token.host} has a new certificate from cluster {cluster.name}")
+    _finish(cluster, join_token.host, changed=is_new or bool(missing), dry_run=dry_run, output=output)
 
 
 def _host_token(text: str, roles: Sequence[str]) -> Token:
-    """Read a token, and refuse what the cluster would refuse only after packages have been installed."""
+    """Parse a token and check its scope now, before any packages are installed."""
     from ovenbird.pki.token import Purpose, read_token
 
     token = read_token(text)
@@ -268,15 +278,15 @@ def _print_resources(cluster: Cluster) -> None:
     from ovenbird.plan.pacemaker.site import site_on
 
     if not cluster.is_active_backup:
-        raise UserError("only active-backup databases run under Pacemaker", hint="--databases active-backup")
+        raise UserError("only active-backup databases run under Pacemaker", hint="add --databases active-backup")
     site = site_on(cluster, asyncio.run(own_addresses()))
     click.echo("\n".join(["# either", *pcs(site, alone=True), "# or", *crm(site, alone=True)]))
 
 
-def _store_corosync_secrets(told: Mapping[str, str]) -> None:
+def _store_corosync_secrets(secrets: Mapping[str, str]) -> None:
     from ovenbird.pacemaker.shared import SharedSecrets, write_shared
 
-    write_shared(SharedSecrets.from_json(told))
+    write_shared(SharedSecrets.from_json(secrets))
 
 
 def _external_ca(ca_cert: Path | None, ca_key: Path | None) -> CertificateAuthority | None:
@@ -287,11 +297,11 @@ def _external_ca(ca_cert: Path | None, ca_key: Path | None) -> CertificateAuthor
 
 
 def _own_address(databases: str, address: str, host_address: str) -> tuple[str, str]:
-    """Return the first host's address, if it was given, and the option that gives it."""
+    """Return the first host's address, if it was given, and the name of the option that sets it."""
     if databases != "raft":
         return host_address, "--host-address"
     if address and host_address not in ("", address):
-        raise UserError("with Raft, --address and --host-address are the same address", hint="give only one")
+        raise UserError("with Raft, --address and --host-address must be the same", hint="give only one of them")
     return host_address or address, "--address"
 
 
@@ -308,9 +318,9 @@ def _detect_host(name: str, address: str, option: str, uplinks: dict[str, str]) 
 def _check_token_host(name: str, host: ThisHost) -> ThisHost:
     if host.name != name:
         raise UserError(
-            f"the token is for {name}, and this host is {host.name}",
+            f"the token is for {name}, but this host is {host.name}",
             code="another_host",
-            hint=f"`ovenbird host add {host.name}` prints one for it; or --name {name}",
+            hint=f"get a token with `ovenbird host add {host.name}`, or pass --name {name}",
         )
     return host
 
@@ -322,39 +332,39 @@ def _valid_cluster_name(cluster_name: str) -> str:
     from ovenbird.model.names import NAME_PATTERN
 
     if not re.fullmatch(NAME_PATTERN, cluster_name):
-        raise UserError(f"{cluster_name!r} cannot be a cluster's name", hint=name_hint(cluster_name))
+        raise UserError(f"{cluster_name!r} is not a valid cluster name", hint=name_hint(cluster_name))
     return cluster_name
 
 
-def _prepare_system(lack: MissingSetup, *, yes: bool, dry_run: bool) -> None:
-    """Do the system's part where the Debian package has not done it, once somebody agrees."""
+def _prepare_system(missing: MissingSetup, *, yes: bool, dry_run: bool) -> None:
+    """Install the packages and units that the Debian package would have installed, after confirmation."""
     from ovenbird.install.system_setup import apply_setup
 
-    if not lack:
+    if not missing:
         return
-    steps = lack.steps()
+    steps = missing.steps()
     if not (yes or dry_run or sys.stdin.isatty()):
         raise UserError(
-            "this host needs changes that the Debian package would have made; nothing was changed",
+            "this host needs the system setup that the Debian package normally does; nothing was changed",
             code="not_agreed",
-            hint="--yes agrees to them",
+            hint="pass --yes to confirm these steps",
             problems=[Problem(message=step) for step in steps],
         )
-    say("\n".join([f"this host {'would get' if dry_run else 'gets'}, as the Debian package would do it:", *steps]))
+    say("\n".join([f"these setup steps {'would' if dry_run else 'will'} run, as with the Debian package:", *steps]))
     if dry_run:
         return
     if not yes:
-        click.confirm("Go on?", abort=True, err=True)
-    apply_setup(lack)
+        click.confirm("Continue?", abort=True, err=True)
+    apply_setup(missing)
 
 
 def _finish(cluster: Cluster, own: str, *, changed: bool, dry_run: bool, output: str) -> None:
-    """Start the agent, wait for it, and tell what this host is now."""
+    """Start the agent, wait for it, and print the host's cluster and roles."""
     from ovenbird.install.service import await_up, start
 
     host = cluster.host(own)
     roles: Sequence[Role] = sorted(host.roles, key=lambda role: role.value) if host is not None else ()
-    told = {
+    result = {
         "cluster": cluster.name,
         "host": own,
         "address": host.address if host is not None else "",
@@ -364,9 +374,9 @@ def _finish(cluster: Cluster, own: str, *, changed: bool, dry_run: bool, output:
         "dry_run": dry_run,
     }
     if not dry_run and host is not None:
-        if start(anew=changed):
+        if start(restart=changed):
             asyncio.run(await_up(cluster, host, timeout_s=UP_S))
         else:
-            say("this host has no systemd: keep `ovenbird agent` running yourself")
+            say("this host has no systemd: run `ovenbird agent` under your own supervisor")
     verb = "would be" if dry_run else "is"
-    emit(told, output, lambda: f"{own} {verb} in cluster {cluster.name}: {', '.join(role.value for role in roles)}")
+    emit(result, output, lambda: f"{own} {verb} in cluster {cluster.name}: {', '.join(role.value for role in roles)}")

@@ -1,6 +1,6 @@
-"""Names of kinds and objects as people type them: any case, plurals, short forms, `port/web`.
+"""Parses kinds and object names on the command line: any case, plurals, short forms, and `port/web`.
 
-Kept apart from the model to stay light.
+This module does not import the model, so that it loads quickly.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ ALIASES: dict[str, tuple[str, ...]] = {
     "Host": (),
     "Cluster": (),
 }
-"""Kind -> short forms. Tests hold the kinds equal to those of the model."""
+"""Kind -> short forms. A test keeps the kinds equal to those of the model."""
 
 
 def _spellings() -> dict[str, str]:
@@ -43,18 +43,18 @@ SPELLINGS = _spellings()
 
 
 def kind_of(text: str) -> str:
-    """Return the kind that is meant; raises UserError with a near spelling."""
+    """Return the kind for a spelling. Raises UserError with a suggestion."""
     if kind := SPELLINGS.get(text.lower()):
         return kind
     import difflib
 
     near = difflib.get_close_matches(text.lower(), SPELLINGS, n=1)
-    hint = f'did you mean "{near[0]}"?' if near else f"kinds are {', '.join(ALIASES)}"
+    hint = f'did you mean "{near[0]}"?' if near else f"valid kinds: {', '.join(ALIASES)}"
     raise UserError(f'unknown kind "{text}"', code="unknown_kind", hint=hint)
 
 
 def objects_argument(*, required: bool) -> Callable[[F], F]:
-    """Give a verb the arguments `KIND NAME...` or `KIND/NAME...`, passed as `words`; shells complete them."""
+    """Add the arguments `KIND NAME...` or `KIND/NAME...`, passed as `words`, with shell completion."""
     return click.argument(
         "words", metavar="KIND [NAME]..." if required else "[KIND [NAME]...]", nargs=-1, required=required, type=WORD,
         shell_complete=complete_objects,
@@ -62,9 +62,9 @@ def objects_argument(*, required: bool) -> Callable[[F], F]:
 
 
 def named(words: Sequence[str]) -> tuple[str, list[tuple[str, str]]]:
-    """Return the kind, when one comes first, and the objects that are meant: `port a b`, `port/a net/b`.
+    """Return the leading kind, if any, and the objects named by `port a b` or `port/a net/b`.
 
-    Raises UserError when a word is no name, or a name has no kind.
+    Raises UserError if a name is invalid or has no kind.
     """
     first, *others = words or ("",)
     kind = "" if "/" in first or not first else kind_of(first)
@@ -80,14 +80,16 @@ def _named(kind: str, word: str) -> tuple[str, str]:
         return kind, word
     own = kind_of(before)
     if kind and own != kind:
-        raise UserError(f'"{word}" is no {kind}', hint="name one kind, or each object as KIND/NAME")
+        raise UserError(f'"{word}" is not of kind {kind}', hint="give a single kind, or write each object as KIND/NAME")
     if not name or "/" in name:
-        raise UserError(f'"{word}" names no {own}', hint=UNSET if not name else "names have no slash")
+        raise UserError(
+            f'"{word}" is not a valid {own} name', hint=UNSET if not name else "a name cannot contain a slash"
+        )
     return own, name
 
 
 def port_name(_ctx: click.Context, _param: click.Parameter, value: Any) -> Any:
-    """Take ports also as everything prints them: Port/web."""
+    """Accept port names also in the form that commands print: Port/web."""
     if isinstance(value, tuple):
         return tuple(dict.fromkeys(_named("Port", each)[1] for each in value))
     return _named("Port", value)[1]

@@ -1,4 +1,4 @@
-"""The API of this host, which is away for a moment whenever its agent starts anew: after each change of hosts."""
+"""Client for this host's API, which is briefly unavailable when the agent restarts after a host change."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from ovenbird.cli.escaping_client import EscapingClient
 from ovenbird.model.errors import Unavailable
 
 LOCK_TIMEOUT_S = 2.0
-"""From `systemctl start` until an agent holds its lock."""
+"""Time from `systemctl start` until the agent holds its lock."""
 START_TIMEOUT_S = 15.0
-"""And until it serves."""
+"""Time until the agent serves the API."""
 POLL_S = 0.1
 
 
 def is_central_host() -> bool:
-    """Whether this is a central host, as far as whoever asks may see that."""
+    """Whether this is a central host, as far as the current user's permissions show."""
     from ovenbird.model.cluster import Database
     from ovenbird.model.layout import Layout
 
@@ -28,7 +28,7 @@ def is_central_host() -> bool:
 
 @cache
 def is_expected() -> bool:
-    """Whether an agent runs here that serves the API, or is about to."""
+    """Whether an agent that serves the API is running or starting on this host."""
     from ovenbird.agent.lock import is_agent_running
     from ovenbird.model.layout import Layout
 
@@ -41,10 +41,10 @@ def is_expected() -> bool:
 
 
 class LocalClient(EscapingClient):
-    """Asks this host's API, and waits for it while the agent starts."""
+    """A client for this host's API that waits while the agent starts."""
 
     def responses(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
-        """Yield the only answer. A change that was taken is never sent again: that is a `Timeout`."""
+        """Yield the single response. A change that the server received is never resent; that raises `Timeout`."""
         deadline_s = time.monotonic() + min(timeout_s, START_TIMEOUT_S)
         while True:
             try:

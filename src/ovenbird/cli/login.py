@@ -1,4 +1,4 @@
-"""`ovenbird login` and `ovenbird context`: working with clusters from a machine that is no part of them."""
+"""`ovenbird login` and `ovenbird context`: remote access from a machine that is not part of the cluster."""
 
 from __future__ import annotations
 
@@ -27,39 +27,46 @@ REQUEST_TIMEOUT_S = 10.0
 @click.command(epilog="Example: ovenbird login - < token")
 @click.argument("token", required=False, default="")
 @click.option(
-    "--context", "name", type=WORD, default="", metavar="NAME", help="Its name here; that of the cluster unless given."
+    "--context",
+    "name",
+    type=WORD,
+    default="",
+    metavar="NAME",
+    help="Name for the new context.  [default: the cluster's name]",
 )
 @output_option
 @click.pass_obj
 def login(servers: Servers, token: str, name: str, output: str) -> None:
-    """Work with a cluster from this machine.
+    """Log in to a cluster from this machine.
 
-    TOKEN is what `ovenbird access add` has printed on a central host. Without it you are asked for it; - reads it from
-    stdin, where neither the shell's history nor other users of this machine see it.
+    Get TOKEN by running `ovenbird access add` on a central host. Omit TOKEN to be prompted for it, or use - to read it
+    from stdin; both keep it out of the shell history and the process list.
 
-    From then on all commands ask that cluster, unless --server, --lab or --context say otherwise, or this is a central
-    host.
+    The cluster becomes the current context. Commands use it unless you pass --server, --lab or --context, or run them
+    on a central host.
     """
     from ovenbird.pki.login_token import read_login
 
     if not token and sys.stdin.isatty():
         token = click.prompt("Token", hide_input=True, err=True)
-    told = read_login(sys.stdin.read() if token in ("", STDIN) else token)
-    name = name or servers.context or told.cluster
+    login_token = read_login(sys.stdin.read() if token in ("", STDIN) else token)
+    name = name or servers.context or login_token.cluster
     if not re.fullmatch(NAME_PATTERN, name):
-        raise UserError(f'"{name}" cannot be the name of a context', hint="a-z, 0-9, '-' and '.' may be in it")
-    context = _fetch_context(told)
+        raise UserError(f'"{name}" is not a valid context name', hint="use only a-z, 0-9, '-' and '.'")
+    context = _fetch_context(login_token)
     _check_free(name, context)
     contexts.store(name, context)
     contexts.choose(name)
     emit(
-        _context_json(name, context), output, lambda: f"{context.name} may {context.role} in cluster {context.cluster}"
+        _context_json(name, context),
+        output,
+        lambda: f"logged in to cluster {context.cluster} as {context.name} with role {context.role}",
     )
-    say(f'until {_day(context.expires_s)}; commands now ask it (context "{name}")')
+    say(f'access expires on {_day(context.expires_s)}; the current context is now "{name}"')
 
 
-def _fetch_context(told: LoginToken) -> contexts.Context:
-    """Return the context as the cluster tells it, once it has proven to be the token's."""
+def _fetch_context(login_token: LoginToken) -> contexts.Context:
+    """Verify the cluster's CA against the token, then fetch the context from the cluster."""
     import hashlib
     import ssl
 
@@ -67,30 +74,31 @@ def _fetch_context(told: LoginToken) -> contexts.Context:
     from ovenbird.client.remote import RemoteServer
 
     def known(trusted: str) -> str:
-        """Return those of an authority's certificates that the token names."""
+        """Return the CA certificates whose fingerprints are in the token."""
         found = re.findall(r"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----\n?", trusted)
         return "".join(
-            one for one in found if hashlib.sha256(ssl.PEM_cert_to_DER_cert(one)).hexdigest() in told.authorities
+            one for one in found if hashlib.sha256(ssl.PEM_cert_to_DER_cert(one)).hexdigest() in login_token.authorities
         )
 
-    anybody = Client([RemoteServer(address) for address in told.doors])
-    answers = (str(one.get("trusted", "")) for one in anybody.get_each("/v1/trusted", timeout_s=REQUEST_TIMEOUT_S))
+    unverified = Client([RemoteServer(address) for address in login_token.doors])
+    answers = (str(one.get("trusted", "")) for one in unverified.get_each("/v1/trusted", timeout_s=REQUEST_TIMEOUT_S))
     trusted = next(filter(None, map(known, answers)), "")
     if not trusted:
         raise UserError(
-            f"the hosts at {', '.join(told.doors)} are not of this token's cluster, or have another authority now",
+            f"the hosts at {', '.join(login_token.doors)} belong to another cluster, or their CA has changed "
+            "since this token was issued",
             code="another_cluster",
-            subject=told.cluster,
-            hint=f"`ovenbird access add {told.name}` on a central host prints a new token",
+            subject=login_token.cluster,
+            hint=f"run `ovenbird access add {login_token.name}` on a central host to get a new token",
         )
     first = contexts.Context(
-        cluster=told.cluster,
-        name=told.name,
+        cluster=login_token.cluster,
+        name=login_token.name,
         role="",
         expires_s=0,
-        doors=told.doors,
+        doors=login_token.doors,
         trusted=trusted,
-        secret=told.secret,
+        secret=login_token.secret,
     )
     client = Client(first.servers())
     answer = client.get("/v1/context", timeout_s=REQUEST_TIMEOUT_S)
@@ -98,24 +106,24 @@ def _fetch_context(told: LoginToken) -> contexts.Context:
 
 
 def _check_free(name: str, context: contexts.Context) -> None:
-    """Raise Refused where another cluster has that name here."""
+    """Raise Refused if a context with this name belongs to another cluster."""
     if name not in contexts.names():
         return
-    there = contexts.read(name)
-    if there.trusted != context.trusted and not set(there.doors) & set(context.doors):
-        hint = f"`ovenbird login --context OTHER`, or first `ovenbird context remove {name}`"
-        raise Refused(f'the context "{name}" is of another cluster', code="context_exists", subject=name, hint=hint)
+    existing = contexts.read(name)
+    if existing.trusted != context.trusted and not set(existing.doors) & set(context.doors):
+        hint = f"use `ovenbird login --context OTHER`, or run `ovenbird context remove {name}` first"
+        raise Refused(f'context "{name}" belongs to another cluster', code="context_exists", subject=name, hint=hint)
 
 
 @click.group()
 def context() -> None:
-    """See, choose and forget the clusters that you have logged in to."""
+    """Switch between the clusters that you have logged in to."""
 
 
 @context.command("list", epilog="Example: ovenbird context list")
 @output_option
 def list_(output: str) -> None:
-    """List the clusters that you have logged in to; * marks the one that commands ask."""
+    """List your contexts; * marks the current one."""
     found = [_context_json(name, contexts.read(name)) for name in contexts.names()]
     rows = [
         [
@@ -126,31 +134,31 @@ def list_(output: str) -> None:
         ]
         for one in found
     ]
-    headers = ["context", "cluster", "person", "role", "ends", "central hosts"]
+    headers = ["context", "cluster", "user", "role", "expires", "central hosts"]
     emit({"contexts": found}, output, lambda: table(headers, rows))
 
 
 @context.command(epilog="Example: ovenbird context use blue")
 @click.argument("name", type=WORD, shell_complete=complete_contexts)
 def use(name: str) -> None:
-    """Have commands ask the cluster of context NAME."""
+    """Make NAME the current context."""
     contexts.choose(name)
-    say(f"commands now ask cluster {contexts.read(name).cluster}")
+    say(f"commands now use cluster {contexts.read(name).cluster}")
 
 
 @context.command(epilog="Example: ovenbird context remove blue")
 @click.argument("name", type=WORD, shell_complete=complete_contexts)
 def remove(name: str) -> None:
-    """Forget context NAME and its token.
+    """Delete context NAME and its token from this machine.
 
-    Others who have the token can still use it: `ovenbird access remove` on a central host ends that.
+    Other copies of the token remain valid. To revoke it, run `ovenbird access remove` on a central host.
     """
     contexts.remove(name)
-    say(f"{name} is forgotten")
+    say(f"removed context {name}")
 
 
 def _context_json(name: str, context: contexts.Context) -> dict[str, Any]:
-    """Return a context as it may be seen."""
+    """Return a context as JSON, without its secret."""
     return {
         "context": name,
         "chosen": contexts.chosen() == name,

@@ -1,8 +1,7 @@
-"""The `ovenbird` command: global options, the table of sub-commands, and the one place where errors become exit codes.
+"""The `ovenbird` command: global options, the table of subcommands, and the conversion of errors to exit codes.
 
-Sub-commands are imported only when they are called, so that `ovenbird --help` and shell completion answer at once; the
-table below carries the one-line help that the listing needs. This module must never import a verb, pydantic, starlette
-or yaml at its top.
+Subcommands are imported only when they are called, so that `ovenbird --help` and shell completion are fast. This module
+must never import a subcommand, pydantic, starlette or yaml at the top level.
 """
 
 from __future__ import annotations
@@ -25,10 +24,10 @@ from ovenbird.cli.words import WORD
 from ovenbird.model.errors import OvenbirdError, UserError
 
 INTERRUPTED = 130
-"""Exit status after Ctrl-C, as shells have it (128 + SIGINT)."""
+"""Exit status after Ctrl-C, by shell convention (128 + SIGINT)."""
 STDOUT = 1
 BROKEN_PIPE = 141
-"""Exit status when the reader of our output has gone, as shells have it (128 + SIGPIPE)."""
+"""Exit status when the reader of our output has exited, by shell convention (128 + SIGPIPE)."""
 
 LOCAL_ONLY = frozenset(
     {
@@ -48,23 +47,23 @@ LOCAL_ONLY = frozenset(
         "exec",
     }
 )
-"""Commands that need files, daemons or the root of the machine itself."""
+"""Commands that need the local machine's files, daemons or root privileges."""
 
 EPILOG = """\b
 Exit codes:
-  0   ok
-  1   `plan --exit-code`: there are changes
-  2   bad input or usage; nothing was changed
-  3   refused by a safety rule
-  4   degraded: done or alive, but not healthy
-  5   down: the thing asked about does not work
-  69  could not ask: no server, no leader, database unreachable
-  70  a bug of ours
-  75  not done in time; trying again is reasonable
+  0   success
+  1   `plan --exit-code` found changes
+  2   invalid input or usage; nothing was changed
+  3   refused by a safety check
+  4   degraded: completed or running, but not healthy
+  5   down: the cluster or the checked component does not work
+  69  unavailable: no server, no leader, or database unreachable
+  70  internal error (a bug in Ovenbird)
+  75  timed out; retrying may succeed
   130 interrupted
 
 \b
-Start here:
+Getting started:
   ovenbird lab up && ovenbird status
   ovenbird example quickstart > networks.yaml
   ovenbird plan -f networks.yaml
@@ -76,55 +75,61 @@ class LazyGroup(click.Group):
     """A group whose commands are imported when they are called."""
 
     TABLE: ClassVar[dict[str, tuple[str, str]]] = {
-        "init": ("ovenbird.cli.init:init", "Make this host the first of a new cluster."),
-        "join": ("ovenbird.cli.init:join", "Make this host part of a cluster."),
-        "witness": ("ovenbird.cli.witness:witness", "Give two central hosts a third vote from this machine."),
-        "fence": ("ovenbird.cli.fence:fence", "Let this host switch HOST off before it takes over."),
-        "uninstall": ("ovenbird.cli.uninstall:uninstall", "Undo what init and join did to a system without the .deb."),
-        "apply": ("ovenbird.cli.apply:apply", "Make the declared state that of these files."),
+        "init": ("ovenbird.cli.init:init", "Create a new cluster with this host as its first member."),
+        "join": ("ovenbird.cli.init:join", "Join this host to an existing cluster."),
+        "witness": ("ovenbird.cli.witness:witness", "Make this machine the witness for two central hosts."),
+        "fence": ("ovenbird.cli.fence:fence", "Configure fencing (STONITH) of HOST through its BMC."),
+        "uninstall": (
+            "ovenbird.cli.uninstall:uninstall",
+            "Undo the system setup of a host installed without the .deb.",
+        ),
+        "apply": ("ovenbird.cli.apply:apply", "Create or update the objects in manifest files."),
         "plan": ("ovenbird.cli.plan:plan", "Show what apply would change."),
         "get": ("ovenbird.cli.get:get", "List declared objects."),
-        "describe": ("ovenbird.cli.describe:describe", "Show one object with everything known about it."),
+        "describe": ("ovenbird.cli.describe:describe", "Show the details and status of objects."),
         "delete": ("ovenbird.cli.delete:delete", "Delete declared objects."),
-        "wait": ("ovenbird.cli.wait:wait", "Wait until every chassis has what is declared."),
-        "status": ("ovenbird.cli.status:status", "Tell whether it is healthy, and if not, where."),
-        "page": ("ovenbird.cli.page:page", "Show the cluster in your browser."),
-        "check": ("ovenbird.cli.check:check", "Tell what is unsafe as it is built, even while all works."),
-        "trace": ("ovenbird.cli.trace:trace", "Tell the way of a packet, and where and by what it is dropped."),
-        "graph": ("ovenbird.cli.graph:graph", "Draw what is declared, and who carries it now."),
-        "bundle": ("ovenbird.cli.bundle:bundle", "Put what others need to answer a question into one archive."),
-        "exec": ("ovenbird.cli.exec:exec_", "Run ovn-nbctl or ovn-sbctl against whoever leads NB or SB."),
-        "upgrade": ("ovenbird.cli.upgrade:upgrade", "Get newer packages onto the hosts, one after the other."),
-        "metrics": ("ovenbird.cli.metrics:metrics", "Print what monitoring reads: how it is in numbers."),
-        "gateway": ("ovenbird.cli.gateway:gateway", "See and move what gateways carry."),
-        "host": ("ovenbird.cli.host:host", "Invite, restart and remove hosts, see who keeps the databases."),
-        "pause": ("ovenbird.cli.pause:pause", "Leave everything as it is for some time."),
-        "resume": ("ovenbird.cli.pause:resume", "End a pause."),
-        "access": ("ovenbird.cli.access:access", "Say who may work with the cluster from their own machine."),
-        "login": ("ovenbird.cli.login:login", "Work with a cluster from this machine."),
+        "wait": ("ovenbird.cli.wait:wait", "Wait until changes are realised or the cluster is healthy."),
+        "status": ("ovenbird.cli.status:status", "Show the health of the cluster and what to do about problems."),
+        "page": ("ovenbird.cli.page:page", "Serve the read-only web UI on this machine."),
+        "check": ("ovenbird.cli.check:check", "Check for single points of failure and misconfiguration."),
+        "trace": ("ovenbird.cli.trace:trace", "Trace a packet's path and show where and why it is dropped."),
+        "graph": ("ovenbird.cli.graph:graph", "Draw the network topology as Mermaid, SVG or Graphviz."),
+        "bundle": ("ovenbird.cli.bundle:bundle", "Collect logs and cluster state into a support bundle."),
+        "exec": ("ovenbird.cli.exec:exec_", "Run ovn-nbctl or ovn-sbctl against this cluster."),
+        "upgrade": ("ovenbird.cli.upgrade:upgrade", "Plan and run a rolling upgrade of the hosts."),
+        "metrics": ("ovenbird.cli.metrics:metrics", "Print the Prometheus metrics."),
+        "gateway": ("ovenbird.cli.gateway:gateway", "List and drain gateways, and move routers between them."),
+        "host": ("ovenbird.cli.host:host", "Add, remove and replace hosts, and configure fencing."),
+        "pause": ("ovenbird.cli.pause:pause", "Suspend reconciliation for a time (maintenance mode)."),
+        "resume": ("ovenbird.cli.pause:resume", "End a pause and resume reconciliation."),
+        "access": ("ovenbird.cli.access:access", "Grant, list and revoke remote access for users."),
+        "login": ("ovenbird.cli.login:login", "Log in to a cluster from this machine."),
         "context": (
             "ovenbird.cli.login:context",
-            "See, choose and forget the clusters that you have logged in to.",
+            "Switch between the clusters that you have logged in to.",
         ),
-        "events": ("ovenbird.cli.events:events", "Tell what has happened, when and why; newest first."),
-        "cert": ("ovenbird.cli.cert:cert", "See and renew the hosts' certificates."),
-        "move-leader": ("ovenbird.cli.move_leader:move_leader", "Have other hosts lead the databases that HOST leads."),
-        "backup": ("ovenbird.cli.backup:backup", "Keep what is declared, and bring it back."),
-        "import": ("ovenbird.cli.transfer:import_", "Take over the networks of another OVN."),
-        "export": ("ovenbird.cli.transfer:export", "Write NB and SB as files that plain OVN can serve."),
-        "recover": ("ovenbird.cli.recover:recover", "Make databases work again when most hosts are gone for good."),
-        "databases": ("ovenbird.cli.databases:databases", "Change the databases to RAFT, or to active-backup."),
-        "port": ("ovenbird.cli.port:port", "Attach and detach workloads."),
-        "schema": ("ovenbird.cli.schema:schema", "Print the JSON Schema of declarations."),
+        "events": ("ovenbird.cli.events:events", "Show the event log, newest first."),
+        "cert": ("ovenbird.cli.cert:cert", "Manage host certificates, the CA and TLS."),
+        "move-leader": ("ovenbird.cli.move_leader:move_leader", "Transfer database leadership away from HOST."),
+        "backup": ("ovenbird.cli.backup:backup", "Create, list, verify and restore backups."),
+        "import": ("ovenbird.cli.transfer:import_", "Import the networks of another OVN deployment."),
+        "export": ("ovenbird.cli.transfer:export", "Export NB and SB as standalone database files."),
+        "recover": ("ovenbird.cli.recover:recover", "Recover the databases after a permanent loss of quorum."),
+        "databases": ("ovenbird.cli.databases:databases", "Convert the databases between Raft and active-backup."),
+        "port": ("ovenbird.cli.port:port", "Attach, detach and list workloads, and run commands in them."),
+        "schema": ("ovenbird.cli.schema:schema", "Print the JSON Schema of manifests."),
         "lab": ("ovenbird_lab.cli.lab:lab", "Run a whole cluster on this machine."),
         "drill": ("ovenbird_lab.cli.drill:drill", "Break things on purpose and measure."),
-        "agent": ("ovenbird.cli.agent:agent", "Run this host's agent."),
+        "agent": ("ovenbird.cli.agent:agent", "Run this host's agent in the foreground."),
         "docs": ("ovenbird.cli.docs:docs", "Print a page of the documentation; without PAGE, list them."),
-        "example": ("ovenbird.cli.example:example", "Print an example file; without NAME, list them."),
-        "completion": ("ovenbird.cli.completion_script:completion", "Print the completion script of a shell."),
+        "example": ("ovenbird.cli.example:example", "Print an example file, or list the examples."),
+        "completion": (
+            "ovenbird.cli.completion_script:completion",
+            "Print the completion script for bash, zsh or fish.",
+        ),
         "version": ("ovenbird.cli.version:version", "Print the version."),
     }
-    """Name -> (module:attribute, one line of help). Tests hold the help equal to each command's own."""
+    """Name -> (module:attribute, summary). A test keeps each summary equal to the command's own."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return every name, in the order of the table."""
@@ -142,7 +147,7 @@ class LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command, suggesting a near one for a typing error."""
+        """Find the command, and suggest a similar one after a typo."""
         if args[0] not in self.TABLE and not args[0].startswith("-"):
             import difflib
 
@@ -152,7 +157,7 @@ class LazyGroup(click.Group):
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command; when our reader has gone, end as shells expect, before click makes it exit status 1."""
+        """Run the command. On a broken pipe, exit as shells expect before click turns it into status 1."""
         try:
             return super().invoke(ctx)
         except BrokenPipeError:
@@ -177,7 +182,7 @@ class LazyGroup(click.Group):
     type=WORD,
     envvar="OVENBIRD_SERVER",
     metavar="unix:PATH",
-    help="API to ask; repeat or separate by commas to give several, tried in turn.  [env: OVENBIRD_SERVER]",
+    help="API socket to use. Repeat it or separate by commas to try several in order.  [env: OVENBIRD_SERVER]",
 )
 @click.option(
     "--lab",
@@ -185,7 +190,7 @@ class LazyGroup(click.Group):
     shell_complete=complete_labs,
     envvar="OVENBIRD_LAB",
     metavar="NAME",
-    help="Ask the central nodes of this lab.  [env: OVENBIRD_LAB]",
+    help="Use this lab.  [env: OVENBIRD_LAB]",
 )
 @click.option(
     "--context",
@@ -193,23 +198,26 @@ class LazyGroup(click.Group):
     shell_complete=complete_contexts,
     envvar="OVENBIRD_CONTEXT",
     metavar="NAME",
-    help="Ask the cluster that you have logged in to under this name.  [env: OVENBIRD_CONTEXT]",
+    help="Use this context, created by `ovenbird login`.  [env: OVENBIRD_CONTEXT]",
 )
 @click.option(
     "--bundle",
     type=click.Path(path_type=Path, dir_okay=False),
     metavar="FILE",
-    help="Ask a file that `ovenbird bundle` has made: status, check, events, get, graph, gateway, host.",
+    help=(
+        "Read from a support bundle instead of a cluster. Works with status, check, events, get, graph, gateway "
+        "and host."
+    ),
 )
 @click.version_option(__version__, message="ovenbird %(version)s")
 @click.pass_context
 def cli(
     ctx: click.Context, servers: tuple[str, ...], lab: str | None, context: str | None, bundle: Path | None
 ) -> None:
-    """Keep an OVN network up.
+    """Run a highly available OVN network on Linux hosts.
 
-    Without --server, --lab and --context, this host's own API is asked (/run/ovenbird/api.sock), else the cluster that
-    you have logged in to, else the only lab that is up.
+    Unless you pass --server, --lab or --context, commands use this host's API (/run/ovenbird/api.sock), or else the
+    cluster that you have logged in to, or else the only running lab.
     """
     if os.environ.get("NO_COLOR"):
         ctx.color = False
@@ -220,16 +228,14 @@ def cli(
     if context and ctx.get_parameter_source("context") is ParameterSource.COMMANDLINE:
         given = [name for name in ("servers", "lab") if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE]
         if given:
-            raise click.UsageError(
-                f"--context and --{given[0].removesuffix('s')} name different clusters: give one", ctx
-            )
-        servers, lab = (), None  # what is typed counts more than the environment
+            raise click.UsageError(f"--context and --{given[0].removesuffix('s')} are mutually exclusive", ctx)
+        servers, lab = (), None  # the command line overrides the environment
     if context and not servers and not lab and ctx.invoked_subcommand in LOCAL_ONLY:
         raise UserError(
-            f"`ovenbird {ctx.invoked_subcommand}` works on the machine on which it is typed, not on another cluster",
+            f"`ovenbird {ctx.invoked_subcommand}` acts on the local machine and cannot be used with a context",
             code="of_this_host",
             subject=context,
-            hint="type it on the host that is meant, without --context (OVENBIRD_CONTEXT)",
+            hint="run it on the target host, without --context or OVENBIRD_CONTEXT",
         )
     ctx.obj = Servers(given=servers, lab=lab or "", context=context or "")
 
@@ -238,12 +244,14 @@ def _check_bundle(ctx: click.Context) -> None:
     from ovenbird.cli.bundle_reading import COMMANDS
 
     if ctx.invoked_subcommand not in COMMANDS:
-        hint = f"it has answers for {', '.join(sorted(COMMANDS))}"
-        raise UserError(f"`ovenbird {ctx.invoked_subcommand}` cannot ask a bundle", code="is_bundle", hint=hint)
+        hint = f"supported commands: {', '.join(sorted(COMMANDS))}"
+        raise UserError(
+            f"`ovenbird {ctx.invoked_subcommand}` cannot be used with --bundle", code="is_bundle", hint=hint
+        )
 
 
 def run(args: Sequence[str] | None = None) -> int:
-    """Run one command and return its exit status; every error has been told by then."""
+    """Run one command, report any error, and return the exit status."""
     try:
         status = cli.main(args=None if args is None else list(args), prog_name="ovenbird", standalone_mode=False)
         sys.stdout.flush()
@@ -257,25 +265,25 @@ def run(args: Sequence[str] | None = None) -> int:
     except click.Abort:
         click.echo("interrupted", err=True)
         return INTERRUPTED
-    except BrokenPipeError:  # on the last flush
+    except BrokenPipeError:  # raised by the final flush
         silence_stdout()
         return BROKEN_PIPE
     except OvenbirdError as error:
         report_error(error)
         return error.exit_status
-    except Exception as error:  # the last resort: whatever it is, it is our bug, and says so
+    except Exception as error:  # anything else is a bug and is reported as one
         return report_bug(error)
 
 
 def usage_error(error: click.ClickException) -> UserError:
-    """Return click's complaint as one of ours, so that it looks and exits like every other."""
+    """Convert a click error to a UserError, so that it is printed and exits like any other."""
     context = getattr(error, "ctx", None)
     command = context.command_path if context else "ovenbird"
     return UserError(error.format_message(), code="usage", hint=f"see `{command} --help`")
 
 
 def silence_stdout() -> None:
-    """Point stdout nowhere, so that the interpreter's last flush does not complain about the broken pipe."""
+    """Redirect stdout to /dev/null, so that the interpreter's final flush does not report the broken pipe."""
     nowhere = os.open(os.devnull, os.O_WRONLY)
     os.dup2(nowhere, STDOUT)
     os.close(nowhere)

@@ -1,4 +1,4 @@
-"""Reading the files of `-f`: paths, directories and stdin, as the API takes them. This module must never parse them."""
+"""Reads the manifests given with `-f` from files, directories and stdin. Parsing is left to the API."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class FilesCommand(click.Command):
-    """A command whose `-f` takes all words up to the next option: a shell has made several of `-f *.yaml`."""
+    """A command whose `-f` takes all arguments up to the next option, so that `-f *.yaml` works."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Put `-f` before each further file."""
+        """Insert `-f` before each additional file."""
         spread: list[str] = []
         is_file = takes_value = False
         for at, word in enumerate(args):
@@ -43,7 +43,7 @@ class FilesCommand(click.Command):
 
 
 def files_option(*, required: bool) -> Callable[[F], F]:
-    """Give a verb the option `-f FILE|-|DIR`, passed as `files`; the verb is a `FilesCommand`."""
+    """Add the option `-f FILE|-|DIR`, passed as `files`. The command must be a `FilesCommand`."""
     return click.option(
         "-f",
         "--file",
@@ -51,21 +51,21 @@ def files_option(*, required: bool) -> Callable[[F], F]:
         multiple=True,
         required=required,
         metavar="FILE|-|DIR...",
-        help="Declarations: files, - for stdin, or directories with *.yaml, *.yml, *.json. Repeatable.",
+        help="Manifest files, directories of *.yaml, *.yml and *.json files, or - for stdin. Repeatable.",
         type=click.Path(),
     )
 
 
 def documents(files: Sequence[str]) -> list[dict[str, str]]:
-    """Return `[{"file": name, "text": text}]`; raises UserError that lists every file which cannot be read."""
+    """Return `[{"file": name, "text": text}]`. Raises a UserError that lists every unreadable file."""
     found: list[dict[str, str]] = []
     problems: list[Problem] = []
-    room = MAX_REQUEST_BYTES
+    remaining = MAX_REQUEST_BYTES
     for file in dict.fromkeys(files):
         shown = click.format_filename(file)
         try:
-            for name, data in _read(file, room):
-                room -= len(data)
+            for name, data in _read(file, remaining):
+                remaining -= len(data)
                 found.append({"file": name, "text": decoded(data, name)})
         except OSError as error:
             problems.append(Problem(message=f"{shown}: {error.strerror or error}"))
@@ -73,48 +73,50 @@ def documents(files: Sequence[str]) -> list[dict[str, str]]:
             place = f"{shown}: " if shown else ""
             problems += error.problems or [Problem(message=f"{place}{error.message}", hint=error.hint)]
     if problems:
-        raise UserError("cannot read the declarations; nothing was changed", code="unreadable", problems=problems)
+        raise UserError("cannot read the manifests; nothing was changed", code="unreadable", problems=problems)
     return found
 
 
-def _read(file: str, room: int) -> Iterator[tuple[str, bytes]]:
-    """Yield the name and the content of each file that is meant, as long as there is room for it."""
+def _read(file: str, remaining: int) -> Iterator[tuple[str, bytes]]:
+    """Yield the name and content of each file that an argument refers to, up to a total size in bytes."""
     if not file.strip():
-        raise UserError(f"-f names no file, {UNSET}")
+        raise UserError(f"invalid file name for -f: {UNSET}")
     if file == "-":
-        yield "<stdin>", _read_limited(sys.stdin.buffer, room)
+        yield "<stdin>", _read_limited(sys.stdin.buffer, remaining)
         return
     path = Path(file)
     inside = _manifests_in(path) if path.is_dir() else [path]
     for entry in inside:
         with entry.open("rb") as opened:
-            data = _read_limited(opened, room)
-        room -= len(data)
+            data = _read_limited(opened, remaining)
+        remaining -= len(data)
         yield click.format_filename(entry), data
 
 
-def _read_limited(source: BinaryIO, room: int) -> bytes:
-    data = source.read(room + 1)
-    if len(data) > room:
+def _read_limited(source: BinaryIO, remaining: int) -> bytes:
+    data = source.read(remaining + 1)
+    if len(data) > remaining:
         limit = f"{MAX_REQUEST_BYTES // 1024 // 1024} MiB"
-        raise UserError(f"the declarations are larger than {limit}, the most that one change can be", hint="split them")
+        raise UserError(
+            f"the manifests are larger than {limit}, the limit for one change", hint="apply them in smaller parts"
+        )
     return data
 
 
 def _manifests_in(directory: Path) -> list[Path]:
-    """Return the declarations of a directory; those further down are not read, which is said."""
+    """Return the manifests in a directory. Subdirectories are skipped with a notice."""
     entries = sorted(directory.iterdir())
     inside = [each for each in entries if _is_manifest(each)]
     if not inside:
         raise UserError(f"no {', '.join(f'*{suffix}' for suffix in SUFFIXES)} in this directory")
-    further = [each.name for each in entries if each.is_dir() and any(map(_is_manifest, _listed(each)))]
-    if further:
-        say(f"not read: {', '.join(further)} in {directory}; name these directories, too, if they are meant")
+    skipped = [each.name for each in entries if each.is_dir() and any(map(_is_manifest, _listed(each)))]
+    if skipped:
+        say(f"skipped subdirectories of {directory}: {', '.join(skipped)}; pass them with -f to include them")
     return inside
 
 
 def _is_manifest(path: Path) -> bool:
-    # macOS writes a file ._NAME beside each file that it copies, with attributes of its own.
+    # macOS stores extended attributes in a file ._NAME next to each file that it copies.
     return path.suffix.lower() in SUFFIXES and not path.name.startswith("._") and path.is_file()
 
 

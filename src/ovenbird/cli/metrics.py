@@ -19,10 +19,10 @@ REQUEST_TIMEOUT_S = 10.0
 @click.command(epilog="Example: ovenbird metrics | grep standbys")
 @click.pass_obj
 def metrics(servers: Servers) -> None:
-    """Print what monitoring reads: how it is in numbers.
+    """Print the Prometheus metrics.
 
-    In Prometheus' text format, as `GET /metrics` has it, from the first central host that answers. On a host that is
-    not central, and has logged in to no cluster, it prints that host's own.
+    Prints the response to `GET /metrics` from the first central host that responds. On a host that is not central and
+    is not logged in to a cluster, prints that host's own metrics.
     """
     try:
         client = Client(servers.targets())
@@ -36,8 +36,8 @@ def metrics(servers: Servers) -> None:
 
 
 def _local_metrics(path: Path) -> str:
-    """Return what this host's agent tells. Raises `Unavailable`."""
-    why = "it said nothing"
+    """Return the metrics of this host's agent. Raises `Unavailable`."""
+    why = "empty response"
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(REQUEST_TIMEOUT_S)
         try:
@@ -47,5 +47,5 @@ def _local_metrics(path: Path) -> str:
                     return text
         except OSError as error:
             why = error.strerror or str(error)
-    hint = "type it as root; `systemctl status ovenbird` says whether the agent runs"
-    raise Unavailable("this host's agent does not answer", code="no_server", evidence=f"{path}: {why}", hint=hint)
+    hint = "run the command as root, and check the agent with `systemctl status ovenbird`"
+    raise Unavailable("this host's agent does not respond", code="no_server", evidence=f"{path}: {why}", hint=hint)

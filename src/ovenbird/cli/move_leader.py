@@ -1,4 +1,4 @@
-"""`ovenbird move-leader`."""
+"""`ovenbird db move-leader`."""
 
 from __future__ import annotations
 
@@ -11,19 +11,23 @@ from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
 
 
-@click.command("move-leader", epilog="Example: ovenbird move-leader c1 --database nb")
+@click.command("move-leader", epilog="Example: ovenbird db move-leader c1 --database nb")
 @click.argument("host", type=WORD, shell_complete=complete_kind("Host"))
 @click.option(
-    "--database", "databases", multiple=True, type=click.Choice(("nb", "sb", "ovenbird")), help="Only this; repeatable."
+    "--database",
+    "databases",
+    multiple=True,
+    type=click.Choice(("nb", "sb", "ovenbird")),
+    help="Transfer only this database. Repeatable.",
 )
-@click.option("--dry-run", is_flag=True, help="Show the arithmetic, change nothing.")
+@click.option("--dry-run", is_flag=True, help="Show the quorum check without changing anything.")
 @output_option
 @click.pass_obj
 def move_leader(servers: Servers, host: str, databases: tuple[str, ...], dry_run: bool, output: str) -> None:
-    """Have other hosts lead the databases that HOST leads.
+    """Transfer database leadership away from HOST.
 
-    Before work on HOST or its network: changes go on without waiting for an election. Which of the others leads is
-    chosen by OVSDB. It may come back with a later election.
+    Use this before maintenance on HOST or its network, so that writes do not have to wait for an election. OVSDB
+    chooses the new leader. HOST may become the leader again in a later election.
     """
     body = {"host": host, "databases": list(databases), "dry_run": dry_run}
     answer = servers.client().post("/v1/hosts/move-leader", body, timeout_s=WORK_TIMEOUT_S)

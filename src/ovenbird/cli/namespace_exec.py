@@ -1,4 +1,4 @@
-"""Becoming a command in a workload's namespace: on this host, or on a node of the lab that is asked."""
+"""Executes a command in a workload's network namespace, on this host or on a node of the selected lab."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ NAMESPACES = Path("/run/netns")
 
 
 def exec_in_namespace(servers: Servers, port: str, command: list[str]) -> None:
-    """Replace this process by a command beside a port's workload; raises what keeps it from that."""
+    """Replace this process with a command in a port's namespace. Raises an error if that is not possible."""
     found = workload_of(servers.client(), port)
     if found is None:
         raise UserError(
             f"Port/{port} is not attached",
             code="not_found",
-            hint=f"`ovenbird port attach {shlex.quote(port)} --node HOST`",
+            hint=f"attach it with `ovenbird port attach {shlex.quote(port)} --node HOST`",
         )
     node, spec = str(found["node"]), found["spec"]
     if spec.get("type") != "namespace":
         raise Refused(
             f"Port/{port} is the interface {spec.get('interface')} on {node}, not a namespace",
             code="no_namespace",
-            hint="what is behind it (a virtual machine?) has a console of its own",
+            hint="use the console of the virtual machine or container behind that interface",
         )
     inside = ["ip", "netns", "exec", port, *command]
     if lab := servers.target_lab():
@@ -38,10 +38,12 @@ def exec_in_namespace(servers: Servers, port: str, command: list[str]) -> None:
         os.execvpe(argv[0], argv, dict(environment()))
     if not _is_here(node, port):
         raise Refused(
-            f"Port/{port} is on {node}, another host", code="elsewhere", hint=f"run there: {shlex.join(inside)}"
+            f"Port/{port} is on another host, {node}",
+            code="elsewhere",
+            hint=f"run this on that host: {shlex.join(inside)}",
         )
     if os.geteuid() != 0:
-        raise UserError("entering a namespace needs root", hint=f"sudo {shlex.join(inside)}")
+        raise UserError("entering a namespace requires root", hint=f"sudo {shlex.join(inside)}")
     os.execvp(inside[0], inside)
 
 

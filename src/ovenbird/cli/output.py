@@ -1,8 +1,8 @@
-"""How verbs talk: data to stdout as table, JSON or YAML; everything else to stderr; errors as one clear block.
+"""Command output: data goes to stdout as a table, JSON or YAML, and everything else goes to stderr.
 
-With `-o json` or `-o yaml`, stdout always holds exactly one document, an error included (`{"error": ...}`), so that a
-script never has to look in two places. What people read never steers their terminal: everything printed for them
-passes `emit` or `say`. This module must never import yaml or rich at its top: it is on the path of `ovenbird --help`.
+With `-o json` or `-o yaml`, stdout holds exactly one document, even for an error (`{"error": ...}`), so scripts need to
+read only one stream. All human-readable output passes through `emit` or `say`, which escape control characters. This
+module must never import yaml or rich at the top level, because `ovenbird --help` imports it.
 """
 
 from __future__ import annotations
@@ -20,28 +20,28 @@ from ovenbird.model.problems import collapse_similar
 FORMATS = ("table", "json", "yaml")
 _META = "ovenbird.output"
 _chosen = "table"
-"""What -o chose; kept beside click's context, because an error is reported after the context has gone."""
+"""The format selected with -o. It is kept outside click's context, which is gone when an error is reported."""
 
 _CONTROL_CHARACTERS = "\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff"
-"""Characters that move a terminal's cursor, break or turn a line, or cannot be written at all."""
+"""Characters that move the cursor, break a line, change the text direction or cannot be encoded."""
 _UNSAFE = re.compile(f"[{_CONTROL_CHARACTERS}]")
 _PRINTED = re.compile(f"(\x1b\\[(?:[0-2]|3[1-7])m|[\\n\\t])|[{_CONTROL_CHARACTERS}]")
-"""In what we have laid out, line breaks and the colours of `click.style` are ours."""
+"""In text that we have formatted, line breaks, tabs and the colors of `click.style` are allowed."""
 _IN_JSON = re.compile("[\x7f-\x9f\ud800-\udfff]")
-"""What JSON need not escape, and a terminal may obey or refuse."""
+"""Characters that JSON need not escape, but that a terminal may interpret or reject."""
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 
 def _remember(ctx: click.Context, _param: click.Parameter, value: str) -> str:
-    """Note the chosen format where the reporting of errors finds it."""
+    """Save the selected format for error reporting."""
     global _chosen  # noqa: PLW0603 - one process runs one command
     _chosen = value
     return value
 
 
 def output_option(function: F) -> F:
-    """Give a verb the option `-o table|json|yaml`, passed as `output`."""
+    """Add the option `-o table|json|yaml`, passed as `output`."""
     return click.option(
         "-o",
         "--output",
@@ -50,12 +50,12 @@ def output_option(function: F) -> F:
         show_default=True,
         is_eager=True,
         callback=_remember,
-        help="Form of the answer on stdout.",
+        help="Output format.",
     )(function)
 
 
 def emit(data: Any, output: str, render: Callable[[], str]) -> None:
-    """Print data on stdout: as JSON, as YAML, or as what `render` returns for people."""
+    """Print data on stdout as JSON, as YAML, or as the text that `render` returns."""
     text = _printable(render()) if output == "table" else dumped(data, output)
     if text:
         click.echo(text.rstrip("\n"))
@@ -72,17 +72,17 @@ def dumped(data: Any, output: str) -> str:
 
 
 def say(text: str) -> None:
-    """Tell a person something beside the data (stderr)."""
+    """Print a message for the user on stderr."""
     click.echo(_printable(text), err=True)
 
 
 def visible(text: str) -> str:
-    r"""Return a text that others have written as one line, with what would steer a terminal written out: `\x1b`."""
+    r"""Return untrusted text as one line, with control characters escaped, such as `\x1b`."""
     return _UNSAFE.sub(_escaped, text)
 
 
 def escape_response(answer: Any) -> Any:
-    """Return a server's answer with every text in it `visible`; just as it is if it will be printed as data."""
+    """Apply `visible` to every string in a response, unless it will be printed as JSON or YAML."""
     return answer if _chosen in ("json", "yaml") else _visible(answer)
 
 
@@ -116,7 +116,7 @@ def table(headers: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:
 
 
 def ago(age_s: float) -> str:
-    """Return how long ago something was, in words."""
+    """Format an age, such as "5 min ago"."""
     for unit, seconds, most in (("s", 1, 120), ("min", 60, 120), ("h", 3600, 48)):
         if age_s < seconds * most:
             return f"{max(0.0, age_s) / seconds:.0f} {unit} ago"
@@ -124,12 +124,12 @@ def ago(age_s: float) -> str:
 
 
 def _cell(value: Any) -> str:
-    """Return a value on one line; it may have a colour."""
+    """Return a value as one line, keeping its color."""
     return _printable(str(value)).replace("\n", "\\n")
 
 
 def outline(data: Any, indent: int = 0) -> str:
-    """Return nested data as indented `key: value` lines, for people."""
+    """Return nested data as indented `key: value` lines."""
     pad = "  " * indent
     lines = []
     pairs = data.items() if isinstance(data, Mapping) else (("-", item) for item in data)
@@ -143,7 +143,7 @@ def outline(data: Any, indent: int = 0) -> str:
 
 
 def scalar(value: Any) -> str:
-    """Return one value as YAML's readers would write it; nothing is `-`."""
+    """Format a value in YAML style; an empty value is `-`."""
     if value is None or value == "" or value in ([], {}, ()):
         return "-"
     if isinstance(value, bool):
@@ -156,14 +156,14 @@ def scalar(value: Any) -> str:
 
 
 def _flow(value: Any) -> str:
-    """Return an item of a list so that its end is seen: {protocol: tcp, ports: [80, 443]}."""
+    """Format a list item in flow style, so that its end is clear: {protocol: tcp, ports: [80, 443]}."""
     if isinstance(value, Mapping):
         return f"{{{', '.join(f'{key}: {_flow(item)}' for key, item in value.items())}}}"
     return f"[{scalar(value)}]" if isinstance(value, list | tuple) else scalar(value)
 
 
 def report_error(error: OvenbirdError) -> None:
-    """Tell an error: one JSON or YAML document on stdout if data was asked for so, else a block on stderr."""
+    """Report an error: as a document on stdout with -o json or -o yaml, otherwise as text on stderr."""
     if _chosen in ("json", "yaml"):
         click.echo(dumped({"error": error.to_json()}, _chosen).rstrip("\n"))
     else:
@@ -171,28 +171,31 @@ def report_error(error: OvenbirdError) -> None:
 
 
 def rendered(error: OvenbirdError) -> str:
-    """Return the block that people read: what happened, each problem on a line of its own, evidence, next step."""
+    """Return an error as text: the message, one line per problem, the evidence and the hint."""
     subject = f"{error.subject}: " if error.subject and error.subject not in error.message else ""
     lines = [f"{click.style('error:', fg='red', bold=True)} {_indented(subject + error.message)}"]
     lines += [visible(problem.render()) for problem in collapse_similar(error.problems)]
     if error.evidence:
-        lines.append(f"seen: {_indented(error.evidence)}")
+        lines.append(f"info: {_indented(error.evidence)}")
     if error.hint:
         lines.append(f"hint: {_indented(error.hint)}")
     return "\n".join(lines)
 
 
 def _indented(text: str) -> str:
-    """Return a text of perhaps several lines, as the output of a command is, none of which looks like one of ours."""
+    """Indent the continuation lines of a text, such as command output, so that none looks like one of our labels."""
     return "\n      ".join(visible(line.expandtabs(4)) for line in text.rstrip("\n").split("\n"))
 
 
 def report_bug(error: Exception) -> int:
-    """Tell a failure that is ours, with its traceback on stderr, and return its exit status."""
+    """Report an unexpected exception with its traceback on stderr, and return the exit status."""
     import traceback
 
     say("".join(traceback.format_exception(error)).rstrip("\n"))
     report_error(
-        Bug(f"{type(error).__name__}: {error}", hint="this is a bug of Ovenbird; please report it with the lines above")
+        Bug(
+            f"{type(error).__name__}: {error}",
+            hint="this is a bug in Ovenbird; please report it with the traceback above",
+        )
     )
     return Bug.exit_status

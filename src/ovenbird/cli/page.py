@@ -1,4 +1,4 @@
-"""`ovenbird page`."""
+"""`ovenbird ui`."""
 
 from __future__ import annotations
 
@@ -15,40 +15,40 @@ from ovenbird.model.errors import UserError
 PORT = 8660
 
 
-@click.command(epilog="Example: ovenbird page")
+@click.command(epilog="Example: ovenbird ui")
 @click.option(
-    "--port", type=click.IntRange(1, 65535), help=f"Port of this machine; {PORT} unless given, or one that is free."
+    "--port", type=click.IntRange(1, 65535), help=f"Local port to listen on.  [default: {PORT}, or any free port]"
 )
 @click.option(
     "--reports",
     type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="Folder with reports of drills to show.  [default: reports]",
+    help="Directory of drill reports to show.  [default: reports]",
 )
 @click.pass_obj
 def page(servers: Servers, port: int | None, reports: Path | None) -> None:
-    """Show the cluster in your browser.
+    """Serve the read-only web UI on this machine.
 
-    Open the address that is printed. It works until you end the command with Ctrl-C. Only browsers on this machine
-    reach it, and only by the whole address, which is a new one each time. Nothing can be changed there.
+    Prints a URL to open in a browser, and runs until you press Ctrl-C. The UI listens only on the loopback address, and
+    the URL contains a secret that changes on every start.
 
-    For the page of a central host without a browser, on your own machine:
-    ssh -t -L 8660:127.0.0.1:8660 HOST sudo ovenbird page
+    To view the UI of a central host that has no browser, forward the port from your own machine: `ssh -t -L
+    8660:127.0.0.1:8660 HOST sudo ovenbird ui`
     """
     from ovenbird.client.ui_proxy import UiProxy
     from ovenbird_lab.drill.report.latest import LatestRuns
 
     runs = LatestRuns(reports or Path("reports"))
     client = servers.client()
-    client.get("/v1/page")  # so that what is wrong is told here, and who answers is asked first
+    client.get("/v1/page")  # report errors in the terminal, and find a server that responds
     try:
-        doorway = UiProxy(client.servers, port or PORT, runs)
+        proxy = UiProxy(client.servers, port or PORT, runs)
     except OSError as error:
         if port is not None or error.errno != errno.EADDRINUSE:
             raise UserError(
-                f"port {port or PORT} of this machine cannot be used: {error.strerror}", hint="choose another: --port"
+                f"cannot listen on port {port or PORT}: {error.strerror}", hint="choose another port with --port"
             ) from None
-        doorway = UiProxy(client.servers, 0, runs)
-    click.echo(doorway.url)
-    say("open this address in a browser on this machine; Ctrl-C ends it")
-    with doorway, suppress(KeyboardInterrupt):
-        doorway.serve_forever()
+        proxy = UiProxy(client.servers, 0, runs)
+    click.echo(proxy.url)
+    say("open this URL in a browser on this machine; press Ctrl-C to stop")
+    with proxy, suppress(KeyboardInterrupt):
+        proxy.serve_forever()

@@ -21,8 +21,8 @@ from ovenbird.cli.servers import Servers
 def plan(ctx: click.Context, files: tuple[str, ...], exit_code: bool, force: bool, output: str) -> None:
     """Show what apply would change.
 
-    Object by object, field by field: + to be created, ~ to be updated. Nothing is changed. Bad input fails just as it
-    would with apply.
+    Compares the manifests with the cluster's desired state, field by field: + marks an object to create, and ~ an
+    object to update. Nothing is changed. Invalid input fails as it would with apply.
     """
     servers: Servers = ctx.obj
     body = {"documents": documents(files), "dry_run": True, "force": force}

@@ -25,7 +25,7 @@ POLL_S = 0.2
 
 @click.group()
 def port() -> None:
-    """Attach and detach workloads."""
+    """Attach, detach and list workloads, and run commands in them."""
 
 
 @port.command(
@@ -40,14 +40,19 @@ def port() -> None:
     callback=port_name,
     shell_complete=complete_kind("Port"),
 )
-@click.option("--node", required=True, type=WORD, help="Host that the workload is on.", shell_complete=complete_hosts)
+@click.option("--node", required=True, type=WORD, help="Host to attach the workload on.", shell_complete=complete_hosts)
 @click.option(
-    "--interface", type=WORD, metavar="IF", help="Bind this existing interface or tap, instead of making a namespace."
+    "--interface",
+    type=WORD,
+    metavar="IF",
+    help="Bind this existing interface or tap device instead of creating a namespace.",
 )
-@click.option("--static", is_flag=True, help="In the namespace, set the declared address instead of asking DHCP.")
+@click.option(
+    "--static", is_flag=True, help="Configure the port's address in the namespace statically instead of using DHCP."
+)
 @click.option("--wait", "wait_", is_flag=True, help="Wait until the port is up and every chassis has its flows.")
 @click.option(
-    "--timeout", "timeout_s", default=30.0, show_default=True, metavar="SECONDS", help="Longest time to --wait."
+    "--timeout", "timeout_s", default=30.0, show_default=True, metavar="SECONDS", help="Time limit for --wait."
 )
 @force_option
 @output_option
@@ -63,15 +68,15 @@ def attach(
     force: bool,
     output: str,
 ) -> None:
-    """Attach workloads to the declared ports NAME.
+    """Attach workloads to declared ports.
 
-    Without --interface, a network namespace on that node becomes the workload: a veth into it, address by DHCP,
-    default route.
+    Without --interface, the workload is a new network namespace on that host, with a veth interface, an address from
+    DHCP and a default route.
     """
     if interface and static:
-        raise click.UsageError("--static is for namespaces; an interface's owner sets its address")
+        raise click.UsageError("--static applies only to namespaces and cannot be used with --interface")
     if interface and len(names) > 1:
-        raise click.UsageError("an interface has one port; name one")
+        raise click.UsageError("--interface takes exactly one port")
     spec = {"type": "interface" if interface else "namespace", "address": "static" if static else "dhcp"}
     if interface:
         spec["interface"] = interface
@@ -82,7 +87,7 @@ def attach(
         body = {"port": name, "node": node, "spec": spec, "force": force}
         answers.append(client.post(path_to("attachments"), body))
         if not wait_:
-            say(f"Port/{name} is wanted on {node}; its agent attaches it")
+            say(f"requested attachment of Port/{name} on {node}; the agent attaches it in the background")
     if wait_:
         deadline = time.monotonic() + timeout_s
         answers = [wait_attached(client, name, timeout_s, deadline=deadline) for name in names]
@@ -92,7 +97,7 @@ def attach(
 
 
 def _require_declared(client: Client, names: tuple[str, ...]) -> None:
-    """Before the first of several is attached, find out whether the others exist; the API says so of a single one."""
+    """Check that all ports exist before attaching the first. For a single port, the API does that."""
     for name in names if len(names) > 1 else ():
         client.get(path_to("objects", "Port", name))
 
@@ -104,7 +109,7 @@ def _require_declared(client: Client, names: tuple[str, ...]) -> None:
 @output_option
 @click.pass_obj
 def detach(servers: Servers, names: tuple[str, ...], output: str) -> None:
-    """Undo attachments; the declared ports stay."""
+    """Detach workloads from their ports; the ports are kept."""
     client = servers.client()
     if len(names) > 1:
         attached = {one["port"] for one in client.get(path_to("attachments"))["attachments"]}
@@ -121,18 +126,18 @@ def detach(servers: Servers, names: tuple[str, ...], output: str) -> None:
 @wide_output_option
 @click.pass_obj
 def list_(servers: Servers, output: str) -> None:
-    """List workloads: where they are, their addresses, and how they do."""
+    """List the workloads with their host, state and addresses."""
     client = servers.client()
-    found, alone = workloads(client), guests(client)
+    found, unmanaged = workloads(client), guests(client)
     wide = output == WIDE
-    shown = {"attachments": found, "guests": alone}
-    emit(shown, "table" if wide else output, lambda: as_table([*found, *alone], wide=wide))
+    shown = {"attachments": found, "guests": unmanaged}
+    emit(shown, "table" if wide else output, lambda: as_table([*found, *unmanaged], wide=wide))
 
 
 def as_table(found: list[dict[str, Any]], *, wide: bool = False) -> str:
     """Return one line per workload."""
     if not found:
-        return "nothing is attached"
+        return "no workloads are attached"
     more = ["network", "interface"] if wide else []
     headers = ["port", "node", "type", "state", "address", "floating ip", *more, "detail"]
     return wrapped_table(headers, rows_of(found, wide=wide))
@@ -147,10 +152,13 @@ def as_table(found: list[dict[str, Any]], *, wide: bool = False) -> str:
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.pass_obj
 def execute(servers: Servers, name: str, command: tuple[str, ...]) -> None:
-    """Run a command in a workload's namespace; its exit status is ours."""
+    """Run a command in a workload's network namespace.
+
+    The exit status is that of COMMAND.
+    """
     words = list(command[1:] if command[0] == "--" else command)
     if not words:
-        raise UserError("no command was given", hint=f"e.g. `ovenbird port exec {name} -- ip address`")
+        raise UserError("no command was given", hint=f"example: `ovenbird port exec {name} -- ip address`")
     exec_in_namespace(servers, name, words)
 
 
@@ -158,12 +166,12 @@ def execute(servers: Servers, name: str, command: tuple[str, ...]) -> None:
 @click.argument("name", type=WORD, callback=port_name, shell_complete=complete_attached)
 @click.pass_obj
 def shell(servers: Servers, name: str) -> None:
-    """Open a shell in a workload's namespace."""
+    """Open a shell in a workload's network namespace."""
     exec_in_namespace(servers, name, ["sh", "-c", "exec $(command -v bash || echo sh)"])
 
 
 def wait_attached(client: Client, name: str, timeout_s: float, *, deadline: float | None = None) -> dict[str, Any]:
-    """Return the attachment once its node reports it up; raises Timeout with its last state."""
+    """Return the attachment once its host reports it up. Raises Timeout with its last state."""
     deadline = time.monotonic() + timeout_s if deadline is None else deadline
     while True:
         one = workload_of(client, name) or {}
@@ -174,8 +182,8 @@ def wait_attached(client: Client, name: str, timeout_s: float, *, deadline: floa
             raise Timeout(
                 f"Port/{name} is not up after {timeout_s:g} s",
                 code="not_attached",
-                evidence=f"{one.get('node', 'nowhere')}: {status.get('state', 'no word from the agent')}"
+                evidence=f"{one.get('node', 'no host')}: {status.get('state', 'no report from the agent')}"
                 + (f", {status['detail']}" if status.get("detail") else ""),
-                hint="see `ovenbird status` and the agent's log on that node",
+                hint="see `ovenbird status` and the agent's log on that host",
             )
         time.sleep(POLL_S)

@@ -1,4 +1,4 @@
-"""The end of `port attach --wait`: a workload is reachable only once the other chassis have flows for it."""
+"""The last step of `port attach --wait`: a workload is reachable only once the other chassis have its flows."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from ovenbird.model.errors import Timeout
 
 POLL_S = 0.1
 CHASSIS_TIMEOUT_S = 10.0
-"""How long the chassis may take. One that is down or cut off must not fail every attachment in the cluster."""
+"""How long to wait for the chassis. One that is down or unreachable must not fail every attachment."""
 
 
 def wait_flows(client: Client, ports: Sequence[str], node: str, timeout_s: float, *, deadline: float) -> None:
-    """Wait until SB binds the ports to the node, or raise `Timeout`; then for the chassis, and warn of late ones."""
+    """Wait until SB binds the ports to the host, or raise `Timeout`. Then wait for the chassis; warn if any lag."""
     for port in ports:
         # A server of an older version does not report the host.
         while client.get(path_to("objects", "Port", port)).get("host", node) != node:
@@ -28,7 +28,7 @@ def wait_flows(client: Client, ports: Sequence[str], node: str, timeout_s: float
                     hint="see `ovenbird status`",
                 )
             time.sleep(POLL_S)
-    # nb_cfg is raised after the claim, so a chassis that confirms it has seen the claim.
+    # nb_cfg is incremented after the claim, so a chassis that confirms it has seen the claim.
     left_s = min(CHASSIS_TIMEOUT_S, max(0.0, deadline - time.monotonic()))
     if (realised := wait_for(client, None, left_s))["state"] != "done":
         say(f"warning: attached, but not reachable from every chassis yet: {realised['detail']}; see `ovenbird status`")

@@ -1,4 +1,4 @@
-"""The preflight of `init`, `join` and `witness`: which findings refuse the command, and which only warn."""
+"""The preflight checks of `init`, `join` and `host witness`: which findings are blockers and which are warnings."""
 
 from __future__ import annotations
 
@@ -61,32 +61,32 @@ class Preflight:
         return cluster
 
     def joining_host(
-        self, door: JoinClient, found: ThisHost, roles: Sequence[str], layout: Layout, coming: Collection[str] = ()
+        self, client: JoinClient, found: ThisHost, roles: Sequence[str], layout: Layout, coming: Collection[str] = ()
     ) -> None:
-        """Raise UserError with all that would keep this host from joining."""
+        """Raise UserError with every problem that would prevent this host from joining."""
         try:
-            greeting = door.verify_cluster()
+            greeting = client.verify_cluster()
         except Unavailable:
-            findings = check_host(*_expected(door.token, {}, found, roles), is_new=True)
+            findings = check_host(*_expected(client.token, {}, found, roles), is_new=True)
             if any(finding.is_outgoing for finding in findings):  # the likely cause
                 self._enforce(findings)
             raise
-        with self._new_host(found, *_expected(door.token, greeting, found, roles)):
-            check_joinable(door, found, layout, coming)
+        with self._new_host(found, *_expected(client.token, greeting, found, roles)):
+            check_joinable(client, found, layout, coming)
 
     def member(self, name: str, cluster: Cluster) -> None:
-        """Only warn about a host that is in the cluster already."""
+        """Check a host that is already in the cluster; all findings are warnings."""
         host = cluster.host(name)
         for finding in check_host(host, cluster, is_new=False) if host else ():
             self._warn_about(finding)
 
     def witness(self, addresses: Sequence[str], centrals: Sequence[str]) -> None:
-        """Raise UserError if central hosts could not reach a witness here."""
+        """Raise UserError if the central hosts could not reach a witness on this machine."""
         self._enforce(check_witness(addresses, centrals))
 
     @contextmanager
     def _new_host(self, found: ThisHost, host: Host, cluster: Cluster) -> Iterator[None]:
-        """Raise the problems that the body finds together with those of the system and its firewall."""
+        """Raise the problems found in the `with` block together with those of the system and its firewall."""
         problems: list[Problem] = []
         try:
             yield
@@ -112,12 +112,12 @@ class Preflight:
                 otherwise = " (or add --ignore-firewall)" if can_ignore else ""
                 error.hint = "\n".join([f"run these commands, then try again{otherwise}:", *commands])
             elif any(finding.severity is Severity.BLOCKER for finding in refused):
-                error.hint = "--ignore-firewall proceeds despite blocked ports"
+                error.hint = "pass --ignore-firewall to proceed despite blocked ports"
             raise error
 
     def _warn_about(self, finding: Finding) -> None:
         line = Problem(message=finding.message, hint=finding.hint).render()
-        self._warn("\n      ".join([f"{line}; to change that:" if finding.commands else line, *finding.commands]))
+        self._warn("\n      ".join([f"{line}; to fix this, run:" if finding.commands else line, *finding.commands]))
 
     def _warn(self, text: str) -> None:
         if text not in self._shown:
@@ -130,8 +130,8 @@ def _as_host(found: ThisHost, roles: Iterable[Role]) -> Host:
 
 
 def _expected(token: Token, greeting: Mapping[str, Any], found: ThisHost, roles: Sequence[str]) -> tuple[Host, Cluster]:
-    """Return this host and the cluster as they will be, by the little that is known before the join."""
-    needs_central = greeting.get("needs_central", len(token.doors) < _USUAL_CENTRALS)  # older versions do not say
+    """Predict this host and the cluster from the limited information that is available before the join."""
+    needs_central = greeting.get("needs_central", len(token.doors) < _USUAL_CENTRALS)  # older versions omit it
     usual = [Role.COMPUTE, *([Role.CENTRAL] if needs_central else [])]
     host = _as_host(found, [Role(role) for role in roles or token.scope.roles] or usual)
     centrals = tuple(Host(name=address, address=address, roles=frozenset(Role)) for address in token.doors)

@@ -1,4 +1,4 @@
-"""`ovenbird recover`: the databases' majority is gone for good, and this host's copies are to be the cluster."""
+"""`ovenbird db recover`: rebuilds the databases from this host's copies after a permanent loss of quorum."""
 
 from __future__ import annotations
 
@@ -22,19 +22,22 @@ DONE_S = 60.0
 POLL_S = 0.5
 
 
-@click.command(epilog="Example: ovenbird recover --without c2 --without c3")
-@click.option("--without", "gone", multiple=True, metavar="HOST", help="A host that is gone for good; each of them.")
-@click.option("--inconsistent", is_flag=True, help="Also databases of which too many members lack a change.")
+@click.command(epilog="Example: ovenbird db recover --without c2 --without c3")
+@click.option(
+    "--without", "gone", multiple=True, metavar="HOST", help="A host that is permanently lost. Repeat for each one."
+)
+@click.option("--inconsistent", is_flag=True, help="Also recover databases in which too many members are inconsistent.")
 @click.option("--root", type=click.Path(path_type=Path), default=Path("/"), hidden=True)
 @click.option("--node", default="", hidden=True)
 @output_option
 def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, inconsistent: bool) -> None:
-    """Make databases work again when most hosts are gone for good.
+    """Recover the databases after a permanent loss of quorum.
 
-    Type it on a central host that is left. Without options it says what is the matter, and changes nothing. Hosts that
-    are only off need no recovery: as soon as enough of them run, the databases go on by themselves.
+    Run this on a surviving central host. Without options, it only diagnoses the problem and changes nothing. Hosts that
+    are merely offline need no recovery: the databases resume automatically once enough of them are back.
 
-    What this host has becomes the cluster's content. Packets flow on meanwhile. Old files are kept.
+    Recovery makes this host's copy the content of the cluster. Traffic is not interrupted, and the old database files
+    are archived.
     """
     import asyncio
 
@@ -60,21 +63,21 @@ def recover(gone: tuple[str, ...], root: Path, node: str, output: str, *, incons
             if copies.database in databases:
                 request_recovery(layout, copies, host.name)
     _await_done(layout, databases, has_backups=cluster.is_active_backup)
-    told = {"host": host.name, "recovered": [database.short for database in databases], "without": sorted(gone)}
-    emit(told, output, lambda: as_text(told))
+    result = {"host": host.name, "recovered": [database.short for database in databases], "without": sorted(gone)}
+    emit(result, output, lambda: as_text(result))
 
 
-def _settled(look: Callable[[], Sequence[DatabaseCopies]]) -> Sequence[DatabaseCopies]:
-    """Return how the databases are once their members have noticed who is gone, or after `SETTLED_S`."""
-    deadline_s, seen = time.monotonic() + SETTLED_S, look()
+def _settled(observe: Callable[[], Sequence[DatabaseCopies]]) -> Sequence[DatabaseCopies]:
+    """Return the databases' state once their members have detected the lost hosts, or after `SETTLED_S`."""
+    deadline_s, seen = time.monotonic() + SETTLED_S, observe()
     while not all(each.is_settled for each in seen) and time.monotonic() < deadline_s:
         time.sleep(POLL_S)
-        seen = look()
+        seen = observe()
     return seen
 
 
 def _await_done(layout: Layout, databases: Sequence[Database], *, has_backups: bool) -> None:
-    """Return when the agent has carried the orders out; with backups, when Pacemaker has made this host active."""
+    """Wait until the agent has recovered the databases or, with active-backup, Pacemaker has promoted this host."""
     from ovenbird.model.errors import Timeout
 
     deadline_s = time.monotonic() + DONE_S
@@ -85,18 +88,23 @@ def _await_done(layout: Layout, databases: Sequence[Database], *, has_backups: b
     while left := [database.short for database in databases if is_left(database)]:
         if time.monotonic() > deadline_s:
             raise Timeout(
-                f"{', '.join(left)} is not recovered yet",
+                f"not recovered yet: {', '.join(left)}",
                 subject=left[0],
-                hint="this host's agent does it, as soon as it runs: `systemctl status ovenbird`, and its log",
+                hint=(
+                    "this host's agent completes the recovery once it runs; check `systemctl status ovenbird` "
+                    "and its log"
+                ),
             )
         time.sleep(POLL_S)
 
 
-def as_text(told: dict[str, Any]) -> str:
-    """Return what was done, and what to do next."""
-    hosts = ", ".join(told["without"])
-    never = f"{hosts}: never switch them on with their old disks while {told['host']} is off\n" if hosts else ""
+def as_text(result: dict[str, Any]) -> str:
+    """Return the outcome and the next step."""
+    hosts = ", ".join(result["without"])
+    never = (
+        f"{hosts}: never start these hosts with their old disks while {result['host']} is offline\n" if hosts else ""
+    )
     return (
-        f"{', '.join(told['recovered'])}: the cluster is what {told['host']} had, and {told['host']} its only member\n"
-        f"{never}next: `ovenbird host list`; hosts that join, or join again, become members"
+        f"{', '.join(result['recovered'])}: recovered from the copy on {result['host']} as a single-member "
+        f"cluster\n{never}next: check `ovenbird db members`; hosts that join or rejoin become members"
     )

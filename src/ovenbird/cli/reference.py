@@ -1,6 +1,6 @@
-"""Writes docs/cli.md from the commands themselves: `python -m ovenbird.cli.reference`.
+"""Generates docs/cli.md from the commands' help: `python -m ovenbird.cli.reference`.
 
-The page is never written by hand; a test holds it equal to what this prints.
+Never edit that page by hand: a test compares it with this module's output.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ def _options(command: click.Command, ctx: click.Context) -> Iterator[str]:
     if records:
         yield from ("", "| option | |", "|---|---|")
     for names, text in records:
-        # GitHub's tables take a bar for a column even inside of code.
+        # GitHub treats a vertical bar as a column separator even inside code.
         yield "| `{}` | {} |".format(names.replace("|", "\\|"), " ".join(text.split()).replace("|", "\\|"))
 
 

@@ -1,4 +1,4 @@
-"""Taking a host out, as `ovenbird host remove` and `ovenbird host replace` do, and what is told of it."""
+"""Host removal and its output, shared by `ovenbird host remove` and `ovenbird host replace`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ POLL_S = 0.5
 
 
 def remove_host(client: Client, name: str, *, dry_run: bool, force: bool) -> dict[str, Any]:
-    """Take a host out of the cluster; return what was removed once no database counts its members."""
+    """Remove a host, wait until its members have left all databases, and return what was removed."""
     body = {"host": name, "dry_run": dry_run, "force": force}
     answer = client.post("/v1/hosts/remove", body, timeout_s=REMOVE_TIMEOUT_S)
     if answer.get("left") and not dry_run:
@@ -28,7 +28,7 @@ def remove_host(client: Client, name: str, *, dry_run: bool, force: bool) -> dic
 
 
 def await_members_gone(client: Client, name: str, sids: Collection[str]) -> None:
-    """Return when no database counts any of these members. All APIs begin anew meanwhile, and may not answer."""
+    """Wait until these members have left all databases. The agents restart meanwhile, so the API may be down."""
     deadline_s = time.monotonic() + GONE_TIMEOUT_S
     while sids:
         with suppress(OvenbirdError):
@@ -37,23 +37,23 @@ def await_members_gone(client: Client, name: str, sids: Collection[str]) -> None
                 return
         if time.monotonic() > deadline_s:
             raise Timeout(
-                f"{name} is no host of the cluster any more, but databases still count its members",
+                f"{name} has been removed from the cluster, but its database members are still listed",
                 subject=name,
-                hint="they go by themselves as soon as all others are there: see `ovenbird host list`",
+                hint="they are removed automatically once all other members are up; see `ovenbird db members`",
             )
         time.sleep(POLL_S)
 
 
 def removed_text(answer: Mapping[str, Any]) -> str:
-    """Return what was removed, with the arithmetic of each step."""
+    """Return what was removed, with the quorum check of each step."""
     done = "would leave" if answer["dry_run"] else "left"
     lines = [
-        f"{one['database']}: the member {one['sid']} of {one['host']} {done}: {one['arithmetic']}"
+        f"{one['database']}: member {one['sid']} of {one['host']} {done}: {one['arithmetic']}"
         for one in answer["removed"]
     ]
     if left := answer.get("left"):
-        carried = f"; it carried {', '.join(left['routers'])}" if left["routers"] else ""
-        lines.append(f"{left['host']} {'would leave' if answer['dry_run'] else 'has left'} the cluster{carried}")
+        routers = f"; it was the active gateway for {', '.join(left['routers'])}" if left["routers"] else ""
+        lines.append(f"{left['host']} {'would leave' if answer['dry_run'] else 'has left'} the cluster{routers}")
         if left.get("workloads"):
-            lines.append(f"{'would be ' if answer['dry_run'] else ''}cut off: {first_few(left['workloads'])}")
+            lines.append(f"{'would be ' if answer['dry_run'] else ''}disconnected: {first_few(left['workloads'])}")
     return "\n".join(lines)

@@ -9,10 +9,10 @@ import click
 
 @click.command(epilog="Example: ovenbird schema > ovenbird.schema.json")
 def schema() -> None:
-    """Print the JSON Schema of declarations.
+    """Print the JSON Schema of manifests.
 
-    For editors: with the YAML language server, put `# yaml-language-server: $schema=ovenbird.schema.json` on top of a
-    file. No server is asked.
+    Editors can use it for validation and completion. With the YAML language server, put `# yaml-language-server:
+    $schema=ovenbird.schema.json` at the top of a manifest. No cluster is needed.
     """
     from ovenbird.model.schema import json_schema
 

@@ -1,7 +1,7 @@
-"""Which API sockets a command asks, in which order. This module must never open a connection.
+"""Selects the API servers that a command uses. This module must never open a connection.
 
-The order: `--server`, `--lab`, `--context`, this host's own API, the context that was chosen, the only lab that is up
-(said on stderr, so that nobody changes a lab believing it to be something else).
+The order is `--server`, `--lab`, `--context`, this host's API, the current context, and the only running lab. The last
+case is announced on stderr, so that nobody mistakes a lab for another cluster.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ LOCAL_SOCKET = Path("/run/ovenbird/api.sock")
 
 @dataclass(frozen=True, slots=True)
 class Servers:
-    """What the global options said about whom to ask."""
+    """The global options that select a server."""
 
     given: Sequence[str] = ()
     lab: str = ""
     context: str = ""
     bundle: Path | None = None
-    """A file to ask instead."""
+    """A support bundle to read instead."""
 
     def client(self) -> Client:
-        """Return a client of the chosen servers; raises UserError or Unavailable when there are none."""
+        """Return a client for the selected servers. Raises UserError or Unavailable if there are none."""
         if self.bundle is not None:
             from ovenbird.cli.bundle_reading import BundleClient
 
@@ -48,11 +48,11 @@ class Servers:
         return LocalClient(sockets) if sockets == (LOCAL_SOCKET,) else EscapingClient(sockets)
 
     def targets(self) -> tuple[Server, ...]:
-        """Return whom to ask, most wanted first: central hosts elsewhere, or sockets."""
+        """Return the remote central hosts or local sockets to try, in order."""
         return self.client().servers
 
     def _context(self) -> str:
-        """Return the name of the context that counts; "" where a socket does."""
+        """Return the name of the context to use; "" if a socket is used."""
         if self._parts() or self.lab or (not self.context and _has_local_api()):
             return ""
         from ovenbird.cli import contexts
@@ -63,15 +63,15 @@ class Servers:
 
         if labs := labs_up():
             raise Unavailable(
-                f'you have logged in to a cluster (context "{chosen}"), and a lab is up: which is meant?',
+                f'ambiguous target: you are logged in to a cluster (context "{chosen}") and a lab is running',
                 code="which_cluster",
                 evidence=f"labs: {', '.join(labs)}",
-                hint=f"--context {chosen} or --lab {labs[0]}; or set OVENBIRD_CONTEXT or OVENBIRD_LAB",
+                hint=f"pass --context {chosen} or --lab {labs[0]}, or set OVENBIRD_CONTEXT or OVENBIRD_LAB",
             )
         return chosen
 
     def sockets(self) -> tuple[Path, ...]:
-        """Return the sockets to try, most wanted first."""
+        """Return the sockets to try, in order."""
         if given := self._parts():
             return tuple(socket_of(part) for part in given)
         if self.lab:
@@ -81,7 +81,7 @@ class Servers:
         return only_lab()
 
     def target_lab(self) -> str:
-        """Return the name of the lab whose API is asked; "" when it is another one."""
+        """Return the name of the selected lab; "" if the target is not a lab."""
         if self._parts() or self._context() or (not self.lab and _has_local_api()):
             return ""
         from ovenbird_lab.lab import labs_up
@@ -93,7 +93,7 @@ class Servers:
 
 
 def _has_local_api() -> bool:
-    """Whether this host is to be asked: also while its agent starts, or a command would go to another cluster."""
+    """Whether to use this host's API. True while its agent starts too, or a command could go to another cluster."""
     from ovenbird.cli.local_api import is_expected
 
     return LOCAL_SOCKET.exists() or is_expected()
@@ -104,7 +104,7 @@ def socket_of(server: str) -> Path:
     path = server.removeprefix("unix:")
     if not path.startswith("/"):
         raise UserError(
-            f'server "{server}" is not of the form unix:/path', hint="e.g. --server unix:/run/ovenbird/api.sock"
+            f'server "{server}" is not of the form unix:/path', hint="example: --server unix:/run/ovenbird/api.sock"
         )
     return Path(path)
 
@@ -116,51 +116,51 @@ def lab_sockets(name: str) -> tuple[Path, ...]:
     sockets = tuple(central_sockets(name))
     if not sockets:
         raise Unavailable(
-            f'no central node of lab "{name}" is on',
+            f'no central node of lab "{name}" is running',
             code="no_server",
-            hint=f"`ovenbird lab ps --name {name}` shows its nodes",
+            hint=f"`ovenbird lab ps --name {name}` lists its nodes",
         )
     return sockets
 
 
 @cache
 def _say_once(text: str) -> None:
-    """Say something to a person whose command may ask again and again."""
+    """Print a message only once, even if the command polls."""
     say(text)
 
 
 def only_lab() -> tuple[Path, ...]:
-    """Return the sockets of the only lab that is up."""
+    """Return the sockets of the only running lab."""
     from ovenbird.cli.local_api import is_central_host
     from ovenbird_lab.lab import labs_up
 
     names = labs_up()
     if len(names) == 1:
-        _say_once(f'asking lab "{names[0]}" (no API on this host)')
+        _say_once(f'using lab "{names[0]}" (no API on this host)')
         return lab_sockets(names[0])
     if names:
         raise Unavailable(
-            f"{len(names)} labs are up and none was chosen",
+            f"{len(names)} labs are running and none is selected",
             code="which_lab",
             evidence=", ".join(names),
-            hint="choose one with --lab NAME or OVENBIRD_LAB",
+            hint="select one with --lab NAME or OVENBIRD_LAB",
         )
     if is_central_host():
         raise Unavailable(
-            "no server to ask: the agent of this central host does not run",
+            "no API server: the agent on this central host is not running",
             code="no_server",
             evidence=f"{LOCAL_SOCKET} does not exist",
-            hint="`systemctl status ovenbird` says why; any other central host answers meanwhile",
+            hint="check `systemctl status ovenbird`; meanwhile, use any other central host",
         )
     raise Unavailable(
-        f"no server to ask: {LOCAL_SOCKET} does not exist and no lab is up",
+        f"no API server: {LOCAL_SOCKET} does not exist and no lab is running",
         code="no_server",
         hint=no_server_hint(),
     )
 
 
 def no_server_hint(root: Path = Path("/")) -> str:
-    """Return what to do on a machine that has no API, by whether it is a host of a cluster."""
+    """Return the hint for a machine without an API, depending on whether it is part of a cluster."""
     from ovenbird.agent.cluster_config import read_cluster_config
     from ovenbird.model.layout import Layout
 
@@ -168,8 +168,8 @@ def no_server_hint(root: Path = Path("/")) -> str:
     try:
         if not (layout.cluster_file.exists() or layout.cached_cluster_file.exists()):
             return (
-                "this host is in no cluster: create one with `ovenbird init`, or join one with `ovenbird join TOKEN`; "
-                f"you can also {login}, or start a lab with `ovenbird lab up`"
+                "this host is not in a cluster: create one with `ovenbird init`, or join one with `ovenbird join "
+                f"TOKEN`; you can also {login}, or start a lab with `ovenbird lab up`"
             )
         centrals = ", ".join(f"{host.name} ({host.address})" for host in read_cluster_config(layout).cluster.centrals)
     except (UserError, OSError):

@@ -20,28 +20,38 @@ REQUEST_TIMEOUT_S = 6.0
 EXIT = {"healthy": 0, "degraded": Degraded.exit_status, "down": Down.exit_status}
 COLOURS = {"healthy": "green", "degraded": "yellow", "down": "red"}
 MARKS = {"healthy": "ok", "degraded": "!", "down": "!!"}
-ACTORS = {"ovn": "OVN", "ovenbird": "Ovenbird", "nobody": "nobody"}
+ACTORS = {"ovn": "OVN", "ovenbird": "Ovenbird", "nobody": "neither"}
 CLEAR = "\x1b[H\x1b[2J"
 
 Status = Mapping[str, Any]
 
 
 @click.command(epilog="Examples: ovenbird status · ovenbird status -o json · ovenbird status --watch")
-@click.option("--watch", is_flag=True, help="Look again and again, until Ctrl-C.")
-@click.option("--interval", "interval_s", default=2.0, show_default=True, metavar="SECONDS", help="Pause of --watch.")
+@click.option("--watch", is_flag=True, help="Refresh repeatedly until Ctrl-C.")
+@click.option(
+    "--interval",
+    "interval_s",
+    default=2.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="Time between refreshes with --watch.",
+)
 @click.option(
     "--wide",
     "is_wide",
     is_flag=True,
-    help="Also tell how it is known what is wrong, and what Ovenbird does in OVN's place.",
+    help="Also show the evidence for each problem, and the tasks that Ovenbird performs in place of OVN.",
 )
 @wide_output_option
 @click.pass_context
 def status(ctx: click.Context, watch: bool, interval_s: float, is_wide: bool, output: str) -> None:
-    """Tell whether it is healthy, and if not, where.
+    """Show the health of the cluster and what to do about problems.
 
-    One verdict, its reasons, then every part. What could not be asked is unknown, and never makes anything down.
-    Exits with 0 healthy, 4 degraded, 5 down, 69 if nobody could be asked.
+    Prints the overall status (healthy, degraded or down), each problem with its impact and next steps, and then the
+    databases, controller, chassis and routers. A component that cannot be queried is shown as unknown, which never
+    makes the status down.
+
+    Exits with 0 if healthy, 4 if degraded, 5 if down, and 69 if no server responds.
     """
     servers: Servers = ctx.obj
     if output == WIDE:
@@ -55,9 +65,9 @@ def status(ctx: click.Context, watch: bool, interval_s: float, is_wide: bool, ou
 
 
 def fetch_status(servers: Servers) -> dict[str, Any]:
-    """Return the status as the host sees it that knows most.
+    """Return the status from the best-informed host.
 
-    That is the one with the acting controller, which alone tells what it has put right; else one that is not cut off.
+    That is the active controller's host, which alone reports repaired drift, or else a host that is not partitioned.
     """
     best: dict[str, Any] | None = None
     for seen in servers.client().get_each("/v1/status", timeout_s=REQUEST_TIMEOUT_S):
@@ -65,7 +75,7 @@ def fetch_status(servers: Servers) -> dict[str, Any]:
             return seen
         if best is None or (best["cut_off"] and not seen["cut_off"]):
             best = seen
-    assert best is not None  # `each` raises when nobody answered
+    assert best is not None  # `get_each` raises if no server responded
     return best
 
 
@@ -73,7 +83,7 @@ def _refresh(servers: Servers, output: str, *, is_wide: bool) -> None:
     try:
         seen = fetch_status(servers)
     except Unavailable as error:
-        say(f"could not ask: {error.message} {error.evidence}")
+        say(f"status unavailable: {error.message} {error.evidence}")
         return
     if output == "table" and sys.stdout.isatty():
         click.echo(CLEAR, nl=False)
@@ -81,7 +91,7 @@ def _refresh(servers: Servers, output: str, *, is_wide: bool) -> None:
 
 
 def as_text(seen: Status, *, is_wide: bool = False) -> str:
-    """Return the status for people."""
+    """Return the status as text."""
     parts = [*_head(seen, is_wide=is_wide), "", _databases(seen), "", *_central(seen), "", _chassis(seen)]
     if seen["routers"] is None or seen["routers"]:
         parts += ["", _routers(seen)]
@@ -101,21 +111,21 @@ def _head(seen: Status, *, is_wide: bool) -> Iterator[str]:
     yield f"{name}  cluster {seen['cluster']}, as seen from {seen['observer']} at {at}"
     if pause := seen.get("pause"):
         yield f"  {click.style(paused(pause), fg='yellow')}; `ovenbird resume` ends it"
-    if (matters := seen.get("matters")) is not None:
-        yield from (line for matter in matters for line in _issue_lines(matter, is_wide=is_wide))
+    if (issues := seen.get("matters")) is not None:
+        yield from (line for issue in issues for line in _issue_lines(issue, is_wide=is_wide))
         return
-    for reason in seen["reasons"]:  # of an older version
+    for reason in seen["reasons"]:  # the server runs an older version
         hint = f" ({reason['hint']})" if reason["hint"] else ""
         yield f"  {_mark(reason)} {reason['message']}{hint}"
 
 
-def _issue_lines(matter: Mapping[str, Any], *, is_wide: bool) -> Iterator[str]:
-    """Yield one thing that is wrong, what it means, and what to do."""
-    yield f"  {_mark(matter)} {click.style(matter['title'], bold=True)}"
-    yield from (f"       {text}" for text in matter["effects"])
+def _issue_lines(issue: Mapping[str, Any], *, is_wide: bool) -> Iterator[str]:
+    """Yield the lines for one problem: its title, impact and next steps."""
+    yield f"  {_mark(issue)} {click.style(issue['title'], bold=True)}"
+    yield from (f"       {text}" for text in issue["effects"])
     if is_wide:
-        yield from (f"       {text}" for text in matter["signs"])
-    yield from (f"     > {text}" for text in matter["steps"])
+        yield from (f"       {text}" for text in issue["signs"])
+    yield from (f"     > {text}" for text in issue["steps"])
 
 
 def _mark(found: Mapping[str, Any]) -> str:
@@ -139,21 +149,21 @@ def _member(member: Mapping[str, Any]) -> str:
 def _central(seen: Status) -> Iterator[str]:
     northd, controller = seen["northd"], seen["controller"]
     yield f"northd:      {', '.join(_northd(one) for one in northd['hosts'])}"
-    leader = {None: "unknown", "": "nobody"}.get(controller["leader"], controller["leader"])
+    leader = {None: "unknown", "": "none"}.get(controller["leader"], controller["leader"])
     confirmed = _age(controller["confirmed_age_s"])
     if (autonomy := seen.get("autonomy")) and autonomy["gateways"]:
         works = {True: "yes", False: "NO", None: "unknown"}[autonomy["works_without_central"]]
         why = "; ".join(f"{one['name']}: {one['why']}" for one in autonomy["gateways"] if not one["works_alone"])
-        yield f"gateways:    HA works without the central tier: {works}{f' ({why})' if why else ''}"
+        yield f"gateways:    failover works without the central hosts: {works}{f' ({why})' if why else ''}"
     yield (
         f"controller:  {leader}, epoch {_known(controller['epoch'])}, last confirmed write {confirmed}; "
         f"revision declared {_known(controller['declared_revision'])}, in NB {_known(controller['nb_revision'])}"
     )
     if controller.get("taken"):
-        yield f"             took the place {controller['taken']}"
+        yield f"             took over {controller['taken']}"
     if backup := seen.get("backup"):
         made_s = backup["made_s"]
-        newest = "none" if made_s is None else f"the newest {ago(seen['at_s'] - made_s)}"
+        newest = "none" if made_s is None else f"latest {ago(seen['at_s'] - made_s)}"
         yield f"backups:     {newest} on {backup['host']}"
 
 
@@ -170,11 +180,11 @@ def _chassis(seen: Status) -> str:
             {True: "yes", False: "NO", None: "unknown"}[one["registered"]],
             _lag(one["nb_cfg_lag"]),
             _age(one["heartbeat_age_s"]),
-            "NOT HEARD by its peers" if one["name"] in dead else _bfd(one),
+            "UNREACHABLE from its peers" if one["name"] in dead else _bfd(one),
         ]
         for one in seen["chassis"]
     ]
-    return table(["chassis", "registered", "nb_cfg", "agent heard", "bfd"], rows) if rows else "no chassis"
+    return table(["chassis", "registered", "nb_cfg", "heartbeat", "bfd"], rows) if rows else "no chassis"
 
 
 def _lag(lag: int | None) -> str:
@@ -195,7 +205,7 @@ def _routers(seen: Status) -> str:
     for router in seen["routers"]:
         active = {None: "unknown", "": "NONE"}.get(router["active"], router["active"])
         if any(one["chassis"] == router["active"] and one.get("unfit") for one in router["gateways"]):
-            active = f"{active} UNFIT"
+            active = f"{active} UNHEALTHY"
         standbys = [_gateway(one) for one in router["gateways"] if one["chassis"] != router["active"]]
         rows.append([router["name"], router.get("mode", ""), active, since(router, seen["at_s"]), ", ".join(standbys)])
     return table(["router", "mode", "active gateway", "since", "standbys"], rows)
@@ -207,17 +217,17 @@ def _drift(seen: Status) -> Iterator[str]:
 
 
 def _tasks(seen: Status) -> str:
-    """Return who does what OVN's versions differ in; hosts of older versions do not tell."""
+    """Return whether OVN or Ovenbird performs each version-dependent task. Older servers do not report this."""
     tasks = seen.get("tasks")
     rows = [[one["what"], ACTORS[one["by"]], one["why"]] for one in tasks or ()]
-    return wrapped_table(["task", "done by", "why not by OVN"], rows) if rows else "what OVN can do is not known"
+    return wrapped_table(["task", "done by", "why not OVN"], rows) if rows else "OVN's capabilities are unknown"
 
 
 def _gateway(one: Mapping[str, Any]) -> str:
-    state = {True: "", False: " DEAD", None: " unknown"}[one["alive"]]
+    state = {True: "", False: " DOWN", None: " unknown"}[one["alive"]]
     if one["alive"] and one.get("fit", True) is None:
         state = " unknown"
-    return f"{one['chassis']} ({one['priority']}){state}{' UNFIT' if one.get('unfit') else ''}"
+    return f"{one['chassis']} ({one['priority']}){state}{' UNHEALTHY' if one.get('unfit') else ''}"
 
 
 def _age(age_s: float | None) -> str:

@@ -1,6 +1,6 @@
-"""Tables that fit the terminal: more columns only when asked for, and long text wrapped in its own column.
+"""Tables that fit the terminal: extra columns only with `-o wide`, and long text wrapped within its column.
 
-What goes to a file or a pipe is never wrapped: scripts read one line per row.
+Output to a file or pipe is never wrapped, so scripts get one line per row.
 """
 
 from __future__ import annotations
@@ -17,19 +17,19 @@ from ovenbird.cli.output import FORMATS, output_option, table
 
 WIDE = "wide"
 MIN_WRAP_WIDTH = 20
-"""A narrower last column is not wrapped: nobody could read it."""
+"""A last column narrower than this is not wrapped, because it would be unreadable."""
 F = TypeVar("F", bound=Callable[..., Any])
 
 
 def wide_output_option(function: F) -> F:
-    """Give a verb the option -o with one more choice, for tables with more columns."""
+    """Add the option -o with the additional choice `wide`."""
     decorated: Any = output_option(function)
     decorated.__click_params__[-1].type = click.Choice((*FORMATS, WIDE))
     return cast("F", decorated)
 
 
 def wrapped_table(headers: Sequence[str], rows: Sequence[Sequence[Any]]) -> str:
-    """Return a table whose last column is wrapped where the terminal ends."""
+    """Return a table whose last column is wrapped at the terminal's width."""
     text = table(headers, rows)
     width = shutil.get_terminal_size().columns if sys.stdout.isatty() else 0
     lines = text.splitlines()

@@ -25,10 +25,10 @@ L4_PORT = click.IntRange(1, 65535)
 @click.command(epilog="Examples: ovenbird trace vm1 8.8.8.8 --tcp 443 · ovenbird trace 192.0.2.7 fip/web --tcp 80")
 @click.argument("source", type=WORD, metavar="FROM", shell_complete=complete_kind("Port"))
 @click.argument("target", type=WORD, metavar="TO", shell_complete=complete_kind("Port"))
-@click.option("--tcp", type=L4_PORT, metavar="PORT", help="A TCP connection to this port.")
-@click.option("--udp", type=L4_PORT, metavar="PORT", help="A UDP packet to this port.")
-@click.option("--icmp", is_flag=True, help="A ping; this is meant without --tcp and --udp.")
-@click.option("--raw", is_flag=True, help="Print what OVN's own tracer says, table by table.")
+@click.option("--tcp", type=L4_PORT, metavar="PORT", help="Trace a TCP connection to this port.")
+@click.option("--udp", type=L4_PORT, metavar="PORT", help="Trace a UDP packet to this port.")
+@click.option("--icmp", is_flag=True, help="Trace a ping. This is the default.")
+@click.option("--raw", is_flag=True, help="Print the raw output of ovn-trace.")
 @output_option
 @click.pass_context
 def trace(
@@ -41,14 +41,16 @@ def trace(
     raw: bool,
     output: str,
 ) -> None:
-    """Tell the way of a packet, and where and by what it is dropped.
+    """Trace a packet's path and show where and why it is dropped.
 
-    FROM is a port or an address outside, TO a port, a floating IP, a load balancer, a router or any address. Nothing is
-    sent: OVN's tables are followed, and the hosts that work through them must live. Exits with 0 when the packet
-    arrives or leaves for outside, 4 when a router has yet to learn who has the next address, 5 when it is dropped.
+    FROM is a port or an external address. TO is a port, floating IP, load balancer, router or any address. No packet is
+    sent: the command follows OVN's logical flows, and checks that the hosts on the path are up.
+
+    Exits with 0 if the packet is delivered or leaves for an external network, 4 if a router has not yet resolved the
+    next hop's MAC address, and 5 if the packet is dropped.
     """
     if (tcp is not None) + (udp is not None) + icmp > 1:
-        raise click.UsageError("--tcp, --udp and --icmp are different packets: give one", ctx)
+        raise click.UsageError("--tcp, --udp and --icmp are mutually exclusive", ctx)
     servers: Servers = ctx.obj
     query = {"from": endpoint_name(source), "to": endpoint_name(target), "raw": "1" if raw else ""}
     if tcp or udp:
@@ -61,17 +63,19 @@ def trace(
 
 
 def endpoint_name(text: str) -> str:
-    """Return an end with its kind as it is declared: fip/web is FloatingIP/web."""
+    """Return an endpoint with its kind spelled in full: fip/web becomes FloatingIP/web."""
     kind, slash, name = text.partition("/")
     if not slash:
         return text
     if not name or name.isdecimal():
-        raise UserError(f"{text} is no name, and no single address", hint="give one address without a prefix length")
+        raise UserError(
+            f"{text} is neither an object name nor a single address", hint="give one address without a prefix length"
+        )
     return f"{kind_of(kind)}/{name}"
 
 
 def as_text(answer: Mapping[str, Any]) -> str:
-    """Return the way for people."""
+    """Return the trace as text."""
     verdict, why = answer["verdict"], answer["why"]
     head = click.style(verdict.upper(), fg=COLOURS[verdict], bold=True)
     lines = [f"{head}  {answer['protocol']} from {answer['from']} to {answer['to']}"]
@@ -81,5 +85,5 @@ def as_text(answer: Mapping[str, Any]) -> str:
     if rows and verdict == "dropped":
         rows[-1][-1] = "; ".join(filter(None, (rows[-1][-1], click.style("dropped here", fg=COLOURS[verdict]))))
     if rows:
-        lines += ["", wrapped_table(["through", "on", "what happens"], rows)]
+        lines += ["", wrapped_table(["object", "host", "action"], rows)]
     return "\n".join(lines)

@@ -1,4 +1,4 @@
-"""`ovenbird import` and `ovenbird export`: on a central host, whose databases these are."""
+"""`ovenbird db import` and `ovenbird db export`: they work on a central host's local databases."""
 
 from __future__ import annotations
 
@@ -14,17 +14,18 @@ if TYPE_CHECKING:
     from ovenbird.plan.transfer.nb_import import ImportPlan
 
 
-@click.command("import", epilog="Example: ovenbird import tcp:192.0.2.10:6641 --dry-run")
+@click.command("import", epilog="Example: ovenbird db import tcp:192.0.2.10:6641 --dry-run")
 @click.argument("source")
-@click.option("--dry-run", is_flag=True, help="Show what would come, change nothing.")
+@click.option("--dry-run", is_flag=True, help="Show what would be imported without changing anything.")
 @ROOT
 @NODE
 @output_option
 def import_(source: str, dry_run: bool, root: Path, node: str, output: str) -> None:
-    """Take over the networks of another OVN.
+    """Import the networks of another OVN deployment.
 
-    SOURCE is its northbound database: a file, or the address of a server. Everything comes as it is, beside what is
-    declared here, or nothing comes, and all that is in the way is told. What is here already stays as it is.
+    SOURCE is its northbound database: a file, or the address of a server. The rows are copied unchanged, alongside the
+    objects declared here, and existing rows are not modified. If there are conflicts, all of them are reported and
+    nothing is imported. Run this on a central host.
     """
     import asyncio
     import logging
@@ -34,7 +35,9 @@ def import_(source: str, dry_run: bool, root: Path, node: str, output: str) -> N
     from ovenbird.plan.transfer.missing_hosts import missing_host_warnings
     from ovenbird.plan.transfer.nb_import import plan_import
 
-    logging.getLogger("ovenbird").addHandler(logging.NullHandler())  # errors say all that the client would log
+    logging.getLogger("ovenbird").addHandler(
+        logging.NullHandler()
+    )  # our errors already include what the client would log
     layout = Layout(root)
     cluster, _ = local_central(layout, node)
 
@@ -47,7 +50,7 @@ def import_(source: str, dry_run: bool, root: Path, node: str, output: str) -> N
 
     version, found = asyncio.run(taken())
     notes = missing_host_warnings(found, cluster)
-    told = {
+    result = {
         "schema": version,
         "rows": dict(found.coming),
         "names": {table: list(names) for table, names in found.names.items()},
@@ -56,18 +59,22 @@ def import_(source: str, dry_run: bool, root: Path, node: str, output: str) -> N
         "notes": list(notes),
         "dry_run": dry_run,
     }
-    emit(told, output, lambda: as_text(told))
+    emit(result, output, lambda: as_text(result))
     for note in notes:
         say(f"warning: {note}")
 
 
-@click.command("export", epilog="Example: ovenbird export /root/ovn")
+@click.command("export", epilog="Example: ovenbird db export /root/ovn")
 @click.argument("directory", type=click.Path(path_type=Path, file_okay=False))
 @ROOT
 @NODE
 @output_option
 def export(directory: Path, root: Path, node: str, output: str) -> None:
-    """Write NB and SB as files that plain OVN can serve."""
+    """Export NB and SB as standalone database files.
+
+    OVN can serve the files in DIRECTORY without Ovenbird. Run this on a central host. To export the declared objects as
+    manifests instead, use `ovenbird get -o yaml`.
+    """
     import asyncio
 
     from ovenbird.central import transfer
@@ -79,19 +86,19 @@ def export(directory: Path, root: Path, node: str, output: str) -> None:
     emit({"files": files}, output, lambda: "\n".join(files.values()))
 
 
-def as_text(told: dict[str, Any]) -> str:
-    """Return what comes, what does not, and why."""
-    verb = "would come" if told["dry_run"] else "came"
-    lines = [f"{table}: {', '.join(names)}" for table, names in told["names"].items() if names]
-    total = sum(told["rows"].values())
-    lines.append(f"{total} rows {verb}: {', '.join(f'{count} {table}' for table, count in told['rows'].items())}")
+def as_text(result: dict[str, Any]) -> str:
+    """Return what was imported, what was skipped, and why."""
+    verb = "would be imported" if result["dry_run"] else "imported"
+    lines = [f"{table}: {', '.join(names)}" for table, names in result["names"].items() if names]
+    total = sum(result["rows"].values())
+    lines.append(f"{total} rows {verb}: {', '.join(f'{count} {table}' for table, count in result['rows'].items())}")
     if not total:
-        lines = ["nothing is missing here"]
-    if told["here_already"]:
-        lines.append(f"{told['here_already']} rows are here already, and stay as they are")
-    if told["made_by_ovenbird"]:
+        lines = ["nothing to import"]
+    if result["here_already"]:
+        lines.append(f"{result['here_already']} rows already exist here and are left unchanged")
+    if result["made_by_ovenbird"]:
         lines.append(
-            f"{told['made_by_ovenbird']} rows were made by Ovenbird there, and stay there: "
-            "`ovenbird backup restore`, or `ovenbird apply`, declares their networks here"
+            f"{result['made_by_ovenbird']} rows were skipped because Ovenbird created them in the source: declare "
+            "their networks here with `ovenbird backup restore` or `ovenbird apply`"
         )
     return "\n".join(lines)

@@ -1,4 +1,4 @@
-"""`ovenbird uninstall`."""
+"""`ovenbird host uninstall`."""
 
 from __future__ import annotations
 
@@ -10,16 +10,17 @@ from ovenbird.cli.force import force_option
 from ovenbird.cli.output import say
 
 
-@click.command(epilog="Example: ovenbird uninstall && pipx uninstall ovenbird")
-@click.option("--purge", is_flag=True, help="Delete this host's keys, too: it is in no cluster then.")
+@click.command(epilog="Example: ovenbird host uninstall && pipx uninstall ovenbird")
+@click.option("--purge", is_flag=True, help="Also delete this host's keys, so that it is no longer in a cluster.")
 @force_option
 def uninstall(purge: bool, force: bool) -> None:
-    """Undo what init and join did to a system without the .deb.
+    """Undo the system setup of a host installed without the .deb.
 
-    Like `apt remove` of the Debian package: the agent ends, the daemons go on, packets flow, and all data stays. From
-    the next boot on, Debian's units run OVN and Open vSwitch on that data.
+    This is the equivalent of `apt remove ovenbird` for an installation from a wheel, and acts on this host. The agent
+    stops, but the daemons keep running, traffic continues and all data is kept. From the next boot on, Debian's own
+    units run OVN and Open vSwitch with that data.
     """
     from ovenbird.install.system_setup import remove_setup
 
     remove_setup(purge=purge, force=force)
-    say(f"the system has nothing of Ovenbird any more; its programs are in {sys.prefix}")
+    say(f"removed Ovenbird's system setup; the Python package is still installed in {sys.prefix}")

@@ -18,29 +18,29 @@ from ovenbird.client.client import path_to
 from ovenbird.model.errors import OvenbirdError, Timeout, Unavailable, UserError
 
 READY_TIMEOUT_S = 600.0
-"""Routers and databases go to other hosts; the API gives up long before, if nothing goes on."""
+"""Covers moving routers and leadership. The API times out much earlier if there is no progress."""
 BOOT_S = 30.0
 POLL_S = 1.0
 NAMES = {"ovenbird": "Ovenbird", "ovn": "OVN", "ovs": "Open vSwitch"}
 NEXT = {
     "ready": "upgrade its packages (`ovenbird docs upgrade`), then reboot it",
-    "half": "its packages are half upgraded: `dpkg --configure -a`, then the upgrade again, then reboot it",
-    "reboot": "its packages are there: reboot it",
-    "away": "its agent is silent: packages are being upgraded, or it reboots",
-    "returning": "it has booted, and is put back in service as soon as all its daemons work",
+    "half": "its packages are partly upgraded: run `dpkg --configure -a`, repeat the package upgrade, then reboot it",
+    "reboot": "its packages are upgraded: reboot it",
+    "away": "its agent is not reporting: the host is upgrading its packages or rebooting",
+    "returning": "it has rebooted, and returns to service once all its daemons are healthy",
 }
 
 
 @click.group()
 def upgrade() -> None:
-    """Get newer packages onto the hosts, one after the other."""
+    """Plan and run a rolling upgrade of the hosts."""
 
 
 @upgrade.command(epilog="Example: ovenbird upgrade plan")
 @output_option
 @click.pass_obj
 def plan(servers: Servers, output: str) -> None:
-    """Show in which order to upgrade the hosts, why, what is felt of it, and what is in the way."""
+    """Show the upgrade order, each host's impact and any blockers."""
     seen = servers.client().get("/v1/upgrade")
     emit(seen, output, lambda: "\n".join(as_plan(seen)))
 
@@ -49,9 +49,10 @@ def plan(servers: Servers, output: str) -> None:
 @output_option
 @click.pass_obj
 def status(servers: Servers, output: str) -> None:
-    """Tell the versions of all hosts, in the order in which to upgrade them, and what comes next.
+    """Show each host's versions and the next upgrade step.
 
-    Hosts get a newer Debian one by one, while traffic and changes go on. The databases follow when the last one has it.
+    Hosts are listed in upgrade order. They are upgraded one at a time, while traffic and changes continue. The database
+    schemas are upgraded after the last host.
     """
     seen = servers.client().get("/v1/upgrade")
     emit(seen, output, lambda: as_text(seen))
@@ -59,31 +60,35 @@ def status(servers: Servers, output: str) -> None:
 
 @upgrade.command(epilog="Example: ovenbird upgrade host h1")
 @click.argument("name", type=WORD, shell_complete=complete_kind("Host"))
-@click.option("--dry-run", is_flag=True, help="Say whether it can begin, change nothing.")
-@click.option("--again", is_flag=True, help="Begin anew, though NAME was upgraded within the last hour.")
-@click.option("--force", is_flag=True, help="Also to an OVN release for which a rolling upgrade is untried.")
-@click.option("--call-off", is_flag=True, help="Put NAME back in service as it is.")
+@click.option("--dry-run", is_flag=True, help="Check whether the upgrade can start without changing anything.")
+@click.option("--again", is_flag=True, help="Start a new upgrade even if NAME was upgraded within the last hour.")
+@click.option("--force", is_flag=True, help="Allow an OVN release to which a rolling upgrade is untested.")
+@click.option("--call-off", is_flag=True, help="Abort the upgrade and return NAME to service as it is.")
 @click.option(
     "--timeout",
     "timeout_s",
     default=600.0,
     show_default=True,
     metavar="SECONDS",
-    help="Longest time to wait for a host that reboots.",
+    help="Time limit for the host to return to service.",
 )
 @output_option
 @click.pass_context
 def host(ctx: click.Context, /, name: str, timeout_s: float, output: str, **options: bool) -> None:
-    """Upgrade host NAME: type it before its packages are upgraded, and again after the reboot.
+    """Prepare host NAME for its upgrade, or wait for its return.
 
-    Before: its routers go to other gateways, and other hosts lead the databases. Refused with all reasons where the
-    cluster cannot do without it. Afterwards: waits until it is back in service and the cluster healthy. That comes
-    about by itself; the command only tells. At any other time it says what is next.
+    Run this before you upgrade the host's packages. It moves the host's routers and database leadership to other hosts.
+    If the cluster cannot spare the host, the command is refused and lists all blockers.
+
+    Run it again after the reboot to wait until the host is back in service and the cluster is healthy. The host returns
+    to service automatically; the command only waits. At any other stage, it prints the next step.
     """
     servers: Servers = ctx.obj
     if options.pop("call_off"):
         if any(options.values()):
-            raise UserError("--call-off goes with no other option", code="usage", hint="leave the others out")
+            raise UserError(
+                "--abort cannot be combined with other options", code="usage", hint="omit the other options"
+            )
         answer = servers.client().delete(path_to("upgrade", "hosts", name))
         words = f"{name} is back in service" if answer["called_off"] else f"{name} was not being upgraded"
         return emit(answer, output, lambda: words)
@@ -95,14 +100,14 @@ def host(ctx: click.Context, /, name: str, timeout_s: float, output: str, **opti
         say(f"{name}: {NEXT[answer['stage']]}")
         _await_done(servers, name, deadline_s)
     seen, error = wait_until(servers, "healthy", max(0.0, deadline_s - time.monotonic()))
-    further = servers.client().get("/v1/upgrade")["next"]
-    told = answer | {"stage": "done", "verdict": seen["verdict"], "next": further}
+    next_host = servers.client().get("/v1/upgrade")["next"]
+    result = answer | {"stage": "done", "verdict": seen["verdict"], "next": next_host}
     text = f"{name} is back in service, and the cluster is {seen['verdict']}"
-    finish(ctx, told, output, f"{text}\nnext: `ovenbird upgrade host {further}`" if further else text, error)
+    finish(ctx, result, output, f"{text}\nnext: `ovenbird upgrade host {next_host}`" if next_host else text, error)
 
 
 def _advance(servers: Servers, name: str, **options: bool) -> dict[str, Any]:
-    """Ask for the next step. Just after a boot, a host's own API is not there yet."""
+    """Request the next step, with retries: just after a boot, the local API is not up yet."""
     deadline_s = time.monotonic() + BOOT_S
     while True:
         try:
@@ -126,25 +131,25 @@ def _await_done(servers: Servers, name: str, deadline_s: float) -> None:
         f"{name} is not back in service yet",
         subject=name,
         evidence=NEXT.get(stage, ""),
-        hint=f"the same command waits on; `systemctl status ovenbird` on {name} says more",
+        hint=f"run the command again to keep waiting, and check `systemctl status ovenbird` on {name}",
     )
 
 
 def as_next(answer: Mapping[str, Any]) -> str:
-    """Return what was done for a host, and what its administrator does next."""
+    """Return what was done for a host, and the operator's next step."""
     name = answer["host"]
-    gave = [*answer["routers"], *answer["databases"]]
-    felt = [f"felt: {each}" for each in answer.get("interrupted", ())]
+    moved = [*answer["routers"], *answer["databases"]]
+    impact = [f"impact: {each}" for each in answer.get("interrupted", ())]
     if answer["dry_run"]:
-        taken = f"; others would take over {', '.join(gave)}" if gave else ""
-        return "\n".join([f"{name} can be upgraded{taken}", *felt])
-    lines = [f"{name} is ready" + (f": others have taken over {', '.join(gave)}" if gave else ""), *felt]
+        taken = f"; other hosts would take over {', '.join(moved)}" if moved else ""
+        return "\n".join([f"{name} can be upgraded{taken}", *impact])
+    lines = [f"{name} is ready" + (f": other hosts have taken over {', '.join(moved)}" if moved else ""), *impact]
     lines.append(f"next on {name}: {NEXT[answer['stage']]}")
-    return "\n".join([*lines, f"then `ovenbird upgrade host {name}` waits until it is back in service"])
+    return "\n".join([*lines, f"then run `ovenbird upgrade host {name}` to wait until it is back in service"])
 
 
 def as_text(seen: Mapping[str, Any]) -> str:
-    """Return the versions for people, and what is next."""
+    """Return the versions as a table, followed by the next step."""
     now = seen["under_way"]
     busy = now["host"] if now and now["stage"] != "done" else ""
     rows = [
@@ -161,36 +166,36 @@ def as_text(seen: Mapping[str, Any]) -> str:
         ]
         for one in seen["hosts"]
     ]
-    schemas = ", ".join(f"{name} {version or 'not known'}" for name, version in seen["schemas"].items())
+    schemas = ", ".join(f"{name} {version or 'unknown'}" for name, version in seen["schemas"].items())
     text = f"{table(['host', *NAMES.values(), 'upgrade'], rows)}\n\nschemas: {schemas}\n"
     if busy:
-        return f"{text}now: {busy}: {NEXT[now['stage']]}"
+        return f"{text}in progress: {busy}: {NEXT[now['stage']]}"
     if step := _only_ovenbird(seen):
         return f"{text}{step}"
     if seen["next"]:
-        return f"{text}next: `ovenbird upgrade host {seen['next']}`; the databases follow after the last host"
+        return f"{text}next: `ovenbird upgrade host {seen['next']}`; the schemas are upgraded after the last host"
     return f"{text}all hosts run the same versions"
 
 
 def as_plan(seen: Mapping[str, Any]) -> Iterator[str]:
-    """Yield the hosts that are left, each with its reasons; all of them where nobody has begun."""
+    """Yield the plan for the remaining hosts, or for all hosts if no upgrade has started."""
     left = [one for one in seen["hosts"] if one["behind"]] or seen["hosts"]
     for number, one in enumerate(left, 1):
         versions = ", ".join(f"{name} {one['versions'][package] or 'unknown'}" for package, name in NAMES.items())
         yield f"{number}. {one['host']}: {versions}"
-        yield f"   place:   {one['why']}"
-        yield from (f"   felt:    {cost}" for cost in one["costs"])
+        yield f"   order:   {one['why']}"
+        yield from (f"   impact:  {cost}" for cost in one["costs"])
         yield from (f"   BLOCKED: {why}" for why in one["blocked"])
-    schemas = ", ".join(f"{name} {version or 'not known'}" for name, version in seen["schemas"].items())
+    schemas = ", ".join(f"{name} {version or 'unknown'}" for name, version in seen["schemas"].items())
     yield f"\nschemas: {schemas}"
     if seen.get("ovn_path"):
         yield f"OVN: {seen['ovn_path']}"
-    yield f"way back: {seen['way_back']}"
+    yield f"rollback: {seen['way_back']}"
     yield _only_ovenbird(seen) or f"next: `ovenbird upgrade host {left[0]['host']}`"
 
 
 def _only_ovenbird(seen: Mapping[str, Any]) -> str:
-    """Return the next step if the hosts differ in Ovenbird alone, which needs no drain and no reboot."""
+    """Return the next step if only Ovenbird's version differs, which needs no drain and no reboot."""
     others = {(one["versions"]["ovn"], one["versions"]["ovs"]) for one in seen["hosts"]}
     if not seen["next"] or len(others) > 1:
         return ""

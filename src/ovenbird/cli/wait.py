@@ -15,18 +15,18 @@ from ovenbird.client.client import Client
 from ovenbird.model.errors import Degraded, OvenbirdError, Problem, Timeout, Unavailable, UserError
 
 RESPONSE_MARGIN_S = 10.0
-"""How much longer than the wait itself its answer may take."""
+"""Extra time allowed for the response, beyond the wait itself."""
 POLL_S = 0.5
 
 
 def wait_for(client: Client, revision: int | None, timeout_s: float) -> dict[str, Any]:
-    """Wait until every chassis has a revision of the declared state (None: the present one)."""
+    """Wait until every chassis has applied a revision of the desired state (None: the current one)."""
     body = {"revision": revision, "timeout_s": timeout_s}
     return client.post("/v1/wait", body, timeout_s=timeout_s + RESPONSE_MARGIN_S)
 
 
 def shortfall(realised: Mapping[str, Any], timeout_s: float) -> OvenbirdError | None:
-    """Return Timeout when chassis lag, Degraded when all but dead ones have it; each that does not is named."""
+    """Return Timeout if a chassis lags, or Degraded if only chassis that are down do. The error lists them."""
     if realised["state"] == "done":
         return None
     problems = [
@@ -37,10 +37,10 @@ def shortfall(realised: Mapping[str, Any], timeout_s: float) -> OvenbirdError | 
     revision, detail = realised["revision"], realised["detail"]
     if realised["state"] == "dead":
         return Degraded(
-            f"revision {revision} is realised on every chassis that lives: {detail}",
+            f"revision {revision} is realised on every chassis that is up: {detail}",
             code="dead_chassis",
             problems=problems,
-            hint="dead ones catch up by themselves when they are back",
+            hint="chassis that are down catch up automatically when they return",
         )
     return Timeout(
         f"revision {revision} is not realised everywhere after {timeout_s:g} s: {detail}",
@@ -51,7 +51,7 @@ def shortfall(realised: Mapping[str, Any], timeout_s: float) -> OvenbirdError | 
 
 
 def finish(ctx: click.Context, answer: Mapping[str, Any], output: str, text: str, error: OvenbirdError | None) -> None:
-    """Print the answer and fail if there is an error: still one document on stdout, the error being part of it."""
+    """Print the response, then fail if there is an error. In JSON and YAML, the error is part of the one document."""
     if error is None or output == "table":
         emit(answer, output, lambda: text)
         if error is not None:
@@ -62,7 +62,7 @@ def finish(ctx: click.Context, answer: Mapping[str, Any], output: str, text: str
 
 
 def as_table(realised: Mapping[str, Any]) -> str:
-    """Return the state of every chassis; nothing when there are none to tell of."""
+    """Return the state of every chassis as a table; "" if there are none."""
     if not realised["chassis"]:
         return ""
     return table(
@@ -79,9 +79,9 @@ def _after(took_ms: int | None) -> str:
 
 
 def wait_until(servers: Servers, what: str, timeout_s: float) -> tuple[dict[str, Any], OvenbirdError | None]:
-    """Wait until the cluster is `healthy`, or each database has a `leader`; return its last status, and what lacks.
+    """Wait until the cluster is `healthy` or each database has a `leader`. Return the last status and any error.
 
-    Raises Unavailable when nobody could be asked until the end.
+    Raises Unavailable if no server responds at the deadline.
     """
     deadline_s = time.monotonic() + timeout_s
     while True:
@@ -106,7 +106,7 @@ def wait_until(servers: Servers, what: str, timeout_s: float) -> tuple[dict[str,
 def _unmet(seen: Mapping[str, Any], what: str) -> list[str]:
     if what == "healthy":
         return [reason["message"] for reason in seen["reasons"]]
-    return [f"no leader of {name} is known" for name, one in seen["databases"].items() if one["leader"] is None]
+    return [f"{name} has no known leader" for name, one in seen["databases"].items() if one["leader"] is None]
 
 
 @click.command(epilog="Examples: ovenbird wait --timeout 10 · ovenbird wait --for healthy")
@@ -116,28 +116,32 @@ def _unmet(seen: Mapping[str, Any], what: str) -> list[str]:
     type=click.Choice(["realised", "healthy", "leader"]),
     default="realised",
     show_default=True,
-    help="What to wait for: what is declared, a healthy cluster, or a leader of each database.",
+    help=(
+        "Condition: every chassis has applied the desired state, the cluster is healthy, or every database has a "
+        "leader."
+    ),
 )
 @click.option(
-    "--revision", type=click.IntRange(min=0), help="Revision of the declared state; the present one when not given."
+    "--revision",
+    type=click.IntRange(min=0),
+    help="Revision of the desired state to wait for.  [default: the current one]",
 )
-@click.option(
-    "--timeout", "timeout_s", default=30.0, show_default=True, metavar="SECONDS", help="Longest time to wait."
-)
+@click.option("--timeout", "timeout_s", default=30.0, show_default=True, metavar="SECONDS", help="Time limit.")
 @output_option
 @click.pass_context
 def wait(ctx: click.Context, what: str, revision: int | None, timeout_s: float, output: str) -> None:
-    """Wait until every chassis has what is declared.
+    """Wait until changes are realised or the cluster is healthy.
 
-    Says per chassis: done, lagging or dead, and how long it took to answer. Exits with 75 if any lags at the end, and
-    with 4 if only dead ones lack it.
-    With --for healthy or leader, waits for that instead, also for the first host that answers; exits with 75 if it is
-    not so in time, and prints the last status with -o json.
+    By default, waits until every chassis has applied the desired state, and reports each chassis as done, lagging or
+    dead, with the time it took. Exits with 75 if a chassis still lags at the timeout, and with 4 if only dead ones do.
+
+    With --for healthy or --for leader, waits for that condition instead, and retries while no server responds. Exits
+    with 75 on timeout. -o json prints the last status.
     """
     servers: Servers = ctx.obj
     if what != "realised":
         if revision is not None:
-            raise UserError(f"--revision does not go with --for {what}", code="usage", hint="leave one of them out")
+            raise UserError(f"--revision cannot be used with --for {what}", code="usage", hint="omit one of them")
         seen, error = wait_until(servers, what, timeout_s)
         return finish(ctx, seen, output, "", error)
     realised = wait_for(servers.client(), revision, timeout_s)

@@ -1,6 +1,6 @@
-"""What people type as names: never empty, and always text.
+"""A parameter type for names, which must be valid UTF-8 and not empty.
 
-An unset variable of a shell is an empty word, and an empty name would mean "all of them" or "the default" further down.
+An unset shell variable expands to an empty argument, which the code below would take to mean "all" or "the default".
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-UNSET = "it is empty; is a variable not set?"
+UNSET = "it is empty; is a shell variable unset?"
 
 
 class Word(click.ParamType):  # type: ignore[type-arg]  # generic only in newer versions of click
@@ -19,12 +19,12 @@ class Word(click.ParamType):  # type: ignore[type-arg]  # generic only in newer 
     name = "text"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Return the word; defaults may be empty, what was typed may not."""
+        """Return the value. A default may be empty, but a command-line argument may not."""
         text = str(value)
-        typed = (
+        is_explicit = (
             ctx is None or param is None or ctx.get_parameter_source(param.name or "") is ParameterSource.COMMANDLINE
         )
-        if not text.strip() and typed:
+        if not text.strip() and is_explicit:
             self.fail(UNSET, param, ctx)
         if not text.isascii() and any("\ud800" <= character <= "\udfff" for character in text):
             self.fail(f"{click.format_filename(text)} is not UTF-8", param, ctx)

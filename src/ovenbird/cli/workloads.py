@@ -1,4 +1,4 @@
-"""Workloads as people ask for them: where each is, by which addresses it is reached, and how to get into it."""
+"""Fetches and formats workloads: their host, addresses and state."""
 
 from __future__ import annotations
 
@@ -12,25 +12,25 @@ from ovenbird.model.errors import OvenbirdError
 
 
 def described_port(client: Client, answer: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the description of a port with its host and its floating IPs, also from servers that do not tell them."""
+    """Return a port's details with its attachment and floating IPs, fetching them if an older server omits them."""
     if "floating_ips" in answer:
         return dict(answer)
     name = str(answer["name"])
-    there = workload_of(client, name)
+    workload = workload_of(client, name)
     users = [str(user).partition("/") for user in answer["used_by"]]
-    leading = [client.get(path_to("objects", *user[::2])) for user in users if user[0] == "FloatingIP"]
-    attachment = {key: there[key] for key in ("node", "spec", "status")} if there else None
-    return {**answer, "attachment": attachment, "floating_ips": floating(leading).get(name, [])}
+    floating_ips = [client.get(path_to("objects", *user[::2])) for user in users if user[0] == "FloatingIP"]
+    attachment = {key: workload[key] for key in ("node", "spec", "status")} if workload else None
+    return {**answer, "attachment": attachment, "floating_ips": floating(floating_ips).get(name, [])}
 
 
 def workload_of(client: Client, port: str) -> dict[str, Any] | None:
-    """Return a port's attachment; None when it is attached nowhere."""
+    """Return a port's attachment; None if it is not attached."""
     found = client.get(path_to("attachments"))["attachments"]
     return next((dict(one) for one in found if one["port"] == port), None)
 
 
 def floating(objects: Iterable[Mapping[str, Any]]) -> dict[str, list[dict[str, Any]]]:
-    """Return floating IPs, each with its name and addresses, by the port that they lead to."""
+    """Return the names and addresses of floating IPs, grouped by port."""
     found: dict[str, list[dict[str, Any]]] = defaultdict(list)
     for one in objects:
         spec, assigned = one["spec"], one.get("assigned") or {}
@@ -40,7 +40,7 @@ def floating(objects: Iterable[Mapping[str, Any]]) -> dict[str, list[dict[str, A
 
 
 def workloads(client: Client) -> list[dict[str, Any]]:
-    """Return every attachment with the addresses of its port, in the order of names."""
+    """Return every attachment with its port's addresses, sorted by name."""
     attachments = sorted(client.get(path_to("attachments"))["attachments"], key=lambda one: str(one["port"]))
     if all("floating_ips" in one for one in attachments):
         return attachments
@@ -58,11 +58,11 @@ def workloads(client: Client) -> list[dict[str, Any]]:
 
 
 def guests(client: Client) -> list[dict[str, Any]]:
-    """Return the guests that have plugged themselves in; without them, the others are worth a look."""
+    """Return the workloads that other systems plugged in. On failure, warn and return none."""
     try:
         return list(client.get(path_to("guests"))["guests"])
     except OvenbirdError as error:
-        say(f"guests that nobody attached are not shown: {error.message}")
+        say(f"workloads that other systems plugged in are not shown: {error.message}")
         return []
 
 

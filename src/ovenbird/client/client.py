@@ -1,8 +1,8 @@
-"""A small HTTP client for the API, from the standard library alone: over unix sockets, or TLS from elsewhere.
+"""A small API client that uses only the standard library, over Unix sockets or TLS.
 
-Servers are tried in turn: the next one when nobody listens, when a server says that it cannot reach the databases, and
-for reading also when it does not answer in time. A change that was sent and not answered is never sent again: whether
-it happened is not known, and the caller is told so. This module must never print.
+Servers are tried in order. The client moves on if the connection fails, if the server cannot reach the databases, or,
+for reads, if the server does not respond in time. A change that was sent but got no response is never resent; the
+caller gets an error saying that the outcome is unknown. This module must never print.
 """
 
 from __future__ import annotations
@@ -21,30 +21,30 @@ from ovenbird.model.errors import Bug, OvenbirdError, Timeout, Unavailable, User
 
 CONNECT_TIMEOUT_S = 2.0
 MAX_REQUEST_BYTES = 32 * 1024 * 1024
-"""Of a request; servers refuse greater ones. Tests hold it equal to theirs."""
+"""Maximum request size. A test keeps it equal to the server's limit."""
 _REMOTE_UNREACHABLE_HINT = (
-    "can this machine reach TCP port 6660 of the central hosts? If they have other addresses now, log in again with a "
-    "new token: `ovenbird access add` on one of them"
+    "check that this machine can reach TCP port 6660 on the central hosts; if their addresses have changed, run "
+    "`ovenbird access add` on one of them and log in with the new token"
 )
 SUN_PATH_MAX = 107
-"""Longest path that fits into sockaddr_un (108 bytes with the final zero; unix(7))."""
+"""Longest path that fits in sockaddr_un (108 bytes including the terminating zero; see unix(7))."""
 
 
 def path_to(*parts: str) -> str:
-    """Return the path of a call. Each part stays one part, whatever is in it: a name is never read as a query."""
+    """Return the path of an endpoint. Each part is percent-encoded, so a name is never read as a query."""
     return "/".join(("/v1", *(quote(part, safe="") for part in parts)))
 
 
 class _NotSentError(Exception):
-    """Nobody took the request: another server may be asked."""
+    """The request was not sent, so it is safe to try another server."""
 
 
 class _NoResponseError(Exception):
-    """The request was taken, the answer never came."""
+    """The request was sent, but no response arrived."""
 
 
 class _UnixConnection(http.client.HTTPConnection):
-    """HTTP over a unix socket."""
+    """HTTP over a Unix socket."""
 
     def __init__(self, path: Path, timeout_s: float) -> None:
         super().__init__("localhost", timeout=timeout_s)
@@ -52,7 +52,7 @@ class _UnixConnection(http.client.HTTPConnection):
         self.response_timeout_s = timeout_s
 
     def connect(self) -> None:
-        """Connect, by way of the directory's descriptor when the path is too long for the kernel."""
+        """Connect; through the directory's file descriptor if the path is too long for the kernel."""
         self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         self.sock.settimeout(min(CONNECT_TIMEOUT_S, self.response_timeout_s))
         if len(os.fsencode(self.path)) <= SUN_PATH_MAX:
@@ -67,42 +67,42 @@ class _UnixConnection(http.client.HTTPConnection):
 
 
 Server = Path | RemoteServer
-"""A socket of this machine, or a central host elsewhere."""
+"""A local Unix socket or a remote central host."""
 
 
 class Client:
-    """Asks the first server that can answer."""
+    """Sends each request to the first server that can serve it."""
 
     def __init__(self, servers: Sequence[Server]) -> None:
         self.servers = tuple(servers)
 
     def get(self, path: str, *, query: Mapping[str, str] | None = None, timeout_s: float = 15.0) -> dict[str, Any]:
-        """Read something; `query` values that are empty are left out."""
+        """Send a GET request. Empty `query` values are omitted."""
         wanted = urlencode({key: value for key, value in (query or {}).items() if value})
         return self.request("GET", f"{path}?{wanted}" if wanted else path, None, timeout_s=timeout_s)
 
     def post(self, path: str, body: Any, *, timeout_s: float = 60.0) -> dict[str, Any]:
-        """Change something, or wait for something."""
+        """Send a POST request."""
         return self.request("POST", path, body, timeout_s=timeout_s)
 
     def delete(self, path: str, *, timeout_s: float = 60.0) -> dict[str, Any]:
-        """Remove something."""
+        """Send a DELETE request."""
         return self.request("DELETE", path, None, timeout_s=timeout_s)
 
     def request(self, method: str, path: str, body: Any, *, timeout_s: float) -> dict[str, Any]:
-        """Return the answer of the first server that gives one.
+        """Return the response of the first server that gives one.
 
-        Raises the server's own error (see `ovenbird.model.errors`); Unavailable when no server could be asked;
-        Timeout when a change was sent and not answered within `timeout_s`.
+        Raises the server's own error (see `ovenbird.model.errors`), Unavailable if no server could be reached, or
+        Timeout if a change was sent but got no response within `timeout_s`.
         """
         return next(self.responses(method, path, body, timeout_s=timeout_s))
 
     def get_each(self, path: str, *, timeout_s: float) -> Iterator[dict[str, Any]]:
-        """Read the same thing from one server after the other; raises Unavailable when none could be asked."""
+        """Yield each server's response to the same GET request. Raises Unavailable if none could be reached."""
         return self.responses("GET", path, None, timeout_s=timeout_s)
 
     def responses(self, method: str, path: str, body: Any, *, timeout_s: float) -> Iterator[dict[str, Any]]:
-        """Yield the answers of the servers, each asked when its answer is wanted; errors as of `ask`."""
+        """Yield the servers' responses, contacting each server only when needed. Raises the errors of `request`."""
         failures: list[str] = []
         last: Unavailable | None = None
         for server in tuple(self.servers):
@@ -118,7 +118,7 @@ class Client:
                 failures.append(f"{server}: {error.message}")
                 last = error
             else:
-                # Who answered is asked first from now on: the others may be slow to say that they cannot.
+                # Try this server first from now on: the others may be slow to fail.
                 if server != self.servers[0]:
                     self.servers = (server, *(other for other in self.servers if other != server))
                     self.on_server_changed()
@@ -129,17 +129,17 @@ class Client:
     def on_response(
         self, server: Server, connection: http.client.HTTPConnection, answer: http.client.HTTPResponse
     ) -> None:
-        """Take note of an answer while the connection is open."""
+        """Handle a response while its connection is still open. A hook for subclasses."""
 
     def on_server_changed(self) -> None:
-        """Take note that another server is asked first from now on."""
+        """Handle a change of the server that is tried first. A hook for subclasses."""
 
     def request_one(self, server: Server, method: str, path: str, body: Any, *, timeout_s: float) -> dict[str, Any]:
-        """Ask one server. An answer that is no JSON but text comes as `{"text": ...}`."""
+        """Send a request to one server. A plain-text response is returned as `{"text": ...}`."""
         text = None if body is None else json.dumps(body).encode()
         if text is not None and len(text) > MAX_REQUEST_BYTES:
             limit = f"{MAX_REQUEST_BYTES // 1024 // 1024} MiB"
-            raise UserError(f"the request is larger than {limit}", hint="nothing was sent; apply it in parts")
+            raise UserError(f"the request is larger than {limit}", hint="nothing was sent; apply it in smaller parts")
         headers = {"Content-Type": "application/json"} if text is not None else {}
         connection, own = connection_to(server, timeout_s)
         headers |= own
@@ -154,7 +154,7 @@ class Client:
                 payload = response.read()
                 self.on_response(server, connection, response)
             except TimeoutError:
-                raise _NoResponseError(f"no answer within {timeout_s:g} s") from None
+                raise _NoResponseError(f"no response within {timeout_s:g} s") from None
             except (OSError, http.client.HTTPException) as error:
                 raise _NoResponseError(f"connection lost ({type(error).__name__}: {error})") from None
         finally:
@@ -165,7 +165,7 @@ class Client:
 
 
 def connection_to(server: Server, timeout_s: float) -> tuple[http.client.HTTPConnection, dict[str, str]]:
-    """Return a connection that is not open yet, and what each request says over it."""
+    """Return an unopened connection, and the headers to send with each request."""
     if isinstance(server, RemoteServer):
         return server.connection(timeout_s), server.headers
     return _UnixConnection(server, timeout_s), {}
@@ -173,9 +173,9 @@ def connection_to(server: Server, timeout_s: float) -> tuple[http.client.HTTPCon
 
 def _unknown_outcome(server: Server, error: Exception) -> Timeout:
     return Timeout(
-        f"{server} took the request and did not answer: {error}",
+        f"{server} received the request but did not respond: {error}",
         code="no_answer",
-        hint="whether it was done is not known: look with `ovenbird plan`, then try again",
+        hint="the change may or may not have been applied; check with `ovenbird plan`, then try again",
     )
 
 
@@ -183,23 +183,27 @@ def _unavailable(failures: Sequence[str], last: Unavailable | None, *, is_far: b
     if last and len(failures) == 1:
         return last
     return Unavailable(
-        "no server could answer",
+        "no API server is available",
         code=last.code if last else "no_server",
         evidence="; ".join(failures),
-        hint=last.hint if last else _REMOTE_UNREACHABLE_HINT if is_far else "is the agent of a central host running?",
+        hint=last.hint
+        if last
+        else _REMOTE_UNREACHABLE_HINT
+        if is_far
+        else "check that the agent is running on a central host",
     )
 
 
 def decode_response(server: Server, status: int, payload: bytes) -> dict[str, Any]:
-    """Return a JSON answer, or raise the error that it describes."""
+    """Return a decoded JSON response, or raise the error that it contains."""
     try:
         data = json.loads(payload)
     except ValueError:
         raise Bug(
-            f"{server} answered HTTP {status} with something that is not JSON", evidence=repr(payload[:200])
+            f"{server} returned HTTP {status} with a body that is not JSON", evidence=repr(payload[:200])
         ) from None
     if isinstance(data, dict) and isinstance(data.get("error"), dict):
         raise from_json(data["error"])
     if status >= 400 or not isinstance(data, dict):
-        raise OvenbirdError(f"{server} answered HTTP {status}", evidence=repr(payload[:200]))
+        raise OvenbirdError(f"{server} returned HTTP {status}", evidence=repr(payload[:200]))
     return data

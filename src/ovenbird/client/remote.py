@@ -1,6 +1,6 @@
-"""A central host as it is asked from another machine: over TLS, with a person's token, trusting one authority.
+"""Connections to a remote central host: over TLS, with a login token, trusting only the cluster's CA.
 
-The token goes to nobody who has not shown a certificate of that authority for the address that was asked.
+The token is sent only to a server whose certificate that CA issued for the requested address.
 """
 
 from __future__ import annotations
@@ -14,34 +14,34 @@ from ovenbird.model.errors import Unavailable
 
 CONNECT_TIMEOUT_S = 4.0
 CONTEXT_HEADER = "Ovenbird-Context"
-"""Header of answers to people: another one than last time says that `GET /v1/context` has changed."""
+"""Response header for remote users. A new value means that `GET /v1/context` has changed."""
 CUT_OFF_HEADER = "Ovenbird-Cut-Off"
-"""Header of a page's answer from a central host that reaches no majority: another one may know more."""
+"""Header on web UI responses from a central host that cannot reach a quorum: another host may know more."""
 _EXPIRED, _NOT_YET_VALID, _HOSTNAME_MISMATCH, _ADDRESS_MISMATCH = 10, 9, 62, 64
-"""Why OpenSSL does not believe a certificate (openssl-verification-options(1), X509_V_ERR_...)."""
+"""OpenSSL's verification error codes (X509_V_ERR_*; see openssl-verification-options(1))."""
 
 
 @dataclass(frozen=True, slots=True)
 class RemoteServer:
-    """One central host."""
+    """A central host that is reached over the network."""
 
     address: str
     trusted: str = field(default="", repr=False, compare=False)
-    """Certificates of the authorities that count; "" is nobody's: then no token is told."""
+    """The trusted CA certificates. If empty, the server is not verified and the token is not sent."""
     token: str = field(default="", repr=False, compare=False)
     relogin_hint: str = field(default="", compare=False)
-    """What to do when the cluster has got another authority."""
+    """Hint for when the cluster's CA has been replaced."""
 
     def __str__(self) -> str:
         return self.address
 
     @property
     def headers(self) -> dict[str, str]:
-        """What each request says."""
+        """The headers to send with each request."""
         return {"Authorization": f"Bearer {self.token}"} if self.token and self.trusted else {}
 
     def connection(self, timeout_s: float) -> http.client.HTTPSConnection:
-        """Return a connection that is not open yet; opening it may raise Unavailable."""
+        """Return an unopened connection. Opening it may raise Unavailable."""
         if self.trusted:
             context = ssl.create_default_context(cadata=self.trusted)
         else:
@@ -58,7 +58,7 @@ class _Connection(http.client.HTTPSConnection):
         self._response_timeout_s = timeout_s
 
     def connect(self) -> None:
-        """Connect, and see that it is a host of the cluster."""
+        """Connect, and verify that the server is a host of the cluster."""
         try:
             super().connect()
         except ssl.SSLCertVerificationError as error:
@@ -67,15 +67,21 @@ class _Connection(http.client.HTTPSConnection):
 
 
 def _verification_error(server: RemoteServer, error: ssl.SSLCertVerificationError) -> Unavailable:
-    """Return what it means, and what to do about it."""
+    """Return an error that explains a failed certificate verification."""
     match error.verify_code:
         case code if code == _EXPIRED:
-            message, hint = "its certificate has ended", "`ovenbird cert list` there; or is this machine's clock wrong?"
+            message, hint = (
+                "its certificate has expired",
+                "run `ovenbird cert list` on that host, and check this machine's clock",
+            )
         case code if code == _NOT_YET_VALID:
-            message, hint = "by this machine's clock, its certificate does not count yet", "set the clock"
+            message, hint = "its certificate is not yet valid according to this machine's clock", "correct the clock"
         case code if code in (_HOSTNAME_MISMATCH, _ADDRESS_MISMATCH):
-            message, hint = "its certificate is that of another host", server.relogin_hint
+            message, hint = "its certificate was issued for another host", server.relogin_hint
         case _:
-            message = "its certificate is not of the authority that this context trusts"
-            hint = f"if the authority was replaced (`ovenbird cert rotate-ca`), {server.relogin_hint}; if not, trust nobody there"
+            message = "its certificate was not issued by the CA that this context trusts"
+            hint = (
+                f"if the CA was rotated (`ovenbird cert rotate-ca`), {server.relogin_hint}; otherwise do not "
+                "trust this server"
+            )
     return Unavailable(message, code="not_believed", subject=server.address, evidence=error.verify_message, hint=hint)

@@ -1,8 +1,8 @@
-"""The way of a browser on this machine to the page of a cluster: a loopback port that passes a few questions on.
+"""Read-only loopback proxy for the web UI.
 
-The browser needs neither the token nor the cluster's authority: both stay with the command. Only who knows the address
-gets an answer, so other users of the machine do not; and no page of strangers does, whatever it calls this machine.
-Nothing can be changed through it.
+The browser needs neither the login token nor the cluster's CA: the proxy holds both. The URL contains a random secret,
+which keeps out other users of this machine. Checks of the Host, Origin and Sec-Fetch headers keep out other websites,
+including those that use DNS rebinding.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from ovenbird.model.errors import OvenbirdError, Unavailable
 
 ADDRESS = "127.0.0.1"
 RESPONSE_TIMEOUT_S = 15.0
-"""A stream says every 5 s that it is still there."""
+"""The event stream sends a keepalive every 5 s."""
 FORWARDED_PATHS = {"": "/page", "v1/page": "/v1/page", "v1/events/stream": "/v1/events/stream"}
-"""What may be asked, and where it is at the API."""
+"""The paths that are forwarded, and their API paths."""
 DRILLS, DRILL = "drills", "drill"
-"""What is answered here: the list of reports, and one of them."""
+"""The paths that the proxy serves itself: the list of drill reports, and one report."""
 _REPORT_CSP = "default-src 'none'; style-src 'unsafe-inline'; img-src data:; sandbox"
-"""A report is a file, which anybody may have written: it runs nothing, and asks nobody."""
+"""Anyone may have written a report file, so it must not run scripts or make requests."""
 _ALLOWED_HOSTS = (ADDRESS, "localhost")
 _FORWARDED_HEADERS = (
     "Content-Type",
@@ -44,22 +44,22 @@ UpstreamResponse = tuple[http.client.HTTPConnection, http.client.HTTPResponse]
 
 
 class Reports(Protocol):
-    """Reports of drills, which lie where the drills were typed, and not in the cluster."""
+    """Drill reports, which are stored on the machine that ran the drills, not in the cluster."""
 
     def listed(self) -> list[dict[str, Any]]:
-        """Return the latest, as the page shows them."""
+        """Return the latest reports in the form that the web UI shows."""
 
     def page(self, name: str) -> bytes | None:
-        """Return the page of one, if there is such a one."""
+        """Return the HTML of a report, or None if it does not exist."""
 
 
 class UiProxy(ThreadingHTTPServer):
-    """Serves until it is shut down."""
+    """The proxy server. It runs until it is shut down."""
 
     daemon_threads = True
 
     def __init__(self, servers: Sequence[Server], port: int, reports: Reports) -> None:
-        """Port 0 is any that is free. Raises OSError."""
+        """Listen on `port`, or on any free port if it is 0. Raises OSError."""
         self.servers = tuple(servers)
         self.reports = reports
         self.secret = secrets.token_urlsafe(16)
@@ -67,13 +67,13 @@ class UiProxy(ThreadingHTTPServer):
 
     @property
     def url(self) -> str:
-        """The address for the browser."""
+        """The URL to open in the browser."""
         return f"http://{ADDRESS}:{self.server_port}/{self.secret}/"
 
     def forward(self, path: str, headers: dict[str, str]) -> UpstreamResponse:
-        """Ask the first central host that knows how it is, and that one first from then on. Raises Unavailable.
+        """Send a request to the first central host that can serve it, and prefer that host from then on.
 
-        One that is cut off from the others answers only if no other can.
+        The response of a partitioned host is used only if no other host responds. Raises Unavailable.
         """
         failures: list[str] = []
         cut_off: UpstreamResponse | None = None
@@ -97,7 +97,7 @@ class UiProxy(ThreadingHTTPServer):
             connection.close()
         if cut_off is not None:
             return cut_off
-        raise Unavailable("no central host could answer", code="no_server", evidence="; ".join(failures))
+        raise Unavailable("no central host is available", code="no_server", evidence="; ".join(failures))
 
 
 class _ProxyHandler(BaseHTTPRequestHandler):
@@ -109,20 +109,20 @@ class _ProxyHandler(BaseHTTPRequestHandler):
     error_message_format = "%(explain)s\n"
 
     def do_GET(self) -> None:
-        """Answer a question, or pass it on, if it is one that may be asked."""
+        """Serve or forward a request, if it is allowed."""
         if (refusal := self._refusal()) is not None:
             self.send_error(*refusal)
             return
-        asked = urlsplit(self.path)
-        name = asked.path.removeprefix("/").partition("/")[2]
+        url = urlsplit(self.path)
+        name = url.path.removeprefix("/").partition("/")[2]
         if name in FORWARDED_PATHS:
-            self._forward(f"{FORWARDED_PATHS[name]}?{asked.query}" if asked.query else FORWARDED_PATHS[name])
+            self._forward(f"{FORWARDED_PATHS[name]}?{url.query}" if url.query else FORWARDED_PATHS[name])
         elif name == DRILLS:
             self._send(json.dumps(self.server.reports.listed()).encode(), "application/json")
-        elif page := self.server.reports.page(parse_qs(asked.query).get("run", [""])[0]):
+        elif page := self.server.reports.page(parse_qs(url.query).get("run", [""])[0]):
             self._send(page, "text/html; charset=utf-8")
         else:
-            self.send_error(404, "Not Found", "there is no such report; `ovenbird page --reports` names their folder")
+            self.send_error(404, "Not Found", "no such report; `ovenbird ui --reports` sets the report directory")
 
     def _send(self, body: bytes, kind: str) -> None:
         self.send_response(200)
@@ -130,7 +130,7 @@ class _ProxyHandler(BaseHTTPRequestHandler):
             _FORWARDED_HEADERS, (kind, _REPORT_CSP, "no-store", "no-referrer", "nosniff"), strict=True
         ):
             self.send_header(name, value)
-        with suppress(OSError):  # the browser has gone
+        with suppress(OSError):  # the browser has disconnected
             self.end_headers()
             self.wfile.write(body)
 
@@ -139,32 +139,32 @@ class _ProxyHandler(BaseHTTPRequestHandler):
         try:
             connection, response = self.server.forward(path, {"Last-Event-ID": last} if last else {})
         except Unavailable as error:
-            self.send_error(502, "No answer", f"{error.message}: {error.evidence}")
+            self.send_error(502, "Bad Gateway", f"{error.message}: {error.evidence}")
             return
         try:
             self._relay(response)
         except (OSError, http.client.HTTPException):
-            self.close_connection = True  # one of both has gone
+            self.close_connection = True  # the browser or the server has disconnected
         finally:
             connection.close()
 
     def _refusal(self) -> tuple[int, str, str] | None:
-        """Return why a question is not passed on: status, reason, and what to do."""
+        """Return the status, reason and explanation for refusing the request, or None if it is allowed."""
         host, origin = self.headers.get("Host", ""), self.headers.get("Origin")
         if host.rpartition(":")[0] not in _ALLOWED_HOSTS:
-            # A stranger's name can be made to lead here; a browser still says whom it means.
-            return 403, "Forbidden", f"this is {self.server.url.rsplit('/', 2)[0]}, not {host}"
+            # DNS rebinding can point another name at this address, but the browser still sends that name as Host.
+            return 403, "Forbidden", f"unexpected host {host}; use {self.server.url.rsplit('/', 2)[0]}"
         is_visit = self.headers.get("Sec-Fetch-Mode", "navigate") == "navigate"
         is_ours = self.headers.get("Sec-Fetch-Site", "same-origin") in ("same-origin", "none")
         if origin not in (None, f"http://{host}") or not (is_ours or is_visit):
-            return 403, "Forbidden", "only the page itself may ask this"
+            return 403, "Forbidden", "cross-origin requests are not allowed"
         first, _, rest = urlsplit(self.path).path.removeprefix("/").partition("/")
         if not secrets.compare_digest(first.encode(), self.server.secret.encode()) or rest not in (
             *FORWARDED_PATHS,
             DRILLS,
             DRILL,
         ):
-            return 404, "Not Found", "open the whole address that `ovenbird page` has printed"
+            return 404, "Not Found", "open the complete URL that `ovenbird ui` printed"
         return None
 
     def _relay(self, response: http.client.HTTPResponse) -> None:
@@ -177,11 +177,11 @@ class _ProxyHandler(BaseHTTPRequestHandler):
             self.wfile.write(chunk)
 
     def log_message(self, format: str, *args: object) -> None:
-        """Say nothing: the address is a secret."""
+        """Log nothing: the URL contains a secret."""
 
 
 def _message(payload: bytes) -> str:
     try:
         return str(json.loads(payload)["error"]["message"])
     except (ValueError, KeyError, TypeError):
-        return "it cannot answer"
+        return "service unavailable"

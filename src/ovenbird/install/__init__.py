@@ -1,1 +1,1 @@
-"""Installs Ovenbird on a host and joins it to a cluster: preflight checks, system files and the agent's service."""
+"""Creating and joining a cluster: the CA, tokens and preflight checks."""

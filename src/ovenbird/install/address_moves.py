@@ -1,4 +1,4 @@
-"""Checks before `init` and `join` that the host's addresses can move to the bridges that get their interfaces."""
+"""Preflight check that the host's addresses can move from their interfaces to the OVS bridges."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _KERNEL_MODULE = Path("/sys/module/openvswitch")
 
 
 def move_problems(own_interface: str, uplinks: Mapping[str, str], datapath: str) -> list[Problem]:
-    """Return what the agent would refuse; `own_interface` has the host's address in the cluster."""
+    """Return the problems that would stop the agent. `own_interface` has the host's cluster address."""
     return asyncio.run(_problems(own_interface, uplinks, datapath))
 
 
@@ -37,7 +37,7 @@ async def _bridges(own_interface: str, uplinks: Mapping[str, str], datapath: str
     state, in_userspace = await read_state(), await _in_userspace(datapath)
     bridges = {name: provider_bridge(physnet) for physnet, name in uplinks.items()}
     own = state.links[own_interface]
-    # As the agent decides: a tap is a bridge of Open vSwitch already.
+    # Same rule as in the agent: a tap device is already an OVS bridge.
     if in_userspace and own["link_type"] == "ether" and own.get("linkinfo", {}).get("info_kind") != "tun":
         bridges.setdefault(own_interface, UNDERLAY_BRIDGE)
     return {name: bridge for name, bridge in bridges.items() if await has_addresses(state, name)}

@@ -1,7 +1,7 @@
-"""Makes this host the first of a cluster, or one more.
+"""Creates a cluster on this host, or joins this host to one.
 
-What tells the agent that it has a cluster is written last: whoever interrupts this has changed nothing that runs, and
-may type the same command again.
+The cluster configuration, which activates the agent, is written last. An interruption therefore affects nothing that is
+running, and the command can be run again.
 """
 
 from __future__ import annotations
@@ -30,24 +30,26 @@ from ovenbird.pki.key_files import (
 from ovenbird.pki.renewal import create_first_keys
 
 _HEADERS_BYTES = 28
-"""Of an IPv4 packet that ping(8) sends."""
+"""The IPv4 and ICMP headers of a ping."""
 _PING_S = 10
 
 
 def known_cluster(layout: Layout) -> Cluster | None:
-    """Return the cluster that this host belongs to by `init` or `join`. Raises Refused if a file describes it."""
+    """Return the cluster that this host entered with `init` or `join`. Raises Refused if it uses a cluster file."""
     if uses_cluster_file(layout):
         raise Refused(
-            f"this host belongs to a cluster that {layout.cluster_file} describes",
+            f"this host belongs to a cluster that is configured by {layout.cluster_file}",
             code="described_by_file",
-            hint="hosts of such a cluster are written into that file, on every host",
+            hint="to add a host to such a cluster, edit that file on every host",
         )
     if not layout.cached_cluster_file.exists():
         return None
     try:
         text = layout.cached_cluster_file.read_text("utf-8")
     except PermissionError:
-        raise UserError(f"only root may read {layout.cached_cluster_file}", hint="run the command with sudo") from None
+        raise UserError(
+            f"reading {layout.cached_cluster_file} requires root", hint="run the command with sudo"
+        ) from None
     return parse_cluster(text, str(layout.cached_cluster_file)).cluster
 
 
@@ -59,22 +61,22 @@ def first_cluster(
     coming: Collection[str] = (),
     backups: Mapping[str, Any] | None = None,
 ) -> Cluster:
-    """Return the description of a cluster with this host alone. Raises UserError with all that is in the way.
+    """Return the configuration of a cluster with only this host. Raises UserError with all blockers.
 
-    `backups`: settings of active-backup databases.
+    `backups` holds the settings for active-backup databases.
     """
     if problems := list(host_problems(host, layout, coming)):
         raise preflight_error(problems)
     own = Host(name=host.name, address=host.address, roles=frozenset(roles), uplinks=host.uplinks)
     cluster = Cluster(name=name, hosts=(own,), underlay_mtu=min(host.mtu, 9216), tls=str(layout.keys), **backups or {})
     try:
-        return parse_cluster(render_cluster(cluster)).cluster  # by the rules of every description
+        return parse_cluster(render_cluster(cluster)).cluster  # validates it like any other configuration
     except UserError as error:
         raise preflight_error([replace(problem, file="", line=0) for problem in error.problems]) from None
 
 
 def create_cluster(cluster: Cluster, layout: Layout, authority: CertificateAuthority | None = None) -> None:
-    """Make this host the first of its cluster; without an authority of the site it gets one of its own."""
+    """Make this host the first of its cluster. Without an external CA, a new one is generated."""
     (own,) = cluster.hosts
     create_first_keys(cluster.name, own, layout.keys, authority)
     write_public(layout.node_file, f"{own.name}\n")
@@ -84,34 +86,34 @@ def create_cluster(cluster: Cluster, layout: Layout, authority: CertificateAutho
     write_secret(layout.cached_cluster_file, render_cluster(cluster))
 
 
-def check_joinable(door: JoinClient, host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> None:
-    """Raise UserError with all that would keep this host from joining; nothing is changed, here or there."""
-    told = door.verify_cluster()
+def check_joinable(client: JoinClient, host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> None:
+    """Raise UserError with every problem that would prevent this host from joining. Changes nothing."""
+    greeting = client.verify_cluster()
     problems = [
         *host_problems(host, layout, coming),
-        *_network_problems(door, host, float(told["time_s"]), int(told["underlay_mtu"])),
+        *_network_problems(client, host, float(greeting["time_s"]), int(greeting["underlay_mtu"])),
     ]
     if problems:
         raise preflight_error(problems)
 
 
 def join_cluster(
-    door: JoinClient,
+    client: JoinClient,
     host: ThisHost,
     roles: Sequence[Role],
     layout: Layout,
     keep: Callable[[Mapping[str, str]], None] | None = None,
 ) -> Cluster:
-    """Join; return the cluster with this host. `keep` stores what central hosts share for Corosync, if they do."""
+    """Join, and return the cluster including this host. `keep` stores the Corosync secrets, if there are any."""
     key_file = layout.keys / KEY_FILES[2]
-    is_new = not key_file.exists()  # the key that has used a token may use it again
+    is_new = not key_file.exists()  # a retry with the same key may reuse the token
     if is_new:
         write_secret(key_file, new_key())
     key = key_file.read_text("ascii")
-    wanted = [role.value for role in roles] or list(door.token.scope.roles)  # an older server ignores the scope
+    wanted = [role.value for role in roles] or list(client.token.scope.roles)  # an older server ignores the scope
     settings = {"address": host.address, "uplinks": dict(host.uplinks), "roles": wanted}
     try:
-        answer = door.join(request(key, host.name), settings)
+        answer = client.join(request(key, host.name), settings)
     except (Refused, UserError):
         if is_new:
             key_file.unlink()
@@ -120,7 +122,7 @@ def join_cluster(
     if answer["authority_key"]:
         write_secret(layout.keys / CA_KEY, answer["authority_key"])
     else:
-        delete_ca_key(layout.keys)  # from an earlier life as a central host
+        delete_ca_key(layout.keys)  # left over from a time as a central host
     if keep is not None and answer.get("corosync"):
         keep(answer["corosync"])
     write_host(layout.keys, key=key, certificate=answer["certificate"], trusted=answer["trusted"])
@@ -131,23 +133,26 @@ def join_cluster(
     return cluster
 
 
-def _network_problems(door: JoinClient, host: ThisHost, time_s: float, mtu: int) -> Iterator[Problem]:
-    """Yield what is wrong between this host and the cluster."""
+def _network_problems(client: JoinClient, host: ThisHost, time_s: float, mtu: int) -> Iterator[Problem]:
+    """Yield clock and MTU problems between this host and the cluster."""
     if problem := clock_problem(time_s):
         yield problem
     if host.mtu < mtu:
-        message = f"{host.interface} takes packets of {host.mtu} bytes, the cluster's other hosts {mtu}"
-        yield Problem(message=message, hint=f"`ip link set {host.interface} mtu {mtu}`, and in the system's settings")
+        message = f"{host.interface} has MTU {host.mtu}, but the cluster's underlay MTU is {mtu}"
+        yield Problem(
+            message=message,
+            hint=f"run `ip link set {host.interface} mtu {mtu}`, and make it permanent in the network configuration",
+        )
         return
-    address = door.token.doors[0]
-    whole = ("ping", "-q", "-c", "2", "-i", "0.2", "-W", "1", "-M", "do", "-s", str(mtu - _HEADERS_BYTES), address)
-    if _pings(*whole[:8], address) and not _pings(*whole):
-        message = f"packets of {mtu} bytes do not reach {address}, smaller ones do"
-        yield Problem(message=message, hint="a switch between the hosts has a smaller MTU: correct that")
+    address = client.token.doors[0]
+    full_size = ("ping", "-q", "-c", "2", "-i", "0.2", "-W", "1", "-M", "do", "-s", str(mtu - _HEADERS_BYTES), address)
+    if _pings(*full_size[:8], address) and not _pings(*full_size):
+        message = f"packets of {mtu} bytes do not reach {address}, but smaller ones do"
+        yield Problem(message=message, hint="raise the MTU on the switches between the hosts")
 
 
 def _pings(*words: str) -> bool:
     try:
         return subprocess.run(words, capture_output=True, timeout=_PING_S, check=False).returncode == 0
-    except FileNotFoundError:  # ping(8) is one of the packages that are to come
+    except FileNotFoundError:  # ping(8) has not been installed yet
         return False

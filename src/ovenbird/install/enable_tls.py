@@ -1,6 +1,6 @@
-"""Makes a host of a cluster that a file describes, and that speaks plain TCP, one with keys and declared hosts.
+"""Switches a host from a cluster file and plain TCP to declared hosts and TLS.
 
-The cluster file counts until it is put aside, which is done last: whoever interrupts this has changed nothing.
+The cluster file stays in effect until it is renamed, which is the last step, so an interruption changes nothing.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from ovenbird.process.local_secrets import restrict_old_files
 
 
 def uses_cluster_file(layout: Layout) -> bool:
-    """Whether this host's cluster is described by the file that people keep.
+    """Whether this host's cluster is configured by a cluster file.
 
-    One that comes back after the cluster was encrypted does not count: hosts would speak plain TCP by it.
+    A file that reappears after TLS was enabled is ignored, because it would switch the host back to plain TCP.
     """
     return layout.cluster_file.exists() and not (
         layout.former_cluster_file.exists() and layout.cached_cluster_file.exists()
@@ -32,36 +32,36 @@ def uses_cluster_file(layout: Layout) -> bool:
 
 
 def begin(cluster: Cluster, host: Host, layout: Layout) -> None:
-    """Make the cluster's authority, and this host the first that has keys."""
+    """Create the cluster's CA and this host's keys, and switch this host over."""
     create_first_keys(cluster.name, host, layout.keys)
     plain = tuple(each.name for each in cluster.centrals)
     _switch_over(replace(cluster, tls=str(layout.keys), unencrypted=plain), host, layout)
 
 
 def follow(cluster: Cluster, host: Host, layout: Layout, offer: TlsMigration) -> None:
-    """Get this host's keys from the host that offers them. Raises an OvenbirdError that says why not."""
+    """Get a certificate from the host that offers them, and switch this host over. Raises an OvenbirdError."""
     if not uses_cluster_file(layout):
-        raise Refused(f"its agent does not go by {layout.cluster_file}", code="another_file", subject=host.name)
-    door = JoinClient(
+        raise Refused(f"its agent does not use {layout.cluster_file}", code="another_file", subject=host.name)
+    client = JoinClient(
         Token(cluster=cluster.name, host=host.name, doors=(offer.address,), authority=offer.authority, secret="")
     )
-    if problem := clock_problem(float(door.verify_cluster()["time_s"])):
+    if problem := clock_problem(float(client.verify_cluster()["time_s"])):
         raise preflight_error([problem])
     key_file = layout.keys / KEY_FILES[2]
-    if not key_file.exists():  # who has asked once must show the same key again
+    if not key_file.exists():  # a retry must present the same key
         write_secret(key_file, new_key())
     key = key_file.read_text("ascii")
-    answer = door.certificate(request(key, host.name))
-    described = parse_cluster(answer["description"]).cluster
-    if not is_same_config(described, cluster):
+    answer = client.certificate(request(key, host.name))
+    received = parse_cluster(answer["description"]).cluster
+    if not is_same_config(received, cluster):
         raise Refused(
-            f"{layout.cluster_file} says something else than that of {offer.at}",
+            f"{layout.cluster_file} differs from the cluster file on {offer.at}",
             code="files_differ",
             subject=host.name,
-            hint=f"copy {layout.former_cluster_file} of {offer.at} to there, and restart its agent",
+            hint=f"replace it with {layout.former_cluster_file} from {offer.at}, and restart the agent",
         )
     install_certificate(answer, key, host.name, layout.keys)
-    _switch_over(described, host, layout)
+    _switch_over(received, host, layout)
 
 
 def _switch_over(cluster: Cluster, host: Host, layout: Layout) -> None:

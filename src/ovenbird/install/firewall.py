@@ -1,4 +1,4 @@
-"""Reads this machine's firewall and its place in the network, for `ovenbird.plan.firewall`. Changes nothing."""
+"""Reads this machine's firewall rules and network configuration for `ovenbird.plan.firewall`. Changes nothing."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from ovenbird.plan.firewall.ruleset import Ruleset
 
 
 def check_host(host: Host, cluster: Cluster, *, is_new: bool) -> list[Finding]:
-    """Return what the firewall would break of a host. `cluster` has the other hosts, as far as they are known."""
+    """Return the firewall findings for a host. `cluster` contains the other hosts that are known so far."""
     others = [other for other in cluster.hosts if other.name != host.name]
     members = {other.address: groups_of(other.roles, is_active_backup=cluster.is_active_backup) for other in others}
     peers = {group: [address for address, groups in members.items() if group in groups] for group in Group}
@@ -40,7 +40,7 @@ def check_host(host: Host, cluster: Cluster, *, is_new: bool) -> list[Finding]:
 
 
 def check_witness(addresses: Sequence[str], centrals: Sequence[str]) -> list[Finding]:
-    """Return what the firewall would break of a witness at the first of these addresses that it has."""
+    """Return the firewall findings for a witness, using the first of these addresses that this machine has."""
     found = (_attachment(address, {Group.WITNESS}, {Group.ACTIVE_BACKUP: centrals}) for address in addresses)
     own = next(filter(None, found), None)
     return _check([own]) if own else []
@@ -92,7 +92,7 @@ def _attachment(address: str, groups: Collection[Group], peers: Mapping[Group, S
 
 
 def _ipv4(texts: Iterable[str]) -> Iterator[IPv4Address]:
-    """Yield those that are IPv4 addresses; a mistake in the input is reported elsewhere."""
+    """Yield the valid IPv4 addresses. Invalid input is reported elsewhere."""
     for text in texts:
         with suppress(ValueError):
             yield IPv4Address(text)
@@ -118,7 +118,7 @@ def _moves(host: Host, underlay: str, datapath: str) -> Iterator[Move]:
 
 
 def _listening() -> Iterator[int]:
-    """Yield the TCP ports that are open on more than the loopback interface."""
+    """Yield the TCP ports that listen on an address other than loopback."""
     for line in output_of("ss", "--no-header", "--listening", "--tcp", "--numeric").splitlines():
         address, _, port = line.split()[3].rpartition(":")
         if not address.startswith(("127.", "[::1]", "[::ffff:127.")):

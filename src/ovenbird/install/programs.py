@@ -1,4 +1,4 @@
-"""The programs that Ovenbird runs: whether a system has them, and in which versions. Needs no package manager."""
+"""Checks that the programs Ovenbird runs are installed and recent enough, without using a package manager."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ _COMMAND_S = 30
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """A program, and the Debian package that has it."""
+    """A program, and the Debian package that provides it."""
 
     name: str
     package: str
     oldest: str = ""
-    """The oldest version that is tested; "" if any will do."""
+    """The oldest tested version; "" if any version works."""
     only_for: str = ""
-    """What does not work without it, if everything else does."""
+    """For an optional program, the feature that needs it."""
 
 
 HOST = (
@@ -37,7 +37,7 @@ HOST = (
     Program("ip", "iproute2"),
     Program("ethtool", "ethtool"),
     Program("ping", "iputils-ping"),
-    # Not the package udhcpc: ifupdown would prefer it to dhcpcd, and get another address at the next boot.
+    # Not the udhcpc package: ifupdown would prefer it to dhcpcd, and get a different address at the next boot.
     Program("busybox", "busybox", only_for="DHCP on a bridge, and in the namespaces of `ovenbird port attach`"),
     Program("bird", "bird2", only_for="BGP"),
 )
@@ -56,7 +56,7 @@ ALL = (*HOST, *PACEMAKER, *WITNESS)
 
 
 def environment() -> dict[str, str]:
-    """Return this process's environment, with the directories of administrators' programs in PATH."""
+    """Return this process's environment with the sbin directories added to PATH."""
     return {**os.environ, "PATH": f"{os.environ.get('PATH', '')}:{_SBIN}", "LC_ALL": "C.UTF-8"}
 
 
@@ -66,7 +66,7 @@ def is_installed(name: str) -> bool:
 
 
 def output_of(*words: str) -> str:
-    """Return what a command prints; "" if it fails or is not installed."""
+    """Return a command's output; "" if it fails or is not installed."""
     try:
         return subprocess.run(
             words, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=True,
@@ -82,7 +82,7 @@ def absent(packages: Collection[str]) -> list[Program]:
 
 
 def problems_with(programs: Collection[Program]) -> Iterator[Problem]:
-    """Yield which of the essential ones are missing or too old."""
+    """Yield a problem for the required programs that are missing, and one for each that is too old."""
     if lacking := [one for one in programs if not one.only_for and not is_installed(one.name)]:
         yield not_installed(lacking)
     for program in (one for one in programs if one.oldest):
@@ -93,13 +93,13 @@ def problems_with(programs: Collection[Program]) -> Iterator[Problem]:
 
 
 def not_installed(programs: Collection[Program]) -> Problem:
-    """Return the problem that these programs are missing."""
+    """Return the problem for these missing programs."""
     packages = " ".join(sorted({one.package for one in programs}))
-    hint = f"apt install {packages}" if is_installed("apt-get") else f"install them; Debian has them in {packages}"
+    hint = f"apt install {packages}" if is_installed("apt-get") else f"install them; the Debian packages are {packages}"
     return Problem(message=f"programs are missing: {', '.join(one.name for one in programs)}", hint=hint)
 
 
 def version_in(text: str) -> str:
-    """Return the version in a program's answer to --version; "" if there is none."""
+    """Return the version in a program's --version output; "" if there is none."""
     found = re.search(r" (\d+(?:\.\d+)*)", text.partition("\n")[0])
     return found[1] if found else ""

@@ -1,4 +1,4 @@
-"""Starts this host's agent as the system's service, and waits until the cluster hears of it."""
+"""Starts this host's agent as a systemd service, and waits until it reports to the cluster."""
 
 from __future__ import annotations
 
@@ -23,27 +23,27 @@ _POLL_S = 0.25
 _CONNECT_S = 1.0
 
 
-def start(*, anew: bool) -> bool:
-    """Have the agent run now and at every boot; False on a host without systemd, where somebody else must.
+def start(*, restart: bool) -> bool:
+    """Start the agent and enable it at boot. Return False if the host has no systemd.
 
-    `anew`: one that runs already ends first.
+    With `restart`, a running agent is restarted.
     """
     if not _SYSTEMD.exists():
         return False
-    for each in all_abandoned_moves(Layout()):  # whoever repeats the command wants another attempt
+    for each in all_abandoned_moves(Layout()):  # repeating the command retries abandoned moves
         each.file.unlink(missing_ok=True)
     subprocess.run(["systemctl", "enable", "--quiet", UNIT], check=True, timeout=_START_S)
-    subprocess.run(["systemctl", "restart" if anew else "start", UNIT], check=True, timeout=_START_S)
+    subprocess.run(["systemctl", "restart" if restart else "start", UNIT], check=True, timeout=_START_S)
     return True
 
 
 async def await_up(cluster: Cluster, host: Host, *, timeout_s: float) -> None:
-    """Return once the host's agent has told the cluster that all it is for works.
+    """Wait until the host's agent reports that all of the host's roles work.
 
-    Raises `Timeout`, or `Down` as soon as a move of the host's addresses was given up.
+    Raises `Timeout`, or `Down` as soon as the agent abandons a move of the host's addresses.
     """
     deadline_s = time.monotonic() + timeout_s
-    why = "no database answers"
+    why = "no database is reachable"
     remotes, tls = cluster.remotes(Database.OVENBIRD), tls_of(cluster)
     async with Client(Database.OVENBIRD.value, remotes, tls=tls) as client:
         while time.monotonic() < deadline_s:
@@ -60,22 +60,22 @@ async def await_up(cluster: Cluster, host: Host, *, timeout_s: float) -> None:
             except OvsdbError as error:
                 why = str(error)
             await asyncio.sleep(_POLL_S)
-    hint = f"`journalctl -u {UNIT}` on {host.name} says what it waits for; it goes on trying"
+    hint = f"the agent keeps trying; `journalctl -u {UNIT}` on {host.name} shows what it is waiting for"
     raise Timeout(f"{host.name} is not up after {timeout_s:g} s: {why}", subject=host.name, hint=hint)
 
 
 def _raise_if_given_up(host: Host) -> None:
     if problems := [Problem(message=each.message, hint=each.hint) for each in all_abandoned_moves(Layout())]:
         message = f"{host.name} is in the cluster, but Open vSwitch could not take over its network interface"
-        hint = "the host has its earlier network configuration; see `ovenbird docs host-network`"
+        hint = "the host's previous network configuration is in effect; see `ovenbird docs host-network`"
         raise Down(message, code="move_given_up", subject=host.name, hint=hint, problems=problems)
 
 
 def not_ready_reason(host: Host, facts: HostFacts) -> str:
-    """Return what does not work yet by a host's own facts, or ""."""
+    """Return what is not working yet according to the host's report, or ""."""
     serving = [name for name, one in facts.databases.items() if one.status == MEMBER]
     if host.is_central and len(serving) < len(Database):
-        return f"of its databases only {', '.join(serving) or 'none'} takes part"
+        return f"not all of its databases have joined the cluster (joined: {', '.join(serving) or 'none'})"
     if host.is_chassis and facts.controller != CONNECTED:
         return "its ovn-controller is not connected to SB"
     moves = (finding for name, finding in facts.switch.items() if name.startswith(MOVE))

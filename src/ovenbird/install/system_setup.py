@@ -1,7 +1,7 @@
-"""The system's part of an installation from a wheel: Debian packages, units, and Debian's own units left alone.
+"""System setup for an installation from a wheel: Debian packages, systemd units, and drop-ins for Debian's units.
 
-The Debian package brings all of that itself, and this module does nothing where it is installed. Elsewhere the same
-files are written out for another place, and the same scripts run when dpkg would run them.
+The Debian package does all of this itself, so this module does nothing where it is installed. Otherwise it writes the
+same files under another prefix, and runs the same maintainer scripts in dpkg's order.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ from ovenbird.process.unit import unit_of
 
 PACKAGED = Path(__file__).parents[1] / "packaging"
 CHECKOUT = Path(__file__).parents[3] / "packaging"
-"""Where the Debian package's files are written; the wheel has a copy."""
+"""Location of the packaging files in a source checkout; the wheel contains a copy."""
 PACKAGE_HOME = Path("/usr/lib/ovenbird")
 WHEEL_HOME = Path("/usr/local/lib/ovenbird")
-"""Has what units call, as `OF_PACKAGE` has it of the Debian package."""
+"""Holds the programs that the units run, as `PACKAGE_HOME` does for the Debian package."""
 UNITS = Path("/etc/systemd/system")
 NEEDRESTART = Path("/etc/needrestart/conf.d/ovenbird.conf")
 LOGROTATE = Path("/etc/logrotate.d/ovenbird")
@@ -46,68 +46,68 @@ _EVIDENCE_LINES = 5
 
 @dataclass(frozen=True, slots=True)
 class MissingSetup:
-    """What the system lacks; false when it lacks nothing."""
+    """The setup that the system still needs. It is false if nothing is needed."""
 
     packages: tuple[str, ...] = ()
     files: Mapping[Path, str] = field(default_factory=dict)
-    """Those that are not there as they should be, with their text."""
+    """The files that are missing or differ, with their intended content."""
     units: tuple[str, ...] = ()
-    """Those that do not start at boot."""
+    """The units that are not enabled."""
 
     def __bool__(self) -> bool:
         """Whether there is something to do."""
         return bool(self.packages or self.files or self.units)
 
     def steps(self) -> list[str]:
-        """Return what `bring` will do, for people."""
+        """Return the steps that `apply_setup` will take, as text."""
         drop_ins = list(filter(_is_drop_in, self.files))
         left_alone = sorted(path.parent.name.partition(".")[0] for path in drop_ins if path.name != START_SWITCH)
-        told = {
-            "install Debian's packages": self.packages,
-            "keep the distribution's units from what Ovenbird runs:": left_alone,
+        steps = {
+            "install Debian packages:": self.packages,
+            "keep these distribution units from starting while Ovenbird runs their daemons:": left_alone,
             f"write to {UNITS}:": [path.name for path in self.files if path.parent == UNITS],
             "write": [str(path) for path in self.files if path in (NEEDRESTART, LOGROTATE, OCF_AGENT)],
             f"write to {WHEEL_HOME}/bin:": [path.name for path in self.files if path.is_relative_to(WHEEL_HOME)],
             "start Open vSwitch with": [path.parent.stem for path in drop_ins if path.name == START_SWITCH],
-            "start at boot:": self.units,
+            "enable at boot:": self.units,
         }
-        return [f"{what} {', '.join(names)}" for what, names in told.items() if names]
+        return [f"{what} {', '.join(names)}" for what, names in steps.items() if names]
 
 
 def missing_setup() -> MissingSetup:
-    """Return what this host lacks. Raises UserError where it cannot be brought."""
+    """Return the setup that this host needs. Raises UserError if it cannot be done."""
     if not _SYSTEMD.exists() or _is_externally_managed():
         return MissingSetup()
     wanted = files(sys.executable)
-    lack = MissingSetup(
+    setup = MissingSetup(
         packages=tuple(missing(dependencies())) if installs_packages() else (),
         files={path: text for path, text in wanted.items() if _text(path) != text},
         units=tuple(unit for unit in started_at_boot(wanted) if not any(UNITS.glob(f"*.wants/{unit}"))),
     )
-    if lack and (problems := [*programs.problems_with([programs.SYSTEMD]), *location_problems(Path(sys.prefix))]):
+    if setup and (problems := [*programs.problems_with([programs.SYSTEMD]), *location_problems(Path(sys.prefix))]):
         raise preflight_error(problems)
-    return lack
+    return setup
 
 
-def apply_setup(lack: MissingSetup) -> None:
-    """Do it. Whoever interrupts this may begin anew."""
+def apply_setup(setup: MissingSetup) -> None:
+    """Perform the setup. It is safe to repeat after an interruption."""
     _must_be_root()
-    _script("preinst", "install")  # before apt: from then on Debian's new daemons do not start
-    _write(lack.files)
+    _script("preinst", "install")  # before apt, so that newly installed daemons do not start
+    _write(setup.files)
     _run("systemctl", "daemon-reload")
-    if lack.packages:
-        install(lack.packages)
-    if lack.units:
-        _run("systemctl", "enable", "--quiet", "--now", *lack.units)
+    if setup.packages:
+        install(setup.packages)
+    if setup.units:
+        _run("systemctl", "enable", "--quiet", "--now", *setup.units)
 
 
 def remove_setup(*, purge: bool, force: bool = False) -> None:
-    """Do what `apt remove` does, or `apt purge`. The daemons go on, and so do packets."""
+    """Do the equivalent of `apt remove` or `apt purge`. The daemons keep running, and traffic continues."""
     if _is_externally_managed():
         raise Refused(
-            f"this host has the Debian package, or a unit {AGENT} that somebody wrote; nothing was changed",
+            f"this host uses the Debian package or a custom {AGENT}; nothing was changed",
             code="not_ours",
-            hint="`apt remove ovenbird` removes the package; what `ovenbird init` wrote can go after that",
+            hint="remove the package with `apt remove ovenbird` first, then remove what `ovenbird init` installed",
         )
     _must_be_root()
     if purge and not force:
@@ -119,7 +119,7 @@ def remove_setup(*, purge: bool, force: bool = False) -> None:
             _run("systemctl", "disable", "--quiet", path.name)
         path.unlink(missing_ok=True)
         if _is_drop_in(path):
-            with suppress(OSError):  # others may have drop-ins there, too
+            with suppress(OSError):  # the directory may contain other drop-ins
                 path.parent.rmdir()
     _script("postrm", "remove")
     if purge:
@@ -133,12 +133,12 @@ def _require_no_workloads() -> None:
         raise Refused(
             f"this host has workloads: {first_few(ports)}; nothing was changed",
             code="has_workloads",
-            hint="stop or move them first; --force purges the host anyway",
+            hint="stop or move them first, or pass --force to purge the host anyway",
         )
 
 
 def files(python: str, home: Path = WHEEL_HOME, units: Path = UNITS) -> dict[Path, str]:
-    """Return all files of the system's part with their texts. The Debian package is built from these, too."""
+    """Return all files of the system setup with their content. The Debian package is built from these too."""
     source = _source()
     found = {home / "bin" / path.name: path for path in sorted(source.iterdir()) if path.is_file() and not path.suffix}
     found |= {units / path.name: path for path in sorted(source.glob("*.service"))}
@@ -165,32 +165,37 @@ def is_program(path: Path) -> bool:
 
 
 def started_at_boot(texts: Mapping[Path, str]) -> list[str]:
-    """Return the units among these files that systemd starts by itself."""
+    """Return the units among these files that are enabled at boot."""
     return [path.name for path, text in texts.items() if path.parent == UNITS and "[Install]" in text]
 
 
 def dependencies() -> list[str]:
-    """Return the packages that the Debian package depends on, but for its Python."""
+    """Return the dependencies of the Debian package, except Python."""
     found = re.search(r"^Depends: @PYTHON@, (.*)$", (_source() / "debian" / "control").read_text("utf-8"), re.M)
     assert found is not None
     return [one.split()[0] for one in found[1].split(",")]
 
 
 def location_problems(installation: Path) -> Iterator[Problem]:
-    """Yield why the agent cannot run as a service from this directory."""
+    """Yield the reasons why the agent cannot run as a service from this directory."""
     owner = installation.stat().st_uid
     if owner != 0:
-        message = f"{installation} belongs to {_user(owner)}, who could change what would run as root"
-        yield Problem(message=message, hint="install it as root: `sudo pipx install`, or `sudo python3 -m venv`")
+        message = f"{installation} is owned by {_user(owner)}, who could change code that runs as root"
+        yield Problem(message=message, hint="install it as root, with `sudo pipx install` or `sudo python3 -m venv`")
     if installation.is_relative_to("/tmp") or ".cache" in installation.parts:
-        yield Problem(message=f"{installation} will not stay", hint="`pipx install` it, instead of `pipx run`")
+        yield Problem(
+            message=f"{installation} is a temporary location", hint="use `pipx install` instead of `pipx run`"
+        )
     if re.search(r"\s", str(installation)):
-        yield Problem(message=f"units cannot call programs in {str(installation)!r}", hint="a path without blanks")
+        yield Problem(
+            message=f"systemd units cannot run programs in {str(installation)!r}",
+            hint="install it in a path without spaces",
+        )
 
 
 def _must_be_root() -> None:
     if os.geteuid() != 0:
-        raise preflight_error([Problem(message="only root may do this", hint="sudo")])
+        raise preflight_error([Problem(message="this command requires root", hint="run it with sudo")])
 
 
 def _user(uid: int) -> str:
@@ -213,7 +218,7 @@ def _relocated(text: str, python: str, home: Path = WHEEL_HOME) -> str:
 
 
 def _is_externally_managed() -> bool:
-    """Whether the agent is a service already: of the Debian package, or by a unit that somebody wrote."""
+    """Whether the agent is already a service, through the Debian package or a custom unit."""
     unit = _text(UNITS / AGENT)
     return (PACKAGE_HOME / "bin" / "ovenbird").exists() or bool(unit and str(WHEEL_HOME) not in unit)
 
@@ -226,7 +231,7 @@ def _text(path: Path) -> str:
 
 
 def missing(packages: Sequence[str]) -> Iterator[str]:
-    """Yield the packages that are not installed. On other systems than Debian, having their programs is enough."""
+    """Yield the packages that are not installed. On systems other than Debian, it is enough to have their programs."""
     by_programs = set() if installs_packages() else {program.package for program in programs.ALL}
     yield from dict.fromkeys(program.package for program in programs.absent(by_programs.intersection(packages)))
     others = [package for package in packages if package not in by_programs]
@@ -242,21 +247,21 @@ def _write(texts: Mapping[Path, str]) -> None:
 
 
 def install(packages: tuple[str, ...]) -> None:
-    """Install packages of the distribution. Configuration that lies there already stays."""
+    """Install distribution packages, keeping existing configuration files."""
     if not programs.is_installed("apt-get"):
         raise preflight_error([programs.not_installed(programs.absent(packages))])
     options = ("--option", "DPkg::Lock::Timeout=300", "--option", "DPkg::Options::=--force-confold")
     words = ("apt-get", "install", "--yes", "--no-install-recommends", *options, *packages)
     if _apt(*words).returncode == 0:
         return
-    _apt("dpkg", "--configure", "-a")  # somebody may have interrupted it, and apt's lists may be old or empty
+    _apt("dpkg", "--configure", "-a")  # an earlier run may have been interrupted, and apt's lists may be stale
     _apt("apt-get", "update")
     done = _apt(*words)
     if done.returncode != 0:
         raise Unavailable(
-            "apt cannot install what Ovenbird needs of Debian",
+            "apt cannot install the packages that Ovenbird needs",
             evidence="\n".join(done.stdout.splitlines()[-_EVIDENCE_LINES:]),
-            hint=f"`apt-get install {' '.join(packages)}` must succeed; then type the same command again",
+            hint=f"make `apt-get install {' '.join(packages)}` succeed, then run the command again",
         )
 
 
@@ -269,20 +274,22 @@ def _apt(*words: str) -> subprocess.CompletedProcess[str]:
 
 
 def _script(name: str, *words: str, force: bool = False) -> None:
-    """Run one of the Debian package's scripts."""
+    """Run one of the Debian package's maintainer scripts."""
     text = _relocated((_source() / "debian" / name).read_text("utf-8"), sys.executable)
-    # Debian's wrappers of systemctl may not exist, and their records are of the package's units only.
+    # Debian's systemctl wrappers may be missing, and they track only the units of packages.
     text = text.replace("deb-systemd-invoke", "systemctl").replace("deb-systemd-helper", "true")
     text = f"export OVENBIRD_FORCE=1\n{text}" if force else text
     done = subprocess.run(
         ["sh", "-c", text, name, *words], stdin=subprocess.DEVNULL, stdout=sys.stderr, check=False, timeout=_SCRIPT_S
     )
     if done.returncode != 0:
-        raise Unavailable(f"`{name} {' '.join(words)}` failed", hint="its reason is above; then type the same again")
+        raise Unavailable(
+            f"`{name} {' '.join(words)}` failed", hint="fix the error shown above, then run the command again"
+        )
 
 
 def _run(*words: str) -> None:
     done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=_STEP_S, check=False)
     if done.returncode != 0:
-        hint = "mend that, and type the same command again"
+        hint = "fix the error, then run the command again"
         raise Unavailable(f"`{' '.join(words)}` failed", evidence=done.stderr.strip(), hint=hint)

@@ -1,7 +1,7 @@
-"""What a host can find out about itself before it is part of a cluster, and what would keep it from being one.
+"""Detects this host's name and address, and runs the preflight checks before it enters a cluster.
 
-Everything is looked at before anything is changed, and all that is wrong is told at once. This module must never change
-the host.
+All checks run before anything is changed, and all problems are reported together. This module must never change the
+host.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from ovenbird.plan.host.switch import MARK, provider_bridge
 
 _COMMAND_S = 10
 _OWN_MASTER = "ovs-system"
-"""What has an interface that Open vSwitch has taken already."""
+"""The master device of an interface that Open vSwitch already uses."""
 _ROWS = (
     '["OVN_Northbound",{"op":"select","table":"Logical_Switch","where":[],"columns":["_uuid"]},'
     '{"op":"select","table":"Logical_Router","where":[],"columns":["_uuid"]}]'
@@ -38,7 +38,7 @@ _HOST_NAME = re.compile(NAME_PATTERN)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ThisHost:
-    """One host, as it will be described."""
+    """The settings of this host for the cluster configuration."""
 
     name: str
     address: str
@@ -51,24 +51,28 @@ class ThisHost:
 def detect_host(
     name: str, address: str, uplinks: Mapping[str, str], option: str = "--address"
 ) -> tuple[ThisHost | None, list[Problem]]:
-    """Return this host with what was not given found out, and everything that is wrong; None when it is too much."""
+    """Return this host, with omitted settings detected, and any problems. The host is None if there are problems."""
     problems: list[Problem] = []
     own = name or socket.gethostname().partition(".")[0]
     if not _HOST_NAME.fullmatch(own):
-        problems.append(Problem(message=f"{own!r} cannot be a host's name here", hint=f"--name: {name_hint(own)}"))
+        problems.append(Problem(message=f"{own!r} is not a valid host name", hint=f"--name: {name_hint(own)}"))
     links = {link["ifname"]: link for link in _json_output("ip", "-json", "address", "show")}
     found = address or _address(links, option, problems)
-    interface = next((link for link, told in links.items() if found in _addresses(told)), "")
+    interface = next((link for link, info in links.items() if found in _addresses(info)), "")
     if found and not interface:
-        there = ", ".join(one for told in links.values() for one in _addresses(told))
-        problems.append(Problem(message=f"no interface of this host has the address {found}", hint=f"it has {there}"))
+        listed = ", ".join(one for info in links.values() for one in _addresses(info))
+        problems.append(
+            Problem(message=f"no interface of this host has the address {found}", hint=f"its addresses are {listed}")
+        )
     for physnet, link in uplinks.items():
         if link not in links:
-            message = f"there is no interface {link} for {physnet}"
+            message = f"the uplink {link} for {physnet} does not exist"
             problems.append(Problem(message=message, hint=did_you_mean(link, links.keys() - {"lo"})))
         elif (bridge := links[link].get("master", _OWN_MASTER)) != _OWN_MASTER:
-            message = f"{link} belongs to {bridge}, so Open vSwitch cannot take it for {physnet}"
-            hint = f"give another interface, or a veth pair to {bridge}: `ovenbird docs install#a-host-with-a-bridge`"
+            message = f"{link} belongs to {bridge}, so it cannot be the uplink of {physnet}"
+            hint = (
+                f"use another interface, or a veth pair to {bridge}; see `ovenbird docs install#a-host-with-a-bridge`"
+            )
             problems.append(Problem(message=message, hint=hint))
     if problems:
         return None, problems
@@ -77,36 +81,36 @@ def detect_host(
 
 
 def host_problems(host: ThisHost, layout: Layout, coming: Collection[str] = ()) -> Iterator[Problem]:
-    """Yield what keeps a host that is in no cluster yet from becoming part of one; `coming` packages may be missing."""
+    """Yield what prevents this host from entering a cluster. Packages in `coming` are about to be installed."""
     if os.geteuid() != 0:
-        yield Problem(message="only root may do this", hint="sudo")
+        yield Problem(message="this command requires root", hint="run it with sudo")
     yield from programs.problems_with([program for program in programs.HOST if program.package not in coming])
-    if not programs.absent(["openvswitch-switch"]):  # its tools read databases
+    if not programs.absent(["openvswitch-switch"]):  # its tools are needed to read databases
         yield from _foreign_databases(layout)
         yield from _uplinks_in_use(host.uplinks, layout)
     ports = sorted({JOIN_PORT, *(port for database in Database for port in database.ports)})
     taken = [port for port in ports if _is_taken(host.address, port)]
     if taken:
-        message = f"somebody listens on {host.address} at port {', '.join(map(str, taken))}"
-        yield Problem(message=message, hint="`ss -ltnp` names the program; end it, or move it to another port")
+        message = f"already in use on {host.address}: TCP port {', '.join(map(str, taken))}"
+        yield Problem(message=message, hint="find the program with `ss -ltnp`, then stop it or move it to another port")
 
 
 def _foreign_databases(layout: Layout) -> Iterator[Problem]:
-    """Yield databases of another OVN: they are never used, nor overwritten."""
+    """Yield a problem for each database of another OVN deployment. These are never used or overwritten."""
     for database in Database:
         file = layout.database_file(database)
         if not file.exists():
             continue
-        hint = f"move {file} away if it is not needed"
+        hint = f"move {file} elsewhere if it is not needed"
         if _succeeds("ovsdb-tool", "db-is-clustered", str(file)):
-            yield Problem(message=f"this host has a member of another cluster in {file}", hint=hint)
+            yield Problem(message=f"{file} is a member of another database cluster", hint=hint)
         elif database is Database.NB and _json_output("ovsdb-tool", "query", str(file), _ROWS) != _NO_ROWS:
-            hint = f"move {file} away; `ovenbird import` takes them over from there, once there is a cluster"
-            yield Problem(message=f"this host has networks of another OVN in {file}", hint=hint)
+            hint = f"move {file} elsewhere; once the cluster exists, you can import it with `ovenbird db import`"
+            yield Problem(message=f"{file} contains the networks of another OVN deployment", hint=hint)
 
 
 def _uplinks_in_use(uplinks: Mapping[str, str], layout: Layout) -> Iterator[Problem]:
-    """Yield uplinks that are part of an OVS bridge of the operator's: an interface cannot be in two bridges."""
+    """Yield a problem for each uplink in an OVS bridge that Ovenbird does not own: a port has only one bridge."""
     vsctl = ("ovs-vsctl", "--timeout=5", f"--db={layout.ovs_socket}")
     for physnet, link in uplinks.items():
         bridge = (
@@ -115,27 +119,33 @@ def _uplinks_in_use(uplinks: Mapping[str, str], layout: Layout) -> Iterator[Prob
         is_ours = _succeeds(*vsctl, "get", "Port", link, f"external_ids:{MARK}")
         if bridge not in ("", provider_bridge(physnet)) and not is_ours:
             message = f"{link} is part of the OVS bridge {bridge}, so it cannot be the uplink of {physnet}"
-            hint = f"give another interface, or a veth pair to {bridge}: `ovenbird docs install#a-host-with-a-bridge`"
+            hint = (
+                f"use another interface, or a veth pair to {bridge}; see `ovenbird docs install#a-host-with-a-bridge`"
+            )
             yield Problem(message=message, hint=hint)
 
 
 def _address(links: Mapping[str, Mapping[str, Any]], option: str, problems: list[Problem]) -> str:
-    """Return the address by which others reach this host: of the interface of the default route, or the only one."""
+    """Return this host's address: that of the default route's interface, or else its only one."""
     default = [route["dev"] for route in _json_output("ip", "-json", "route", "show", "default")]
     found = [one for name in default[:1] for one in _addresses(links.get(name, {}))]
-    found = found or [one for told in links.values() for one in _addresses(told)]
+    found = found or [one for info in links.values() for one in _addresses(info)]
     if len(found) == 1:
         return found[0]
-    there = ", ".join(found)
+    listed = ", ".join(found)
     message = "this host has several addresses" if found else "this host has no address"
-    hint = f"choose the one on the network between the hosts: {option}, one of {there}" if found else "give it one"
+    hint = (
+        f"use {option} to select the one that the other hosts can reach: {listed}"
+        if found
+        else "configure an IPv4 address"
+    )
     problems.append(Problem(message=message, hint=hint))
     return ""
 
 
 def _addresses(link: Mapping[str, Any]) -> tuple[str, ...]:
-    told = (one["local"] for one in link.get("addr_info", ()) if one.get("scope") == "global")
-    return tuple(one for one in told if ipaddress.ip_address(one).version == 4)
+    found = (one["local"] for one in link.get("addr_info", ()) if one.get("scope") == "global")
+    return tuple(one for one in found if ipaddress.ip_address(one).version == 4)
 
 
 def _is_taken(address: str, port: int) -> bool:
@@ -154,7 +164,7 @@ def _succeeds(*words: str) -> bool:
 
 
 def _json_output(*words: str) -> Any:
-    """Return what a command prints as JSON."""
+    """Return a command's output, parsed as JSON."""
     try:
         done = subprocess.run(words, capture_output=True, timeout=_COMMAND_S, check=True, env=programs.environment())
         return json.loads(done.stdout or "[]")

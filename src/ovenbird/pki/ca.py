@@ -1,7 +1,7 @@
-"""The cluster's own certificate authority: it says which keys belong to hosts of the cluster.
+"""The cluster's certificate authority (CA), which issues the hosts' certificates.
 
-A host makes its private key itself and has only the public half signed. The authority's key lies on central hosts.
-All is done on PEM texts: this module must never touch a file.
+Each host generates its own private key and sends only a signing request. The CA key is stored on the central hosts.
+This module works on PEM strings and must never access files.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from ovenbird.model.facts import CertificateReport
 
 CA_LIFETIME = timedelta(days=365 * 30)
 HOST_LIFETIME = timedelta(days=365)
-"""Of a host's certificate, which its agent renews (`ovenbird.plan.health.certificates`)."""
+"""Lifetime of a host certificate, which the agent renews (`ovenbird.plan.health.certificates`)."""
 BACKDATE = timedelta(days=7)
-"""A certificate counts from before it was made: clocks of hosts differ."""
+"""Certificates are backdated to tolerate clock skew."""
 SigningKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
-"""A site's own authority may have a key of RSA."""
+"""An external CA may have an RSA key."""
 
 
 def new_key() -> str:
@@ -36,35 +36,35 @@ def new_key() -> str:
 
 
 def request(key: str, host: str) -> str:
-    """Return the request to have a host's key signed."""
+    """Return a certificate signing request for a host's key."""
     builder = x509.CertificateSigningRequestBuilder().subject_name(_name(host))
     return _text(builder.sign(_private(key), hashes.SHA256()))
 
 
 def fingerprint(certificate: str) -> str:
-    """Return by what a certificate is known: the SHA-256 of its DER form."""
+    """Return a certificate's fingerprint: the SHA-256 of its DER encoding."""
     return hashlib.sha256(x509.load_pem_x509_certificate(certificate.encode()).public_bytes(_DER)).hexdigest()
 
 
 def public_key_digest(signing_request: str) -> str:
-    """Return by what the key of a request is known. Raises ValueError when it is no valid request."""
+    """Return the SHA-256 of the public key in a signing request. Raises ValueError if the request is invalid."""
     form = serialization.PublicFormat.SubjectPublicKeyInfo
     return hashlib.sha256(_requested_key(signing_request).public_bytes(_DER, form)).hexdigest()
 
 
 def join_id_of(certificate: str) -> str:
-    """Return the id of the join from which a host's certificate descends; "" if it has none."""
+    """Return the id of the join that a host's certificate originates from; "" if it has none."""
     subject = x509.load_pem_x509_certificate(certificate.encode()).subject
     return next((str(each.value) for each in subject.get_attributes_for_oid(NameOID.SERIAL_NUMBER)), "")
 
 
 def read_certificate(certificate: str) -> CertificateReport:
-    """Return whom a certificate names, who issued it, and for how long it counts. Raises ValueError when it is none."""
+    """Return a certificate's subject, issuer and validity period. Raises ValueError if it cannot be parsed."""
     found = x509.load_pem_x509_certificate(certificate.encode())
     try:
         names = found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         addresses = tuple(str(each) for each in names.get_values_for_type(x509.IPAddress))
-    except x509.ExtensionNotFound:  # made by ovs-pki
+    except x509.ExtensionNotFound:  # issued by ovs-pki
         addresses = ()
     return CertificateReport(
         host=_common_name(found.subject),
@@ -77,25 +77,25 @@ def read_certificate(certificate: str) -> CertificateReport:
 
 
 def pem_blocks(text: str) -> list[str]:
-    """Return the certificates or keys that a PEM text holds."""
+    """Split a PEM text into its certificates or keys."""
     return _PART.findall(text)
 
 
 def are_pair(key: str, certificate: str) -> bool:
-    """Whether a certificate is for a key. Raises ValueError when either is none."""
+    """Whether a certificate matches a private key. Raises ValueError if either cannot be parsed."""
     return _private(key).public_key() == x509.load_pem_x509_certificate(certificate.encode()).public_key()
 
 
 @dataclass(frozen=True, slots=True)
 class CertificateAuthority:
-    """A certificate that hosts trust, and the key that signs for it."""
+    """A CA certificate and its private key."""
 
     certificate: str
     key: str = field(repr=False)
 
     @classmethod
     def new(cls, cluster: str, mark: str = "") -> CertificateAuthority:
-        """Return an authority for a cluster; `mark` tells it from earlier ones."""
+        """Generate a CA for a cluster. `mark` distinguishes its name from those of earlier CAs."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = _name(f"Ovenbird cluster {cluster}{mark and ' '}{mark}")
         usage = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
@@ -110,18 +110,18 @@ class CertificateAuthority:
     def sign(
         self, signing_request: str, host: str, address: str, *, join_id: str = "", life: timedelta = HOST_LIFETIME
     ) -> str:
-        """Return the certificate of a host for the key of its request. Raises ValueError for a bad request.
+        """Issue a host certificate for the key in a signing request. Raises ValueError if the request is invalid.
 
-        `life`: longer where nobody will renew it; it never outlives the authority's own.
+        Pass a longer `life` for a certificate that will not be renewed. It never outlives the CA's certificate.
         """
         own = x509.load_pem_x509_certificate(self.certificate.encode())
         join = [x509.NameAttribute(NameOID.SERIAL_NUMBER, join_id)] if join_id else []
         names = [x509.DNSName(host), x509.IPAddress(ipaddress.ip_address(address))]
         both = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         signer = _private(self.key)
-        ends = min(datetime.now(UTC) + life, own.not_valid_after_utc)
+        expires = min(datetime.now(UTC) + life, own.not_valid_after_utc)
         builder = (
-            _builder(x509.Name([*join, *_name(host)]), own.subject, _requested_key(signing_request), ends)
+            _builder(x509.Name([*join, *_name(host)]), own.subject, _requested_key(signing_request), expires)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(x509.SubjectAlternativeName(names), critical=False)
             .add_extension(x509.ExtendedKeyUsage(both), critical=False)
@@ -130,7 +130,7 @@ class CertificateAuthority:
         return _text(builder.sign(signer, hashes.SHA256()))
 
     def has_signed(self, certificate: str) -> bool:
-        """Whether a certificate is of this authority."""
+        """Whether this CA issued the certificate."""
         own = x509.load_pem_x509_certificate(self.certificate.encode())
         try:
             x509.load_pem_x509_certificate(certificate.encode()).verify_directly_issued_by(own)
@@ -147,18 +147,18 @@ def _requested_key(signing_request: str) -> CertificatePublicKeyTypes:
     try:
         found = x509.load_pem_x509_csr(signing_request.encode())
         if not found.is_signature_valid:
-            raise ValueError("the signature is not the key's own")
+            raise ValueError("the request's signature does not match its key")
         return found.public_key()
     except (x509.InvalidVersion, UnsupportedAlgorithm) as error:
         raise ValueError(str(error)) from error
 
 
 def _name(text: str) -> x509.Name:
-    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text[:64])])  # the longest that X.509 allows
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, text[:64])])  # the maximum length in X.509
 
 
 def _authority_key_id(authority: x509.Certificate) -> x509.AuthorityKeyIdentifier:
-    """Return by what an authority's certificate is found among several of the same name."""
+    """Return the key identifier that distinguishes a CA from others with the same name."""
     mark = authority.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(mark)
 
@@ -169,7 +169,7 @@ def _common_name(name: x509.Name) -> str:
 
 
 def _builder(
-    subject: x509.Name, issuer: x509.Name, key: CertificatePublicKeyTypes, ends: datetime
+    subject: x509.Name, issuer: x509.Name, key: CertificatePublicKeyTypes, expires: datetime
 ) -> x509.CertificateBuilder:
     return (
         x509.CertificateBuilder()
@@ -178,14 +178,14 @@ def _builder(
         .public_key(key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(datetime.now(UTC) - BACKDATE)
-        .not_valid_after(ends)
+        .not_valid_after(expires)
     )
 
 
 def _private(text: str) -> SigningKey:
     key = serialization.load_pem_private_key(text.encode(), None)
     if not isinstance(key, SigningKey):
-        raise ValueError("the key is neither RSA nor one of an elliptic curve")
+        raise ValueError("the key is neither an RSA key nor an elliptic curve key")
     return key
 
 

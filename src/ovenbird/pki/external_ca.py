@@ -1,8 +1,9 @@
-"""The site's own certificate authority in the place of one that Ovenbird makes: what it must be, and what hosts trust.
+"""Validates an external CA, and derives the CA certificate that hosts trust.
 
-OVS's daemons take a certificate for trusted only with its issuer's, up to the root; and then everybody whom that root
-has ever certified could open the databases. So hosts trust a certificate that says the same as the site's, but is
-signed by its own key. Who trusts the site's root verifies hosts all the same, by the certificate of the site.
+OVS daemons trust a certificate only with its complete chain up to the root. Trusting the site's root would let
+everything that the root has ever certified open the databases. Hosts therefore trust a self-signed copy of the external
+CA's certificate, with the same name and key. Clients that trust the site's root can still verify hosts through the
+original certificate.
 """
 
 from __future__ import annotations
@@ -23,17 +24,19 @@ from ovenbird.pki.ca import CertificateAuthority, SigningKey
 MIN_REMAINING = timedelta(days=90)
 MIN_RSA_BITS = 2048
 MIN_CURVE_BITS = 224
-"""With the former, OpenSSL's security level 2: the default of Debian, and of Python."""
+"""These two minimums are OpenSSL's security level 2, the default in Debian and Python."""
 
 
 def read_ca_files(certificate_file: Path, key_file: Path) -> tuple[str, str]:
-    """Return the texts of both files. Raises UserError with what cannot be read."""
+    """Return the contents of both files. Raises UserError if either cannot be read."""
     texts, problems = list[str](), list[Problem]()
     for file in (certificate_file, key_file):
         try:
             texts.append(file.read_text("ascii"))
         except (OSError, ValueError) as error:
-            problems.append(Problem(message=f"cannot read {file}: {getattr(error, 'strerror', '') or 'it is no PEM'}"))
+            problems.append(
+                Problem(message=f"cannot read {file}: {getattr(error, 'strerror', '') or 'not in PEM format'}")
+            )
     if problems:
         raise _unusable_ca(problems)
     certificate, key = texts
@@ -41,7 +44,7 @@ def read_ca_files(certificate_file: Path, key_file: Path) -> tuple[str, str]:
 
 
 def external_ca(certificate: str, key: str) -> CertificateAuthority:
-    """Return the authority that hosts get for the site's. Raises UserError with everything that is wrong with it."""
+    """Return the CA that hosts use for an external CA. Raises UserError with all of its problems."""
     problems = list[Problem]()
     chain, private = _chain(certificate, problems), _key(key, problems)
     found = chain[0] if chain else None
@@ -49,7 +52,7 @@ def external_ca(certificate: str, key: str) -> CertificateAuthority:
         problems += _validity_problems(found)
     problems += (problem for each in chain for problem in _weaknesses(each))
     if found is not None and private is not None and private.public_key() != found.public_key():
-        problems.append(Problem(message="the key is not that of the certificate"))
+        problems.append(Problem(message="the key does not match the certificate"))
     if problems or found is None or private is None:
         raise _unusable_ca(problems)
     return CertificateAuthority(_self_signed_copy(found, private), key)
@@ -60,32 +63,37 @@ def _chain(text: str, problems: list[Problem]) -> list[x509.Certificate]:
     try:
         chain = x509.load_pem_x509_certificates(text.encode())
         for each in chain:
-            each.public_key(), each.extensions, each.subject, each.issuer  # which are parsed only on access
+            each.public_key(), each.extensions, each.subject, each.issuer  # these are parsed only on access
     except (ValueError, UnsupportedAlgorithm):
-        problems.append(Problem(message="the certificate cannot be read", hint="`openssl x509 -in FILE -text` must"))
+        problems.append(
+            Problem(message="the certificate cannot be read", hint="check it with `openssl x509 -in FILE -text`")
+        )
         return []
     return chain
 
 
 def _key(text: str, problems: list[Problem]) -> SigningKey | None:
-    message, hint = "the key cannot be read", "`openssl pkey -in FILE -text` must"
+    message, hint = "the key cannot be read", "check it with `openssl pkey -in FILE -text`"
     try:
         found = serialization.load_pem_private_key(text.encode(), None)
     except TypeError:
-        message, hint = "the key has a password", "`openssl pkey -in FILE -out NEW` takes it away: hosts have to sign"
+        message, hint = (
+            "the key is encrypted with a password",
+            "decrypt it with `openssl pkey -in FILE -out NEW`: hosts must sign unattended",
+        )
     except (ValueError, UnsupportedAlgorithm):
         pass
     else:
         if isinstance(found, SigningKey):
             return found
         message = "the key is neither RSA nor ECDSA"
-        hint = "have an authority with such a key issued"
+        hint = "use a CA with an RSA or ECDSA key"
     problems.append(Problem(message=message, hint=hint))
     return None
 
 
 def _weaknesses(certificate: x509.Certificate) -> Iterator[Problem]:
-    """Yield why TLS would reject a chain that has this certificate."""
+    """Yield the reasons why TLS would reject a chain that contains this certificate."""
     name, key = certificate.subject.rfc4514_string(), certificate.public_key()
     hint = f"have it reissued with RSA of {MIN_RSA_BITS} bits or more, or with P-256, P-384 or P-521"
     if isinstance(key, rsa.RSAPublicKey | dsa.DSAPublicKey) and key.key_size < MIN_RSA_BITS:
@@ -107,21 +115,21 @@ def _weak_digest(certificate: x509.Certificate) -> str:
 
 
 def _validity_problems(certificate: x509.Certificate) -> Iterator[Problem]:
-    """Yield what keeps a certificate from being an authority for long enough."""
+    """Yield the reasons why a certificate cannot serve as the CA, or not for long enough."""
     now = datetime.fromtimestamp(time.time(), UTC)
     begins, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if now > ends:
-        yield Problem(message=f"the certificate ended on {ends:%F}", hint="have it renewed")
+        yield Problem(message=f"the certificate expired on {ends:%F}", hint="renew it")
     elif ends - now < MIN_REMAINING:
         days = (ends - now).days
-        message = f"the certificate ends in {days} days, on {ends:%F}; {MIN_REMAINING.days} are the least"
-        yield Problem(message=message, hint="no host's certificate lasts longer than it: have it renewed first")
-    if now < begins:
-        yield Problem(
-            message=f"the certificate counts only from {begins:%F %T} UTC on", hint="is this host's clock right?"
+        message = (
+            f"the certificate expires in {days} days, on {ends:%F}; at least {MIN_REMAINING.days} days are required"
         )
+        yield Problem(message=message, hint="renew it first: host certificates cannot outlive it")
+    if now < begins:
+        yield Problem(message=f"the certificate is not valid until {begins:%F %T} UTC", hint="check this host's clock")
     if not _may_sign(certificate):
-        message = "the certificate is not one of an authority: it may not sign others"
+        message = "the certificate is not a CA certificate: it may not sign other certificates"
         yield Problem(message=message, hint="it needs the extension basicConstraints with CA:TRUE, and keyCertSign")
 
 
@@ -138,12 +146,12 @@ def _may_sign(certificate: x509.Certificate) -> bool:
 
 
 def _self_signed_copy(found: x509.Certificate, key: SigningKey) -> str:
-    """Return a certificate with the same name, key and times, which needs no issuer."""
+    """Return a self-signed certificate with the same name, key and validity period."""
     usage = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
     try:
-        mark = found.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        key_id = found.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     except x509.ExtensionNotFound:
-        mark = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+        key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     builder = (
         x509.CertificateBuilder()
         .subject_name(found.subject)
@@ -154,12 +162,14 @@ def _self_signed_copy(found: x509.Certificate, key: SigningKey) -> str:
         .not_valid_after(found.not_valid_after_utc)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(usage, critical=True)
-        .add_extension(mark, critical=False)
+        .add_extension(key_id, critical=False)
     )
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM).decode()
 
 
 def _unusable_ca(problems: list[Problem]) -> UserError:
     return UserError(
-        "this cannot be the cluster's authority; nothing was changed", code="bad_authority", problems=problems
+        "this certificate and key cannot be used as the cluster's CA; nothing was changed",
+        code="bad_authority",
+        problems=problems,
     )

@@ -1,7 +1,7 @@
-"""Asks the door of a cluster, with a token and without a certificate of one's own.
+"""Client for a cluster's join endpoints, for a host that has a join token but no certificate.
 
-The first question is put to whoever answers. What it tells is believed only if it is the authority that the token
-names; from then on only hosts with a certificate of that authority are spoken to.
+The first request is sent without verifying the server. The CA certificate in the response is trusted only if it matches
+the fingerprint in the token. All later requests verify the server against that CA.
 """
 
 from __future__ import annotations
@@ -19,25 +19,25 @@ from ovenbird.pki.ca import fingerprint
 from ovenbird.pki.token import Token
 
 MAX_CLOCK_SKEW_S = 60.0
-"""Clocks of two hosts; what a cluster tells of times is of no use otherwise."""
+"""Maximum clock difference to the cluster. Beyond it, the cluster's timestamps are meaningless to this host."""
 RESPONSE_TIMEOUT_S = 40.0
 WITNESS_S = 300.0
 """A central host may have to install Corosync's tools first."""
 _TRY_NEXT_CODES = ("no_authority", "not_found")
-"""Errors of a host that has no key to sign with yet, or is of an older version: another one may do it."""
+"""Errors from a host that has no CA key yet or runs an older version; another host may succeed."""
 
 
 def clock_problem(time_s: float) -> Problem | None:
-    """Return what is wrong with this host's clock, when the cluster's says `time_s`."""
+    """Return a problem if this host's clock is too far from the cluster's time, `time_s`."""
     ahead_s = time.time() - time_s
     if abs(ahead_s) <= MAX_CLOCK_SKEW_S:
         return None
     message = f"this host's clock is {abs(ahead_s):.0f} s {'ahead of' if ahead_s > 0 else 'behind'} the cluster's"
-    return Problem(message=message, hint="set it: `timedatectl set-ntp true`, or install chrony")
+    return Problem(message=message, hint="synchronize it: run `timedatectl set-ntp true`, or install chrony")
 
 
 class JoinClient:
-    """The central hosts that a token names, of which the first that answers is asked."""
+    """Sends requests to the first responding central host named in a join token."""
 
     def __init__(self, token: Token) -> None:
         self.token = token
@@ -46,35 +46,35 @@ class JoinClient:
         self._context.verify_mode = ssl.CERT_NONE
 
     def verify_cluster(self) -> dict[str, Any]:
-        """Return what the cluster tells everybody. Raises UserError when it is another one than the token's."""
-        told = self._request("GET", "/v1/authority", None)
-        certificate = str(told.get("certificate", ""))
+        """Return the cluster's public information. Raises UserError if its CA does not match the token."""
+        greeting = self._request("GET", "/v1/authority", None)
+        certificate = str(greeting.get("certificate", ""))
         try:
             known = fingerprint(certificate) == self.token.authority
         except ValueError:
             known = False
         if not known:
             raise UserError(
-                f"the hosts at {', '.join(self.token.doors)} are of another cluster than this token",
+                f"the hosts at {', '.join(self.token.doors)} do not have the CA that this token was issued for",
                 code="another_cluster",
                 subject=self.token.cluster,
-                hint=f"`ovenbird host add {self.token.host}` on a central host prints a new one",
+                hint=f"run `ovenbird host add {self.token.host}` on a central host to get a new token",
             )
         self._context = ssl.create_default_context(cadata=certificate)
-        return told
+        return greeting
 
     def join(self, request: str, settings: Mapping[str, Any]) -> dict[str, Any]:
-        """Have the cluster take this host in; return its certificate and the cluster's description."""
+        """Join the cluster. Return this host's certificate and the cluster configuration."""
         own = {"host": self.token.host, "secret": self.token.secret}
         return self._request("POST", "/v1/join", {**own, "request": request, "settings": dict(settings)})
 
     def certificate(self, request: str) -> dict[str, Any]:
-        """Have the cluster certify a host anew that is part of it; return what `issued` tells."""
+        """Request a new certificate for a host that is already in the cluster."""
         own = {"host": self.token.host, "secret": self.token.secret}
         return self._request("POST", "/v1/certificate", {**own, "request": request})
 
     def witness(self, address: str, authority: str, certificate: str = "") -> dict[str, Any]:
-        """Offer the cluster a witness; return its request for a certificate, or, with that, that it is taken in."""
+        """Register a witness. The first call returns the cluster's signing request; the second delivers the result."""
         own = {"host": self.token.host, "secret": self.token.secret, "address": address, "authority": authority}
         return self._request("POST", "/v1/witness", {**own, "certificate": certificate}, timeout_s=WITNESS_S)
 
@@ -86,7 +86,7 @@ class JoinClient:
 
 def request_central(
     cluster: str,
-    doors: Sequence[str],
+    addresses: Sequence[str],
     context: ssl.SSLContext,
     method: str,
     path: str,
@@ -94,9 +94,9 @@ def request_central(
     *,
     timeout_s: float = RESPONSE_TIMEOUT_S,
 ) -> dict[str, Any]:
-    """Return the answer of the first central host that gives one. Raises the error that it tells, or Unavailable."""
+    """Return the response of the first central host that gives one. Raises its error, or Unavailable."""
     failures, refusals = [], []
-    for address in doors:
+    for address in addresses:
         connection = http.client.HTTPSConnection(address, JOIN_PORT, timeout=timeout_s, context=context)
         try:
             connection.request(method, path, None if body is None else json.dumps(body))
@@ -108,16 +108,16 @@ def request_central(
             connection.close()
         if "error" not in answer:
             return dict(answer)
-        told = from_json(answer["error"])
-        if not isinstance(told, Unavailable) and told.code not in _TRY_NEXT_CODES:
-            raise told
-        failures.append(f"{address}: {told.message}")
-        refusals += [told] if told.code in _TRY_NEXT_CODES else []
-    if refusals and len(refusals) == len(doors):
+        remote_error = from_json(answer["error"])
+        if not isinstance(remote_error, Unavailable) and remote_error.code not in _TRY_NEXT_CODES:
+            raise remote_error
+        failures.append(f"{address}: {remote_error.message}")
+        refusals += [remote_error] if remote_error.code in _TRY_NEXT_CODES else []
+    if refusals and len(refusals) == len(addresses):
         raise refusals[-1]
     raise Unavailable(
-        f"no central host of {cluster} lets this host in",
+        f"no central host of cluster {cluster} could serve the request",
         subject=cluster,
         evidence="; ".join(failures),
-        hint=f"can this host reach them at TCP port {JOIN_PORT}? The same command may be repeated",
+        hint=f"check that this host can reach them on TCP port {JOIN_PORT}, then run the command again",
     )

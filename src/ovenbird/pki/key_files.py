@@ -1,8 +1,8 @@
-"""A host's keys on its disk, in the directory that the cluster's description names (`ovenbird.model.cluster`).
+"""A host's key files, in the directory that the cluster configuration names (`ovenbird.model.cluster`).
 
-Daemons of OVS and OVN look at the times of both files of a pair, key and certificate, and take a new pair only if both
-have changed since their last look. One that looks between two renames keeps the old pair for ever. So a pair that is in
-use is replaced by one rename: its two names lead through the link `current`.
+OVS and OVN daemons reload their key and certificate only if the modification times of both files have changed since the
+last check. A daemon that checks between two renames would keep the old pair forever. Both names therefore resolve
+through the symlink `current`, which is replaced with a single rename.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ from ovenbird.model.cluster import KEY_FILES
 from ovenbird.pki.ca import CertificateAuthority, are_pair, pem_blocks
 
 CA_KEY = "ca-key.pem"
-"""Private key of the authority; only on central hosts."""
+"""The CA's private key, which exists only on central hosts."""
 _CURRENT = "current"
-"""Link to the directory of the pair that is in use, once there has been a second one."""
+"""Symlink to the directory of the pair in use. It is created at the first renewal."""
 _PUBLIC, _PRIVATE, _EXECUTABLE = 0o644, 0o600, 0o755
 
 
 def read_cas(directory: Path) -> list[CertificateAuthority]:
-    """Return the authorities of which this directory has certificate and key; none on hosts that do not sign.
+    """Return the CAs whose certificate and key are in this directory; none on a host that does not sign.
 
-    While one takes the place of another there are two. The first one signs.
+    There are two during a rotation, and the first one signs.
     """
     try:
         trusted, keys = (pem_blocks((directory / name).read_text("ascii")) for name in (KEY_FILES[0], CA_KEY))
@@ -35,12 +35,12 @@ def read_cas(directory: Path) -> list[CertificateAuthority]:
 
 
 def read_ca(directory: Path) -> CertificateAuthority | None:
-    """Return the authority with which this host signs; None if it does not."""
+    """Return the CA that this host signs with; None if it has no CA key."""
     return next(iter(read_cas(directory)), None)
 
 
 def write_cas(directory: Path, *authorities: CertificateAuthority) -> None:
-    """Store the authorities that count, the one that signs first."""
+    """Store the trusted CAs, with the signing one first."""
     write_secret(directory / CA_KEY, "".join(each.key for each in authorities))
     write_public(directory / KEY_FILES[0], "".join(each.certificate for each in authorities))
 
@@ -55,7 +55,7 @@ def delete_ca_key(directory: Path) -> bool:
 
 
 def write_host(directory: Path, *, key: str, certificate: str, trusted: str) -> None:
-    """Store a host's own key and certificate, and the one that it trusts; daemons that run take them at once."""
+    """Store a host's key, its certificate and the trusted CAs. Running daemons load them immediately."""
     trusted_file, certificate_file, key_file = KEY_FILES
     if not (directory / trusted_file).exists() or (directory / trusted_file).read_text("ascii") != trusted:
         write_public(directory / trusted_file, trusted)
@@ -67,13 +67,13 @@ def write_host(directory: Path, *, key: str, certificate: str, trusted: str) -> 
 
 
 def _replace_pair(directory: Path, key: str, certificate: str) -> None:
-    """Put a new pair in the place of the present one, at one moment; an interruption leaves one of them whole."""
+    """Replace the key and certificate atomically. An interruption leaves either the old or the new pair intact."""
     _, certificate_file, key_file = KEY_FILES
     current = directory / _CURRENT
     if not current.is_symlink():
         first = _new_directory(directory)
         for name in (key_file, certificate_file):
-            os.link(directory / name, first / name)  # the same file with the same times: nobody sees a change
+            os.link(directory / name, first / name)  # a hard link keeps the timestamps, so daemons see no change
         _replace_symlink(current, first.name)
     for name in (key_file, certificate_file):
         if not (directory / name).is_symlink():
@@ -95,34 +95,34 @@ def _new_directory(directory: Path) -> Path:
 
 
 def _replace_symlink(link: Path, target: str) -> None:
-    half = link.with_name(f"{link.name}.new")
-    half.unlink(missing_ok=True)
-    half.symlink_to(target)
-    half.rename(link)
+    temporary = link.with_name(f"{link.name}.new")
+    temporary.unlink(missing_ok=True)
+    temporary.symlink_to(target)
+    temporary.rename(link)
 
 
 def write_secret(path: Path, text: str) -> None:
-    """Store what only root may read, whole or not at all."""
+    """Atomically write a file that only root can read."""
     _write(path, text, _PRIVATE)
 
 
 def write_public(path: Path, text: str) -> None:
-    """Store what all may read, whole or not at all."""
+    """Atomically write a world-readable file."""
     _write(path, text, _PUBLIC)
 
 
 def write_program(path: Path, text: str) -> None:
-    """Store what all may run, whole or not at all."""
+    """Atomically write an executable file."""
     _write(path, text, _EXECUTABLE)
 
 
 def _write(path: Path, text: str, mode: int) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
-    half = path.with_name(f"{path.name}.new")
-    half.unlink(missing_ok=True)
-    with os.fdopen(os.open(half, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w", encoding="utf-8") as file:
-        os.fchmod(file.fileno(), mode)  # whatever the umask says
+    temporary = path.with_name(f"{path.name}.new")
+    temporary.unlink(missing_ok=True)
+    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w", encoding="utf-8") as file:
+        os.fchmod(file.fileno(), mode)  # regardless of the umask
         file.write(text)
         file.flush()
         os.fsync(file.fileno())
-    half.rename(path)
+    temporary.rename(path)

@@ -1,6 +1,6 @@
-"""What a person needs to work with a cluster from their own machine: whom to ask, whom to trust, and a secret.
+"""Login tokens: the central hosts' addresses, the CA fingerprints and a user's secret.
 
-One word, as tokens of hosts are (`ovenbird.pki.token`), of another form: neither can be taken for the other.
+They are encoded like join tokens (`ovenbird.pki.token`), but with another prefix, so the two cannot be confused.
 """
 
 from __future__ import annotations
@@ -12,23 +12,23 @@ from ovenbird.pki.token import LOGIN_PREFIX, decode_token, encode_token
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoginToken:
-    """One person's token for one cluster."""
+    """One user's token for one cluster."""
 
     cluster: str
     name: str
-    """Whose it is."""
+    """The user's name."""
     doors: tuple[str, ...]
     """Addresses of the central hosts."""
     authorities: tuple[str, ...]
-    """`authority.fingerprint` of each certificate that the cluster's hosts trust: two while it is replaced."""
+    """The `fingerprint` of each CA certificate that the cluster trusts; there are two during a rotation."""
     secret: str = field(repr=False)
 
     def text(self) -> str:
-        """Return the word."""
+        """Return the encoded token."""
         return encode_token(LOGIN_PREFIX, asdict(self))
 
 
 def read_login(text: str) -> LoginToken:
-    """Return what a word says. Raises UserError when it is none, or not whole."""
-    hint = "copy the whole word that `ovenbird access add` has printed"
+    """Decode a login token. Raises UserError if it is invalid or truncated."""
+    hint = "copy the complete token that `ovenbird access add` printed"
     return decode_token(LOGIN_PREFIX, text, LoginToken, hint)

@@ -1,8 +1,8 @@
-"""Gets this host a new key and certificate, and puts them in the place of the present ones.
+"""Renews this host's key and certificate.
 
-A host proves itself with its present certificate, or with a token when that has ended. A central host has the
-authority's key and signs for itself, so that a cluster comes back that was off for longer than its certificates last.
-What comes is looked at before anything is replaced.
+A host authenticates with its current certificate, or with a join token if that has expired. A central host has the CA
+key and signs its own certificate, so a cluster recovers even after being offline for longer than the certificates'
+lifetime. A new certificate is validated before anything is replaced.
 """
 
 from __future__ import annotations
@@ -43,16 +43,16 @@ from ovenbird.pki.key_files import (
 from ovenbird.plan.health.certificates import describe_expiry, is_valid_at
 
 REJOIN_HINT = (
-    "to have it join as a new host: `systemctl stop ovenbird; rm -r /etc/ovenbird/tls /var/lib/ovenbird/cluster.yaml`, "
-    "then the same command again"
+    "to join it as a new host, run `systemctl stop ovenbird; rm -r /etc/ovenbird/tls "
+    "/var/lib/ovenbird/cluster.yaml`, then run the same command again"
 )
 
 _RESPONSE_TIMEOUT_S = 10.0
-"""The agent's end waits for it."""
+"""Short, because the agent's shutdown waits for the request."""
 
 
 def inspect_certificate(keys: Path) -> CertificateReport:
-    """Return what a host's certificate says. Raises Refused when there is none that can be used."""
+    """Return the details of a host's certificate. Raises Refused if it is missing or unusable."""
     _, certificate_file, key_file = KEY_FILES
     try:
         certificate, key = (keys / certificate_file).read_text("ascii"), (keys / key_file).read_text("ascii")
@@ -61,19 +61,19 @@ def inspect_certificate(keys: Path) -> CertificateReport:
     except (OSError, ValueError) as error:
         raise Refused(f"this host's certificate cannot be read: {error}", code="bad_certificate") from error
     if not fits:
-        raise Refused(f"{keys / certificate_file} is not for the key in {keys / key_file}", code="bad_certificate")
+        raise Refused(f"{keys / certificate_file} does not match the key in {keys / key_file}", code="bad_certificate")
     known = {short_fingerprint(each): CertificateAuthority(each, "") for each in trusted}
     signed_by = next((name for name, each in known.items() if each.has_signed(certificate)), "")
     return replace(found, trusted=tuple(known), signed_by=signed_by)
 
 
 def short_fingerprint(authority: str) -> str:
-    """Return by what agents tell of an authority: the first digits of its certificate's fingerprint."""
+    """Return the first digits of a CA certificate's fingerprint, which identify the CA in host reports."""
     return fingerprint(authority)[:16]
 
 
 def create_first_keys(cluster: str, host: Host, keys: Path, authority: CertificateAuthority | None = None) -> None:
-    """Give the first host that has keys its own, and the authority's; without one of the site that is made here."""
+    """Create the first host's key and certificate, and store the CA. Without an external CA, one is generated."""
     authority = authority or read_ca(keys) or CertificateAuthority.new(cluster)
     write_cas(keys, authority)
     key = new_key()
@@ -82,14 +82,14 @@ def create_first_keys(cluster: str, host: Host, keys: Path, authority: Certifica
 
 
 def renew(cluster: Cluster, host: Host, keys: Path, source: str = "") -> None:
-    """Renew by the present certificate. Raises an OvenbirdError that says why not; then nothing was changed.
+    """Renew, authenticating with the current certificate. On failure, raises an OvenbirdError and changes nothing.
 
-    `source`: the central host that has to be asked, because it has other authorities than this one.
+    `source` names the central host to request it from, if that host has different CAs than this one.
     """
     authority, key = read_ca(keys), new_key()
     signing_request = request(key, host.name)
     if authority is not None and not source:
-        _check_clock(read_certificate(authority.certificate), "the cluster's authority", host.name)
+        _check_clock(read_certificate(authority.certificate), "the cluster's CA certificate", host.name)
         certificate = authority.sign(signing_request, host.name, host.address, join_id=_own_join_id(keys))
         all_trusted = (keys / KEY_FILES[0]).read_text("ascii")
         install_certificate(
@@ -107,33 +107,33 @@ def _own_join_id(keys: Path) -> str:
 
 
 def fetch_corosync_secrets(cluster: Cluster, host: Host, keys: Path) -> dict[str, str]:
-    """Return what another central host has of Corosync's secrets. Raises an OvenbirdError that says why not."""
+    """Fetch the Corosync secrets from another central host. Raises an OvenbirdError."""
     return dict(_request_certificate(cluster, host, keys, request(new_key(), host.name)).get("corosync", {}))
 
 
 def _request_certificate(
     cluster: Cluster, host: Host, keys: Path, signing_request: str, source: str = ""
 ) -> dict[str, Any]:
-    """Return what a central host gives to this one, which it knows by its certificate."""
-    doors = [each.address for each in cluster.centrals if each.name != host.name]
-    doors = [each.address for each in cluster.centrals if each.name == source] or doors
+    """Request a certificate from a central host, authenticating with the current one."""
+    addresses = [each.address for each in cluster.centrals if each.name != host.name]
+    addresses = [each.address for each in cluster.centrals if each.name == source] or addresses
     body = {"host": host.name, "request": signing_request}
     return request_central(
-        cluster.name, doors, _own_context(keys), "POST", "/v1/certificate", body, timeout_s=_RESPONSE_TIMEOUT_S
+        cluster.name, addresses, _own_context(keys), "POST", "/v1/certificate", body, timeout_s=_RESPONSE_TIMEOUT_S
     )
 
 
 def fetch_membership(cluster: Cluster, host: str, keys: Path) -> tuple[bool, Cluster | None]:
-    """Return what another central host says: whether this one is no part of the cluster any more, else what that is.
+    """Ask another central host whether this host has been removed. Return that, and the cluster configuration.
 
     Raises an OvenbirdError.
     """
-    doors = [each.address for each in cluster.centrals if each.name != host]
-    said = request_central(
-        cluster.name, doors, _own_context(keys), "GET", "/v1/authority", None, timeout_s=_RESPONSE_TIMEOUT_S
+    addresses = [each.address for each in cluster.centrals if each.name != host]
+    response = request_central(
+        cluster.name, addresses, _own_context(keys), "GET", "/v1/authority", None, timeout_s=_RESPONSE_TIMEOUT_S
     )
-    description = str(said.get("description", ""))
-    return bool(said.get("is_removed")), parse_cluster(description).cluster if description else None
+    description = str(response.get("description", ""))
+    return bool(response.get("is_removed")), parse_cluster(description).cluster if description else None
 
 
 def _own_context(keys: Path) -> ssl.SSLContext:
@@ -141,108 +141,111 @@ def _own_context(keys: Path) -> ssl.SSLContext:
     try:
         context = ssl.create_default_context(cafile=trusted)
         load_pair(context, certificate_file, key_file)
-    except OSError as error:  # ssl's errors are OSErrors
+    except OSError as error:  # ssl's errors are subclasses of OSError
         raise Refused(f"this host's certificate cannot be used: {error}", code="bad_certificate") from error
     return context
 
 
-def is_certified(layout: Layout, door: JoinClient, *, replace_ca: bool = False) -> bool:
-    """Whether this host, which is in a cluster, can show a certificate that counts there.
+def is_certified(layout: Layout, client: JoinClient, *, replace_ca: bool = False) -> bool:
+    """Whether this host, which is already in a cluster, has a certificate that the cluster accepts.
 
-    Raises an OvenbirdError when it cannot, and the door's token does not help it. `replace_ca`: the operator
-    confirms that the cluster is this host's own, although it has another CA.
+    Raises an OvenbirdError if it has none and the token cannot get it one. With `replace_ca`, the operator confirms
+    that this is the host's own cluster even though its CA differs.
     """
-    own, token = layout.node_file.read_text("utf-8").strip(), door.token
-    counting, stranger = False, False
+    own, token = layout.node_file.read_text("utf-8").strip(), client.token
+    is_usable, has_other_ca = False, False
     with suppress(OvenbirdError):
         found = inspect_certificate(layout.keys)
-        counting = found.host == own and is_valid_at(found, time.time())
+        is_usable = found.host == own and is_valid_at(found, time.time())
     with suppress(OSError, ValueError):
-        stranger = fingerprint((layout.keys / KEY_FILES[0]).read_text("ascii")) != token.authority
-    if counting and not (stranger and _is_valid(door)):
+        has_other_ca = fingerprint((layout.keys / KEY_FILES[0]).read_text("ascii")) != token.authority
+    if is_usable and not (has_other_ca and _is_valid(client)):
         return True
     if own != token.host:
-        hint = f"`ovenbird host add {own}` on a central host prints one for it"
-        raise UserError(f"the token is for {token.host}, and this host is {own}", code="another_host", hint=hint)
-    if stranger and not replace_ca:
-        message = f"{own} trusts another authority than cluster {token.cluster} has now"
+        hint = f"run `ovenbird host add {own}` on a central host to get a token for it"
+        raise UserError(f"the token is for {token.host}, but this host is {own}", code="another_host", hint=hint)
+    if has_other_ca and not replace_ca:
+        message = f"{own} does not trust the current CA of cluster {token.cluster}"
         hint = (
-            f"if `ovenbird get hosts` on a central host still lists {own}, as after a snapshot was restored: "
-            f"run the same command with --replace-ca. Otherwise, {REJOIN_HINT}"
+            f"if `ovenbird get hosts` on a central host still lists {own}, for example after restoring a "
+            f"snapshot, run the same command with --replace-ca. Otherwise, {REJOIN_HINT}"
         )
         raise Refused(message, code="another_authority", subject=own, hint=hint)
     return False
 
 
-def _is_valid(door: JoinClient) -> bool:
-    """Whether the token is of the authority that the cluster has now; an old one says nothing against this host."""
+def _is_valid(client: JoinClient) -> bool:
+    """Whether the token matches the cluster's current CA. An outdated token says nothing about this host."""
     try:
-        door.verify_cluster()
+        client.verify_cluster()
     except OvenbirdError:
         return False
     return True
 
 
-def renew_with_token(door: JoinClient, layout: Layout) -> Cluster:
-    """Get a certificate for this host of the cluster by its token; return the cluster as it is described now.
+def renew_with_token(client: JoinClient, layout: Layout) -> Cluster:
+    """Get a new certificate for this cluster host with a join token. Return the current cluster configuration.
 
-    The key stays the same, so that the token may be used again if this is interrupted.
+    The key is kept, so that the token can be reused after an interruption.
     """
-    told, keys = door.verify_cluster(), layout.keys
-    if problem := clock_problem(float(told["time_s"])):
+    response, keys = client.verify_cluster(), layout.keys
+    if problem := clock_problem(float(response["time_s"])):
         raise preflight_error([problem])
     try:
         key = (keys / KEY_FILES[2]).read_text("ascii")
-        request(key, door.token.host)
+        request(key, client.token.host)
     except (OSError, ValueError):
         key = new_key()
-    answer = door.certificate(request(key, door.token.host))
-    install_certificate(answer, key, door.token.host, keys)
+    answer = client.certificate(request(key, client.token.host))
+    install_certificate(answer, key, client.token.host, keys)
     cluster = parse_cluster(answer["description"]).cluster
     write_secret(layout.cached_cluster_file, answer["description"])
     return cluster
 
 
 def other_host_has_ca_key(cluster: Cluster, host: Host, keys: Path) -> bool:
-    """Whether another central host has the key of this host's authority."""
+    """Whether another central host has the key of the CA that this host trusts."""
     trusted = pem_blocks((keys / KEY_FILES[0]).read_text("ascii"))[0]
-    doors = [each.address for each in cluster.centrals if each.name != host.name]
-    told = request_central(
+    addresses = [each.address for each in cluster.centrals if each.name != host.name]
+    response = request_central(
         cluster.name,
-        doors,
+        addresses,
         ssl.create_default_context(cadata=trusted),
         "GET",
         "/v1/authority",
         None,
         timeout_s=_RESPONSE_TIMEOUT_S,
     )
-    return bool(told["certificate"] == trusted)
+    return bool(response["certificate"] == trusted)
 
 
 def install_certificate(answer: Mapping[str, Any], key: str, host: str, keys: Path) -> None:
-    """Look at what has come, and store it."""
+    """Validate a received certificate and store it."""
     certificate, trusted = str(answer["certificate"]), str(answer["trusted"])
     found = read_certificate(certificate)
     if not (
         found.host == host and are_pair(key, certificate) and CertificateAuthority(trusted, "").has_signed(certificate)
     ):
-        raise Refused(f"the certificate that came is not one for {host}", code="bad_certificate", subject=host)
-    _check_clock(found, "the certificate that came", host)
+        raise Refused(f"the received certificate is not valid for {host}", code="bad_certificate", subject=host)
+    _check_clock(found, "the received certificate", host)
     if answer["authority_key"]:
         write_secret(keys / CA_KEY, str(answer["authority_key"]))
     write_host(keys, key=key, certificate=certificate, trusted=trusted)
 
 
 def _check_clock(certificate: CertificateReport, what: str, host: str) -> None:
-    """Raise Refused when a certificate that must count does not, by this host's clock."""
+    """Raise Refused if a certificate is outside its validity period according to this host's clock."""
     now_s = time.time()
     if is_valid_at(certificate, now_s):
         return
-    when = describe_expiry(certificate, now_s) if now_s >= (certificate.begins_s or 0) else "begins later"
+    when = describe_expiry(certificate, now_s) if now_s >= (certificate.begins_s or 0) else "is not valid yet"
     raise Refused(
-        f"by this host's clock, {what} does not count: it {when}",
+        f"according to this host's clock, {what} cannot be used: it {when}",
         code="clock",
         subject=host,
-        evidence=f"the clock says {time.strftime('%F %T', time.gmtime(now_s))} UTC",
-        hint="set the clocks of this host and of the central ones: `timedatectl set-ntp true`, or install chrony",
+        evidence=f"the clock shows {time.strftime('%F %T', time.gmtime(now_s))} UTC",
+        hint=(
+            "synchronize the clocks of this host and the central hosts: run `timedatectl set-ntp true`, or "
+            "install chrony"
+        ),
     )

@@ -1,6 +1,6 @@
-"""What a host needs to join: for whom it is, whom to ask, whom to trust, and the secret that proves the invitation.
+"""Join tokens: the host's name, the central hosts' addresses, the CA fingerprint and a secret.
 
-A token is one word, so that it survives terminals, chats and shells. It must never hold a private key.
+A token is a single word, so that it survives terminals, chat clients and shells. It must never contain a private key.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from pydantic import TypeAdapter
 from ovenbird.model.errors import Refused, UserError
 
 _JOIN_PREFIX = "ovb1-"
-"""Form of the text; another form gets another mark."""
+"""Identifies the format; a new format needs a new prefix."""
 LOGIN_PREFIX = "ovl1-"
-"""Of the tokens that people get."""
+"""The prefix of login tokens."""
 _USES = {
-    _JOIN_PREFIX: "it is for a host: `ovenbird join` takes it there",
-    LOGIN_PREFIX: "it is for a person: `ovenbird login` takes it",
+    _JOIN_PREFIX: "this is a join token: use it with `ovenbird join`",
+    LOGIN_PREFIX: "this is a login token: use it with `ovenbird login`",
 }
 T = TypeVar("T")
 _WHITESPACE = re.compile(r"\s+")
-"""A terminal may have broken the word, and people copy that."""
+"""A token copied from a terminal may contain line breaks."""
 
 
 class Purpose(StrEnum):
@@ -39,25 +39,25 @@ class Purpose(StrEnum):
     WITNESS = "witness"
 
 
-_COMMANDS = {Purpose.HOST.value: "ovenbird join", Purpose.WITNESS.value: "ovenbird witness"}
+_COMMANDS = {Purpose.HOST.value: "ovenbird join", Purpose.WITNESS.value: "ovenbird host witness"}
 
 
 @dataclass(frozen=True, slots=True)
 class Scope:
     """What a join token allows.
 
-    It is the start of the secret (`host.compute.RANDOM`), so the hash that the cluster stores covers it: a token with
-    an edited scope is unknown there. Older versions pass such a secret on like any other.
+    The scope is the prefix of the secret (`host.compute.RANDOM`), so the hash that the cluster stores covers it, and a
+    token with an edited scope is rejected. Older versions treat such a secret like any other.
     """
 
     purpose: str = ""
-    """A `Purpose`; "" in tokens of older versions, which serve either."""
+    """A `Purpose`; "" in tokens from older versions, which are valid for either."""
     roles: tuple[str, ...] = ()
-    """The roles that the host gets; none: its first join chooses them."""
+    """The roles that the host gets. If empty, the host chooses them when it first joins."""
 
     @classmethod
     def of(cls, secret: str) -> Scope:
-        """Return the scope that a secret states."""
+        """Return the scope encoded in a secret."""
         words = secret.split(".")[:-1]
         return cls(words[0], tuple(words[1:])) if words else cls()
 
@@ -73,71 +73,73 @@ class Scope:
                 f"the token of {host} is for `{_COMMANDS.get(self.purpose, 'another command')}`",
                 code="token_purpose",
                 subject=host,
-                hint=f"`{add}` on a central host prints one for `{_COMMANDS[purpose]}`",
+                hint=f"run `{add}` on a central host to get a token for `{_COMMANDS[purpose]}`",
             )
         if self.roles and roles and set(roles) != set(self.roles):
             raise Refused(
                 f"the token of {host} is for exactly these roles: {', '.join(self.roles)}",
                 code="token_roles",
                 subject=host,
-                hint=f"`ovenbird host add {host} --roles ROLE,...` on a central host prints one for other roles",
+                hint=(
+                    f"run `ovenbird host add {host} --roles ROLE,...` on a central host to get a token for other roles"
+                ),
             )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Token:
-    """One invitation, as the invited host knows it."""
+    """A decoded join token."""
 
     cluster: str
     host: str
     doors: tuple[str, ...]
     """Addresses of the central hosts."""
     authority: str
-    """`authority.fingerprint` of the certificate that hosts of this cluster trust."""
+    """The `fingerprint` of the CA certificate that the cluster trusts."""
     secret: str = field(repr=False)
 
     @property
     def scope(self) -> Scope:
-        """What it allows."""
+        """What the token allows."""
         return Scope.of(self.secret)
 
     def text(self) -> str:
-        """Return the word."""
+        """Return the encoded token."""
         return encode_token(_JOIN_PREFIX, asdict(self))
 
 
 def read_token(text: str) -> Token:
-    """Return what a word says. Raises UserError when it is none, or not whole."""
-    return decode_token(_JOIN_PREFIX, text, Token, "copy the whole word that `ovenbird host add` has printed")
+    """Decode a join token. Raises UserError if it is invalid or truncated."""
+    return decode_token(_JOIN_PREFIX, text, Token, "copy the complete token that `ovenbird host add` printed")
 
 
-def encode_token(mark: str, fields: Mapping[str, Any]) -> str:
-    """Return fields as one word that begins with a mark."""
-    return mark + base64.urlsafe_b64encode(json.dumps(fields, separators=(",", ":")).encode()).decode().rstrip("=")
+def encode_token(prefix: str, fields: Mapping[str, Any]) -> str:
+    """Encode fields as one word with a prefix."""
+    return prefix + base64.urlsafe_b64encode(json.dumps(fields, separators=(",", ":")).encode()).decode().rstrip("=")
 
 
-def decode_token(mark: str, text: str, form: type[T], hint: str) -> T:
-    """Return what a word with that mark says. Raises UserError with the hint."""
+def decode_token(prefix: str, text: str, form: type[T], hint: str) -> T:
+    """Decode a token with this prefix. Raises UserError with the hint."""
     word = _WHITESPACE.sub("", text)
-    if not word.startswith(mark):
+    if not word.startswith(prefix):
         use = next((use for begin, use in _USES.items() if word.startswith(begin)), "")
-        raise UserError(f"this is {'another kind of' if use else 'no'} token", code="bad_token", hint=use or hint)
+        raise UserError(f"this is {'the wrong kind of' if use else 'not a'} token", code="bad_token", hint=use or hint)
     try:
-        body = word.removeprefix(mark)
+        body = word.removeprefix(prefix)
         found = base64.b64decode(body + "=" * (-len(body) % 4), altchars=b"-_", validate=True)
         read = TypeAdapter(form).validate_json(found)
-    except ValueError as error:  # those of base64 and pydantic are, too
-        raise UserError("the token is not whole", code="bad_token", hint=hint) from error
+    except ValueError as error:  # base64's and pydantic's errors are ValueErrors
+        raise UserError("the token is incomplete", code="bad_token", hint=hint) from error
     if not all(getattr(read, each) for each in read.__annotations__):
-        raise UserError("the token is not whole", code="bad_token", hint=hint)
+        raise UserError("the token is incomplete", code="bad_token", hint=hint)
     return read
 
 
 def new_secret() -> str:
-    """Return a secret that nobody guesses."""
+    """Return a random secret."""
     return secrets.token_urlsafe(18)
 
 
 def hash_secret(secret: str) -> str:
-    """Return by what the cluster knows a secret, without knowing it."""
+    """Return the hash that the cluster stores in place of a secret."""
     return hashlib.sha256(secret.encode(errors="replace")).hexdigest()

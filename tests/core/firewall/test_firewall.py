@@ -1,6 +1,7 @@
-"""Which ports a firewall blocks, and what opens them.
+"""Which ports a firewall blocks, and which commands open them.
 
-ufw.rules is `iptables -S` under ufw 0.36 without rules of the user. firewalld.json is the table of firewalld 1.3 with:
+ufw.rules is the output of `iptables -S` under ufw 0.36 with no user rules. firewalld.json is the table of firewalld 1.3
+with:
 
     eth0 in internal, ens+ in dmz, 10.98.0.128/25 in drop, the ipset {10.96.0.5, 10.97.0.0/24} in trusted
     in internal: 6641-6644/tcp, the services bgp and ssh, 6660/tcp with a rate limit,
@@ -105,7 +106,7 @@ def test_ports_follow_from_roles_and_database_model(roles: list[Role], is_active
         (["-m set --match-set foes src -j DROP"], False),
     ],
 )
-def test_only_a_port_that_is_certainly_blocked_is_named(rules: list[str], is_open: bool):
+def test_only_certainly_blocked_ports_are_reported(rules: list[str], is_open: bool):
     assert (findings(ufw(*rules), WITNESS) == []) == is_open
 
 
@@ -147,7 +148,7 @@ def test_the_virtual_ip_must_be_reachable_too():
     assert commands(ufw("-d 10.98.0.1/32 -j ACCEPT"), host) == wanted
 
 
-def test_outgoing_connections_count():
+def test_outgoing_connections_are_checked():
     host = replace(HOST, groups=groups_of([Role.COMPUTE], is_active_backup=False))
     assert commands(ufw(policy="OUTPUT DROP"), host) == [
         "ufw allow out to 10.98.0.0/24 port 6642,6660:6661 proto tcp",
@@ -155,14 +156,14 @@ def test_outgoing_connections_count():
     ]
 
 
-def test_a_rule_that_denies_is_overridden_from_the_front():
+def test_a_deny_rule_is_overridden_by_prepending():
     rule = "allow from 10.98.0.0/24 to any port 5403 proto tcp"
     denying = "-p tcp -m tcp --dport 5403 -j DROP"
     assert commands(ufw(denying), WITNESS) == [f"ufw prepend {rule}"]
     assert commands(ufw(denying, added=f"ufw {rule}"), WITNESS) == [f"ufw delete {rule}", f"ufw prepend {rule}"]
 
 
-def test_rules_for_the_interface_are_copied_to_the_bridge_in_their_places():
+def test_interface_rules_are_copied_to_the_bridge_in_order():
     added = """Added user rules (see 'ufw status' for running firewall):
 ufw deny from 10.98.0.9
 ufw allow in on eth0 to any port 22 proto tcp comment 'on eth0'

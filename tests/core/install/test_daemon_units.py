@@ -1,4 +1,4 @@
-"""The units that start at boot run what the agent would run, and the others run what it writes."""
+"""Units that start at boot use the agent's command line; the others run the script that the agent writes."""
 
 import re
 import shlex
@@ -26,7 +26,7 @@ def test_a_unit_that_starts_at_boot_has_the_agents_command_line(spec, monkeypatc
     assert f"Nice={spec.niceness}\n" in text
 
 
-def test_units_that_messages_name_exist() -> None:
+def test_units_named_in_messages_exist() -> None:
     source = "".join(path.read_text() for path in Path(ovenbird.__file__).parent.rglob("*.py"))
     named = set(re.findall(r"systemctl \w+ (ovenbird-[\w-]+)", source))
     assert named

@@ -1,4 +1,4 @@
-"""A system is judged by its programs, whatever its name and package manager."""
+"""A system is checked by its installed programs, regardless of its distribution and package manager."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What an installation from a wheel brings to the system: all that the Debian package has, in a place of its own."""
+"""An installation from a wheel sets up the same files as the Debian package, under its own prefix."""
 
 from __future__ import annotations
 
@@ -37,31 +37,31 @@ def test_the_agent_and_the_handover_start_at_boot():
     assert all((UNITS / unit).suffix == ".service" for unit in started_at_boot(files(PYTHON)))
 
 
-def test_debians_units_are_left_alone_as_the_package_does_it():
+def test_debian_units_get_the_same_drop_ins_as_with_the_package():
     drop_in = files(PYTHON)[UNITS / "ovn-central.service.d" / "ovenbird.conf"]
     assert "ConditionPathExists=!/etc/ovenbird/managed\n" in drop_in
 
 
-def test_apt_is_asked_for_all_that_the_agent_runs():
+def test_dependencies_cover_every_program_that_the_agent_runs():
     assert {program.package for program in HOST} <= set(dependencies())
 
 
-def test_people_are_told_each_change():
+def test_steps_list_every_change():
     lack = MissingSetup(("ovn-host",), {path: "" for path in files(PYTHON)}, ("ovenbird.service",))
-    told = "\n".join(lack.steps())
+    steps = "\n".join(lack.steps())
     for word in ("ovn-host", "ovn-central", str(UNITS), "ovenbird-handover.service", str(WHEEL_HOME), "take-over"):
-        assert word in told
+        assert word in steps
     assert not MissingSetup()
     assert MissingSetup().steps() == []
 
 
-@pytest.mark.parametrize(("installation", "told"), [("/usr", ""), ("/tmp", "/tmp will not stay")])
-def test_what_does_not_fit_is_told(installation: str, told: str):
+@pytest.mark.parametrize(("installation", "expected"), [("/usr", ""), ("/tmp", "/tmp is a temporary location")])
+def test_unsuitable_location_is_reported(installation: str, expected: str):
     found = [problem.message for problem in location_problems(Path(installation))]
-    assert len(found) == bool(told)
-    assert told in "".join(found)
+    assert len(found) == bool(expected)
+    assert expected in "".join(found)
 
 
-def test_what_others_can_change_never_runs_as_root(tmp_path: Path):
+def test_installation_owned_by_another_user_is_refused(tmp_path: Path):
     os.chown(tmp_path, 12345, -1)
-    assert "belongs to user 12345" in next(location_problems(tmp_path)).message
+    assert "owned by user 12345" in next(location_problems(tmp_path)).message

@@ -1,4 +1,4 @@
-"""Certificates of hosts: whose they are, and that only their own authority's count."""
+"""Host certificates: their subject, their issuer and their files."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from ovenbird.pki.key_files import read_ca, read_cas, write_cas, write_host, wri
 from ovenbird.pki.renewal import inspect_certificate, short_fingerprint
 
 
-def test_a_certificate_names_its_host_and_is_of_one_authority_alone(tmp_path):
+def test_certificate_names_its_host_and_verifies_only_with_its_ca(tmp_path):
     authority, other = CertificateAuthority.new("blue"), CertificateAuthority.new("blue")
     key = new_key()
     certificate = authority.sign(request(key, "h1"), "h1", "10.0.0.1")
@@ -46,7 +46,7 @@ def test_only_root_may_read_private_keys(tmp_path):
     assert modes == {"ca.pem": 0o644, "host.pem": 0o644, "ca-key.pem": 0o600, "host-key.pem": 0o600}
 
 
-def test_requests_of_one_key_are_known_as_the_same_and_a_changed_one_is_refused():
+def test_requests_for_one_key_have_the_same_digest_and_an_invalid_one_is_refused():
     key = new_key()
     assert public_key_digest(request(key, "h1")) == public_key_digest(request(key, "h2"))
     assert public_key_digest(request(new_key(), "h1")) != public_key_digest(request(key, "h1"))
@@ -54,7 +54,7 @@ def test_requests_of_one_key_are_known_as_the_same_and_a_changed_one_is_refused(
         CertificateAuthority.new("blue").sign("-----BEGIN CERTIFICATE REQUEST-----\nAAAA\n", "h1", "10.0.0.1")
 
 
-def test_a_fingerprint_is_what_openssl_prints(tmp_path):
+def test_fingerprint_matches_openssl(tmp_path):
     authority = CertificateAuthority.new("blue")
     write_cas(tmp_path, authority)
     words = ["openssl", "x509", "-noout", "-fingerprint", "-sha256", "-in", tmp_path / "ca.pem"]
@@ -62,8 +62,8 @@ def test_a_fingerprint_is_what_openssl_prints(tmp_path):
     assert printed.partition("=")[2].strip().replace(":", "").lower() == fingerprint(authority.certificate)
 
 
-def test_a_new_pair_takes_the_place_of_the_old_one_at_one_moment(tmp_path, monkeypatch):
-    """Whoever looks between two renames finds a key and a certificate that belong together."""
+def test_key_and_certificate_are_replaced_atomically(tmp_path, monkeypatch):
+    """A reader between any two renames finds a matching key and certificate."""
     authority, pairs, rename = CertificateAuthority.new("blue"), [], Path.rename
 
     def note(path, target):
@@ -81,13 +81,13 @@ def test_a_new_pair_takes_the_place_of_the_old_one_at_one_moment(tmp_path, monke
         write_host(tmp_path, key=key, certificate=certificate, trusted=authority.certificate)
         assert (tmp_path / "host-key.pem").read_text() == key
     assert all(pairs)
-    assert len(set(seen)) == 3, "links alone are no change to who looks at times"
+    assert len(set(seen)) == 3, "creating the symlinks must not change the modification time"
     secret = [path for path in tmp_path.rglob("*") if path.name == "host-key.pem"]
     assert {path.stat().st_mode & 0o777 for path in secret} == {0o600}
     assert len(list(tmp_path.glob("pair-*"))) == 1
 
 
-def test_a_certificate_says_for_how_long_it_counts():
+def test_certificate_reports_its_validity_period():
     authority = CertificateAuthority.new("blue")
     found = read_certificate(authority.sign(request(new_key(), "h1"), "h1", "10.0.0.1"))
     assert (found.host, found.addresses, found.issuer) == ("h1", ("10.0.0.1",), "Ovenbird cluster blue")
@@ -98,11 +98,11 @@ def test_a_certificate_says_for_how_long_it_counts():
         read_certificate("no certificate")
 
 
-def test_of_two_authorities_the_first_one_signs_and_both_are_trusted(tmp_path):
+def test_with_two_cas_the_first_signs_and_both_are_trusted(tmp_path):
     old, new = CertificateAuthority.new("blue"), CertificateAuthority.new("blue", "2026-12-21")
     write_cas(tmp_path, old, new)
     assert read_cas(tmp_path) == [old, new]
-    write_public(tmp_path / "ca.pem", new.certificate + old.certificate)  # the keys follow a moment later
+    write_public(tmp_path / "ca.pem", new.certificate + old.certificate)  # the keys are written a moment later
     assert read_ca(tmp_path) == new
     key = new_key()
     certificate = old.sign(request(key, "h1"), "h1", "10.0.0.1")

@@ -1,4 +1,4 @@
-"""A site's own certificate authority: what hosts get for it, and why one is refused."""
+"""External CAs: the certificate that hosts trust, and the reasons for refusing a CA."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def named(text: str) -> x509.Name:
 
 @dataclass(frozen=True)
 class Site:
-    """A root, and an intermediate authority that it has certified."""
+    """A root CA, and an intermediate CA that it issued."""
 
     root: str
     intermediate: str
@@ -67,7 +67,7 @@ def verified(directory: Path, *options: str) -> str:
     return subprocess.run(words, cwd=directory, capture_output=True, text=True, check=False).stdout
 
 
-def test_hosts_and_the_rest_of_the_site_both_verify_a_host(tmp_path: Path) -> None:
+def test_host_certificate_verifies_against_both_the_cluster_ca_and_the_site_root(tmp_path: Path) -> None:
     its = site()
     authority = external_ca(its.intermediate, pem(RSA_KEY))
     certificate = authority.sign(request(new_key(), "h1"), "h1", "10.0.0.1")
@@ -77,29 +77,29 @@ def test_hosts_and_the_rest_of_the_site_both_verify_a_host(tmp_path: Path) -> No
     assert verified(tmp_path, "-x509_strict", "-CAfile", "ca.pem") == "host.pem: OK\n"
     assert verified(tmp_path, "-CAfile", "root.pem", "-untrusted", "between.pem") == "host.pem: OK\n"
     assert authority.has_signed(certificate)
-    (tmp_path / "host.pem").write_text(its.intermediate)  # what the root alone has signed counts nowhere
+    (tmp_path / "host.pem").write_text(its.intermediate)  # a certificate issued directly by the root is not trusted
     assert verified(tmp_path, "-CAfile", "ca.pem") == ""
 
 
 @pytest.mark.parametrize(
     ("certificate", "key", "why"),
     [
-        (site(days=-2).intermediate, pem(RSA_KEY), ["the certificate ended on"]),
-        (site(days=30).intermediate, pem(RSA_KEY), ["the certificate ends in 29 days"]),
-        (site(ca=False).intermediate, pem(RSA_KEY), ["not one of an authority"]),
-        (site().intermediate, pem(OTHER_KEY), ["the key is not that of the certificate"]),
-        (site().intermediate, pem(RSA_KEY, b"secret"), ["the key has a password"]),
+        (site(days=-2).intermediate, pem(RSA_KEY), ["the certificate expired on"]),
+        (site(days=30).intermediate, pem(RSA_KEY), ["the certificate expires in 29 days"]),
+        (site(ca=False).intermediate, pem(RSA_KEY), ["not a CA certificate"]),
+        (site().intermediate, pem(OTHER_KEY), ["the key does not match the certificate"]),
+        (site().intermediate, pem(RSA_KEY, b"secret"), ["the key is encrypted"]),
         (site().intermediate, pem(ed25519.Ed25519PrivateKey.generate()), ["the key is neither RSA"]),
         ("no certificate", "no key", ["the certificate cannot be read", "the key cannot be read"]),
-        (site(days=-2, ca=False).intermediate, pem(OTHER_KEY), ["ended on", "not one of", "not that of"]),
+        (site(days=-2, ca=False).intermediate, pem(OTHER_KEY), ["expired on", "not a CA", "does not match"]),
     ],
 )
-def test_a_bad_authority_is_refused_with_all_that_is_wrong(certificate: str, key: str, why: list[str]) -> None:
+def test_unusable_ca_is_refused_with_all_its_problems(certificate: str, key: str, why: list[str]) -> None:
     with pytest.raises(UserError) as refused:
         external_ca(certificate, key)
-    said = [problem.message for problem in refused.value.problems]
-    assert len(said) == len(why)
-    assert all(part in message for part, message in zip(why, said, strict=True)), said
+    messages = [problem.message for problem in refused.value.problems]
+    assert len(messages) == len(why)
+    assert all(part in message for part, message in zip(why, messages, strict=True)), messages
 
 
 P192, P256 = "ec -pkeyopt ec_paramgen_curve:P-192", "ec -pkeyopt ec_paramgen_curve:P-256"

@@ -1,4 +1,4 @@
-"""What a host does with the certificate that it gets: one that would cut it off takes no other's place."""
+"""Certificate renewal: an unusable certificate never replaces a working one."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ CLUSTER = Cluster(name="blue", hosts=(HOST,), declared=True)
 
 
 def central(keys: Path) -> CertificateAuthority:
-    """Write what a central host has; return its authority."""
+    """Write a central host's key files and return its CA."""
     authority, key = CertificateAuthority.new("blue"), new_key()
     write_cas(keys, authority)
     certificate = authority.sign(request(key, "c1"), "c1", "10.0.0.9")
@@ -30,13 +30,13 @@ def central(keys: Path) -> CertificateAuthority:
     return authority
 
 
-def test_a_central_host_renews_its_certificate_without_anybody(tmp_path):
+def test_central_host_renews_its_own_certificate(tmp_path):
     authority = central(tmp_path)
     before = inspect_certificate(tmp_path)
     renew(CLUSTER, HOST, tmp_path)
     after = inspect_certificate(tmp_path)
     assert after.serial != before.serial
-    assert after.addresses == ("10.0.0.1",), "as it is declared"
+    assert after.addresses == ("10.0.0.1",), "the address in the cluster configuration"
     assert authority.has_signed((tmp_path / "host.pem").read_text())
 
 
@@ -50,16 +50,18 @@ def test_a_clock_that_is_years_off_replaces_nothing(tmp_path):
     )
     variables = {**os.environ, "LD_PRELOAD": FAKETIME, "FAKETIME": "2001-01-01 00:00:00", "TZ": "UTC"}
     words = [sys.executable, "-c", script, str(tmp_path)]
-    told = subprocess.run(words, env=variables, capture_output=True, text=True, check=True, cwd=ROOT).stdout
-    assert told.startswith("clock by this host's clock, the cluster's authority does not count: it begins later")
-    assert "2001-01-01 00:00" in told
+    printed = subprocess.run(words, env=variables, capture_output=True, text=True, check=True, cwd=ROOT).stdout
+    assert printed.startswith(
+        "clock according to this host's clock, the cluster's CA certificate cannot be used: it is not valid yet"
+    )
+    assert "2001-01-01 00:00" in printed
     assert inspect_certificate(tmp_path) == before
 
 
-def test_a_certificate_without_its_key_is_told(tmp_path):
+def test_certificate_with_the_wrong_key_is_refused(tmp_path):
     central(tmp_path)
     (tmp_path / "host-key.pem").write_text(new_key())
-    with pytest.raises(Refused, match=r"host\.pem is not for the key in .*host-key\.pem"):
+    with pytest.raises(Refused, match=r"host\.pem does not match the key in .*host-key\.pem"):
         inspect_certificate(tmp_path)
     (tmp_path / "host.pem").unlink()
     with pytest.raises(Refused, match="cannot be read"):

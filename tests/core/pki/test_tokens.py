@@ -1,4 +1,4 @@
-"""Tokens of hosts and of people: one word each, which says at once when it is not whole, or the other one."""
+"""Join and login tokens: encoding, and the errors for a truncated token or one of the wrong kind."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from ovenbird.model.errors import UserError
 from ovenbird.pki.login_token import LoginToken, read_login
 from ovenbird.pki.token import Token, read_token
 
-HOSTS = Token(cluster="blue", host="h2", doors=("10.0.0.1",), authority="ab", secret="s3cret")
-PERSONS = LoginToken(cluster="blue", name="anna", doors=("10.0.0.1", "10.0.0.2"), authorities=("ab",), secret="s3cret")
+JOIN = Token(cluster="blue", host="h2", doors=("10.0.0.1",), authority="ab", secret="s3cret")
+LOGIN = LoginToken(cluster="blue", name="anna", doors=("10.0.0.1", "10.0.0.2"), authorities=("ab",), secret="s3cret")
 
 
-def test_a_token_survives_terminals_and_is_not_shown():
-    word = PERSONS.text()
-    assert read_login(f"{word[:40]}\n  {word[40:]}\n") == PERSONS
-    assert read_token(HOSTS.text()) == HOSTS
-    assert "s3cret" not in repr(PERSONS) + repr(HOSTS)
+def test_token_survives_line_breaks_and_repr_hides_the_secret():
+    word = LOGIN.text()
+    assert read_login(f"{word[:40]}\n  {word[40:]}\n") == LOGIN
+    assert read_token(JOIN.text()) == JOIN
+    assert "s3cret" not in repr(LOGIN) + repr(JOIN)
 
 
 def packed(**fields: object) -> str:
@@ -29,30 +29,30 @@ def packed(**fields: object) -> str:
 @pytest.mark.parametrize(
     ("word", "why"),
     [
-        ("", "this is no token"),
-        ("hello", "this is no token"),
-        ("ovl1-", "not whole"),
-        ("ovl1-\u00e4", "not whole"),
-        (PERSONS.text()[:-7], "not whole"),
-        (packed(cluster="blue"), "not whole"),
-        (packed(cluster="blue", name="anna", doors=[], authorities=["ab"], secret="x"), "not whole"),
-        (packed(cluster="blue", name="anna", doors="10.0.0.1", authorities=["ab"], secret="x"), "not whole"),
-        (HOSTS.text(), "another kind of token"),
+        ("", "this is not a token"),
+        ("hello", "this is not a token"),
+        ("ovl1-", "incomplete"),
+        ("ovl1-\u00e4", "incomplete"),
+        (LOGIN.text()[:-7], "incomplete"),
+        (packed(cluster="blue"), "incomplete"),
+        (packed(cluster="blue", name="anna", doors=[], authorities=["ab"], secret="x"), "incomplete"),
+        (packed(cluster="blue", name="anna", doors="10.0.0.1", authorities=["ab"], secret="x"), "incomplete"),
+        (JOIN.text(), "wrong kind of token"),
     ],
 )
-def test_a_word_that_is_no_persons_token_is_refused(word, why):
+def test_invalid_login_token_is_refused(word, why):
     with pytest.raises(UserError, match=why) as refused:
         read_login(word)
     assert refused.value.hint
     assert "s3cret" not in str(refused.value.to_json())
 
 
-def test_each_token_says_who_takes_it():
+def test_wrong_kind_of_token_names_the_right_command():
     with pytest.raises(UserError) as hosts:
-        read_login(HOSTS.text())
-    with pytest.raises(UserError) as persons:
-        read_token(PERSONS.text())
-    assert ("`ovenbird join` takes it" in hosts.value.hint, "`ovenbird login` takes it" in persons.value.hint) == (
+        read_login(JOIN.text())
+    with pytest.raises(UserError) as logins:
+        read_token(LOGIN.text())
+    assert ("`ovenbird join`" in hosts.value.hint, "`ovenbird login`" in logins.value.hint) == (
         True,
         True,
     )

@@ -21,7 +21,7 @@ _EXTERNAL_CLIENTS = (IPv4Address("192.0.2.1"), IPv6Address("2001:db8::1"))
 
 
 class Severity(Enum):
-    """What follows from a finding."""
+    """How serious a finding is."""
 
     WARNING = "warning"
     BLOCKER = "blocker"
@@ -32,7 +32,7 @@ class Severity(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One thing that the firewall would break."""
+    """One problem that the firewall would cause."""
 
     severity: Severity
     message: str
@@ -52,26 +52,26 @@ class Move:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Attachment:
-    """A machine on one network, and what it does there."""
+    """A machine's address on one network, and the services that it uses there."""
 
     groups: frozenset[Group]
     address: IPv4Interface
     interface: str
     peers: Mapping[Group, tuple[IPv4Address, ...]] = field(default_factory=dict)
-    """The other machines, as far as they are known."""
+    """The other machines that are known so far."""
     virtual_ip: IPv4Address | None = None
     moves: tuple[Move, ...] = ()
     listening: frozenset[int] = frozenset()
-    """TCP ports of services that run now."""
+    """TCP ports of the services that are running now."""
 
     @property
     def subnet(self) -> IPv4Network:
-        """Where peers that are not known yet are expected."""
+        """The network in which unknown peers are expected."""
         return self.address.network if self.address.network.prefixlen < 31 else ANYWHERE
 
 
 def findings(firewall: Firewall, host: Attachment) -> list[Finding]:
-    """Return everything that the firewall would break. Their commands must be run in this order."""
+    """Return all problems that the firewall would cause. Their commands must be run in this order."""
     bridges = {move.interface: move.bridge for move in host.moves}
     lost = {
         move.interface: ports
@@ -90,7 +90,7 @@ def findings(firewall: Firewall, host: Attachment) -> list[Finding]:
 
 def _unbound(name: str, bridges: Mapping[str, str], lost: Mapping[str, set[int]], commands: tuple[str, ...]) -> Finding:
     moves = " and ".join(f"from {interface} to {bridge}" for interface, bridge in bridges.items())
-    message = f"this host's addresses will move {moves}, where {name} has other rules"
+    message = f"this host's addresses will move {moves}, for which {name} has different rules"
     if lost:
         message += f": that would lock out TCP {', '.join(port_ranges(set[int]().union(*lost.values())))}"
     hint = "" if commands else "give the bridge the same rules as the interface, in the same order"
@@ -98,7 +98,7 @@ def _unbound(name: str, bridges: Mapping[str, str], lost: Mapping[str, set[int]]
 
 
 def _locked_out_ports(ruleset: Ruleset, move: Move, listening: Collection[int]) -> set[int]:
-    """Return the ports in use that some client reaches through the interface, but not through the bridge."""
+    """Return the ports in use that some client can reach through the interface, but not through the bridge."""
     if not any(name != "lo" for name in ruleset.values("interface")):
         return set()
     clients = {*_EXTERNAL_CLIENTS, *map(address_of, _edges(ruleset, "saddr", range(addresses("::/0").stop)))}
@@ -114,9 +114,9 @@ def _locked_out_ports(ruleset: Ruleset, move: Move, listening: Collection[int]) 
 
 
 def _edges(ruleset: Ruleset, address_field: str, within: range) -> set[int]:
-    """Return the first and last addresses of the ranges that rules may let through.
+    """Return the first and last address of each range that the rules may allow.
 
-    Of a set, a few members stand for all, and plain drop rules are skipped: block lists have thousands of entries.
+    Block lists have thousands of entries, so sets are only sampled and plain drop rules are skipped.
     """
     edges: set[int] = set()
     for rule in (rule for rules in ruleset.chains.values() for rule in rules):
@@ -147,8 +147,8 @@ def _closed(firewall: Firewall, host: Attachment, interface: str, chain: str, *,
 def _blocked(ruleset: Ruleset, host: Attachment, group: Group, packet: Packet) -> Iterator[tuple[IPv4Network, Packet]]:
     """Yield blocked packets, each with the network to open the port for.
 
-    Every known peer must get through. If none is known, any address of the subnet will do: an operator who allows
-    single addresses knows which hosts will join.
+    Every known peer must be allowed. If none is known, one allowed address in the subnet is enough: an operator who
+    allows individual addresses knows which hosts will join.
     """
     is_database = packet.chain == INPUT and any(packet.port == database.client_port for database in Database)
     subnet = ANYWHERE if group is Group.WITNESS else host.subnet
@@ -164,7 +164,7 @@ def _blocked(ruleset: Ruleset, host: Attachment, group: Group, packet: Packet) -
 
 
 def _candidates(ruleset: Ruleset, host: Attachment, subnet: IPv4Network, address_field: str) -> list[IPv4Address]:
-    """Return addresses that other hosts could have, one at least from every range; the nearest first."""
+    """Return addresses that other hosts could have, at least one from every range, nearest first."""
     own, inside = int(host.address.ip), addresses(str(subnet))[1:-1]
     near = {own - 1, own + 1, inside[0], inside[-1], *_edges(ruleset, address_field, inside)} - {own}
     return [IPv4Address(one) for one in sorted(near, key=lambda one: (abs(one - own), -one)) if one in inside]
@@ -182,9 +182,12 @@ def _finding(
     for (_, chain), packets in alike.items():
         opening = list(firewall.open_commands(packets[0], [one.port for one in packets], peers))
         commands += opening
-        hints += [] if opening else [f"a rule in the chain {chain} blocks it: change that rule"]
+        hints += [] if opening else [f"a rule in chain {chain} blocks it: change that rule"]
     if commands and peers == ANYWHERE:
-        hints.append("the other hosts are not known yet: if strangers can reach this host, allow only their addresses")
+        hints.append(
+            "the other hosts are not known yet: if untrusted machines can reach this host, allow only the cluster's "
+            "addresses"
+        )
     ports = ", ".join(f"{kind.upper()} {','.join(port_ranges(ones))} ({name})" for (kind, name), ones in named.items())
     remote = str(peers).removesuffix("/32") if peers.prefixlen else "any address"
     is_outgoing = samples[0][1].chain == OUTPUT

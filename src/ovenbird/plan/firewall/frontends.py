@@ -14,7 +14,7 @@ from ovenbird.plan.firewall.ruleset import INPUT, Packet, Ruleset
 _IPV6 = re.compile(r":[0-9a-f]*:")
 _ZONE = re.compile(r"IN_(?!policy_|allow-host-ipv6)(.+)")
 _UNZONED_ADDRESS = IPv4Address("192.0.2.1")
-"""Is in no zone by its address."""
+"""An address that no zone matches by source."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,23 +37,25 @@ class Ufw:
         if not dropped_in.startswith("ufw-user"):
             yield f"ufw {rule}"
             return
-        if f"ufw {rule}" in self._rules():  # it comes after the rule that denies, and ufw skips duplicates
+        if f"ufw {rule}" in self._rules():  # it follows the deny rule, and ufw skips duplicates
             yield f"ufw delete {rule}"
         yield f"ufw prepend {rule}"
 
     def copy_commands(self, bridges: Mapping[str, str], _locked_out: Collection[str]) -> list[str]:
-        """Return the commands that put a copy for its bridge beside each rule for one of these interfaces."""
+        """Return the commands that duplicate each rule for one of these interfaces for its bridge."""
 
         def renamed(found: re.Match[str]) -> str:
             pattern = found[1].replace("+", "*")
             return next((f" on {new}" for old, new in bridges.items() if fnmatchcase(old, pattern)), found[0])
 
         rules, commands = self._rules(), []
-        for position, rule in reversed(list(enumerate(rules, 1))):  # from the end: earlier positions stay valid
+        for position, rule in reversed(list(enumerate(rules, 1))):  # in reverse, so that earlier positions stay valid
             if (copy := re.sub(r" on (\S+)", renamed, rule)) not in rules:
-                place = "prepend" if _IPV6.search(rule) else f"insert {position}"  # IPv6 rules are numbered apart
+                place = "prepend" if _IPV6.search(rule) else f"insert {position}"  # IPv6 rules are numbered separately
                 commands.append(re.sub(r"^ufw( route)?", rf"\g<0> {place}", copy))
-        return sorted(commands, key=lambda command: " prepend " in command)  # which shifts all positions
+        return sorted(
+            commands, key=lambda command: " prepend " in command
+        )  # last, because prepending shifts all positions
 
     def _rules(self) -> list[str]:
         return [line.partition(" comment ")[0] for line in self.added.splitlines() if line.startswith("ufw ")]
@@ -61,11 +63,11 @@ class Ufw:
 
 @dataclass(frozen=True, slots=True)
 class Firewalld:
-    """A running firewalld. Each change is made twice, as `--reload` would discard others' runtime rules."""
+    """A running firewalld. Each change is made twice, because `--reload` would discard other runtime rules."""
 
     ruleset: Ruleset
     permanent_zones: Mapping[str, str]
-    """By bridge; "" if it has none."""
+    """The zone of each bridge; "" if it has none."""
     name = "firewalld"
 
     def open_commands(self, packet: Packet, ports: Collection[int], peers: IPv4Network) -> Iterator[str]:
@@ -80,7 +82,7 @@ class Firewalld:
             yield from _now_and_permanently(f"--zone={zone} --add-rich-rule='{rule}'")
 
     def copy_commands(self, bridges: Mapping[str, str], locked_out: Collection[str]) -> list[str]:
-        """Return the commands that put each bridge into its interface's zone, unless it was given a usable one."""
+        """Return the commands that put each bridge into its interface's zone, unless it has a usable zone."""
         commands = []
         for interface, bridge in bridges.items():
             is_bound, present = bridge in self.ruleset.values("interface"), self._zone_of(bridge)

@@ -56,7 +56,7 @@ def _rule(options: str, family: str) -> Iterator[Rule]:
 def _match(field: str, argument: str, *, is_negated: bool) -> Match:
     try:
         return Match(field, tuple(_value(field, word) for word in argument.split(",")), is_negated)
-    except ValueError:  # such as a netmask with holes
+    except ValueError:  # such as a non-contiguous netmask
         return Match("unknown")
 
 

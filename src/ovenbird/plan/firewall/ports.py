@@ -60,7 +60,7 @@ def groups_of(roles: Collection[Role], *, is_active_backup: bool) -> frozenset[G
 
 
 def port_ranges(ports: Iterable[int], separator: str = "-") -> list[str]:
-    """Return ports in order, with consecutive ones as a range."""
+    """Return the ports in order, with consecutive ones merged into ranges."""
     runs: list[list[int]] = []
     for port in sorted(set(ports)):
         if runs and runs[-1][-1] == port - 1:

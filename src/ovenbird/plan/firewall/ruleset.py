@@ -1,4 +1,4 @@
-"""What netfilter's chains do with the first packet of a connection.
+"""Evaluates netfilter chains for the first packet of a connection.
 
 The rules in the kernel are evaluated, not the firewall's configuration: services, zones, rich rules, application
 profiles and hand-written rules all end up there. A match that is not understood may or may not apply, and a packet
@@ -72,7 +72,7 @@ class Packet:
 
     @property
     def fields(self) -> dict[str, int | str]:
-        """What rules can match."""
+        """The values that rules can match."""
         source, destination = (self.remote, self.local) if self.chain == INPUT else (self.local, self.remote)
         return {
             "interface": self.interface,
@@ -94,7 +94,7 @@ class FilterResult:
 
     is_blocked: bool
     chains: tuple[str, ...]
-    """Those that it entered, in order."""
+    """The chains that it entered, in order."""
     dropped_in: str
 
 
@@ -107,29 +107,29 @@ class Ruleset:
     def verdict(self, packet: Packet) -> FilterResult:
         """Follow a packet through the chains."""
         entered: list[str] = []
-        ends = self._outcomes(packet.chain, packet.fields, entered)
-        is_blocked = all(action is Action.DROP for action, _ in ends)
-        return FilterResult(is_blocked, tuple(entered), ends[-1][1] if is_blocked else "")
+        outcomes = self._outcomes(packet.chain, packet.fields, entered)
+        is_blocked = all(action is Action.DROP for action, _ in outcomes)
+        return FilterResult(is_blocked, tuple(entered), outcomes[-1][1] if is_blocked else "")
 
     def values(self, field: str) -> Iterator[Value]:
-        """Yield everything that any rule compares a field with."""
+        """Yield every value that any rule compares a field with."""
         for rules in self.chains.values():
             yield from (one for rule in rules for match in rule.matches if match.field == field for one in match.values)
 
     def _outcomes(self, chain: str, fields: Mapping[str, int | str], entered: list[str]) -> list[tuple[Action, str]]:
-        """Return how the packet can leave a chain: accepted, dropped or returned, and by which chain."""
+        """Return the packet's possible outcomes in a chain: accepted, dropped or returned, and by which chain."""
         entered.append(chain)
-        ends: list[tuple[Action, str]] = []
+        outcomes: list[tuple[Action, str]] = []
         for rule in self.chains.get(chain, ()):
             applies = [match.applies(fields) for match in rule.matches]
             if False in applies:
                 continue
             found = self._outcomes(rule.target, fields, entered) if rule.target else [(rule.action, chain)]
             final = [end for end in found if rule.action is not Action.JUMP or end[0] is not Action.RETURN]
-            ends += final
+            outcomes += final
             if None not in applies and final == found:
-                return ends
-        return [*ends, (Action.RETURN, chain)]
+                return outcomes
+        return [*outcomes, (Action.RETURN, chain)]
 
 
 def number(address: Address) -> int:

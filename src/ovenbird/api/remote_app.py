@@ -1,4 +1,4 @@
-"""The API as it is served to people, monitors and hosts elsewhere: the same calls, each behind the gate.
+"""The API for remote users, monitoring systems and hosts: the same endpoints, each behind authentication.
 
 This module takes 0.3 s to import: load it in a thread.
 """
@@ -18,8 +18,8 @@ from ovenbird.api.calls import Call
 from ovenbird.controller.service import ControllerService
 
 
-def outside_app(service: ControllerService, calls: Iterable[Call], monitor_token: Path) -> Starlette:
-    """Return an application with these calls, and what a person needs to begin with."""
-    gate = Authenticator(service.store, monitor_token, lambda: context_digest(service.cluster))
-    routes = [gate.protect(call) for call in (*calls, trust_call(service))]
+def make_remote_app(service: ControllerService, calls: Iterable[Call], monitor_token: Path) -> Starlette:
+    """Return an application with these endpoints, and the CA endpoint that `ovenbird login` needs."""
+    authenticator = Authenticator(service.store, monitor_token, lambda: context_digest(service.cluster))
+    routes = [authenticator.protect(call) for call in (*calls, trust_call(service))]
     return Starlette(routes=routes, exception_handlers={HTTPException: on_http_exception})
