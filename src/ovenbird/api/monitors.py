@@ -76,7 +76,7 @@ class Monitors:
         if service.store.synced:
             self._failovers.update(service.store.state.gateway_changes)
         own = await asyncio.to_thread(local_stats.read_local_stats, service.cluster, service.node, self.reporter.layout)
-        seen = metrics.Seen(
+        collector = metrics.CentralCollector(
             snapshot=snapshot,
             health=health,
             own=own,
@@ -85,7 +85,7 @@ class Monitors:
             versions={node.name: node.facts.versions for node in service.store.nodes()},
             paused=cluster_pause(service) is not None if service.store.synced else None,
         )
-        return Response(await asyncio.to_thread(metrics.exposed, seen), media_type=METRICS_TYPE)
+        return Response(await asyncio.to_thread(metrics.render_metrics, collector), media_type=METRICS_TYPE)
 
 
 def _load() -> tuple[ModuleType, ModuleType]:
