@@ -1,4 +1,4 @@
-"""Where Ovenbird's messages, units and examples refer to its documentation."""
+"""Finds the references to the manual in Ovenbird's messages, units and examples."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
-BY_COMMAND = re.compile(r"ovenbird docs ([a-z][\w/#-]*)")
+BY_COMMAND = re.compile(r"ovenbird docs ([A-Za-z][a-z][\w/#-]*)")
 BY_FILE = re.compile(r"[\w/-]+\.md\b(?:#[\w-]+)?")
 
 
 def messages() -> Iterator[tuple[Path, str]]:
-    """Yield the strings of the product that users may see: all but the docstrings of what is no command."""
+    """Yield the strings that users may see: all except docstrings, but including the help of commands."""
     for path in sorted((ROOT / "src/ovenbird").rglob("*.py")):
         text = path.read_text("utf-8")
         if ".md" not in text and "ovenbird docs" not in text:
@@ -33,7 +33,7 @@ def _is_command(node: ast.AST) -> bool:
 
 
 def references() -> set[str]:
-    """Return every page and section that is named, as `ovenbird docs` takes it."""
+    """Return every referenced page and section, in a form that `ovenbird docs` accepts."""
     files = [path for name in ("packaging", "examples") for path in (ROOT / name).rglob("*") if path.is_file()]
     texts = [text for _, text in messages()] + [path.read_text("utf-8") for path in files if path.suffix != ".pyc"]
     named = {one for text in texts for one in (*BY_COMMAND.findall(text), *BY_FILE.findall(text))}

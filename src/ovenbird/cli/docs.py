@@ -1,7 +1,8 @@
-"""`ovenbird docs`: the documentation, which comes with every installation."""
+"""`ovenbird docs`: prints the manual, which is part of every installation."""
 
 from __future__ import annotations
 
+import difflib
 import re
 from pathlib import Path
 
@@ -17,14 +18,14 @@ _HEADING_OR_CODE = re.compile(r"^```(?s:.*?)^```|^(#+) (.+)$", re.MULTILINE)
 
 
 def pages() -> dict[str, Path]:
-    """Return the pages by name."""
+    """Return the pages by their path below docs/, without the suffix."""
     folder = PACKAGED if PACKAGED.is_dir() else CHECKOUT
     found = [*sorted(folder.glob("*.md")), *sorted(folder.glob("*/*.md"))]
     return {str(path.relative_to(folder).with_suffix("")): path for path in found}
 
 
 def sections(text: str) -> dict[str, str]:
-    """Return a page's sections, each with its subsections, by the anchors that links use."""
+    """Return a page's sections, each with its subsections, by anchor."""
     headings = [found for found in _HEADING_OR_CODE.finditer(text) if found[1]]
     by_anchor: dict[str, str] = {}
     for index, heading in enumerate(headings):
@@ -34,29 +35,33 @@ def sections(text: str) -> dict[str, str]:
 
 
 def read(reference: str) -> str:
-    """Return a page or a section: `recover`, `recover#backups` or `docs/recover.md#backups`."""
+    """Return a page or a section: `backup`, `how-to/backup#steps` or `docs/how-to/backup.md#steps`."""
     name, _, anchor = reference.removeprefix("docs/").partition("#")
-    name, known = name.removesuffix(".md"), pages()
+    name = name.removesuffix(".md")
+    known = {path.stem: path for path in pages().values()} | pages()
     if name not in known:
-        raise UserError(f'there is no page "{name}"', code="not_found", hint="`ovenbird docs` lists the pages")
+        similar = difflib.get_close_matches(name, known, n=1)
+        hint = f'did you mean "{similar[0]}"?' if similar else "`ovenbird docs` lists the pages"
+        raise UserError(f'there is no page "{name}"', code="not_found", hint=hint)
     text = known[name].read_text(encoding="utf-8")
     found = {"": text} | sections(text)
     if anchor not in found:
-        hint = f"it has: {', '.join(filter(None, found))}"
+        hint = f"its sections are: {', '.join(filter(None, found))}"
         raise UserError(f'the page "{name}" has no section "{anchor}"', code="not_found", hint=hint)
     return found[anchor]
 
 
 def _complete(_ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[str]:
-    return [name for name in pages() if name.startswith(incomplete)]
+    return sorted({name for key, path in pages().items() for name in (key, path.stem) if name.startswith(incomplete)})
 
 
-@click.command(epilog="Example: ovenbird docs recover#backups")
+@click.command(epilog="Example: ovenbird docs disaster-recovery")
 @click.argument("page", required=False, type=WORD, shell_complete=_complete)
 def docs(page: str | None) -> None:
-    """Print a page of the documentation; without PAGE, list them.
+    """Print a page of the manual, or list the pages.
 
-    PAGE#SECTION prints one section. A link in an alert or in another page works too: docs/recover.md#backups.
+    The directory may be left out of PAGE, and PAGE#SECTION prints one section. A path from an alert also works, for
+    example docs/runbooks/OvenbirdNoLeader.md.
     """
     if page is not None:
         click.echo(read(page).rstrip("\n"))

@@ -1,4 +1,4 @@
-"""`ovenbird drill report|compare|rejudge|figures`: read finished runs; none of them touches a lab."""
+"""`ovenbird drill report|compare|rejudge|figures`: commands that read finished runs and need no lab."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ if TYPE_CHECKING:
 
 EXIT = {"pass": 0, "fail": 1, "invalid": 6}
 FIGURES = (
-    ("outage_ms", "outage of packets"),
-    ("path_outage_ms", "of ICMP and UDP"),
-    ("lost_ms", "really lost of ICMP and UDP"),
-    ("tcp_outage_ms", "of TCP"),
-    ("write_outage_ms", "outage of writes"),
-    ("nb_outage_ms", "outage of commits in NB"),
+    ("outage_ms", "traffic outage"),
+    ("path_outage_ms", "ICMP and UDP outage"),
+    ("lost_ms", "ICMP and UDP loss"),
+    ("tcp_outage_ms", "TCP stall"),
+    ("write_outage_ms", "API write outage"),
+    ("nb_outage_ms", "NB commit outage"),
     ("return_outage_ms", "outage on return"),
-    ("path_return_ms", "on return, of ICMP and UDP"),
-    ("lost_return_ms", "on return, really lost"),
-    ("back_in_service_ms", "back in service"),
+    ("path_return_ms", "ICMP and UDP outage on return"),
+    ("lost_return_ms", "ICMP and UDP loss on return"),
+    ("back_in_service_ms", "time to return to service"),
     ("noise_ms", "noise before the fault"),
 )
 _FOLDER = click.Path(exists=True, file_okay=False, path_type=Path)
@@ -38,9 +38,9 @@ _FOLDER = click.Path(exists=True, file_okay=False, path_type=Path)
 @click.argument("folder", type=_FOLDER)
 @output_option
 def report(folder: Path, output: str) -> None:
-    """Print the verdict of a finished run, make its page again, say where it is.
+    """Show the result of a finished run and regenerate its HTML report.
 
-    FOLDER is a run's folder, or one with several runs: then the figures of all of them are printed.
+    FOLDER is the folder of one run, or a folder with several runs, whose measurements are then summarized.
     """
     from ovenbird_lab.drill.report import runs
     from ovenbird_lab.drill.report.report import render
@@ -58,10 +58,10 @@ def report(folder: Path, output: str) -> None:
 @click.argument("after", type=_FOLDER)
 @output_option
 def compare(before: Path, after: Path, output: str) -> None:
-    """Lay two runs, or two folders of repeats, side by side.
+    """Compare two runs, or two folders of repeated runs.
 
-    Differences within the noise of the machine are marked: they mean nothing. Folders with several drills are compared
-    drill by drill.
+    Differences smaller than the machine's noise are marked as such. Folders with several drills are compared drill by
+    drill.
     """
     from ovenbird_lab.drill.report import runs
     from ovenbird_lab.drill.results.compare import compare as compared
@@ -82,26 +82,26 @@ def compare(before: Path, after: Path, output: str) -> None:
 
 @click.command(
     epilog="""\b
-Exit codes, by today's rules: 0 pass (or failed as expected), 1 fail, 6 invalid.
+Exit codes, by the current rules: 0 pass (or failed as expected), 1 fail, 6 invalid.
 Example: ovenbird drill rejudge reports/noop-20260131T093000Z-7
 """
 )
 @click.argument("folder", type=_FOLDER)
 @output_option
 def rejudge(folder: Path, output: str) -> None:
-    """Judge a finished run by today's rules, and say what changed.
+    """Evaluate a finished run again with the current rules.
 
-    The record stays as it is; its verdict and its page are written anew.
+    Shows what changed, and rewrites the run's verdict and HTML report. The recorded data is not modified.
     """
     from ovenbird_lab.drill.catalogue.all import BY_NAME
     from ovenbird_lab.drill.report import runs
-    from ovenbird_lab.drill.report.report import rejudge as judged_anew
+    from ovenbird_lab.drill.report.report import rejudge as rejudge_run
     from ovenbird_lab.drill.results.compare import compare as compared
 
     name = runs.open_record(folder).meta.drill
     if name not in BY_NAME:
-        raise UserError(f"today's catalogue has no drill {name}", code="no_drill", hint="see `ovenbird drill list`")
-    before, after = judged_anew(folder, BY_NAME[name])
+        raise UserError(f"the current catalogue has no drill {name}", code="no_drill", hint="see `ovenbird drill list`")
+    before, after = rejudge_run(folder, BY_NAME[name])
     data: dict[str, Any] = {"before": before.outcome.value if before else None, "after": after.outcome.value}
     data["reasons"] = list(after.verdict.reasons)
     if before:
@@ -115,24 +115,29 @@ def rejudge(folder: Path, output: str) -> None:
 @click.command(epilog="Example: ovenbird drill figures reports --into docs")
 @click.argument("folders", metavar="FOLDER...", nargs=-1, required=True, type=_FOLDER)
 @click.option(
-    "--into", type=_FOLDER, default=Path("docs"), show_default=True, help="Where figures.json and figures.md are."
+    "--into",
+    type=_FOLDER,
+    default=Path("docs"),
+    show_default=True,
+    help="Directory of figures.json and the generated page.",
 )
 @click.option(
     "--comparison",
     "is_series",
     is_flag=True,
-    help="The runs are one series of scripts/compare-stock: replace the comparison with stock OVN, and no other row.",
+    help="The runs are one series of scripts/compare-stock: replace only the comparison with stock OVN.",
 )
 @output_option
 def figures(folders: tuple[Path, ...], into: Path, is_series: bool, output: str) -> None:
-    """Publish the figures of finished runs: figures.json and the page made from it.
+    """Update the benchmarks page from finished runs.
 
-    The drills that these runs measured get new rows; the other rows stay as they are.
+    Writes figures.json, and the page figures.md next to it (reference/benchmarks.md if the directory has a reference
+    subdirectory, as docs/ does). Only the rows of the drills in these runs are replaced.
     """
     from ovenbird_lab.drill.report import comparison, failover, runs, upgrade
     from ovenbird_lab.drill.report import figures as published
 
-    # What a live cluster showed is its operator's, and not to be laid beside figures of labs.
+    # Runs on live clusters are not published: they are not comparable with runs in labs.
     of_machines = [folder / file for folder in folders for file in (upgrade.FILE, failover.FILE)]
     of_machines = [file for file in of_machines if file.exists()]
     of_drills = [folder for folder in folders if folder not in {file.parent for file in of_machines}]
@@ -148,46 +153,60 @@ def figures(folders: tuple[Path, ...], into: Path, is_series: bool, output: str)
 
 
 def _publish(new: Mapping[str, Any], into: Path) -> tuple[Path, dict[str, Any]]:
-    """Write new rows to figures.json and the page made from it; return the page and all rows."""
+    """Merge new results into figures.json and regenerate the page; return its path and the merged results."""
     from ovenbird_lab.drill.catalogue.all import DRILLS
+    from ovenbird_lab.drill.catalogue.gateways import GATEWAYS
+    from ovenbird_lab.drill.catalogue.many_routers import MANY
     from ovenbird_lab.drill.report import comparison, failover, kernel, upgrade
     from ovenbird_lab.drill.report import figures as published
-    from ovenbird_lab.drill.report import goals as aims
+    from ovenbird_lab.drill.report import goals as goals_report
 
     source = into / "figures.json"
     try:
         existing = json.loads(source.read_text(encoding="utf-8")) if source.exists() else {}
     except ValueError as error:
-        raise UserError(f"{source} is no JSON: {error}", code="bad_figures", subject=str(source)) from error
+        raise UserError(f"{source} is not valid JSON: {error}", code="bad_figures", subject=str(source)) from error
     merged = published.merge(existing, new)
     source.write_text(json.dumps(merged, indent=1) + "\n", encoding="utf-8")
-    page = into / "figures.md"
-    whole = published.markdown(merged, order=[drill.name for drill in DRILLS])
-    others = (part.markdown(merged) for part in (kernel, aims, upgrade, failover))
-    parts = (published.TITLE, comparison.markdown(merged), whole, *others)
+    page = into / "reference" / "benchmarks.md" if (into / "reference").is_dir() else into / "figures.md"
+    drills = published.markdown(
+        merged,
+        data_plane=[drill.name for drill in (*GATEWAYS, *MANY)],
+        control_plane=[drill.name for drill in DRILLS if drill not in (*GATEWAYS, *MANY)],
+    )
+    others = (part.markdown(merged) for part in (goals_report, kernel, upgrade, failover))
+    parts = (published.TITLE, comparison.markdown(merged), drills, *others)
     page.write_text("\n".join(part for part in parts if part), encoding="utf-8")
     return page, merged
 
 
 @click.command(epilog="Example: ovenbird drill goals reports/gateway-figures --todo --repeat 20 --stock 5")
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
-@click.option("--todo", is_flag=True, help="Print what is still to be run, one line each, instead of writing the page.")
+@click.option("--todo", is_flag=True, help="List the missing runs, one drill per line, instead of writing the page.")
 @click.option(
-    "--repeat", type=click.IntRange(1), default=20, show_default=True, help="Runs that each drill should have."
+    "--repeat",
+    type=click.IntRange(1),
+    default=20,
+    show_default=True,
+    help="Number of valid runs wanted for each drill.",
 )
-@click.option("--stock", type=click.IntRange(0), default=5, show_default=True, help="The same, of stock OVN.")
+@click.option("--stock", type=click.IntRange(0), default=5, show_default=True, help="The same for stock OVN.")
 @click.option(
-    "--into", type=_FOLDER, default=Path("docs"), show_default=True, help="Where figures.json and figures.md are."
+    "--into",
+    type=_FOLDER,
+    default=Path("docs"),
+    show_default=True,
+    help="Directory of figures.json and the generated page.",
 )
 @output_option
 def goals(folder: Path, todo: bool, repeat: int, stock: int, into: Path, output: str) -> None:
-    """Lay the figures of gateways beside what they are meant to be.
+    """Compare gateway drill results with their goals.
 
-    FOLDER holds the runs; with --todo it may be empty, and lines are LAB DRILL ours|stock RUNS SECONDS.
+    FOLDER holds the runs. With --todo it may be empty, and each line has the form LAB DRILL ours|stock RUNS SECONDS.
     """
     from ovenbird_lab.drill.catalogue.all import select_drills
     from ovenbird_lab.drill.report import figures as published
-    from ovenbird_lab.drill.report import goals as aims
+    from ovenbird_lab.drill.report import goals as goals_report
     from ovenbird_lab.drill.report import runs
 
     found = runs.open_summaries(folder)
@@ -195,7 +214,7 @@ def goals(folder: Path, todo: bool, repeat: int, stock: int, into: Path, output:
         found = runs.open_all(folder)
     measured = published.measured([(run.meta, run.judged) for run in found])
     if todo:
-        drills = select_drills(list(dict.fromkeys(goal.drill for goal in aims.GOALS)))
+        drills = select_drills(list(dict.fromkeys(goal.drill for goal in goals_report.GOALS)))
         lines = [
             {
                 "lab": f"{one.drill.needs.centrals}-{one.drill.needs.gateways}-{one.drill.needs.computes}",
@@ -204,7 +223,7 @@ def goals(folder: Path, todo: bool, repeat: int, stock: int, into: Path, output:
                 "runs": one.runs,
                 "expected_s": round(one.expected_s),
             }
-            for one in aims.todo(measured, drills, repeat=repeat, stock=stock)
+            for one in goals_report.todo(measured, drills, repeat=repeat, stock=stock)
         ]
         emit({"todo": lines}, output, lambda: "\n".join(" ".join(map(str, one.values())) for one in lines))
         return
@@ -213,7 +232,7 @@ def goals(folder: Path, todo: bool, repeat: int, stock: int, into: Path, output:
 
 
 def _by_drill(found: Sequence[Run]) -> dict[str, list[Judged]]:
-    """Return the verdicts of each drill, stock OVN's apart."""
+    """Group verdicts by drill; runs of stock OVN form their own groups."""
     groups: dict[str, list[Judged]] = {}
     for run in found:
         groups.setdefault(_title(run), []).append(run.judged)
@@ -244,17 +263,17 @@ def _one(run: Run) -> str:
     lines = [f"{judged.drill}: {judged.outcome.value.upper()}  (seed {run.meta.seed})"]
     lines += [f"  {reason}" for reason in judged.verdict.reasons]
     if judged.is_expected:
-        lines.append(f"  expected today: {judged.expected_failure}")
+        lines.append(f"  known limitation: {judged.expected_failure}")
     rows = [[noun, _ms(data[key]), _ms(limits.get(key))] for key, noun in FIGURES]
-    lines += ["", table(["figure", "measured", "limit"], rows)]
+    lines += ["", table(["measurement", "value", "limit"], rows)]
     states = [one.state for one in judged.invariants]
     counted = ", ".join(f"{states.count(state)} {state}" for state in dict.fromkeys(states))
-    lines += ["", f"invariants: {counted or 'none asked for'}", f"page: {_summary(run)['page']}"]
+    lines += ["", f"invariants: {counted or 'none checked'}", f"page: {_summary(run)['page']}"]
     return "\n".join(lines)
 
 
 def several(found: Sequence[Run]) -> dict[str, Any]:
-    """Return the figures of several runs, by drill, and where each run is."""
+    """Return the measurements of several runs by drill, and the location of each run."""
     from ovenbird_lab.drill.results.repeats import repeats
 
     groups: dict[str, list[Run]] = {}
@@ -267,7 +286,7 @@ def several(found: Sequence[Run]) -> dict[str, Any]:
 
 
 def several_text(found: Sequence[Run]) -> str:
-    """Return the same for people."""
+    """Format the result of `several` as a table."""
     data = several(found)
     rows = []
     for name, one in data["drills"].items():
@@ -295,7 +314,7 @@ def _comparison(data: dict[str, Any]) -> str:
         for one in data["figures"]
     ]
     lines = [table(["", "before", "after", "ratio", "note"], rows)]
-    for key, noun in (("appeared", "appeared"), ("gone", "gone")):
+    for key, noun in (("appeared", "new"), ("gone", "resolved")):
         lines += ["", *(f"{noun}: {what}" for what in data[key])] if data[key] else []
     if data["drills"][0] != data["drills"][1]:
         lines += ["", f"different drills: {data['drills'][0]} and {data['drills'][1]}"]
@@ -311,10 +330,10 @@ def _comparisons(data: dict[str, Any]) -> str:
 
 def _rejudged(data: dict[str, Any]) -> str:
     before, after = data["before"] or "unreadable", data["after"]
-    lines = [f"{before.upper()} -> {after.upper()}" if before != after else f"{after.upper()}, as before"]
+    lines = [f"{before.upper()} -> {after.upper()}" if before != after else f"{after.upper()}, unchanged"]
     lines += [f"  {reason}" for reason in data["reasons"]]
-    lines += [f"appeared: {what}" for what in data.get("appeared", [])]
-    lines += [f"gone: {what}" for what in data.get("gone", [])]
+    lines += [f"new: {what}" for what in data.get("appeared", [])]
+    lines += [f"resolved: {what}" for what in data.get("gone", [])]
     lines += [f"{one['figure']}: {_ms(one['before'])} -> {_ms(one['after'])}" for one in data.get("figures", [])]
     return "\n".join(lines)
 

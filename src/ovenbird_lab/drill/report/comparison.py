@@ -1,4 +1,4 @@
-"""Ovenbird beside stock OVN, from one series in one lab: the first table of docs/figures.md.
+"""Compares Ovenbird with stock OVN in one lab: the first table of the benchmarks page.
 
 A series replaces the previous one as a whole, so that its columns never come from different machines or days.
 """
@@ -10,23 +10,20 @@ from typing import Any
 
 from ovenbird.model.errors import UserError
 from ovenbird_lab.drill.record.record import Meta
-from ovenbird_lab.drill.report.figures import BASELINE, OURS, cell, line, number, summary, where
-from ovenbird_lab.drill.report.goals import runs as counted
+from ovenbird_lab.drill.report.figures import BASELINE, OURS, summary
+from ovenbird_lab.drill.report.tables import cell, environments, number, section, table, valid_runs
 from ovenbird_lab.drill.results.judged import Judged
 
 KEY = "comparison"
 SAME_TIMERS = "same_timers"
 COLUMNS = {OURS: "Ovenbird's defaults", SAME_TIMERS: "stock OVN, same BFD timers", BASELINE: "stock OVN's defaults"}
-HEADS = ("Drill", "Setup", "Median", "Best", "Worst", "TCP median", "Return median", "Noise", "Runs")
+HEADS = ("Drill", "Setup", "Median", "Range", "TCP", "Return", "Runs")
 NO_FAILOVER = "no failover"
 INTRODUCTION = """\
-Measured by `scripts/compare-stock` in one lab, with the three setups taking turns. *Stock OVN* is that lab with
-Ovenbird's agents and controllers stopped, and BFD either at Ovenbird's default timers or at those of Open vSwitch
-(1000 ms x 3). Each figure is the largest gap, in milliseconds, between two delivered packets of any ICMP or UDP stream;
-it includes the spacing of the packets, 5 to 40 ms depending on the machine's load. *No failover*: in every run the
-outage lasted until the drill repaired the fault. *Return* is the largest gap while the gateway returns to service; it
-is not measured for stock OVN. *Noise* is the largest gap before the fault, in the worst run. Invalid runs are
-counted and give no figure."""
+Measured by `scripts/compare-stock` in one lab, alternating between the three setups. **Stock OVN** is that lab with
+Ovenbird's agents stopped, and with BFD either at Ovenbird's default timers or at those of Open vSwitch. **No
+failover** means that in every run the outage lasted until the drill repaired the fault. TCP and Return are medians;
+Return is not measured for stock OVN."""
 
 
 def measured(runs: Sequence[tuple[Meta, Judged]]) -> dict[str, Any]:
@@ -59,7 +56,7 @@ def _lasted_until_healed(meta: Meta, outage_ms: float) -> bool:
 
 
 def markdown(figures: Mapping[str, Any]) -> str:
-    """Return that part of the page, from the content of figures.json; "" without a series."""
+    """Return the section of the benchmarks page; "" if there is no series."""
     series = figures.get(KEY)
     if not series:
         return ""
@@ -68,30 +65,22 @@ def markdown(figures: Mapping[str, Any]) -> str:
         column: sorted({ms for _, each, side in sides if each == column for ms in side["detect_limits_ms"] if ms})
         for column in COLUMNS
     }
-    timers = "; ".join(f"{COLUMNS[key]}: {', '.join(map(number, ms)) or '-'} ms" for key, ms in detections.items())
-    lines = [
-        "## Ovenbird and stock OVN in one lab",
-        "",
+    timers = "; ".join(f"{', '.join(map(number, ms)) or '-'} ms with {COLUMNS[key]}" for key, ms in detections.items())
+    return section(
+        "Ovenbird compared with stock OVN",
         INTRODUCTION,
-        "",
-        line(HEADS),
-        line(["---" if at < 2 else "---:" for at in range(len(HEADS))]),
-        *(line(_row(*each)) for each in sides),
-        "",
-        f"- BFD detection time in force: {timers}",
-        *(f"- {place}" for place in dict.fromkeys(where(side) for _, _, side in sides)),
-    ]
-    return "\n".join(lines) + "\n"
+        table(HEADS, (_row(*each) for each in sides), text_columns=2),
+        f"- BFD detection time: {timers}.\n{environments(side for _, _, side in sides)}",
+    )
 
 
 def _row(drill: str, column: str, side: Mapping[str, Any]) -> list[str]:
-    outages = [cell(side, "path_outage_ms", part) for part in ("p50", "best", "worst")]
-    outages.append(cell(side, "tcp_outage_ms", "p50"))
+    median, best, worst = (cell(side, "path_outage_ms", statistic) for statistic in ("p50", "best", "worst"))
+    outages = [median, f"{best} to {worst}", cell(side, "tcp_outage_ms", "p50")]
     return [
         f"`{drill}`",
         COLUMNS[column],
-        *(outages if side["fails_over"] else [NO_FAILOVER, "-", "-", "-"]),
+        *(outages if side["fails_over"] else [NO_FAILOVER, "-", "-"]),
         cell(side, "path_return_ms", "p50"),
-        cell(side, "noise_ms", "worst"),
-        counted(side),
+        str(valid_runs(side)),
     ]

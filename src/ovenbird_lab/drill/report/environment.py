@@ -1,6 +1,6 @@
-"""What a figure depends on besides our code: the versions of everything that took part, and the machine.
+"""The machine and the software versions that a measurement depends on.
 
-What cannot be asked is "unknown". This module must never fail a run.
+A value that cannot be determined is "unknown"; this module never fails a run.
 """
 
 from __future__ import annotations
@@ -16,24 +16,24 @@ from ovenbird.host.chassis.datapath import KERNEL_MODULE
 
 UNKNOWN = "unknown"
 KERNEL = "kernel"
-"""Datapath of Open vSwitch in the kernel."""
-ASK_TIMEOUT_S = 5.0
+"""The kernel datapath of Open vSwitch."""
+VERSION_TIMEOUT_S = 5.0
 _VERSION = re.compile(r"\d+\.\d+[\w.+~-]*")
 
 
 def versions() -> dict[str, str]:
-    """Return the versions of this machine's programs; a lab runs the same."""
+    """Return the versions of this machine's programs; labs run the same programs."""
     return {
         "ovenbird": __version__,
-        "ovn": _asked("ovn-nbctl", "--version"),
-        "openvswitch": _asked("ovs-vsctl", "--version"),
+        "ovn": _version_of("ovn-nbctl", "--version"),
+        "openvswitch": _version_of("ovs-vsctl", "--version"),
         "kernel": platform.release(),
         "python": platform.python_version(),
     }
 
 
 def machine() -> dict[str, str]:
-    """Return this machine's processors and memory, and what switches the packets of its labs."""
+    """Return this machine's CPUs and memory, and the datapath that its labs use."""
     return {
         "datapath": KERNEL if KERNEL_MODULE.exists() else "userspace",
         "processors": str(len(os.sched_getaffinity(0))),
@@ -43,12 +43,12 @@ def machine() -> dict[str, str]:
     }
 
 
-def _asked(*argv: str) -> str:
+def _version_of(*argv: str) -> str:
     try:
-        answer = subprocess.run(argv, capture_output=True, text=True, timeout=ASK_TIMEOUT_S, check=False).stdout
+        output = subprocess.run(argv, capture_output=True, text=True, timeout=VERSION_TIMEOUT_S, check=False).stdout
     except (OSError, subprocess.TimeoutExpired):
         return UNKNOWN
-    found = _VERSION.search(answer.partition("\n")[0])
+    found = _VERSION.search(output.partition("\n")[0])
     return found[0] if found else UNKNOWN
 
 

@@ -1,6 +1,6 @@
-"""How long nobody could change anything when the host with active-backup databases died: a table of docs/figures.md.
+"""The benchmarks page's table of write outages after the active host of an active-backup pair loses power.
 
-Its figures come from tests on whole machines (`scripts/test-hosts -k failover_times`), not from a drill.
+The measurements come from tests on whole machines (`scripts/test-hosts -k failover_times`), not from a drill.
 """
 
 from __future__ import annotations
@@ -9,54 +9,43 @@ from collections.abc import Mapping
 from statistics import median
 from typing import Any
 
-from ovenbird_lab.drill.report.figures import line, where
+from ovenbird_lab.drill.report.tables import environments, section, table
 
 FILE = "failover.json"
 MARGIN_S = 3.0
-"""The goal has so much besides what notices a dead host, and what makes sure of it."""
-HEADS = (
-    "setting", "token", "made sure", "goal", "runs", "median", "worst", "met", "stock OVN, runs", "median", "worst",
-    "ratio",
-)  # fmt: skip
+"""What the goal allows in addition to the Corosync token timeout and the isolation time."""
+HEADS = ("Setup", "Median", "Worst", "Isolation", "Goal", "Met", "Runs")
 INTRODUCTION = """\
-Measured by `scripts/test-hosts -k failover_times`: two containers that boot systemd keep the databases, and the active
-one loses its power. The figures are seconds from then until a change of NB at the common address was acknowledged; it
-is tried every 50 ms from the host that stays. *Token* is Corosync's, after which a host counts as silent. *Made sure*
-is how long it takes to be sure that the other host does not act any more: by a fence, or by the time after which it
-gives up by itself. *Goal* is the sum, and 3 s. *Stock OVN* is OVN's resource agent as its manual sets it up, in the
-same run on two more such machines with the same `corosync.conf`; it has neither fence nor witness. *Ratio* is its
-median in parts of ours."""
+Measured by `scripts/test-hosts -k failover_times` on two containers that boot systemd. Times are in **seconds**,
+from the power loss of the active host until the Northbound database acknowledges a write at the virtual IP; the
+surviving host tries every 50 ms. **Isolation** is the time needed to be certain that the old host is no longer
+active, either by fencing it or by waiting until it demotes itself. The goal is the Corosync token timeout ({token}
+s) plus the isolation time plus 3 s. **Stock OVN** is OVN's own resource agent, set up as its manual describes, on
+two more containers with the same `corosync.conf` in the same run."""
 
 
 def markdown(figures: Mapping[str, Any]) -> str:
-    """Return that part of the page, from the content of figures.json; "" if there is no such figure."""
-    found = figures.get("failover")
-    if not found:
+    """Return the section of the benchmarks page; "" if nothing was measured."""
+    setups = figures.get("failover")
+    if not setups:
         return ""
-    lines = [
-        "## The active one of two hosts loses its power",
-        "",
-        INTRODUCTION,
-        "",
-        line(HEADS),
-        line(["---", *["---:"] * (len(HEADS) - 1)]),
-        *(line(_row(setting, one)) for setting, one in found.items()),
-        "",
-        *sorted({f"- {where(one)}" for one in found.values()}),
+    rows = [_row(setup, result) for setup, result in setups.items()]
+    rows += [
+        [f"stock OVN, {setup}", *_median_and_worst(result["stock_s"]), "-", "-", "-", str(len(result["stock_s"]))]
+        for setup, result in setups.items()
+        if result["stock_s"]
     ]
-    return "\n".join(lines) + "\n"
+    token = " or ".join(sorted({f"{result['token_s']:.1f}" for result in setups.values()}))
+    introduction = INTRODUCTION.format(token=token)
+    return section("Active-backup database failover", introduction, table(HEADS, rows), environments(setups.values()))
 
 
-def _row(setting: str, one: Mapping[str, Any]) -> list[str]:
-    ours, stock = one["ours_s"], one["stock_s"]
-    goal_s = one["token_s"] + one["sure_s"] + MARGIN_S
-    beside = [str(len(stock)), *_both(stock), f"{median(stock) / median(ours):.1f}"] if stock else ["-"] * 4
-    met = "yes" if max(ours) <= goal_s else "no"
-    return [
-        setting, f"{one['token_s']:.1f}", f"{one['sure_s']:.1f}", f"{goal_s:.1f}", str(len(ours)), *_both(ours), met,
-        *beside,
-    ]  # fmt: skip
+def _row(setup: str, result: Mapping[str, Any]) -> list[str]:
+    times_s = result["ours_s"]
+    goal_s = result["token_s"] + result["sure_s"] + MARGIN_S
+    met = "yes" if max(times_s) <= goal_s else "no"
+    return [setup, *_median_and_worst(times_s), f"{result['sure_s']:.1f}", f"{goal_s:.1f}", met, str(len(times_s))]
 
 
-def _both(times_s: list[float]) -> list[str]:
+def _median_and_worst(times_s: list[float]) -> list[str]:
     return [f"{median(times_s):.1f}", f"{max(times_s):.1f}"]

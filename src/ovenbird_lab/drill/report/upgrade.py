@@ -1,6 +1,6 @@
-"""What was felt while three hosts got a newer Debian one by one: a table of docs/figures.md.
+"""The benchmarks page's table of outages during a rolling upgrade of three hosts to a newer Debian release.
 
-Its figures come from the test that upgrades whole machines (`scripts/test-hosts -k newer_debian`), not from a drill.
+The measurements come from a test on whole machines (`scripts/test-hosts -k newer_debian`), not from a drill.
 """
 
 from __future__ import annotations
@@ -8,46 +8,35 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ovenbird_lab.drill.report.figures import line, where
+from ovenbird_lab.drill.report.tables import environments, section, table
 
 FILE = "upgrade.json"
-STEPS = ("began", "handed over", "packages there", "back in service", "healthy")
-GAPS = ("between workloads", "by SNAT", "to a floating IP", "changes")
+GAPS = {"between workloads": "East-west", "by SNAT": "SNAT", "to a floating IP": "Floating IP", "changes": "API writes"}
+"""Column headings by their key in the file."""
 INTRODUCTION = """\
-Measured by `scripts/test-hosts -k newer_debian`: three containers that boot systemd, each with databases, a gateway and
-workloads. The first columns are minutes and seconds since the first host began. The last ones are the longest time, in
-seconds, without an answer to pings that were sent every 0.1 s, and without a change that was accepted, of those that
-were declared about every second. All ends are on hosts that stay up; nothing that was accepted was lost."""
+Measured in one run of `scripts/test-hosts -k newer_debian`: three containers that boot systemd, each with
+databases, a gateway and workloads. **Duration** is the time in minutes from the start of a host's upgrade until the
+cluster is healthy again. The other columns are the longest outage in **seconds**: of pings sent every 0.1 s between
+endpoints on the hosts that stay up, and of changes applied about once a second. No acknowledged change was lost."""
 
 
 def markdown(figures: Mapping[str, Any]) -> str:
-    """Return that part of the page, from the content of figures.json; "" if there is no such figure."""
-    found = figures.get("upgrade")
-    if not found:
+    """Return the section of the benchmarks page; "" if nothing was measured."""
+    result = figures.get("upgrade")
+    if not result:
         return ""
     rows = [
         [
-            f"{one['host']}{f' ({note})' if (note := one['note']) else ''}",
-            *(_clock(one["at_s"][step]) for step in STEPS),
-            *(f"{one['gaps_s'][gap]:.2f}" for gap in GAPS),
+            f"{host['host']} ({host['note']})" if host["note"] else host["host"],
+            _minutes(host["at_s"]["healthy"] - host["at_s"]["began"]),
+            *(f"{host['gaps_s'][gap]:.2f}" for gap in GAPS),
         ]
-        for one in found["hosts"]
+        for host in result["hosts"]
     ]
-    heads = ["host", *STEPS, *GAPS]
-    lines = [
-        "## From Debian 12 to Debian 13, host by host",
-        "",
-        INTRODUCTION,
-        "",
-        line(heads),
-        line(["---", *["---:"] * (len(heads) - 1)]),
-        *(line(row) for row in rows),
-        "",
-        f"- {where(found)}",
-    ]
-    return "\n".join(lines) + "\n"
+    heads = ["Host", "Duration", *GAPS.values()]
+    return section("Rolling upgrade from Debian 12 to 13", INTRODUCTION, table(heads, rows), environments([result]))
 
 
-def _clock(at_s: float) -> str:
-    minutes, seconds = divmod(round(at_s), 60)
+def _minutes(duration_s: float) -> str:
+    minutes, seconds = divmod(round(duration_s), 60)
     return f"{minutes}:{seconds:02}"
