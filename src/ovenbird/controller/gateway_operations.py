@@ -1,8 +1,8 @@
-"""What operators do with gateways: look, drain, undrain, move, rebalance. On any central host, leader or not.
+"""Gateway operations for operators: list, drain, undrain, move and rebalance. They run on any central host.
 
-Each only writes down what is wanted, in the Ovenbird database; the acting controller moves routers. What would move is
-predicted first by the controller's own decision. It must never write to NB, nor let two operators, each allowed by
-himself, drain the last two gateways at once.
+An operation only records the request in the Ovenbird database and never writes to NB; the active controller moves the
+routers. The moves are predicted with the controller's own decision logic. Concurrent requests are serialized, so two
+operators cannot drain the last two gateways at the same time.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ MAX_SHOWN = 3
 
 @dataclass(frozen=True, slots=True)
 class MovePlan:
-    """What will move, or would."""
+    """The router moves that an operation causes, or would cause in a dry run."""
 
     moves: tuple[Move, ...]
     later: tuple[PendingFailback, ...] = ()
 
     def to_json(self) -> dict[str, Any]:
-        """Return it as the API shows it."""
+        """Return the API representation."""
         return {
             "moves": [_move_json(move) for move in self.moves],
             "later": [{**_move_json(later.move), "after_s": later.after_s} for later in self.later],
@@ -49,21 +49,21 @@ class MovePlan:
 
 @dataclass(frozen=True, slots=True)
 class GatewayOverview:
-    """Gateways and routers as they are."""
+    """The current state of all gateways and routers."""
 
     names: tuple[str, ...]
     gateways: Gateways
     readiness: dict[str, Readiness]
     routers: tuple[RouterState, ...]
     lacking: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
-    """Router -> gateway -> what it lacks that the router needs."""
+    """Router -> gateway -> failed health checks that affect the router."""
     latest: Mapping[str, GatewayChangeRecord] = field(default_factory=dict)
-    """Router -> its latest change of gateways."""
+    """Router -> its latest change of active gateway."""
     unverified: Mapping[str, str] = field(default_factory=dict)
-    """Gateway -> a measurement that is missing there, or a task of its agent that does not work."""
+    """Gateway -> description of a missing measurement or a failing agent task."""
 
     def to_json(self) -> dict[str, Any]:
-        """Return it as the API shows it."""
+        """Return the API representation."""
         return {
             "at_s": round(time.time(), 3),
             "gateways": [
@@ -93,14 +93,14 @@ class GatewayOverview:
         }
 
     def _is_healthy(self, name: str) -> bool | None:
-        """Return what users are shown; placement goes by readiness and fitness separately."""
+        """Return the health shown to users. Placement evaluates readiness and health checks separately."""
         if any(name in gateways for gateways in self.lacking.values()):
             return False
         good = self.readiness[name].healthy
         return None if good and name in self.unverified else good
 
     def _failed_checks(self, name: str) -> str:
-        """Return what a gateway lacks, and for which routers that matters."""
+        """Describe a gateway's failed health checks and the routers that they affect."""
         found: dict[str, list[str]] = {}
         for router, gateways in sorted(self.lacking.items()):
             if name in gateways:
@@ -109,19 +109,19 @@ class GatewayOverview:
 
 
 class GatewayOperations:
-    """The operations. Every one may raise Unavailable or Timeout, and leaves nothing half done."""
+    """The gateway operations. Each is atomic, and may raise Unavailable or Timeout."""
 
     def __init__(self, service: ControllerService) -> None:
         self._service = service
         self._store = service.store
 
     async def view(self) -> GatewayOverview:
-        """Return how it is. Unavailable: the Ovenbird database or NB cannot be read."""
+        """Return the current state. Raises Unavailable if the Ovenbird database or NB cannot be read."""
         await self._store.ready(READY_TIMEOUT_S)
         return self._view()
 
     async def drain(self, node: str, *, force: bool = False, dry_run: bool = False) -> MovePlan:
-        """Want nothing carried by a gateway. Refused `last_gateway`, unless forced."""
+        """Move all routers off a gateway. Raises `Refused` (`last_gateway`) if one has nowhere to go, unless forced."""
 
         def propose() -> Proposal[MovePlan]:
             view, state = self._view(), self._store.state
@@ -135,21 +135,21 @@ class GatewayOperations:
         return await self._write(propose)
 
     async def undrain(self, node: str, *, dry_run: bool = False) -> MovePlan:
-        """Let a gateway carry routers again. Those that go home by themselves are told as `later`."""
+        """Return a drained gateway to service. Routers that will fail back automatically are listed in `later`."""
 
         def propose() -> Proposal[MovePlan]:
             view, state = self._view(), self._store.state
             outcome = MovePlan((), undrain_moves(node, view.names, view.routers, view.gateways))
             if dry_run or node not in state.drained:
                 return Proposal(outcome, None)
-            txn = _begin_transaction(f"let {node} carry routers again", state)
+            txn = _begin_transaction(f"undrained {node}", state)
             txn.delete("Gateway", uuid=gateway_uuid(node))
             return Proposal(outcome, txn, lambda: node not in self._store.state.drained, rows=1)
 
         return await self._write(propose)
 
     async def move(self, router: str, to: str, *, force: bool = False, dry_run: bool = False) -> MovePlan:
-        """Make a gateway the home of a router, and have it carried there."""
+        """Make a gateway the router's preferred gateway, and move the router there."""
 
         def propose() -> Proposal[MovePlan]:
             view = self._view()
@@ -159,26 +159,26 @@ class GatewayOperations:
         return await self._write(propose)
 
     async def rebalance(self, *, dry_run: bool = False) -> MovePlan:
-        """Spread routers over good gateways by the fewest moves."""
+        """Spread routers evenly over the healthy gateways with the fewest moves."""
 
         def propose() -> Proposal[MovePlan]:
             view = self._view()
             moves = rebalancing(view.routers, view.gateways)
-            homes = {move.router: move.after for move in moves}
-            return self._set_preferred(moves, homes, Cause.REBALANCE, dry_run=dry_run)
+            preferred = {move.router: move.after for move in moves}
+            return self._set_preferred(moves, preferred, Cause.REBALANCE, dry_run=dry_run)
 
         return await self._write(propose)
 
     def _set_preferred(
-        self, moves: tuple[Move, ...], homes: dict[str, str], cause: Cause, *, dry_run: bool
+        self, moves: tuple[Move, ...], preferred: dict[str, str], cause: Cause, *, dry_run: bool
     ) -> Proposal[MovePlan]:
         state = self._store.state
         if dry_run or not moves:
             return Proposal(MovePlan(moves), None)
         txn = _begin_transaction(
-            f"{cause.value}: {_abbreviate([f'{leg} to {gateway}' for leg, gateway in homes.items()])}", state
+            f"{cause.value}: {_abbreviate([f'{port} to {gateway}' for port, gateway in preferred.items()])}", state
         )
-        for router, gateway in homes.items():
+        for router, gateway in preferred.items():
             there = state.homes.get(router)
             request = there.request + 1 if there else int(time.time())
             row = {"router": router, "gateway": gateway, "cause": cause.value, "request": request}
@@ -190,9 +190,9 @@ class GatewayOperations:
 
         def is_applied() -> bool:
             there = self._store.state.homes
-            return all(router in there and there[router].gateway == gateway for router, gateway in homes.items())
+            return all(router in there and there[router].gateway == gateway for router, gateway in preferred.items())
 
-        return Proposal(MovePlan(moves), txn, is_applied, rows=len(homes))
+        return Proposal(MovePlan(moves), txn, is_applied, rows=len(preferred))
 
     async def _write(self, propose: Callable[[], Proposal[MovePlan]]) -> MovePlan:
         await self._store.ready(READY_TIMEOUT_S)
@@ -202,34 +202,34 @@ class GatewayOperations:
         service = self._service
         if not service.nb.synced:
             raise Unavailable(
-                "NB cannot be read, which holds where routers are",
+                "cannot read the gateway placement: NB is unavailable",
                 code="nb_unavailable",
                 evidence=service.nb.client.state.reason,
                 hint="see `ovenbird status`",
             )
-        sight = service.gateways
-        seen, _ = sight.observe()
+        view = service.gateways
+        seen, _ = view.observe()
         placement = placement_in_nb(self._store.inventory, service.nb.index)
-        readiness = {name: sight.readiness(name) for name in sight.names}
-        lacking = service.lacking()
+        readiness = {name: view.readiness(name) for name in view.names}
+        failed = service.lacking()
         latest = latest_changes(self._store.state.gateway_changes)
         unverified = {
             name: why for name, node in self._store.state.nodes.items() if (why := _unverified_reason(node.facts))
         }
-        return GatewayOverview(
-            sight.names, seen, readiness, tuple(sight.routers(placement)), lacking, latest, unverified
-        )
+        return GatewayOverview(view.names, seen, readiness, tuple(view.routers(placement)), failed, latest, unverified)
 
 
 def _unverified_reason(facts: HostFacts) -> str:
     found = [f"{what} is unknown: {why}" for what, why in sorted(facts.unknown.items())]
     for name, task in sorted(facts.tasks.items()):
-        found.append(f"its task {name} " + (f"fails: {task.error}" if task.error else f"waits for {task.waits_for}"))
+        found.append(
+            f"agent task {name} " + (f"is failing: {task.error}" if task.error else f"is waiting for {task.waits_for}")
+        )
     return next(iter(found), "")
 
 
 def _begin_transaction(comment: str, state: DeclaredState) -> Transaction:
-    """Return a transaction that holds only while the same gateways are drained: each move was allowed by these."""
+    """Start a transaction that commits only if the set of drained gateways is still the one that was checked."""
     txn = Transaction(comment)
     drained = [{"name": name, "drained": True} for name in sorted(state.drained)]
     txn.wait("Gateway", where=(), columns=("name", "drained"), rows=drained)

@@ -1,1 +1,1 @@
-"""Who carries which router: placing, planned moves, history."""
+"""Gateway scheduling in the active controller: placement, planned moves and history."""

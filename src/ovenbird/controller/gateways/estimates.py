@@ -1,7 +1,7 @@
-"""Completes the history of gateways with what agents tell of a change after it: detection, outage, outside's answer.
+"""Adds outage estimates to the gateway history: detection time, outage, and the upstream router's confirmation.
 
-Those facts come later than the change itself, and each in its own time. Only the acting controller writes; a change
-that is older than what agents still tell of stays as it is. It must never hold up anything.
+Agents report these values at different times after a gateway change. Only the active controller writes them, and
+changes that agents no longer report are left as they are. This task never delays other work.
 """
 
 from __future__ import annotations
@@ -26,42 +26,42 @@ from ovenbird.plan.host.switch import Datapath
 
 POLL_S = 1.0
 UPDATE_WINDOW_S = 90.0
-"""So long after a change something new may be told of it. Agents tell of a claim for two minutes."""
+"""How long after a change its estimate may still be updated. Agents report a claim for two minutes."""
 WRITE_TIMEOUT_S = 5.0
 SWITCH_NEAR_MS = 10_000
 ChangeKey = tuple[int, str]
-"""When, and which router: as the state has it."""
+"""Time and router: the key of a change in the stored state."""
 
 
 class GatewayEstimates:
-    """Keeps the estimates of the latest changes while this process leads; `run` until cancelled."""
+    """Updates the estimates of recent changes while this controller is active."""
 
     def __init__(
         self,
         store: Store,
         leadership: Leadership,
-        sight: GatewayView,
-        fitness: GatewayHealth,
+        view: GatewayView,
+        health: GatewayHealth,
         events: Events,
         *,
         wall_clock: Callable[[], float] = time.time,
     ) -> None:
         self._store = store
         self._leadership = leadership
-        self._view = sight
-        self._health = fitness
+        self._view = view
+        self._health = health
         self._events = events
         self._wall_clock = wall_clock
         self._failed_checks: dict[ChangeKey, tuple[str, int]] = {}
         self._switches = VswitchdFailures()
 
     def note(self, change: GatewayChangeRecord) -> None:
-        """Keep what is known of a change only in the moment in which it is seen."""
+        """Record the failed health check behind a change; it is known only at the moment the change is observed."""
         if (bad := self._health.failed_check(change.router, change.before)) is not None:
             self._failed_checks[change.at_ms, change.router] = bad
 
     async def run(self) -> None:
-        """Complete for ever."""
+        """Update estimates until cancelled."""
         while True:
             await asyncio.sleep(POLL_S)
             if self._leadership.is_leader and self._store.synced and self._store.keeps_estimates:
@@ -80,7 +80,7 @@ class GatewayEstimates:
         for key in sorted((key for key in changes if key[0] >= since_ms), reverse=True):
             change = changes[key]
             if (change.router, change.after) in claimed:
-                continue  # its gateway tells of the claim with which it took the router once more
+                continue  # the gateway has claimed the router again since, and reports only the newer claim
             claimed.add((change.router, change.after))
             macs = self._view.macs() if macs is None else macs
             found = merge_estimates(
@@ -111,7 +111,7 @@ class GatewayEstimates:
         try:
             await self._store.client.transact(txn, timeout_s=WRITE_TIMEOUT_S)
         except WaitFailed:
-            return  # another leads
+            return  # another controller is active
         except OvsdbError as error:
             self._events.emit(GATEWAY_CHANGE_UNTOLD, error=str(error))
         else:
@@ -121,15 +121,15 @@ class GatewayEstimates:
 
 
 class VswitchdFailures:
-    """Knows which hosts have lately lost their ovs-vswitchd and nothing else, while the kernel forwarded."""
+    """Tracks hosts with the kernel datapath on which only ovs-vswitchd failed, so the kernel kept forwarding."""
 
     def __init__(self) -> None:
         self._seen: dict[str, tuple[str, int]] = {}
-        """Host -> its boot, and the pid of its ovs-vswitchd; 0 while there is none."""
+        """Host -> boot ID and pid of ovs-vswitchd (0 while it is not running)."""
         self._lost_ms: dict[str, int] = {}
 
     def update(self, nodes: Mapping[str, NodeRecord], now_ms: int) -> None:
-        """Take in what agents tell now."""
+        """Process the latest host reports."""
         for name, node in nodes.items():
             vswitchd = node.facts.daemons.get("ovs-vswitchd", DaemonReport())
             pid = vswitchd.pid
@@ -141,5 +141,5 @@ class VswitchdFailures:
             self._seen[name] = (node.boot_id, pid)
 
     def failed_near(self, host: str, at_ms: int) -> bool:
-        """Whether a host lost it so shortly before or after a moment that the one follows from the other."""
+        """Return whether ovs-vswitchd failed close enough to `at_ms` for the two events to be related."""
         return host in self._lost_ms and abs(self._lost_ms[host] - at_ms) <= SWITCH_NEAR_MS

@@ -1,7 +1,7 @@
-"""The acting controller's memory of which gateways are fit: feeds agents' facts to the judgement, tells its changes.
+"""Tracks gateway health in the active controller: evaluates host reports and emits an event for each change.
 
-It starts from nothing with each leadership: what is bad is bad in the facts, too, and what is only held down stays
-where NB has it. Must never act by itself.
+A newly elected controller starts with empty state. That is safe: a failing check is still in the host reports, and a
+gateway that was only in hold-down keeps its position in NB. This module never moves a router.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ RECHECK_S = 0.05
 
 
 class GatewayHealth:
-    """Verdicts on gateways, kept from one look to the next."""
+    """The health status of each gateway, kept between evaluations."""
 
     def __init__(self, cluster: Cluster, events: Events) -> None:
         self._cluster = cluster
@@ -32,27 +32,27 @@ class GatewayHealth:
         self._evaluated_s = 0.0
         self._found: dict[HealthKey, HealthStatus] = {}
         self._needs: tuple[int, dict[str, Requirements]] = (-1, {})
-        """Revision of the declared state -> what each leg needs."""
+        """Revision of the desired state, and the requirements of each gateway port at that revision."""
         self.measurements: dict[str, Measurements] = {}
-        """What gateways measured, at the latest look."""
+        """Each gateway's measurements at the last evaluation."""
         self.statuses: dict[tuple[str, str], HealthStatus] = {}
-        """(gateway, physical network) -> the verdict for some router there that has to avoid it."""
+        """(gateway, physical network) -> its status for one of the routers there that must avoid it."""
 
     @property
     def unhealthy(self) -> dict[str, frozenset[str]]:
-        """Leg -> gateways that must not carry it while others can; legs without such are left out."""
+        """Gateway port -> gateways to avoid while others are available. Ports without such gateways are omitted."""
         found = health.unhealthy_gateways(self._found)
-        return {leg: found[need] for leg, need in self._needs[1].items() if need in found} if found else {}
+        return {port: found[need] for port, need in self._needs[1].items() if need in found} if found else {}
 
     @property
     def next_check_s(self) -> float:
-        """Longest time until the next look."""
+        """The maximum time until the next evaluation."""
         return RECHECK_S if health.is_waiting(self._found, self._evaluated_s, self._policy) else math.inf
 
     def evaluate(self, state: DeclaredState, now_s: float, *, anew: bool) -> None:
-        """Look at what the agents tell, and tell who became fit or unfit. `now_s` is monotonic.
+        """Evaluate the host reports, and emit an event for each gateway whose health changed.
 
-        `anew`: what routers need may have changed.
+        `now_s` is monotonic. `anew` means that the routers' requirements must be read again.
         """
         self._evaluated_s = now_s
         seen, before = gateway_measurements(self._cluster, state.nodes, time.time()), self.statuses
@@ -66,37 +66,42 @@ class GatewayHealth:
                 name, why = (GATEWAY_FIT, was.why) if now.is_healthy else (GATEWAY_UNFIT, now.why)
                 self._events.emit(name, gateway=gateway, physnet=physnet, why=why)
 
-    def failed_check(self, leg: str, gateway: str) -> tuple[str, int] | None:
-        """Return for what a gateway is unfit, and for how many milliseconds that has been told; None if it is fit."""
-        need = self._needs[1].get(leg)
-        verdict = self._found.get((gateway, need), HealthStatus()) if need is not None else HealthStatus()
-        if verdict.cause not in verdict.failing_since_s:
+    def failed_check(self, port: str, gateway: str) -> tuple[str, int] | None:
+        """Return the check that made a gateway unhealthy and for how many ms it has failed; None if it is healthy."""
+        need = self._needs[1].get(port)
+        status = self._found.get((gateway, need), HealthStatus()) if need is not None else HealthStatus()
+        if status.cause not in status.failing_since_s:
             return None
-        return verdict.cause, round(1000 * (time.monotonic() - verdict.failing_since_s[verdict.cause]))
+        return status.cause, round(1000 * (time.monotonic() - status.failing_since_s[status.cause]))
 
-    def failed_checks(self, state: DeclaredState, unfit: Mapping[str, Mapping[str, str]]) -> dict[str, dict[str, str]]:
-        """Return, by leg and gateway, what gateways lack that it needs, or for what they are held down; "" is left out.
+    def failed_checks(
+        self, state: DeclaredState, unhealthy: Mapping[str, Mapping[str, str]]
+    ) -> dict[str, dict[str, str]]:
+        """Return the failed checks or the hold-down reason by gateway port and gateway, omitting healthy gateways.
 
-        Every central host knows the former, only the acting controller the latter: `unfit` is what that one tells
-        others, by gateway and physical network.
+        Every central host knows the failed checks, but only the active controller knows the hold-downs. `unhealthy` is
+        the active controller's report, by gateway and physical network.
         """
         seen = gateway_measurements(self._cluster, state.nodes, time.time())
         known: dict[Requirements, dict[str, str]] = {}
         for need in dict.fromkeys(self.requirements(state).values()):
-            told = {one.name: "; ".join(health.failed_checks(one, need)) for one in seen}
-            told |= {
-                name: why for name in told for where in need.physnets if (why := unfit.get(name, {}).get(where, ""))
+            reasons = {one.name: "; ".join(health.failed_checks(one, need)) for one in seen}
+            reasons |= {
+                name: why
+                for name in reasons
+                for where in need.physnets
+                if (why := unhealthy.get(name, {}).get(where, ""))
             }
-            told |= {name: why for name in told if (why := self._found.get((name, need), HealthStatus()).why)}
-            known[need] = {name: why for name, why in told.items() if why}
-        return {leg: known[need] for leg, need in self.requirements(state).items() if known[need]}
+            reasons |= {name: why for name in reasons if (why := self._found.get((name, need), HealthStatus()).why)}
+            known[need] = {name: why for name, why in reasons.items() if why}
+        return {port: known[need] for port, need in self.requirements(state).items() if known[need]}
 
     def reset(self) -> None:
-        """Start anew: another controller acts now."""
+        """Discard all state, because another controller is now active."""
         self._found, self.statuses = {}, {}
 
     def requirements(self, state: DeclaredState) -> dict[str, Requirements]:
-        """Return what each router's gateway port needs of its gateway."""
+        """Return the requirements of each gateway port."""
         if self._needs[0] != state.revision:
             self._needs = (state.revision, health_requirements(state.inventory))
         return self._needs[1]
@@ -105,24 +110,24 @@ class GatewayHealth:
 def _by_physnet(
     found: Mapping[HealthKey, HealthStatus], seen: Iterable[Measurements]
 ) -> dict[tuple[str, str], HealthStatus]:
-    """Return, by gateway and physical network, one of the verdicts that speak against it."""
+    """Return one unhealthy status for each gateway and physical network that has any."""
     physnets = {one.name: one.physnets for one in seen}
     return {
-        (name, physnet): verdict
-        for (name, need), verdict in found.items()
+        (name, physnet): status
+        for (name, need), status in found.items()
         for physnet in need.physnets
-        if not verdict.is_healthy and verdict.cause in physnets.get(name, {}).get(physnet, {verdict.cause: None})
+        if not status.is_healthy and status.cause in physnets.get(name, {}).get(physnet, {status.cause: None})
     }
 
 
 def gateway_measurements(cluster: Cluster, nodes: Mapping[str, NodeRecord], now_s: float) -> tuple[Measurements, ...]:
-    """Return what is known of each gateway; `now_s` is unix time."""
+    """Return the measurements of each gateway. `now_s` is Unix time."""
     found = []
     for host in cluster.hosts:
         node = nodes.get(host.name)
         if Role.GATEWAY in host.roles:
-            told = node.facts.fitness.by_physnet() if node is not None else {}
-            physnets = {physnet: told.get(physnet, {}) for physnet in sorted(host.physnets)}
+            reported = node.facts.fitness.by_physnet() if node is not None else {}
+            physnets = {physnet: reported.get(physnet, {}) for physnet in sorted(host.physnets)}
             fresh = node is not None and node.age_s(now_s) <= FRESH_S
             found.append(Measurements(name=host.name, is_fresh=fresh, physnets=physnets))
     return health.corroborated(found)

@@ -1,8 +1,8 @@
-"""Which gateway carried which router when, and why it changed: written down by the acting controller as SB tells it.
+"""Records each change of a router's active gateway, with its time and cause, as observed in SB.
 
-A bounded log in the Ovenbird database. A change is noticed in the moment in which SB's copy here changes, before
-anything is decided upon it. A change that nobody saw, because no controller acted then, is told by the next one when it
-first looks. It must never hold up anything: what cannot be written is tried again.
+The history is a bounded log in the Ovenbird database, written by the active controller. A change is noted as soon as
+the local SB replica changes, before any decision is based on it. A change that happened while no controller was active
+is recorded when the next one starts. Failed writes are retried and never delay other work.
 """
 
 from __future__ import annotations
@@ -29,59 +29,60 @@ from ovenbird.plan.gateways.failback import Cause
 from ovenbird.plan.gateways.partition import PairFault
 
 MAX_CHANGES = 1000
-"""Changes that are kept; the oldest go."""
+"""Size of the history; the oldest changes are deleted."""
 BATCH_SIZE = 200
 """Changes written in one transaction."""
 WRITE_TIMEOUT_S = 5.0
 RETRY_S = 1.0
 READY_POLL_S = 0.1
 WRITE_DELAY_S = 1.5
-"""A change that nobody meant is written down so much later: why it happened may be known only by then, and that it did
-not last."""
+"""An unplanned change is written after this delay, because its cause, or that it was transient, may be known only then.
+"""
 FIRST = "placed"
-"""Cause of a router's first gateway."""
+"""Cause of a router's initial placement."""
 PREEMPTED = "preempted"
-"""Cause of a change that nobody planned: OVN gave the router to the gateway that comes first, which was back."""
+"""Cause of an unplanned change in which OVN returned the router to its highest-priority gateway after that recovered.
+"""
 _CAUSE_TEXT = {
-    FIRST: "its first gateway",
-    PREEMPTED: "{after} was back, and comes first",
-    Cause.FAILOVER.value: "{before} was lost",
-    Cause.UNPAIRED.value: "{before} was lost",
-    Cause.UNFIT.value: "{before} could not carry it any more",
-    Cause.FAILBACK.value: "{after} is its home, and good again",
-    Cause.DRAIN.value: "{before} is drained",
-    Cause.MOVE.value: "it was moved",
-    Cause.REBALANCE.value: "routers were spread over the gateways",
-    PairFault.PARTITION.value: "{before} and {after} did not see each other",
+    FIRST: "initial placement",
+    PREEMPTED: "{after} recovered and has the highest priority",
+    Cause.FAILOVER.value: "{before} became unreachable",
+    Cause.UNPAIRED.value: "{before} became unreachable",
+    Cause.UNFIT.value: "{before} became unhealthy",
+    Cause.FAILBACK.value: "its preferred gateway {after} is healthy again",
+    Cause.DRAIN.value: "{before} was drained",
+    Cause.MOVE.value: "requested by an operator",
+    Cause.REBALANCE.value: "routers were rebalanced",
+    PairFault.PARTITION.value: "network partition between {before} and {after}",
 }
-"""Cause -> how people are told of it."""
+"""Cause -> its description in the event log."""
 
 
 class Planner(Protocol):
-    """Who knows what was meant."""
+    """The source of information about planned changes."""
 
     @property
     def knows(self) -> bool:
-        """Whether it has taken over what was meant before; until then it says nothing of any router."""
+        """Whether the previous placement has been loaded. Until then, the other methods know nothing."""
 
     def moved_to(self, router: str, gateway: str) -> Cause | None:
-        """Return why a router was moved to a gateway, once; None when it was not."""
+        """Return why a router was moved to a gateway, or None if it was not. Each cause is returned only once."""
 
     def first_gateway(self, router: str) -> str:
-        """Return the gateway that should carry a router."""
+        """Return the router's highest-priority gateway."""
 
     def between(self, one: str, other: str) -> PairFault | None:
-        """Return what is wrong between two gateways, or may be."""
+        """Return the confirmed or suspected fault between two gateways."""
 
 
 class GatewayHistory:
-    """Writes the history while this process leads; `look` at every change of SB, `run` until cancelled."""
+    """Writes the history while this controller is active. Call `observe` on every SB change."""
 
     def __init__(
         self,
         store: Store,
         leadership: Leadership,
-        sight: GatewayView,
+        view: GatewayView,
         planner: Planner,
         estimates: GatewayEstimates,
         events: Events,
@@ -90,7 +91,7 @@ class GatewayHistory:
     ) -> None:
         self._store = store
         self._leadership = leadership
-        self._view = sight
+        self._view = view
         self._planner = planner
         self._estimates = estimates
         self._events = events
@@ -102,7 +103,7 @@ class GatewayHistory:
         leadership.on_change(self._woken.set)
 
     def observe(self) -> None:
-        """Note what has changed."""
+        """Queue a record for each router whose active gateway changed."""
         if not self._leadership.is_leader:
             self._epoch = None
             return
@@ -115,45 +116,45 @@ class GatewayHistory:
             known = sorted(self._store.state.gateway_changes.values(), key=lambda change: change.at_ms)
             self._last = {change.router: change.after for change in known}
         at_ms = int(1000 * self._wall_clock())
-        carriers = self._view.active_gateways()
-        for router, carrier in carriers.items():
+        active_gateways = self._view.active_gateways()
+        for router, active in active_gateways.items():
             before = self._last.get(router, "")
-            if carrier is not None and carrier != before:
-                self._last[router] = carrier
+            if active is not None and active != before:
+                self._last[router] = active
                 change = GatewayChangeRecord(
                     at_ms=at_ms,
                     router=router,
                     before=before,
-                    after=carrier,
-                    cause=self._cause(router, before, carrier),
+                    after=active,
+                    cause=self._cause(router, before, active),
                 )
                 self._unwritten.append(change)
                 self._estimates.note(change)
-        for gone in self._last.keys() - carriers.keys():
+        for gone in self._last.keys() - active_gateways.keys():
             del self._last[gone]
         if self._unwritten:
             self._woken.set()
 
     @property
     def _is_ready(self) -> bool:
-        """Whether it is known what has been told, and what was meant.
+        """Whether both the stored history and the planned moves are known.
 
-        While the connection is lost nothing is forgotten: seen anew, a planned change would look like nobody's.
+        State is kept while the connection is down; otherwise a planned change would later look unplanned.
         """
         return self._store.synced and self._planner.knows
 
-    def _cause(self, router: str, before: str, carrier: str) -> str:
-        planned = self._planner.moved_to(router, carrier)
+    def _cause(self, router: str, before: str, active: str) -> str:
+        planned = self._planner.moved_to(router, active)
         if planned is not None:
             return str(planned.value)
         if not before:
             return FIRST
-        # Nobody but the first gateway takes a router from one that lives.
-        took_it_back = self._planner.first_gateway(router) == carrier
+        # Only the highest-priority gateway takes a router from a gateway that is still up.
+        took_it_back = self._planner.first_gateway(router) == active
         return PREEMPTED if took_it_back else Cause.FAILOVER.value
 
     async def run(self) -> None:
-        """Write for ever."""
+        """Write queued changes until cancelled."""
         while True:
             await self._woken.wait()
             self._woken.clear()
@@ -166,27 +167,27 @@ class GatewayHistory:
                     await self._write(changes)
 
     async def _with_causes(self, changes: list[GatewayChangeRecord]) -> list[GatewayChangeRecord]:
-        """Wait until causes are known, and put them in."""
-        unmeant = [change for change in changes if change.cause in (Cause.FAILOVER.value, Cause.FAILBACK.value)]
-        if unmeant:
-            youngest_s = self._wall_clock() - max(change.at_ms for change in unmeant) / 1000
+        """Wait until the causes of unplanned changes are known, and fill them in."""
+        unplanned = [change for change in changes if change.cause in (Cause.FAILOVER.value, Cause.FAILBACK.value)]
+        if unplanned:
+            youngest_s = self._wall_clock() - max(change.at_ms for change in unplanned) / 1000
             await asyncio.sleep(min(WRITE_DELAY_S, max(0.0, WRITE_DELAY_S - youngest_s)))
         if self._unwritten[: len(changes)] != changes:
-            return []  # another leads, or led meanwhile
-        brief = self._transient_changes()
+            return []  # another controller is active, or was in the meantime
+        transient = self._transient_changes()
         found = []
-        for change in (change for change in changes if change not in brief):
-            wrong = self._planner.between(change.before, change.after) if change in unmeant else None
-            found.append(replace(change, cause=wrong.value) if wrong is not None else change)
-        self._unwritten = [*found, *(change for change in self._unwritten[len(changes) :] if change not in brief)]
+        for change in (change for change in changes if change not in transient):
+            fault = self._planner.between(change.before, change.after) if change in unplanned else None
+            found.append(replace(change, cause=fault.value) if fault is not None else change)
+        self._unwritten = [*found, *(change for change in self._unwritten[len(changes) :] if change not in transient)]
         return found
 
     def _transient_changes(self) -> list[GatewayChangeRecord]:
-        """Return claims that did not last, with the return to who carries the router all the time.
+        """Return short-lived claims, each with the change back to the gateway that stayed active throughout.
 
-        A gateway that is lost to all others, or comes back, sees them one by one, and claims what those carry that it
-        does not see. One that was found wanting meanwhile has not carried it all the time, and two that do not see each
-        other are another matter: these are told.
+        When a gateway is isolated or recovers, its BFD sessions change one at a time, so it briefly claims the routers
+        of peers that it cannot see. Two cases are real changes and are not returned: the original gateway was unhealthy
+        in the meantime, or the two gateways are partitioned.
         """
         last: dict[str, GatewayChangeRecord] = {}
         found = []
@@ -206,10 +207,10 @@ class GatewayHistory:
         return found
 
     def _was_healthy(self, gateway: str, since_ms: int) -> bool:
-        """Whether a gateway has been known to be good since before then."""
+        """Return whether a gateway has been healthy since before `since_ms`."""
         gateways, now_s = self._view.observe()
-        good_since_s = gateways.healthy_since_s.get(gateway)
-        return good_since_s is not None and now_s - good_since_s > self._wall_clock() - since_ms / 1000
+        healthy_since_s = gateways.healthy_since_s.get(gateway)
+        return healthy_since_s is not None and now_s - healthy_since_s > self._wall_clock() - since_ms / 1000
 
     async def _write(self, changes: list[GatewayChangeRecord]) -> None:
         txn = begin_in_store(self._leadership.epoch, "changes of active gateways")
@@ -233,7 +234,7 @@ class GatewayHistory:
                 trace = Trace("GatewayChange", gateway_change_uuid(new[0]))
                 await commit_traced(self._store.client, txn, trace, timeout_s=WRITE_TIMEOUT_S)
         except WaitFailed:
-            self._unwritten.clear()  # another leads; it sees the same
+            self._unwritten.clear()  # another controller is active, and observes the same changes
         except OvsdbError as error:
             self._events.emit(GATEWAY_CHANGE_UNTOLD, error=str(error))
             await asyncio.sleep(RETRY_S)
@@ -245,16 +246,16 @@ class GatewayHistory:
 
 
 def change_events(changes: Sequence[GatewayChangeRecord], host: str) -> list[EventRecord]:
-    """Return changes as a host tells of them in the journal: one line for all routers that went the same way."""
+    """Return event log entries: one for each set of routers with the same source, destination and cause."""
     alike: dict[tuple[str, str, str], list[GatewayChangeRecord]] = {}
     for change in changes:
         alike.setdefault((change.before, change.after, change.cause), []).append(change)
     found = []
     for (before, after, cause), same in alike.items():
         routers = [change.router for change in same]
-        way = f"from {before} to {after}" if before else f"to {after}"
+        direction = f"from {before} to {after}" if before else f"to {after}"
         why = _CAUSE_TEXT.get(cause, cause).format(before=before, after=after)
-        text = f"{first_few(routers)} went {way}: {why} ({cause})"
+        text = f"{first_few(routers)} moved {direction}: {why} ({cause})"
         subject = f"Router/{router_of(routers[0])}" if len(routers) == 1 else ""
         found.append(event_log.system_event(GATEWAY_CHANGED, subject, text, host, max(change.at_ms for change in same)))
     return found

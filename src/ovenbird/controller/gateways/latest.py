@@ -1,4 +1,4 @@
-"""Since when a router is where it is, and why it went there, by the changes that the database keeps."""
+"""When and why each router moved to its active gateway, according to the stored gateway history."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from ovenbird.controller.declared.records import GatewayChangeRecord
 
 
 def latest_changes(changes: Mapping[tuple[int, str], GatewayChangeRecord]) -> dict[str, GatewayChangeRecord]:
-    """Return the latest change of each leg."""
+    """Return the latest change of each gateway port."""
     found: dict[str, GatewayChangeRecord] = {}
     for change in changes.values():
         if change.router not in found or found[change.router].at_ms < change.at_ms:
@@ -17,10 +17,10 @@ def latest_changes(changes: Mapping[tuple[int, str], GatewayChangeRecord]) -> di
 
 
 def active_since(
-    latest: Mapping[str, GatewayChangeRecord], leg: str, active: str | None
+    latest: Mapping[str, GatewayChangeRecord], port: str, active: str | None
 ) -> dict[str, int | str | None]:
-    """Return since when (unix milliseconds) and why a leg is where it is; None where that is not recorded any more."""
-    last = latest.get(leg)
+    """Return when (Unix ms) and why a gateway port moved to `active`; both are None if no longer recorded."""
+    last = latest.get(port)
     if last is None or not active or last.after != active:
         return {"since_ms": None, "cause": None}
     return {"since_ms": last.at_ms, "cause": last.cause}

@@ -1,7 +1,7 @@
-"""Has OVN follow machines outside that were replaced behind the same address (`ovenbird.plan.gateways.mac_bindings`).
+"""Corrects stale MAC bindings in SB when a next hop's MAC address changes (`ovenbird.plan.gateways.mac_bindings`).
 
-Only the acting controller writes. SB knows no epoch: each write holds only for the hardware address that was read, so
-that a controller which has been replaced without knowing it cannot undo what the next one has put right.
+Only the active controller writes. SB has no epoch, so each update is conditional on the MAC address that was read. A
+deposed controller therefore cannot undo its successor's correction.
 """
 
 from __future__ import annotations
@@ -20,24 +20,24 @@ from ovenbird.plan.gateways.mac_bindings import Correction, MacBinding, correcti
 TABLE = "MAC_Binding"
 POLL_S = 0.5
 FULL_CHECK_S = 4.0
-"""Routers may have changed gateways, and what is known grows old."""
+"""Check this often even if nothing changed: routers may have moved, and bindings age."""
 WRITE_S = 5.0
 
 
 class MacBindingUpdater:
-    """Looks while this process leads; `run` until cancelled."""
+    """Corrects and refreshes MAC bindings while this controller is active."""
 
-    def __init__(self, client: Client, leadership: Leadership, sight: GatewayView, events: Events) -> None:
-        """`client` is one of SB."""
+    def __init__(self, client: Client, leadership: Leadership, view: GatewayView, events: Events) -> None:
+        """`client` is connected to SB."""
         self._client = client
         self._leadership = leadership
-        self._view = sight
+        self._view = view
         self._events = events
         self._seen: object = None
         self._seen_s = -math.inf
 
     async def run(self) -> None:
-        """Correct for ever."""
+        """Update MAC bindings until cancelled."""
         while True:
             await asyncio.sleep(POLL_S)
             if self._leadership.is_leader:
@@ -48,26 +48,26 @@ class MacBindingUpdater:
                         await asyncio.sleep(POLL_S)
 
     async def _correct(self, replica: Replica) -> None:
-        news, now_s = (replica.version, self._view.next_hops()), time.monotonic()
-        if not replica.synced or (news == self._seen and now_s - self._seen_s < FULL_CHECK_S):
+        state, now_s = (replica.version, self._view.next_hops()), time.monotonic()
+        if not replica.synced or (state == self._seen and now_s - self._seen_s < FULL_CHECK_S):
             return
-        self._seen, self._seen_s = news, now_s
+        self._seen, self._seen_s = state, now_s
         found = corrections(_bindings(replica), self._view.neighbors(), _now_ms())
         if not found:
             return
-        txn = Transaction("neighbors outside")
+        txn = Transaction("MAC bindings of next hops")
         for each in found:
             as_read = [("_uuid", "==", each.binding.uuid), ("mac", "==", each.binding.mac)]
             txn.update(TABLE, {"mac": each.mac, "timestamp": _now_ms()}, where=as_read)
         try:
             await self._client.transact(txn, timeout_s=WRITE_S)
         except OvsdbError:
-            self._seen = None  # the next look finds what is left to do
+            self._seen = None  # retry at the next poll
             return
         self._emit_events([each for each in found if each.has_changed])
 
-    def _emit_events(self, news: list[Correction]) -> None:
-        moved = {(each.binding.address, each.binding.mac, each.mac): each.binding.port for each in news}
+    def _emit_events(self, changed: list[Correction]) -> None:
+        moved = {(each.binding.address, each.binding.mac, each.mac): each.binding.port for each in changed}
         for (address, before, after), port in moved.items():
             self._events.emit(NEIGHBOR_MOVED, address=address, before=before, after=after, router_port=port)
 

@@ -1,6 +1,7 @@
-"""What follows for placements from pairs of gateways that must not be in one group, and what NB tells of such pairs.
+"""Applies gateway partitions to a placement, and reads the recorded partitions from NB.
 
-Pure in effect: placements in, placements out. Who is apart is decided in `ovenbird.plan.gateways.partition`.
+These functions have no side effects. `ovenbird.plan.gateways.partition` decides which pairs of gateways must not share
+an HA chassis group.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ def barred_gateways(
     hosts: Sequence[Gateway],
     placement: Placement,
     partitions: Mapping[Pair, Partition],
-    carriers: Mapping[str, str | None],
+    active_gateways: Mapping[str, str | None],
 ) -> dict[str, frozenset[str]]:
-    """Return, by router, the gateways that must not be in its group; routers without such are left out.
+    """Return the gateways that must not be in each router's HA chassis group, omitting routers with none.
 
-    A gateway router is left alone: where it is depends on no group.
+    Gateway routers are skipped, because their location does not depend on a group.
     """
     found: dict[str, frozenset[str]] = {}
     for need in (need for need in needs if partitions and not need.pinned):
@@ -34,7 +35,7 @@ def barred_gateways(
         candidates = [name for name in order if name in eligible]
         candidates += sorted(eligible - set(candidates))
         gone = frozenset(candidates) - frozenset(
-            allowed_members(candidates, order, carriers.get(need.name), partitions)
+            allowed_members(candidates, order, active_gateways.get(need.name), partitions)
         )
         if gone:
             found[need.name] = gone
@@ -47,7 +48,7 @@ def with_partitions(
     barred: Mapping[str, frozenset[str]],
     partitions: Mapping[Pair, Partition],
 ) -> Placement:
-    """Return a placement with what keeps BFD up while gateways are apart."""
+    """Add to a placement the groups and placeholders that keep BFD running between partitioned gateways."""
     watched: dict[str, tuple[str, ...]] = {}
     for physnet in sorted({physnet for host in hosts for physnet in host.physnets}):
         names = sorted(host.name for host in hosts if physnet in host.physnets)
@@ -58,7 +59,7 @@ def with_partitions(
 
 
 def watched_networks(inventory: InventoryView, before: Placement, after: Placement) -> frozenset[Key]:
-    """Return the external networks whose watch rows differ."""
+    """Return the external networks whose BFD watch rows differ between two placements."""
     if (before.watched, before.partitioned) == (after.watched, after.partitioned):
         return frozenset()
     return frozenset(
@@ -70,7 +71,7 @@ def watched_networks(inventory: InventoryView, before: Placement, after: Placeme
 
 
 def partitions_in_nb(inventory: InventoryView, index: NbIndex) -> frozenset[str]:
-    """Return the pairs that are apart by NB's word, as `ovenbird.plan.gateways.partition` writes them."""
+    """Return the partitions recorded in NB, in the text format of `ovenbird.plan.gateways.partition`."""
     found: set[str] = set()
     for name in inventory.of_kind("ExternalNetwork"):
         for row in index.rows_of(Key("ExternalNetwork", name)):

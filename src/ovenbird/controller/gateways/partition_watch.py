@@ -1,7 +1,7 @@
-"""The acting controller's memory of which gateways must not be in one group (`plan.gateways.partition`).
+"""Tracks gateway partitions in the active controller (`plan.gateways.partition`).
 
-What it knows is written to NB with the groups that follow from it, so that the next controller goes on from there. It
-must never act by itself.
+The state is written to NB together with the resulting HA chassis groups, so the next controller can resume from it.
+This module never moves a router.
 """
 
 from __future__ import annotations
@@ -19,31 +19,31 @@ CONFIRM_EVERY_S = 1.0
 
 
 class PartitionWatch:
-    """Pairs that are apart, kept from one look to the next. `ask` has every chassis confirm that it works."""
+    """Keeps the partitioned pairs between evaluations. `request_confirmation` asks all chassis to confirm nb_cfg."""
 
-    def __init__(self, events: Events, ask: Callable[[], None], hold_down: HoldDown) -> None:
+    def __init__(self, events: Events, request_confirmation: Callable[[], None], hold_down: HoldDown) -> None:
         self._events = events
         self._hold_down = hold_down
-        self._request_confirmation = ask
+        self._request_confirmation = request_confirmation
         self._requested_s = -math.inf
         self._watch = PartitionState()
 
     @property
     def partitions(self) -> Mapping[Pair, Partition]:
-        """Pairs that are apart now."""
+        """The pairs that are currently partitioned."""
         return self._watch.partitions
 
     @property
     def next_check_s(self) -> float:
-        """Longest time until the next look."""
+        """The maximum time until the next evaluation."""
         return RECHECK_S if self._watch.is_waiting else math.inf
 
     def restore(self, partitions: Mapping[Pair, Partition]) -> None:
-        """Start from what NB holds: another controller acted before."""
+        """Resume from the partitions that the previous controller recorded in NB."""
         self._watch = PartitionState(partitions=partitions)
 
     def update(self, hosts: Sequence[Host], now_s: float) -> None:
-        """Take in what is known now; `now_s` is monotonic."""
+        """Evaluate the current state of the hosts. `now_s` is monotonic."""
         before = self._watch.partitions
         self._watch = partition.evaluate(hosts, self._watch, now_s, self._hold_down)
         if now_s - self._requested_s >= CONFIRM_EVERY_S and partition.needs_confirmation(hosts):
@@ -57,7 +57,7 @@ class PartitionWatch:
                 self._events.emit(GATEWAYS_TOGETHER, gateways=sorted(pair), why=was.why.value)
 
     def between(self, one: str, other: str) -> PairFault | None:
-        """Return what is wrong between two gateways, or may be."""
+        """Return the confirmed or suspected fault between two gateways."""
         pair = frozenset((one, other))
         known = self._watch.partitions.get(pair)
         if known is not None:

@@ -1,11 +1,15 @@
-"""Has routers move from gateway to gateway in an order in which no packet meets one that cannot forward it.
+"""Sequences a planned move so that no packet reaches a gateway that cannot forward it.
 
-OVN changes who carries a router on all chassis at once, each in its own time: a gateway that is done first drops what
-still comes to it, and a workload's host that is done first sends to a gateway that is not. So the ovn-controllers of
-the gateways that lose a router, and of the hosts that send to them, are paused (`host.gateway.move_pause`) while NB is
-changed. When the new gateways say that they forward, the hosts are let go; when these say that they send there, the
-old gateways tell the outside no more of what they lose, and are let go when nothing comes to them. It must never hold
-up a move because somebody cannot wait, nor count on anybody's letting go: agents do it by themselves after a time.
+Each chassis applies a gateway change at its own pace. If the old gateway finishes first, it drops the traffic that
+still arrives. If a sender (a host with workloads behind the router) finishes first, it sends to a gateway that is not
+ready. The move therefore has these steps:
+
+1. Pause ovn-controller on the old gateways and on the senders (`host.gateway.move_pause`), then change NB.
+2. When the new gateways confirm that they forward, resume the senders.
+3. When the senders confirm the change, have the old gateways stop announcing the moved addresses.
+4. When traffic to the old gateways has drained, resume them.
+
+A host that cannot pause never blocks a move. Agents also resume automatically after a timeout.
 """
 
 from __future__ import annotations
@@ -25,45 +29,47 @@ from ovenbird.ovsdb import OvsdbError
 from ovenbird.plan.gateways.rebalance import Move
 
 PAUSE_TIMEOUT_S = 0.4
-"""How long a host may take to say that it waits; then the move goes on without."""
+"""How long a host may take to confirm its pause. After that, the move continues without it."""
 CLAIM_TIMEOUT_S = 1.2
-"""How long the new gateways may take to claim what is theirs, and to say that they forward: less than agents wait."""
+"""How long the new gateways may take to claim their ports and confirm their flows. Shorter than an agent's pause."""
 SWITCH_TIMEOUT_S = 0.8
-"""How long the hosts that send may take to say that they send to the new gateways."""
+"""How long the senders may take to confirm that they send to the new gateways."""
 SUPPRESS_TIMEOUT_S = 0.8
-"""How long old gateways may take to say that they tell the outside no more of what they lose."""
+"""How long the old gateways may take to confirm that they stopped announcing the moved addresses."""
 IN_FLIGHT_S = 0.2
-"""What came to an old gateway before it was silent has left it after that time."""
+"""Time for packets that are still in flight to pass through an old gateway."""
 SETTLE_S, MAX_SETTLE_S = 0.15, 0.5
-"""Where hosts that send do not wait, they hear of it when the new gateway does. They get as long after its claim as
-that took, in these bounds."""
+"""Senders that are not paused learn of the move when the new gateway does.
+
+After its claim they get as much time as the claim took, within these bounds.
+"""
 WRITE_S = 1.0
 
 
 class PlannedMove:
-    """The holds that are in force. One for each acting controller."""
+    """Runs planned moves for the active controller, and tracks the paused hosts."""
 
     def __init__(
         self,
         store: Store,
         leadership: Leadership,
-        sight: GatewayView,
+        view: GatewayView,
         events: Events,
-        raised: Callable[[float], Awaitable[int]],
+        bump_nb_cfg: Callable[[float], Awaitable[int]],
     ) -> None:
-        """Take in whom to ask; `raised` has all chassis confirm within so many seconds, and returns the number."""
+        """`bump_nb_cfg` takes a timeout, increments nb_cfg for all chassis to confirm, and returns the new value."""
         self._store = store
         self._leadership = leadership
-        self._view = sight
+        self._view = view
         self._events = events
-        self._bump_nb_cfg = raised
+        self._bump_nb_cfg = bump_nb_cfg
         self._held: dict[str, int] = {}
-        """Host -> request."""
+        """Paused host -> request number."""
         self._resume_task: asyncio.Task[None] | None = None
 
     @contextlib.asynccontextmanager
     async def during(self, moves: Collection[Move]) -> AsyncIterator[None]:
-        """Change NB inside. Who loses legs, or sends to them, waits before it, and is let go some time after it."""
+        """Wrap the NB change: pause the old gateways and senders before it, and resume them in order afterwards."""
         if not moves:
             yield
             return
@@ -76,14 +82,14 @@ class PlannedMove:
             self._resume_task = asyncio.create_task(self._resume_in_order(moves, senders, began_s), name="handover")
 
     async def wait_finished(self) -> None:
-        """Return when nobody is to be let go any more."""
+        """Wait until all hosts of the previous move have been resumed."""
         if self._resume_task is not None:
             await asyncio.wait((self._resume_task,))
 
     async def _pause_hosts(self, moves: Collection[Move]) -> frozenset[str]:
-        """Return when all who should wait do, or have been given the time to; and who of them only sends."""
+        """Pause the old gateways and the senders, wait for confirmation or a timeout, and return the senders."""
         request = time.time_ns() // 1_000_000
-        # Whoever is to take a leg must not wait himself.
+        # A gateway that takes over a port must not be paused.
         taking = {move.after for move in moves}
         losing = {name for name in {move.before for move in moves} - taking if self._view.readiness(name).healthy}
         senders = self._view.senders({move.router for move in moves}) - taking - losing
@@ -120,9 +126,9 @@ class PlannedMove:
         self._events.emit(GATEWAY_HANDED_OVER, legs=len(moves), took_ms=took_ms, not_waited_for=late)
 
     async def _wait_for_new_gateways(self, moves: Collection[Move]) -> int | None:
-        """Return the number that all new gateways have confirmed since they claimed what is theirs; None: too late.
+        """Return the nb_cfg that all new gateways confirmed after claiming their ports, or None on timeout.
 
-        A claim alone says little: the flows of a router come after it.
+        A claim alone is not enough, because the router's flows are installed after it.
         """
         try:
             async with asyncio.timeout(CLAIM_TIMEOUT_S):
@@ -134,7 +140,7 @@ class PlannedMove:
         return number
 
     async def _wait_for_senders(self, senders: Collection[str], number: int) -> bool:
-        """Return whether the hosts that send do so to the new gateways, as soon as they do."""
+        """Wait until the senders use the new gateways; return False on timeout."""
         try:
             await self._view.wait_confirmed(senders, number, timeout_s=SWITCH_TIMEOUT_S)
         except TimeoutError:
@@ -142,9 +148,9 @@ class PlannedMove:
         return True
 
     async def _suppress_announcements(self, moves: Collection[Move]) -> bool:
-        """Have old gateways tell the outside no more of what they lose, and wait until nothing comes to them.
+        """Have the old gateways stop announcing the moved addresses, and wait until their traffic has drained.
 
-        Returns whether they said so; True if they cannot be asked.
+        Returns whether they confirmed. Returns True if they cannot be asked.
         """
         macs = self._view.macs()
         lost = {
@@ -154,7 +160,7 @@ class PlannedMove:
         asked = {(name, self._held[name]): lost[name] for name in lost if lost[name]}
         if not asked or not self._store.asks_for_silence:
             return True
-        txn = begin_in_store(self._leadership.epoch, "gateways that are silent outside")
+        txn = begin_in_store(self._leadership.epoch, "suppress announcements of old gateways")
         for each, names in asked.items():
             txn.update("Handover", {"silence": names}, uuid=handover_uuid(*each))
         known = self._store.state.handovers
@@ -174,12 +180,12 @@ class PlannedMove:
         await self._write({}, gone.items())
 
     async def _write(self, new: dict[str, int], gone: Iterable[tuple[str, int]]) -> bool:
-        """Ask, and take back what was asked; what an earlier controller left goes, too."""
+        """Add and remove pause requests, and delete those that a previous controller left behind."""
         ours = self._held.items()
         stale = {each for each in self._store.state.handovers if each not in ours} | set(gone)
         if not new and not stale:
             return False
-        txn = begin_in_store(self._leadership.epoch, "hosts that go on forwarding")
+        txn = begin_in_store(self._leadership.epoch, "pause hosts for a planned move")
         for each in stale:
             txn.delete("Handover", uuid=handover_uuid(*each))
         for name, number in new.items():

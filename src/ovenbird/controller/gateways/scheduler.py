@@ -1,9 +1,10 @@
-"""Where routers' gateways are: kept by the acting controller, taken over from NB by the next.
+"""Schedules routers on gateways in the active controller.
 
-The order in NB is an order that traffic follows, so a new leader starts from it and never from its own idea; the home
-gateway of a router is written beside it (docs/adr/0004-gateway-intent.md).
-Hosts come from the cluster's description; what a host's agent reports narrows its physical networks down, but an agent
-that reports none (it may be starting, or not have been asked) takes nothing away: unknown is not down.
+Traffic follows the priority order in NB, so a newly elected controller always starts from that order. Each router's
+preferred gateway is stored with it (docs/adr/0004-gateway-intent.md).
+
+The gateways come from the cluster configuration. An agent's report can narrow down its host's physical networks, but an
+empty report removes nothing: the agent may still be starting, and unknown does not mean down.
 """
 
 from __future__ import annotations
@@ -67,30 +68,30 @@ from ovenbird.plan.northbound.dirty import dirty_by_placement
 from ovenbird.plan.northbound.index import NbIndex
 
 DEFAULT_DELAY_S = 60
-"""`failback_delay_s` when not given."""
+"""Default of `failback_delay_s`."""
 
 PLANNED_CAUSES = frozenset({Cause.MOVE, Cause.REBALANCE, Cause.DRAIN, Cause.FAILBACK})
-"""Causes of a move away from a gateway that works; one that is unfit or dead has nothing to go on with."""
+"""Causes of a move away from a working gateway. An unhealthy or dead gateway cannot keep forwarding during a move."""
 
 
 @dataclass(frozen=True, slots=True)
 class Observation:
-    """What is known at one moment."""
+    """The observed state of all gateways at one moment."""
 
     gateways: Gateways
     active_gateways: Mapping[str, str | None]
-    """router -> the gateway that carries it; None when not known."""
+    """Router -> its active gateway; None if unknown."""
     now_s: float
     unhealthy: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """Leg -> gateways that are unfit for it; those that are unfit for none are not in it."""
+    """Gateway port -> the gateways that are unhealthy for it. Ports without such gateways are omitted."""
     partitions: Mapping[Pair, Partition] = field(default_factory=dict)
-    """Pairs of gateways that must not be in one group."""
+    """Pairs of gateways that must not share an HA chassis group."""
     measured: Mapping[str, Measured] = field(default_factory=dict)
-    """Gateway -> what its agent measures."""
+    """Gateway -> its agent's measurements."""
 
 
 class GatewayScheduler:
-    """The placement in force, and the routers that no gateway may carry."""
+    """Holds the current placement, and the routers that have no eligible gateway."""
 
     def __init__(self, cluster: Cluster, events: Events) -> None:
         self._cluster = cluster
@@ -98,31 +99,31 @@ class GatewayScheduler:
         self._memories: dict[str, FailbackState] = {}
         self._seen: Observation | None = None
         self._unsettled: set[str] = set()
-        """Routers that may move as time goes by: not at home, or not carried where they should be."""
+        """Routers that may move later: they are not on their preferred gateway, or not active on their first one."""
         self.placement = Placement()
         self._dead_hops = DeadHops(events, HoldDown.of(cluster.gateways))
         self.troubles: dict[Key, tuple[ObjectProblem, ...]] = {}
-        """Routers that no gateway may carry, or with a route that is out."""
+        """Routers that have no eligible gateway, or a withdrawn route."""
         self._unplaced: dict[Key, ObjectProblem] = {}
         self._lists: dict[str, tuple[str, ...]] = {}
-        """Leg -> the legs that share its order."""
+        """Gateway port -> the ports that share its priority order."""
         self._moves: dict[str, tuple[str, Cause, float]] = {}
-        """router -> the gateway that was last put first, why, and when."""
+        """Router -> the gateway that was last given the highest priority, with the cause and the time."""
         self.waiting_moves = WaitingMoves()
-        """Legs that are to leave a gateway that could go on: no packet need be lost by that."""
+        """Gateway ports that must leave a working gateway, which can be done without packet loss."""
 
-    def take_over(self, state: DeclaredState, index: NbIndex, sight: Observation) -> None:
-        """Start from what NB holds."""
+    def take_over(self, state: DeclaredState, index: NbIndex, observed: Observation) -> None:
+        """Resume from the placement in NB."""
         self._memories.clear()
         self._unsettled.clear()
         self._moves.clear()
         self.waiting_moves.clear()
         self.placement = placement_in_nb(state.inventory, index)
         self._dead_hops.restore(self.placement.unreachable_hops)
-        self.update(state, sight)
+        self.update(state, observed)
 
     def cause(self, router: str, gateway: str, now_s: float) -> Cause | None:
-        """Return why a router was lately given to a gateway, once; None when it was not."""
+        """Return why a router was recently moved to a gateway, or None. Each cause is returned only once."""
         target, cause, at_s = self._moves.get(router, ("", Cause.MOVE, -math.inf))
         if target != gateway:
             return None
@@ -130,24 +131,24 @@ class GatewayScheduler:
         return cause if now_s - at_s < PENDING_S else None
 
     def take_waiting_moves(self) -> tuple[Move, ...]:
-        """Return, once, the planned moves whose turn it is."""
+        """Remove and return the next batch of planned moves."""
         return self.waiting_moves.take(self.placement.first)
 
-    def update(self, state: DeclaredState, sight: Observation) -> frozenset[Key]:
-        """Place anew what must be; return the routers whose gateways changed."""
+    def update(self, state: DeclaredState, observed: Observation) -> frozenset[Key]:
+        """Recompute the placement, and return the routers whose gateways changed."""
         before, troubles = self.placement, self.troubles
         hosts, needs = gateways(self._cluster, state.nodes), tuple(router_needs(state.inventory))
-        barred = barred_gateways(needs, hosts, before, sight.partitions, sight.active_gateways)
-        last, carriers = sight.gateways.last, sight.active_gateways
+        barred = barred_gateways(needs, hosts, before, observed.partitions, observed.active_gateways)
+        last, active_gateways = observed.gateways.last, observed.active_gateways
         scheduled = schedule(
-            needs, hosts, before, excluded=last, unfit=sight.unhealthy, carriers=carriers, barred=barred
+            needs, hosts, before, excluded=last, unfit=observed.unhealthy, carriers=active_gateways, barred=barred
         )
         there = scheduled.placement.routers.keys()
         self._unsettled &= there
         self._memories = {name: memory for name, memory in self._memories.items() if name in there}
-        self._note_unpaired(before, scheduled.placement, barred, sight)
-        placed = with_partitions(scheduled.placement, hosts, barred, sight.partitions)
-        self.placement = self._decide(state, placed, sight, there)
+        self._note_unpaired(before, scheduled.placement, barred, observed)
+        placed = with_partitions(scheduled.placement, hosts, barred, observed.partitions)
+        self.placement = self._decide(state, placed, observed, there)
         changed = dirty_by_placement(before, self.placement) | watched_networks(state.inventory, before, self.placement)
         self._unplaced = {
             Key("Router", router_of(unplaced.router)): ObjectProblem("unplaced", unplaced.detail)
@@ -156,90 +157,92 @@ class GatewayScheduler:
         if changed:
             self._events.emit(PLACEMENT_CHANGED, routers=len(changed), first=str(min(changed)))
         self._dead_hops.watch(state.inventory)
-        return changed | self._update_routes(state, sight) | (troubles.keys() ^ self.troubles.keys())
+        return changed | self._update_routes(state, observed) | (troubles.keys() ^ self.troubles.keys())
 
-    def _update_routes(self, state: DeclaredState, sight: Observation) -> frozenset[Key]:
-        """Take out the next hops that died, and back those that answer again; return the routers that changes."""
-        workload = partial(observed_workload_state, state, sight.gateways.dead, time.time())
-        changed = self._dead_hops.update(sight.active_gateways, sight.measured, workload, sight.now_s)
+    def _update_routes(self, state: DeclaredState, observed: Observation) -> frozenset[Key]:
+        """Withdraw routes with dead next hops, restore recovered ones, and return the affected routers."""
+        workload = partial(observed_workload_state, state, observed.gateways.dead, time.time())
+        changed = self._dead_hops.update(observed.active_gateways, observed.measured, workload, observed.now_s)
         if changed:
             self.placement = replace(self.placement, unreachable_hops=self._dead_hops.withdrawn)
-        out = self._dead_hops.troubles(state)
-        keys = self._unplaced.keys() | out.keys()
-        self.troubles = {key: (*filter(None, (self._unplaced.get(key),)), *out.get(key, ())) for key in keys}
+        withdrawn = self._dead_hops.troubles(state)
+        keys = self._unplaced.keys() | withdrawn.keys()
+        self.troubles = {key: (*filter(None, (self._unplaced.get(key),)), *withdrawn.get(key, ())) for key in keys}
         return changed
 
-    def reevaluate(self, state: DeclaredState, sight: Observation) -> frozenset[Key]:
-        """Decide again where something moved, or waits; nothing that is declared has changed since `update`."""
+    def reevaluate(self, state: DeclaredState, observed: Observation) -> frozenset[Key]:
+        """Reevaluate routers that moved or may move. The desired state must be unchanged since `update`."""
         seen = self._seen
         if (
             seen is None
-            or seen.gateways.last != sight.gateways.last
-            or seen.unhealthy != sight.unhealthy
-            or format_partitions(sight.partitions) != self.placement.partitioned
+            or seen.gateways.last != observed.gateways.last
+            or seen.unhealthy != observed.unhealthy
+            or format_partitions(observed.partitions) != self.placement.partitioned
         ):
-            return self.update(state, sight)
-        same_health = seen.gateways.healthy_since_s.keys() == sight.gateways.healthy_since_s.keys()
-        if same_health and seen.gateways.dead == sight.gateways.dead:
+            return self.update(state, observed)
+        same_health = seen.gateways.healthy_since_s.keys() == observed.gateways.healthy_since_s.keys()
+        if same_health and seen.gateways.dead == observed.gateways.dead:
             names = self._unsettled | {
-                name for name, carrier in sight.active_gateways.items() if seen.active_gateways.get(name) != carrier
+                name for name, active in observed.active_gateways.items() if seen.active_gateways.get(name) != active
             }
         else:
             names = set(self.placement.routers)
         before = self.placement
-        self.placement = self._decide(state, before, sight, names)
+        self.placement = self._decide(state, before, observed, names)
         names = self._with_shared_order(names)
         moved = frozenset(Key("Router", router_of(name)) for name in names if _differs(before, self.placement, name))
-        return moved | self._update_routes(state, sight)
+        return moved | self._update_routes(state, observed)
 
-    def _decide(self, state: DeclaredState, placed: Placement, sight: Observation, names: Collection[str]) -> Placement:
-        self._seen = sight
+    def _decide(
+        self, state: DeclaredState, placed: Placement, observed: Observation, names: Collection[str]
+    ) -> Placement:
+        self._seen = observed
         if not names:
             return placed
-        routers, homes, requests = dict(placed.routers), dict(placed.preferred), dict(placed.requests)
+        routers, preferred, requests = dict(placed.routers), dict(placed.preferred), dict(placed.requests)
         self._lists = shared_orders(state.inventory)
         names = self._with_shared_order(names)
         for group in as_groups(
-            router_states(self._cluster, state, placed, sight.active_gateways, names, sight.unhealthy)
+            router_states(self._cluster, state, placed, observed.active_gateways, names, observed.unhealthy)
         ):
-            # Once for legs that share an order.
-            memories = (self._memories.get(each.name) for each in group)
-            verdict = decide(merge_group(group), next(filter(None, memories), None), sight.gateways, sight.now_s)
+            # Decide once for all gateway ports that share an order.
+            states = (self._memories.get(each.name) for each in group)
+            decision = decide(merge_group(group), next(filter(None, states), None), observed.gateways, observed.now_s)
             for router in group:
                 name = router.name
-                self._memories[name] = verdict.memory
-                homes[name] = verdict.preferred
-                # Whom it was asked to go to may not be good just now: what was asked stays open until it is.
+                self._memories[name] = decision.memory
+                preferred[name] = decision.preferred
+                # The requested gateway may be unhealthy. The request stays pending until it recovers.
                 if (
                     not router.requested
-                    or verdict.preferred != router.requested
-                    or verdict.order[0] == router.requested
+                    or decision.preferred != router.requested
+                    or decision.order[0] == router.requested
                 ):
                     requests[name] = state.homes[name].request if name in state.homes else 0
-                if verdict.order != router.order:
-                    routers[name] = renumbered(routers[name], verdict.order)
-                if verdict.cause is not None:
-                    self._moves[name] = (verdict.order[0], verdict.cause, sight.now_s)
-                    if verdict.cause in PLANNED_CAUSES and router.active not in (None, verdict.order[0]):
-                        self.waiting_moves.add(Move(name, router.active or "", verdict.order[0]))
-                settled = verdict.order[0] == verdict.preferred == router.active
+                if decision.order != router.order:
+                    routers[name] = renumbered(routers[name], decision.order)
+                if decision.cause is not None:
+                    self._moves[name] = (decision.order[0], decision.cause, observed.now_s)
+                    if decision.cause in PLANNED_CAUSES and router.active not in (None, decision.order[0]):
+                        self.waiting_moves.add(Move(name, router.active or "", decision.order[0]))
+                settled = decision.order[0] == decision.preferred == router.active
                 (self._unsettled.discard if settled else self._unsettled.add)(name)
-        return replace(placed, routers=routers, preferred=homes, requests=requests)
+        return replace(placed, routers=routers, preferred=preferred, requests=requests)
 
     def _note_unpaired(
-        self, before: Placement, after: Placement, barred: Mapping[str, frozenset[str]], sight: Observation
+        self, before: Placement, after: Placement, barred: Mapping[str, frozenset[str]], observed: Observation
     ) -> None:
-        """Remember the moves that follow from a first gateway's having been taken out."""
+        """Record the moves that result from removing a router's first gateway from its group."""
         for router, gone in barred.items():
             first = after.first(router)
             was = before.first(router)
             if was in gone and first:
-                self._moves[router] = (first, Cause.UNPAIRED, sight.now_s)
-                self._memories[router] = FailbackState(changed_s=sight.now_s)
+                self._moves[router] = (first, Cause.UNPAIRED, observed.now_s)
+                self._memories[router] = FailbackState(changed_s=observed.now_s)
 
-    def _with_shared_order(self, legs: Collection[str]) -> set[str]:
-        """Return legs with all that share an order with one of them."""
-        return {each for leg in legs for each in self._lists.get(leg, (leg,))}
+    def _with_shared_order(self, ports: Collection[str]) -> set[str]:
+        """Return these gateway ports and all that share an order with one of them."""
+        return {each for port in ports for each in self._lists.get(port, (port,))}
 
 
 def _differs(one: Placement, other: Placement, router: str) -> bool:
@@ -258,7 +261,7 @@ def router_states(
     names: Collection[str],
     unfit: Mapping[str, frozenset[str]],
 ) -> list[RouterState]:
-    """Return those of the named routers that have gateways, as they are and as they are wanted."""
+    """Return the current and desired state of each named router that has gateways."""
     hosts = gateways(cluster, state.nodes)
     found = []
     needs = tuple(router_needs(state.inventory, names))
@@ -296,7 +299,7 @@ def router_states(
 
 
 def gateways(cluster: Cluster, nodes: Mapping[str, NodeRecord]) -> tuple[Gateway, ...]:
-    """Return the hosts that may carry routers."""
+    """Return the hosts that have the gateway role."""
     found = []
     for host in cluster.hosts:
         if Role.GATEWAY in host.roles:
@@ -307,18 +310,18 @@ def gateways(cluster: Cluster, nodes: Mapping[str, NodeRecord]) -> tuple[Gateway
 
 
 def router_needs(inventory: InventoryView, names: Collection[str] | None = None) -> Iterable[RouterNeed]:
-    """Yield what each of the named legs (None: all) needs."""
+    """Yield the needs of the named gateway ports, or of all if `names` is None."""
     declared = inventory.of_kind("Router")
-    for name in declared if names is None else {router_of(leg) for leg in names}:
+    for name in declared if names is None else {router_of(port) for port in names}:
         spec = declared[name].spec if name in declared else None
         if not isinstance(spec, Router) or spec.external is None:
             continue
         inward = inventory.physnets_of(name)
-        for leg, network in zip(gateway_port_names(name, spec), gateway_port_networks(spec), strict=True):
+        for port, network in zip(gateway_port_names(name, spec), gateway_port_networks(spec), strict=True):
             external = inventory.spec(ExternalNetwork, network)
-            if external is not None and (names is None or leg in names):
+            if external is not None and (names is None or port in names):
                 yield RouterNeed(
-                    name=leg,
+                    name=port,
                     physnet=external.physnet,
                     count=spec.gateways.count,
                     zones=frozenset(spec.gateways.zones),
@@ -331,56 +334,56 @@ def router_needs(inventory: InventoryView, names: Collection[str] | None = None)
 
 
 def health_requirements(inventory: InventoryView) -> dict[str, Requirements]:
-    """Return, by leg, what its gateway must measure well; legs that share an order need what any of them does."""
+    """Return the health requirements of each gateway port. Ports that share an order get the union of theirs."""
     found: dict[str, Requirements] = {}
     together: dict[str, Requirements] = {}
-    legs = [
+    ports = [
         (need.name, need.together, need.requirements)
         for need in router_needs(inventory)
         if need.requirements is not None
     ]
-    for _, shared, need in legs:
+    for _, shared, need in ports:
         if shared:
             together[shared] = together.get(shared, need) | need
-    for leg, shared, need in legs:
-        found[leg] = together[shared] if shared else need
+    for port, shared, need in ports:
+        found[port] = together[shared] if shared else need
     return found
 
 
 def shared_orders(inventory: InventoryView) -> dict[str, tuple[str, ...]]:
-    """Return, for each leg that shares an order, all that do, itself included."""
+    """Map each gateway port that shares an order to all ports that share it, including itself."""
     found: dict[str, list[str]] = {}
     for need in router_needs(inventory):
         if need.together:
             found.setdefault(need.together, []).append(need.name)
-    return {leg: tuple(sorted(legs)) for legs in found.values() for leg in legs}
+    return {port: tuple(sorted(ports)) for ports in found.values() for port in ports}
 
 
 def placement_in_nb(inventory: InventoryView, index: NbIndex) -> Placement:
-    """Return the placement that NB holds for our routers' legs, most wanted first, and their homes."""
-    routers, homes, requests, vacant, silent = {}, {}, {}, set(), {}
+    """Read our gateway ports' placement from NB: their gateways by descending priority, and the preferred ones."""
+    routers, preferred, requests, vacant, silent = {}, {}, {}, set(), {}
     for name, declared in inventory.of_kind("Router").items():
-        legs = gateway_port_names(name, declared.spec) if isinstance(declared.spec, Router) else ()
+        ports = gateway_port_names(name, declared.spec) if isinstance(declared.spec, Router) else ()
         for row in list(index.rows_of(Key("Router", name))):
-            leg = row.columns["name"] if row.table == "HA_Chassis_Group" else ""
-            if leg not in legs:
+            port = row.columns["name"] if row.table == "HA_Chassis_Group" else ""
+            if port not in ports:
                 continue
             rows = (index.row("HA_Chassis", uuid) for uuid in row.columns.get("ha_chassis", ()))
             members = [(each.columns["chassis_name"], each.columns["priority"]) for each in rows if each]
             real = [member for member in members if member[0] != VACANT]
             if real:
-                routers[leg] = tuple(sorted(real, key=lambda member: (-member[1], member[0])))
+                routers[port] = tuple(sorted(real, key=lambda member: (-member[1], member[0])))
             if len(real) < len(members):
-                vacant.add(leg)
+                vacant.add(port)
             if row.columns["external_ids"].get(PREFERRED_KEY):
-                homes[leg] = row.columns["external_ids"][PREFERRED_KEY]
-                requests[leg] = _number(row.columns["external_ids"].get(PREFERRED_REQUEST_KEY, ""))
-            if out := row.columns["external_ids"].get(UNREACHABLE_HOPS_KEY):
-                silent[leg] = frozenset(out.split())
+                preferred[port] = row.columns["external_ids"][PREFERRED_KEY]
+                requests[port] = _number(row.columns["external_ids"].get(PREFERRED_REQUEST_KEY, ""))
+            if withdrawn := row.columns["external_ids"].get(UNREACHABLE_HOPS_KEY):
+                silent[port] = frozenset(withdrawn.split())
     apart = partitions_in_nb(inventory, index)
     return Placement(
         routers=routers,
-        preferred=homes,
+        preferred=preferred,
         requests=requests,
         vacant=frozenset(vacant),
         partitioned=apart,

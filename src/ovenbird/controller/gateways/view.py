@@ -1,7 +1,7 @@
-"""What this process sees of gateways: which are good and since when, which are drained, and who carries which router.
+"""A read-only view of the gateways: which are healthy and since when, which are drained, and where routers are active.
 
-It looks, and decides nothing: every central host has one, so that questions are answered everywhere. What SB or the
-Ovenbird database does not say just now is not known. It must never be filled from what was known before.
+Every central host has this view, so each can answer API requests. It makes no decisions. Anything that SB or the
+Ovenbird database cannot provide right now is unknown; earlier values are never reused.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from ovenbird.plan.gateways.readiness import HEARTBEAT_TIMEOUT_S, GatewayFacts, 
 from ovenbird.plan.health.assessment import HEARTBEAT_STALE_S
 
 REQUIRED_DAEMONS = ("ovs-vswitchd", "ovn-controller")
-"""Daemons without which a host carries nothing."""
+"""A gateway cannot serve routers without these daemons."""
 NO_PLACEMENT = Placement()
 
 
 class GatewayView:
-    """Sees gateways. `look` from time to time: since when one is good is counted from the looks."""
+    """Observes gateways. Call `observe` regularly: the time a gateway has been healthy is counted from those calls."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class GatewayView:
         unfit: Callable[[], Mapping[str, frozenset[str]]] = dict,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """`unfit` tells, by leg, the gateways that should not carry it because of what was measured of them."""
+        """`unfit` returns, for each gateway port, the gateways that its health checks rule out."""
         self._cluster = cluster
         self._store = store
         self._sb = sb
@@ -59,16 +59,16 @@ class GatewayView:
         return tuple(host.name for host in self._cluster.hosts if Role.GATEWAY in host.roles)
 
     def observe(self) -> tuple[Gateways, float]:
-        """Return what is known of gateways now, and when that is."""
+        """Return the current state of the gateways and the time of the observation."""
         now_s = self._clock()
         dead = dead_peers(self._watchers()) if self._store.synced else frozenset[str]()
-        good_since_s = self._watch.update(self._facts(dead), now_s)
+        healthy_since_s = self._watch.update(self._facts(dead), now_s)
         nodes = self._store.state.nodes
         leaving = {name for name in self.names if name in nodes and nodes[name].facts.leaving}
         seen = seen_by(self.hosts())
         known = Gateways(
             drained=frozenset(self._store.state.drained | leaving),
-            healthy_since_s=good_since_s,
+            healthy_since_s=healthy_since_s,
             dead=dead,
             seen_by=seen,
             weights={host.name: host.weight for host in self._cluster.hosts if host.weight != 1},
@@ -77,12 +77,12 @@ class GatewayView:
         return known, now_s
 
     def hosts(self, placed: Placement = NO_PLACEMENT) -> tuple[partition.Host, ...]:
-        """Return what is known of every chassis of the cluster, as witnesses of each other."""
+        """Return the state of every chassis, including its BFD view of the others."""
         known, wanted = self._sb.synced, self._sb.nb_cfg
         private = self._sb.chassis_private()
         matter: set[str] = set()
-        for leg, carrier in self.active_gateways().items():
-            matter |= {carrier} if carrier else {name for name, _ in placed.routers.get(leg, ())}
+        for port, active in self.active_gateways().items():
+            matter |= {active} if active else {name for name, _ in placed.routers.get(port, ())}
         found = []
         for host in self._cluster.hosts:
             if host.is_chassis:
@@ -101,19 +101,19 @@ class GatewayView:
         return tuple(found)
 
     def unreachable(self) -> dict[str, str]:
-        """Return the chassis that are dead or cut off, each with how that is known: what they last said is old."""
+        """Return the chassis that are down or isolated, each with the evidence. Their last reports are stale."""
         dead = dead_peers(self._watchers()) if self._store.synced else frozenset[str]()
-        found = dict.fromkeys(dead, "its peers hear it no more")
+        found = dict.fromkeys(dead, "its peers report its BFD sessions down")
         for host in self._cluster.hosts:
             age_s = self._heartbeat_age_s(host.name) if host.is_chassis and host.name not in found else None
             if age_s is not None and age_s > HEARTBEAT_STALE_S:
-                found[host.name] = f"its agent is silent for {age_s:.0f} s"
+                found[host.name] = f"no heartbeat for {age_s:.0f} s"
         return found
 
     def dead(self) -> dict[str, str]:
-        """Return those of `away` that carry no packets any more: an agent alone may be silent on a host that works.
+        """Return the `unreachable` chassis that no longer forward. A missing heartbeat may only mean a stopped agent.
 
-        Where BFD watches nobody, its silence is all that there is to go by.
+        For a chassis that no BFD session monitors, the heartbeat is the only evidence.
         """
         watched = {one.peer for one in self._watchers() if one.has_heartbeat}
         dead = dead_peers(self._watchers())
@@ -121,16 +121,16 @@ class GatewayView:
 
     def _watchers(self) -> Iterator[BfdEndpoint]:
         for name, node in self._store.state.nodes.items():
-            is_heard = self._has_heartbeat(name)
+            has_heartbeat = self._has_heartbeat(name)
             for peer, is_up in node.facts.bfd_up.items():
-                yield BfdEndpoint(host=name, peer=peer, up=is_up, has_heartbeat=is_heard)
+                yield BfdEndpoint(host=name, peer=peer, up=is_up, has_heartbeat=has_heartbeat)
 
     def readiness(self, name: str) -> Readiness:
-        """Return the verdict of the latest look."""
-        return self._watch.statuses.get(name, Readiness(healthy=None, why="not looked at yet"))
+        """Return a gateway's readiness at the last observation."""
+        return self._watch.statuses.get(name, Readiness(healthy=None, why="not evaluated yet"))
 
     def cpu_pressure(self) -> dict[str, CpuPressureReport]:
-        """Return how busy each host is whose agent was heard lately."""
+        """Return the CPU pressure of each host that has a recent heartbeat."""
         return {name: node.facts.strain for name, node in self._store.state.nodes.items() if self._has_heartbeat(name)}
 
     def _has_heartbeat(self, name: str) -> bool:
@@ -138,39 +138,39 @@ class GatewayView:
         return age_s is not None and age_s <= HEARTBEAT_TIMEOUT_S
 
     def active_gateways(self) -> dict[str, str | None]:
-        """Return who carries each router's legs; None when not known, or nobody does."""
+        """Return the active gateway of each gateway port; None if it is unknown or there is none."""
         seen = self._sb.carriers() if self._sb.synced else {}
         return {
-            leg.name: seen.get(leg.binding)
+            port.name: seen.get(port.binding)
             for declared in self._store.inventory.of_kind("Router").values()
-            for leg in gateway_ports_of(declared)
+            for port in gateway_ports_of(declared)
         }
 
     async def wait_active(self, wanted: Mapping[str, str], *, timeout_s: float) -> None:
-        """Return once gateways carry the legs that they should (leg -> gateway), or raise TimeoutError."""
+        """Wait until each gateway port is active on its wanted gateway. Raises TimeoutError."""
 
         def are_there() -> bool:
-            carriers = self.active_gateways()
-            return all(carriers.get(leg, gateway) == gateway for leg, gateway in wanted.items())
+            active_gateways = self.active_gateways()
+            return all(active_gateways.get(port, gateway) == gateway for port, gateway in wanted.items())
 
         await self._sb.changing.wait_for(are_there, timeout_s=timeout_s)
 
     async def wait_confirmed(self, chassis: Collection[str], nb_cfg: int, *, timeout_s: float) -> None:
-        """Return once these have done all that NB asked for up to a number, or raise TimeoutError."""
+        """Wait until these chassis have confirmed `nb_cfg`. Raises TimeoutError."""
         await self._sb.changing.wait_for(lambda: self._sb.confirmed(chassis, nb_cfg), timeout_s=timeout_s)
 
-    def senders(self, legs: Collection[str]) -> frozenset[str]:
-        """Return the hosts that send to the gateways of these legs, and whose agents are heard."""
-        found = self._sb.senders(legs) if self._sb.synced else frozenset[str]()
+    def senders(self, ports: Collection[str]) -> frozenset[str]:
+        """Return the hosts that send traffic through these gateway ports and have a recent heartbeat."""
+        found = self._sb.senders(ports) if self._sb.synced else frozenset[str]()
         return frozenset(name for name in found if self._has_heartbeat(name))
 
     def macs(self) -> dict[str, str]:
-        """Return the MAC address outside of each router's legs."""
+        """Return the MAC address of each gateway port."""
         routers = self._store.inventory.of_kind("Router").values()
-        return {leg.name: leg.mac for declared in routers for leg in gateway_ports_of(declared)}
+        return {port.name: port.mac for declared in routers for port in gateway_ports_of(declared)}
 
     def next_hops(self) -> dict[str, Mapping[str, Mapping[str, str]]]:
-        """Return where each gateway that is heard sees next hops: by ExternalNetwork and address."""
+        """Return next hops' MAC addresses by gateway, ExternalNetwork and IP address, from current reports only."""
         nodes = self._store.state.nodes
         return {
             name: nodes[name].facts.fitness.neighbors
@@ -179,30 +179,30 @@ class GatewayView:
         }
 
     def neighbors(self) -> dict[str, Mapping[str, str]]:
-        """Return, by router's port outside, the hardware address behind each next hop there, as its gateway sees it."""
-        carriers, told = self.active_gateways(), self.next_hops()
+        """Return next hops' MAC addresses by router port and IP address, as seen by the port's active gateway."""
+        active_gateways, reported = self.active_gateways(), self.next_hops()
         found: dict[str, Mapping[str, str]] = {}
         for declared in self._store.inventory.of_kind("Router").values():
-            for leg in gateway_ports_of(declared):
-                if macs := told.get(carriers.get(leg.name) or "", {}).get(leg.network):
-                    found[leg.port] = macs
+            for port in gateway_ports_of(declared):
+                if macs := reported.get(active_gateways.get(port.name) or "", {}).get(port.network):
+                    found[port.port] = macs
         return found
 
     @property
     def pinned(self) -> frozenset[str]:
-        """Legs that are gateway routers."""
+        """The gateway ports that are implemented as gateway routers."""
         routers = self._store.inventory.of_kind("Router").values()
-        return frozenset(leg.name for declared in routers for leg in gateway_ports_of(declared) if leg.pinned)
+        return frozenset(port.name for declared in routers for port in gateway_ports_of(declared) if port.pinned)
 
     @property
     def detect_ms(self) -> int:
-        """What BFD needs to find a gateway dead, at most."""
+        """The maximum time that BFD needs to detect a dead gateway."""
         return bfd_timers(self._cluster, self.cpu_pressure(), time.time()).detect_ms
 
     def routers(self, placement: Placement) -> list[RouterState]:
-        """Return every router with an external leg and a gateway in `placement`."""
-        state, carriers = self._store.state, self.active_gateways()
-        return router_states(self._cluster, state, placement, carriers, placement.routers, self._unhealthy())
+        """Return the state of every gateway port that has a gateway in `placement`."""
+        state, active_gateways = self._store.state, self.active_gateways()
+        return router_states(self._cluster, state, placement, active_gateways, placement.routers, self._unhealthy())
 
     def _facts(self, dead: Collection[str]) -> Iterator[GatewayFacts]:
         known, wanted = self._sb.synced, self._sb.nb_cfg

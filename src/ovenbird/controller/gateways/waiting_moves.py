@@ -1,8 +1,7 @@
-"""Planned moves that wait for their turn: legs that leave a gateway that works for another one that works.
+"""The queue of planned moves: gateway ports that leave one working gateway for another.
 
-Each gateway and each host computes a move in its own time, and the more legs move at once, the longer all wait for
-each other. So they move some tens at a time (`controller.gateways.planned_move`). Bookkeeping only: this module must
-never decide who carries what.
+Each host computes a move at its own pace, and the more ports move at once, the longer all hosts wait for each other.
+Ports therefore move in batches (`controller.gateways.planned_move`). This module never decides placement.
 """
 
 from __future__ import annotations
@@ -15,35 +14,41 @@ from ovenbird.plan.declared.gateway_ports import router_of
 from ovenbird.plan.gateways.rebalance import Move
 
 BATCH_SIZE = 32
-"""Legs of one turn, or one router's, if that has more. A turn must be over before agents let go by themselves
-(`ovenbird.host.gateway.move_pause`); 25 take 0.6 s on two processors that seven hosts share."""
+"""Gateway ports per batch, unless a single router has more.
+
+A batch must finish before the agents resume automatically (`ovenbird.host.gateway.move_pause`); 25 ports take 0.6 s
+with seven hosts sharing two CPUs.
+"""
 
 
 class WaitingMoves:
-    """The moves that are still to be made."""
+    """The moves that have not started yet."""
 
     def __init__(self) -> None:
         self._moves: dict[str, Move] = {}
 
     @property
     def routers(self) -> frozenset[Key]:
-        """Their routers, whose rows must not be written yet."""
-        return frozenset(Key("Router", router_of(leg)) for leg in self._moves)
+        """The routers with a queued move. Their NB rows must not be written yet."""
+        return frozenset(Key("Router", router_of(port)) for port in self._moves)
 
     def add(self, move: Move) -> None:
-        """Take note of a move; the latest word on a leg counts."""
+        """Queue a move, replacing any earlier move of the same gateway port."""
         self._moves[move.router] = move
 
     def clear(self) -> None:
-        """Forget all."""
+        """Discard all queued moves."""
         self._moves.clear()
 
     def take(self, wanted: Callable[[str], str]) -> tuple[Move, ...]:
-        """Return the next few, all legs of a router together, once. `wanted`: leg -> the gateway that is first now."""
-        self._moves = {leg: move for leg, move in self._moves.items() if wanted(leg) == move.after}
+        """Remove and return the next batch, keeping each router's ports together.
+
+        `wanted` returns a gateway port's current first gateway; moves to any other gateway are dropped.
+        """
+        self._moves = {port: move for port, move in self._moves.items() if wanted(port) == move.after}
         taken: list[Move] = []
-        for _, legs in groupby(sorted(self._moves, key=lambda leg: (router_of(leg), leg)), key=router_of):
-            moves = [self._moves[leg] for leg in legs]
+        for _, ports in groupby(sorted(self._moves, key=lambda port: (router_of(port), port)), key=router_of):
+            moves = [self._moves[port] for port in ports]
             if taken and len(taken) + len(moves) > BATCH_SIZE:
                 break
             taken += moves

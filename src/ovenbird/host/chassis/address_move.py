@@ -37,27 +37,27 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Moved:
-    """What was moved in this boot, and what undoing it takes."""
+    """The record of a move made in this boot, with everything needed to undo it."""
 
     bridge: str
     mac: str
     config: Config
-    """As the interface had it."""
+    """The interface's original configuration."""
     given_up: str
     """The file in which a rollback records its reason."""
     own_address: str = ""
-    """The host's address in the cluster, if it is among them."""
+    """The host's cluster address, if it is one of the moved addresses."""
     former: Sequence[str] = ()
-    """Addresses that the interface lacked when its network manager gave it a new one."""
+    """Addresses that the interface no longer had when its network manager assigned a new one."""
     uses_ra: bool = False
-    """IPv6 router advertisements configure it."""
+    """Whether IPv6 router advertisements configure the interface."""
     fills_checksums: bool = False
     witnesses: Responders = field(default_factory=dict)
     undo_services: Sequence[Sequence[str]] = ()
 
 
 class AddressMove:
-    """The move of one interface."""
+    """Moves the configuration of one interface."""
 
     def __init__(self, interface: str, layout: Layout, *, in_userspace: bool) -> None:
         self.interface = interface
@@ -68,7 +68,7 @@ class AddressMove:
 
     @property
     def moved(self) -> Moved | None:
-        """None while the interface has its own configuration."""
+        """The record of the move; None while the interface has its own configuration."""
         try:
             stored = json.loads(self._rollback.moved.read_text(encoding="utf-8"))
         except FileNotFoundError:
@@ -82,31 +82,34 @@ class AddressMove:
 
     @property
     def is_confirmed(self) -> bool:
-        """Whether the move is made and stays."""
-        return not self.is_pending and self._rollback.moved.exists()  # a rollback deletes them in the other order
+        """Whether the move is complete and will not be rolled back."""
+        return (
+            not self.is_pending and self._rollback.moved.exists()
+        )  # a rollback deletes these two files in the reverse order
 
     def is_on(self, bridge: str) -> bool:
-        """Whether the configuration was moved to that bridge."""
+        """Return whether the configuration was moved to this bridge."""
         return (moved := self.moved) is not None and moved.bridge == bridge
 
     def save(self, moved: Moved) -> None:
-        """Record what is or will be on the bridge, and how to undo it."""
+        """Record the bridge's current or intended configuration, and write the rollback script."""
         self._rollback.prepare(self._undo(moved), Path(moved.given_up))
         write_atomically(self._rollback.moved, json.dumps(asdict(moved)))
 
     async def begin(self, moved: Moved, hosts: Sequence[str]) -> None:
-        """Make the move, or roll it back and record why. It stays pending until `confirm` succeeds."""
+        """Perform the move, or roll it back and record the reason. It stays pending until `confirm` succeeds."""
         moved = replace(
             moved,
             witnesses=await find_responders(self.interface, plan.gateways_of(moved.config), hosts),
             fills_checksums=self._in_userspace and await has_checksum_offload(self.interface),
             undo_services=await link_services.before_move(self.interface, moved.bridge, self._layout),
         )
-        asked = "; ".join(f"{how}: {', '.join(addresses)}" for how, addresses in moved.witnesses.items())
+        responders = "; ".join(f"{how}: {', '.join(addresses)}" for how, addresses in moved.witnesses.items())
         reason = (
-            f"the move was rolled back, unconfirmed after {CONFIRM_TIMEOUT_S} s (answered before: {asked or 'nobody'})"
+            f"the move was rolled back: not confirmed within {CONFIRM_TIMEOUT_S} s (reachable before: "
+            f"{responders or 'none'})"
         )
-        self._rollback.disarm(Path(moved.given_up))  # of an agent that died before it changed anything
+        self._rollback.disarm(Path(moved.given_up))  # left by an agent that died before it changed anything
         self._rollback.prepare(self._undo(moved), Path(moved.given_up))
         try:
             await self._rollback.arm(self._failure(moved, reason))
@@ -117,9 +120,9 @@ class AddressMove:
         await self.converge()
 
     def has_drifted(self, state: KernelState) -> bool:
-        """Whether the interface was configured again, or the bridge has lost an address.
+        """Return whether the interface was reconfigured, or the bridge has lost an address.
 
-        A route that somebody deleted from the bridge, or a link that was set down, is no reason to act.
+        A route that was deleted from the bridge, or a link that was set down, does not count as drift.
         """
         if (moved := self.moved) is None or moved.bridge not in state.links:
             return False
@@ -127,11 +130,14 @@ class AddressMove:
         return bool(plan.addresses_of(lost) or plan.movable(config_of(state, self.interface)))
 
     async def converge(self) -> None:
-        """Give the bridge what the interface has, and what it has lost. An error rolls a pending move back."""
+        """Move the interface's configuration to the bridge and restore lost items.
+
+        An error rolls back a pending move.
+        """
         moved = None
         try:
             async with self._rollback.locked():
-                if (moved := self.moved) is not None:  # unless the watchdog came first
+                if (moved := self.moved) is not None:  # unless the watchdog has already rolled back
                     await self._apply(moved)
         except (OvenbirdError, OSError) as error:
             if moved is None or not self.is_pending:
@@ -139,7 +145,7 @@ class AddressMove:
             await self._rollback.run(self._failure(moved, f"the move was rolled back after an error: {error}"))
 
     async def confirm(self) -> bool:
-        """End the watchdog if those who answered before the move do so again; return whether they do."""
+        """Stop the watchdog if the peers that responded before the move respond again; return whether they do."""
         if (moved := self.moved) is None or await unresponsive(moved.bridge, moved.witnesses):
             return False
         async with self._rollback.locked():
@@ -150,7 +156,7 @@ class AddressMove:
         return True
 
     async def revert(self) -> None:
-        """Return to the interface what the bridge has now."""
+        """Move the bridge's current configuration back to the interface."""
         async with self._rollback.locked():
             if (moved := self.moved) is None:
                 return
@@ -163,7 +169,7 @@ class AddressMove:
         _log.info(MOVE_RETURNED, extra={"interface": self.interface, "from": moved.bridge})
 
     async def renumber(self, own_address: str) -> None:
-        """Note the host's address in the cluster. The last one goes if the network manager has replaced it."""
+        """Record the host's cluster address, and remove the previous one if the network manager replaced it."""
         if (moved := self.moved) is None or moved.own_address == own_address:
             return
         gone = [one for one in moved.former if one.partition("/")[0] == moved.own_address]
@@ -174,7 +180,7 @@ class AddressMove:
         self.save(replace(moved, config=config, own_address=own_address))
         if stale:
             await _run_all(list(plan.removals(stale, moved.bridge)))
-            await self.converge()  # a primary address takes its secondaries and routes with it
+            await self.converge()  # deleting a primary address also deletes its secondaries and routes
 
     def _failure(self, moved: Moved, reason: str) -> AbandonedMove:
         return AbandonedMove(file=Path(moved.given_up), interface=self.interface, bridge=moved.bridge, reason=reason)
@@ -198,21 +204,23 @@ class AddressMove:
         added = plan.merged(
             plan.missing(wanted if is_empty else permanent_config(moved), present), plan.on_bridge(fresh, moved.mac)
         )
-        said = await _run_all(
+        errors = await _run_all(
             [
                 *self._links_up(moved, state, is_empty=is_empty),
                 *plan.removals([item for item in replaced if item.kind == plan.ROUTE], moved.bridge),
                 *plan.additions(added, moved.bridge),
             ]
         )
-        await self._verify(moved, said)
-        await _run_all(list(plan.removals(fresh, self.interface)))  # last: what the bridge rejects may not come back
+        await self._verify(moved, errors)
+        await _run_all(
+            list(plan.removals(fresh, self.interface))
+        )  # last, because an item that the bridge rejects may not be restorable
         await link_services.after_move(self.interface, moved.bridge, self._layout)
         if addresses := plan.addresses_of(added):
             _log.info(UNDERLAY_MOVED, extra={"interface": self.interface, "to": moved.bridge, "addresses": addresses})
 
     async def _attach(self, moved: Moved) -> None:
-        """Make the interface a port, which cuts it off from the host's IP stack."""
+        """Add the interface to the bridge as a port, which disconnects it from the host's IP stack."""
         mark = "underlay" if moved.bridge == UNDERLAY_BRIDGE else "uplink"
         await run(
             *(*self._vsctl, "--timeout=20", "--", "--may-exist", "add-port", moved.bridge, self.interface),
@@ -225,20 +233,20 @@ class AddressMove:
             raise Down(f"Open vSwitch cannot use {self.interface}: {error}", subject=self.interface)
 
     def _links_up(self, moved: Moved, state: KernelState, *, is_empty: bool) -> Iterator[plan.Command]:
-        if is_empty and moved.uses_ra:  # it solicits a router advertisement when it comes up
+        if is_empty and moved.uses_ra:  # the bridge sends a router solicitation when it comes up
             yield ("ip", "link", "set", "dev", moved.bridge, "down")
         mtu = ("mtu", str(state.links[self.interface]["mtu"])) if self.interface in state.links else ()
         yield ("ip", "link", "set", "dev", self.interface, "up")
         yield ("ip", "link", "set", "dev", moved.bridge, *mtu, "up")
 
-    async def _verify(self, moved: Moved, said: str) -> None:
-        """Check the result, not the commands: some fail harmlessly, as what they delete went with something else."""
+    async def _verify(self, moved: Moved, errors: str) -> None:
+        """Check the result, not the commands: a deletion fails harmlessly if the item was removed implicitly."""
         lost = plan.missing(permanent_config(moved), config_of(await read_state(), moved.bridge))
         what = "; ".join(plan.describe(item, moved.bridge) for item in lost[:3])
         if plan.addresses_of(lost) or (lost and self.is_pending):
-            raise Down(f"{moved.bridge} did not get {what}: {said}", code="not_moved", subject=self.interface)
-        if lost:  # such as a route with a next hop on a link that is gone
-            _log.warning(NOT_RESTORED, extra={"bridge": moved.bridge, "missing": what, "error": said})
+            raise Down(f"{moved.bridge} did not get {what}: {errors}", code="not_moved", subject=self.interface)
+        if lost:  # for example, a route whose next hop is on a deleted link
+            _log.warning(NOT_RESTORED, extra={"bridge": moved.bridge, "missing": what, "error": errors})
 
     def _undo(self, moved: Moved) -> Iterator[Sequence[str]]:
         interface, bridge = self.interface, moved.bridge
@@ -246,7 +254,7 @@ class AddressMove:
         yield (*self._vsctl, "--timeout=5", "--", "--if-exists", "del-port", interface, "--", *forget_mac)
         if self._in_userspace:
             yield ("nft", "delete", "chain", "netdev", NFT_TABLE, f"on-{interface}")
-        else:  # in case ovs-vswitchd does not run
+        else:  # in case ovs-vswitchd is not running
             yield ("ovs-dpctl", "del-if", "ovs-system", interface)
         if moved.fills_checksums:
             yield ("ethtool", "-K", interface, "tx", "on")
@@ -261,24 +269,24 @@ class AddressMove:
 
 
 def permanent_config(moved: Moved) -> Config:
-    """Return what the bridge must have at any time."""
+    """Return the items that the bridge must always have: those that do not expire or come from advertisements."""
     config = plan.on_bridge(moved.config, moved.mac)
     return tuple(item for item in config if not item.lifetime and item.value("proto") != "ra")
 
 
 def _with_fresh(moved: Moved, fresh: Config) -> Moved:
-    """Return the record with what the network manager has put on the interface since."""
+    """Return the record, extended by the items that the network manager has since added to the interface."""
     known, given = plan.addresses_of(moved.config), plan.addresses_of(fresh)
     former = known if set(given) - set(known) else moved.former
     return replace(moved, config=plan.merged(moved.config, fresh), former=[one for one in former if one not in given])
 
 
 async def _run_all(commands: Sequence[plan.Command]) -> str:
-    """Run all commands, also if the agent dies meanwhile; return their error messages."""
+    """Run all commands, even if the agent dies in the meantime, and return their error messages."""
     if not commands:
         return ""
-    said = await run("sh", stdin=f"exec 2>&1\n{script_of(commands)}true\n", timeout_s=CONFIRM_TIMEOUT_S / 2)
-    return " ".join(dict.fromkeys(said.splitlines()))
+    errors = await run("sh", stdin=f"exec 2>&1\n{script_of(commands)}true\n", timeout_s=CONFIRM_TIMEOUT_S / 2)
+    return " ".join(dict.fromkeys(errors.splitlines()))
 
 
 def _sysctl(path: str, link: str) -> str:
@@ -298,5 +306,5 @@ def _copy_sysctls(interface: str, moved: Moved) -> None:
         wanted |= {f"ipv6/conf/{{}}/{name}": str(value) for name, value in settings.items()}
     for path, value in wanted.items():
         if _sysctl(path, moved.bridge) != value:
-            with suppress(OSError):  # this kernel lacks it, or a container may not write it
+            with suppress(OSError):  # this kernel lacks the setting, or it is read-only in a container
                 (SYSCTL / path.format(moved.bridge)).write_text(f"{value}\n", encoding="ascii")

@@ -1,8 +1,8 @@
-"""Brings up and keeps one chassis: Open vSwitch, its settings and bridges, the underlay, then ovn-controller.
+"""Starts and maintains one chassis: Open vSwitch, its settings and bridges, the underlay, and ovn-controller.
 
-Order: conf.db's server, the settings, ovs-vswitchd (which then builds everything at once), addresses, and
-ovn-controller once ovs-vswitchd is settled and a SB member answers. Afterwards the settings are kept: whoever changes
-them, or a lost conf.db, is noticed by the change stream and put right, as an event.
+The startup order is: ovsdb-server for conf.db, the settings, ovs-vswitchd (which then builds everything at once), the
+addresses, and ovn-controller once ovs-vswitchd has settled and an SB member responds. After that, the settings are
+reconciled: any drift, including a lost conf.db, is detected through the OVSDB monitor, repaired and logged.
 """
 
 from __future__ import annotations
@@ -52,46 +52,46 @@ FILTER_RESTORED = "filter.restored"
 CONTROLLER_UNSEEN_SB = "ovn_controller.started_without_sb"
 
 SB_TIMEOUT_S = 30.0
-"""How long ovn-controller's start waits for a SB member: started earlier, its own back-off would cost up to 8 s."""
+"""How long to wait for an SB member before starting ovn-controller. Its reconnect backoff would cost up to 8 s."""
 SB_POLL_S = 0.1
 SETTLE_TIMEOUT_S = 30.0
 FILTER_POLL_S = 2.0
 REPAIR_PAUSE_S = 1.0
-"""At least this between two repairs, so that a quarrel over a setting does not become a storm."""
+"""Minimum interval between repairs, so that a conflict with another writer does not become a busy loop."""
 
 _log = logging.getLogger(__name__)
 
 
 class Chassis:
-    """One chassis host. Use `await prepare()`, then run the parts; `replica` is the live view of Open vSwitch."""
+    """One chassis host. Create it with `await prepare()`, then start the `run_*` tasks."""
 
     def __init__(
         self, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath, addresses: HostAddresses
     ) -> None:
         self.datapath = datapath
         self.settled = asyncio.Event()
-        """Settings and links are in place."""
+        """Set once the settings and links are in place."""
         self._cluster = cluster
         self._host = host
         self.addresses = addresses
         self._attached: dict[str, WantedPort] = {}
         self._absent: set[str] = set()
         self._uplinks: dict[str, int] = {}
-        """Uplink -> its interface index when it was last set up."""
+        """Uplink -> its interface index when it was last configured."""
         self._southbound = ""
         self._has_southbound = asyncio.Event()
         self._changed = asyncio.Event()
         self.news = asyncio.Event()
-        """Set whenever something in Open vSwitch changed, BFD's states included; whoever waits for it clears it."""
+        """Set on every change in Open vSwitch, including BFD state. The waiter clears it."""
         self._requested = False
-        """Whether what is wanted changed, and not only what is there."""
+        """Whether the desired configuration changed, as opposed to the actual one drifting."""
         self._configured = asyncio.Event()
         self._layout = layout
         self._gate: StartupGate | None = None
         self._released: Running | None = None
-        """The ovs-vswitchd whose tunnels are open."""
+        """The ovs-vswitchd process whose tunnels are open."""
         self._has_flows: bool | None = None
-        """Whether the running ovs-vswitchd has been given its flows. None: not known yet."""
+        """Whether the running ovs-vswitchd has received its flows; None if not known yet."""
         self.replica: Replica | None = None
         """Live view of Open vSwitch; None before the first connection."""
         self._database = DaemonSupervisor(
@@ -106,29 +106,29 @@ class Chassis:
 
     @classmethod
     async def prepare(cls, cluster: Cluster, host: Host, layout: Layout) -> Chassis:
-        """Look at the host and return its chassis; nothing is started. Raises `Refused` when the underlay is wrong."""
+        """Inspect the host and return its chassis without starting anything. Raises `Refused` for a bad underlay."""
         datapath = await choose_datapath(cluster.datapath, layout)
         await networkd.keep_off_bridges(host, layout)
         return cls(cluster, host, layout, datapath, await HostAddresses.prepare(cluster, host, layout, datapath))
 
     @property
     def specs(self) -> tuple[DaemonSpec, ...]:
-        """Daemons of this chassis."""
+        """The daemons of this chassis."""
         return (self._database.spec, self._vswitchd.spec, self._controller.spec)
 
     @property
     def vswitchd_spec(self) -> DaemonSpec:
-        """ovs-vswitchd."""
+        """The daemon specification of ovs-vswitchd."""
         return self._vswitchd.spec
 
     @property
     def controller_spec(self) -> DaemonSpec:
-        """ovn-controller."""
+        """The daemon specification of ovn-controller."""
         return self._controller.spec
 
     @property
     def held(self) -> bool | None:
-        """Whether ovs-vswitchd, if it runs, has not been let go yet (`host.chassis.startup_gate`). None: not known."""
+        """Whether the startup gate (`host.chassis.startup_gate`) still holds ovs-vswitchd; None if unknown."""
         running = daemon.find(self.vswitchd_spec)
         if self._released is not None and self._released == running:
             return False
@@ -137,37 +137,37 @@ class Chassis:
         return not self._gate.is_serving(running)
 
     def logical_ports(self) -> set[str]:
-        """Return the names of OVN's ports that this host forwards for: of workloads, and of networks outside."""
+        """Return the logical ports that this host forwards for: workload ports and localnet ports."""
         rows = self.replica.table("Port").values() if self.replica is not None else ()
-        outside = (row["external_ids"].get("ovn-localnet-port") for row in rows)
-        return {name for name in (*self.workloads(), *outside) if name}
+        localnets = (row["external_ids"].get("ovn-localnet-port") for row in rows)
+        return {name for name in (*self.workloads(), *localnets) if name}
 
     def workloads(self) -> dict[str, str]:
-        """Return the ports of OVN that are plugged in here, each with its interface."""
+        """Return the logical ports that are plugged in on this host, each with its interface name."""
         rows = self.replica.table("Interface").values() if self.replica is not None else ()
         return {row["external_ids"]["iface-id"]: row["name"] for row in rows if "iface-id" in row["external_ids"]}
 
     def port_number(self, interface: str) -> int:
-        """Return the number that its bridge knows an interface by; 0 while it has none."""
+        """Return an interface's OpenFlow port number, or 0 if it has none yet."""
         rows = self.replica.table("Interface").values() if self.replica is not None else ()
         number = next((row["ofport"] for row in rows if row["name"] == interface), None)
         return number if isinstance(number, int) and 0 < number < 0xFF00 else 0
 
     def port_mac(self, interface: str) -> str:
-        """Return an interface's own MAC address; "" while it has none."""
+        """Return an interface's own MAC address, or "" if it has none yet."""
         rows = self.replica.table("Interface").values() if self.replica is not None else ()
         return next((row["mac_in_use"] or "" for row in rows if row["name"] == interface), "")
 
     def patch_number(self, localnet: str) -> int:
-        """Return the number that the provider bridge knows a logical network's patch port by; 0 while it has none."""
+        """Return the OpenFlow port number of a localnet port's patch on the provider bridge, or 0 if it has none."""
         return self.port_number(localnet_patch(localnet))
 
     async def run_database(self) -> None:
-        """Keep the server of conf.db."""
+        """Keep the ovsdb-server for conf.db running."""
         await self._database.run()
 
     async def run_switch(self) -> None:
-        """Keep the settings as wanted; ovs-vswitchd is started after the first time."""
+        """Reconcile the Open vSwitch settings. ovs-vswitchd is started after the first pass."""
         with task_health.step("ovsdb-server to start"):
             await self._database.up.wait()
         remember_datapath(self.datapath, self._layout)
@@ -190,17 +190,17 @@ class Chassis:
                 group.create_task(self._watch_changes(replica))
 
     async def run_vswitchd(self) -> None:
-        """Keep ovs-vswitchd; whenever it is back, addresses and links are asserted again."""
+        """Keep ovs-vswitchd running, and restore addresses and links after each restart."""
         await self._configured.wait()
         await self._vswitchd.run()
 
     async def run_addresses(self) -> None:
-        """Keep the host's addresses on the bridges that have their interfaces."""
+        """Keep the host's addresses on the bridges to which their interfaces were added."""
         await self.settled.wait()
         await self.addresses.run(self._request_reconcile)
 
     async def run_controller(self) -> None:
-        """Keep ovn-controller, started once it has something to work with."""
+        """Keep ovn-controller running. It is started once the bridges and SB are ready."""
         with task_health.step("ovs-vswitchd to set up the bridges"):
             await self.settled.wait()
         running = daemon.find(self.controller_spec)
@@ -210,16 +210,16 @@ class Chassis:
         await self._controller.run()
 
     async def run_filter(self) -> None:
-        """Keep the host's own stack apart from what Open vSwitch forwards, whoever reloads the packet filter."""
+        """Keep the host's IP stack isolated from forwarded traffic, even if the firewall is reloaded."""
         await self.settled.wait()
         bridges = (*map(provider_bridge, self._host.uplinks), *map(vlan_bridge, self._host.uplinks))
         closed = (name for name in bridges if name not in self.addresses.bridges)
         provider_ports = ProviderPorts(closed, self._host.address)
-        with RulesetMonitor() as news:
+        with RulesetMonitor() as changes:
             while True:
                 if interface_indexes(self._host.uplinks.values()) != self._uplinks:
                     await self._set_links_up()
-                is_changed = news.has_changed()
+                is_changed = changes.has_changed()
                 await provider_ports.reconcile(is_filtered=not is_changed)
                 if is_changed and self.datapath is Datapath.NETDEV:
                     taken = [*self.addresses.ports, *(port.name for port in self._attached.values())]
@@ -229,27 +229,27 @@ class Chassis:
                 await asyncio.sleep(FILTER_POLL_S)
 
     def attach(self, port: WantedPort) -> None:
-        """Want a workload's port on br-int."""
+        """Request a workload's port on br-int."""
         self._absent.discard(port.mark)
         if self._attached.get(port.mark) != port:
             self._attached[port.mark] = port
             self._request_reconcile()
 
     def has_port(self, port: WantedPort) -> bool:
-        """Whether Open vSwitch's database has a workload's port on br-int."""
+        """Return whether the Open vSwitch database has a workload's port on br-int."""
         bridge = view_of(self.replica).bridges.get(INTEGRATION_BRIDGE) if self.replica is not None else None
         there = bridge.ports.get(port.name) if bridge else None
         return there is not None and there.mark == port.mark
 
     def detach(self, mark: str) -> None:
-        """Want the port of that mark gone."""
+        """Request the removal of the port with this ownership tag."""
         self._attached.pop(mark, None)
         if mark not in self._absent:
             self._absent.add(mark)
             self._request_reconcile()
 
     def use_southbound(self, remote: str) -> None:
-        """Want ovn-controller to get SB from there; "" is from the members."""
+        """Point ovn-controller to this SB remote; "" selects the SB members."""
         if remote:
             self._has_southbound.set()
         if remote != self._southbound:
@@ -268,7 +268,7 @@ class Chassis:
     async def _reconcile_settings(self, client: Client, replica: Replica) -> None:
         while True:
             self._changed.clear()
-            asked, self._requested = self._requested or not self.settled.is_set(), False
+            requested, self._requested = self._requested or not self.settled.is_set(), False
             began = time.monotonic()
             view = view_of(replica)
             wanted = self.addresses.wanted_switch(view, tuple(self._attached.values()), self._absent, self._southbound)
@@ -281,7 +281,7 @@ class Chassis:
                     await client.transact(transaction_of(steps, view))
                 took_ms = round((time.monotonic() - began) * 1000)
                 _log.info(SWITCH_SET, extra={"steps": [type(step).__name__ for step in steps], "took_ms": took_ms})
-                if not asked:
+                if not requested:
                     _log.warning(SWITCH_REPAIRED, extra={"what": describe_steps(steps, view)})
                 if self.settled.is_set() and any(isinstance(step, AddBridge | SetBridge) for step in steps):
                     await replica.wait_until(is_settled, timeout_s=SETTLE_TIMEOUT_S)
@@ -293,18 +293,18 @@ class Chassis:
 
     @property
     def _other_gateways(self) -> dict[str, str]:
-        """Return the addresses of the other gateways by name; nothing on a host that is none."""
+        """The addresses of the other gateways by name; empty if this host is not a gateway."""
         if Role.GATEWAY not in self._host.roles:
             return {}
         others = (host for host in self._cluster.hosts if Role.GATEWAY in host.roles and host.name != self._host.name)
         return {host.name: host.address for host in others}
 
     async def _underlay_bridge(self, replica: Replica) -> str:
-        """Return the bridge that has this host's own address: ours, or one to which an administrator has given it."""
+        """Return the bridge that has the host's cluster address, whether Ovenbird or an operator put it there."""
         if self.addresses.own:
             return self.addresses.bridge_for(self.addresses.own)
-        carriers = await interfaces_with_address(self._host.address)
-        return next((name for name in carriers if name in view_of(replica).bridges), "")
+        interfaces = await interfaces_with_address(self._host.address)
+        return next((name for name in interfaces if name in view_of(replica).bridges), "")
 
     async def _prepare_gate(self) -> None:
         self._expect_flows(are_there=False)
@@ -312,11 +312,11 @@ class Chassis:
             await self._gate.prepare()
 
     async def _bring_into_service(self) -> None:
-        """Settle an ovs-vswitchd that was started or adopted; its tunnels open last."""
+        """Set up a newly started or adopted ovs-vswitchd, and open its tunnels last."""
         if self.replica is None or self._gate is None:
             return
         running = daemon.find(self.vswitchd_spec)
-        if self._released not in (None, running):  # its own monitor has started another one
+        if self._released not in (None, running):  # its monitor process has restarted it
             self._expect_flows(are_there=False)
         await self.replica.wait_until(is_settled, timeout_s=SETTLE_TIMEOUT_S)
         if self._gate.is_serving(running):
@@ -339,7 +339,7 @@ class Chassis:
             self._request_reconcile()
 
     async def _ensure_links(self) -> None:
-        """Bring links and addresses into place; safe to repeat."""
+        """Configure links and addresses. Idempotent."""
         began = time.monotonic()
         await self.addresses.place_own(self._request_reconcile)
         await self._set_links_up()
@@ -347,7 +347,7 @@ class Chassis:
         _log.info(SWITCH_READY, extra={"took_ms": round((time.monotonic() - began) * 1000)})
 
     async def _set_links_up(self) -> None:
-        # A missing uplink is reported by its measurement. It must not keep the rest of the host out of service.
+        # The health checks report a missing uplink. It must not keep the rest of the host out of service.
         uplinks = interface_indexes(self._host.uplinks.values())
         up = [*map(provider_bridge, self.addresses.host.physnets), *uplinks]
         if up:
@@ -358,14 +358,14 @@ class Chassis:
         self.addresses.recheck()
 
     async def _await_sb(self) -> None:
-        """Return when SB has a leader and ovn-northd has made SB_Global, or after the patience.
+        """Wait until SB has a leader and ovn-northd has created SB_Global, or until the timeout.
 
-        Without that row ovn-controller dies, and its monitor then waits 10 s.
+        Without that row, ovn-controller crashes, and its monitor then waits 10 s before restarting it.
         """
         remotes, tls = self._cluster.remotes(Database.SB), tls_of(self._cluster)
         try:
             async with asyncio.timeout(SB_TIMEOUT_S), Client(Database.SB.value, remotes, tls=tls) as client:
-                # A host that came back while no member can be had may have been given a copy instead.
+                # A host that restarted while no member is reachable may have been given a local copy instead.
                 while not (self._has_southbound.is_set() or await has_sb_global(client)):
                     await asyncio.sleep(SB_POLL_S)
         except TimeoutError:

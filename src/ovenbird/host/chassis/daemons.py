@@ -20,18 +20,23 @@ REALTIME_THREADS = {
     Datapath.SYSTEM: frozenset({"monitor"}),
     Datapath.NETDEV: frozenset({"monitor", "ovs-vswitchd"}),
 }
-"""Threads of ovs-vswitchd that wait for nobody: the one that sends BFD and, where the datapath is in userspace, the
-main one, which forwards. Where the kernel forwards, the main one would keep it from a processor instead (ksoftirqd is
-an ordinary thread). Nor those whose work grows with what workloads send (handler, revalidator) or never ends (pmd)."""
+"""The threads of ovs-vswitchd that get real-time priority: the one that sends BFD and, with the userspace datapath, the
+main thread, which forwards.
+
+With the kernel datapath, the main thread would starve forwarding instead (ksoftirqd is an ordinary thread). Threads
+whose load grows with workload traffic (handler, revalidator) or that never sleep (pmd) are excluded.
+"""
 USERSPACE_ONLY = "--disable-system"
-"""Option of ovs-vswitchd that keeps it from the kernel's datapath. Its unit omits it: the operator's own bridges may
-use that datapath."""
+"""The ovs-vswitchd option that disables the kernel datapath.
+
+The systemd unit omits it, because the operator's own bridges may use that datapath.
+"""
 
 _log = logging.getLogger(__name__)
 
 
 def ovs_database(layout: Layout) -> DaemonSpec:
-    """Return the server of Open vSwitch's own database. Its control socket keeps the name that ovs-appctl looks for."""
+    """Return the specification of the conf.db server. Its control socket has the name that ovs-appctl expects."""
     return DaemonSpec(
         name="ovsdb-server",
         argv=("ovsdb-server", str(layout.conf_db), f"--remote=punix:{layout.ovs_run / 'db.sock'}"),
@@ -43,7 +48,7 @@ def ovs_database(layout: Layout) -> DaemonSpec:
 
 
 def vswitchd(layout: Layout, datapath: Datapath) -> DaemonSpec:
-    """Return ovs-vswitchd."""
+    """Return the specification of ovs-vswitchd."""
     options = (USERSPACE_ONLY,) if datapath is Datapath.NETDEV else ()
     return DaemonSpec(
         name="ovs-vswitchd",
@@ -58,7 +63,10 @@ def vswitchd(layout: Layout, datapath: Datapath) -> DaemonSpec:
 
 
 def ovn_controller(cluster: Cluster, layout: Layout, *, is_gateway: bool) -> DaemonSpec:
-    """Return ovn-controller. A plain `exit` would delete the chassis and its tunnels; `--restart` keeps them."""
+    """Return the specification of ovn-controller.
+
+    A plain `exit` would delete the chassis and its tunnels; `exit --restart` keeps them.
+    """
     return DaemonSpec(
         name="ovn-controller",
         argv=("ovn-controller", *tls_options(cluster), layout.ovs_socket),
@@ -72,7 +80,7 @@ def ovn_controller(cluster: Cluster, layout: Layout, *, is_gateway: bool) -> Dae
 
 
 async def set_tls_keys(cluster: Cluster, layout: Layout) -> None:
-    """Give an ovn-controller that was started without keys the host's own, without a restart."""
+    """Configure the host's TLS keys, without a restart, for an ovn-controller that was started without any."""
     if tls := tls_of(cluster):
         files = map(str, (tls.private_key, tls.certificate, tls.ca_certificate))
         await run("ovs-vsctl", "--timeout=5", "--no-wait", f"--db={layout.ovs_socket}", "set-ssl", *files)
@@ -83,7 +91,7 @@ def _environment(layout: Layout) -> dict[str, str]:
 
 
 async def ensure_conf_db(layout: Layout) -> None:
-    """Create Open vSwitch's own database, or convert it to the installed schema and keep a copy, as ovs-ctl does."""
+    """Create conf.db, or convert it to the installed schema and keep a backup, as ovs-ctl does."""
     file = layout.conf_db.resolve()
     if not file.exists() or file.stat().st_size == 0:  # a power loss can leave it empty
         file.parent.mkdir(parents=True, exist_ok=True)

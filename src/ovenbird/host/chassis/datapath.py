@@ -1,8 +1,8 @@
-"""Chooses where this host's packets are switched, once for each boot.
+"""Chooses the host's datapath (kernel or userspace) once per boot.
 
-The userspace datapath has the host's own address on a bridge and tells the kernel to drop what arrives beside it. All
-of that ends with the next boot and not before: a host that changed its datapath while it runs would be cut off, and
-so would its workloads. So what a boot began with stays, whatever the cluster file or a new kernel module say.
+With the userspace datapath, the host's address is on a bridge and the kernel drops what arrives on the interface. Only
+a reboot undoes that, so changing the datapath at runtime would disconnect the host and its workloads. The first choice
+of a boot therefore stays, even if the configuration changes or the kernel module is loaded later.
 """
 
 from __future__ import annotations
@@ -23,34 +23,34 @@ KERNEL_MODULE = Path("/sys/module/openvswitch")
 _log = logging.getLogger(__name__)
 
 
-async def choose_datapath(wish: str, layout: Layout) -> Datapath:
-    """Return the datapath of this boot: what it began with or, before that, what the cluster file wishes."""
-    wanted = await _wanted(wish)
+async def choose_datapath(setting: str, layout: Layout) -> Datapath:
+    """Return the datapath already in use in this boot or, if there is none yet, the configured one."""
+    wanted = await _wanted(setting)
     used = _used(layout)
     if used is not None and used is not wanted:
-        hint = f"this host changes to the datapath {wanted.value} when it boots the next time"
+        hint = f"this host will switch to the {wanted.value} datapath at its next boot"
         _log.warning(KEPT, extra={"datapath": used.value, "hint": hint})
         return used
     return wanted
 
 
 def remember_datapath(datapath: Datapath, layout: Layout) -> None:
-    """Note what this boot has, before anything is switched."""
+    """Record the datapath of this boot. Call it before any packet is switched."""
     file = _file(layout)
     file.parent.mkdir(parents=True, exist_ok=True)
     file.write_text(f"{datapath.value}\n", encoding="ascii")
 
 
 def _file(layout: Layout) -> Path:
-    return layout.agent_pidfile.with_name("datapath")  # below /run, which a boot empties
+    return layout.agent_pidfile.with_name("datapath")  # under /run, which is emptied at boot
 
 
 def _used(layout: Layout) -> Datapath | None:
-    """Return the datapath that this boot has had so far; None: none that is known."""
+    """Return the datapath used so far in this boot, or None if unknown."""
     try:
         return Datapath(_file(layout).read_text(encoding="ascii").strip())
     except (OSError, ValueError):
-        # An older agent left no file; but it started ovs-vswitchd, whose options tell userspace.
+        # Older agents wrote no file, but the options of their ovs-vswitchd reveal the userspace datapath.
         running = daemon.find(daemons.vswitchd(layout, Datapath.NETDEV))
     if running is None:
         return None
@@ -61,10 +61,10 @@ def _used(layout: Layout) -> Datapath | None:
     return Datapath.NETDEV if daemons.USERSPACE_ONLY in words else None
 
 
-async def _wanted(wish: str) -> Datapath:
-    """Return "system" and "netdev" as they are; "auto" is the kernel's datapath if the kernel has one."""
-    if wish != "auto":
-        return Datapath(wish)
+async def _wanted(setting: str) -> Datapath:
+    """Resolve the setting: "auto" selects the kernel datapath if the kernel has one."""
+    if setting != "auto":
+        return Datapath(setting)
     if KERNEL_MODULE.exists():
         return Datapath.SYSTEM
     try:

@@ -1,8 +1,8 @@
-"""Keeps the host's addresses on the bridges whose ports their interfaces are.
+"""Keeps the host's IP addresses on the bridges to which their interfaces were added.
 
-The host's IP stack receives nothing on a port of Open vSwitch. That concerns every uplink that has addresses and, with
-the userspace datapath, the interface with the host's address in the cluster, which gets the bridge `br-phy` if it is
-no uplink. Such an interface becomes a port only by an `AddressMove`.
+The host's IP stack receives nothing on an Open vSwitch port. This affects every uplink that has addresses. With the
+userspace datapath it also affects the interface with the host's cluster address, which is added to `br-phy` unless it
+is an uplink. Such an interface becomes a port only through an `AddressMove`.
 """
 
 from __future__ import annotations
@@ -56,9 +56,9 @@ UPLINK_GIVEN_UP = "uplink.given_up"
 NOT_ASSERTED = "underlay.not_asserted"
 
 COMPLETE_S = 10.0
-"""How long to wait for the network manager to configure all that the interface had at its last move."""
+"""How long to wait for the network manager to configure everything that the interface had at its last move."""
 ANY_ADDRESS_S = 60.0
-"""How long to wait for the first address of an uplink that had one; it has none any more after that."""
+"""How long to wait for the first address of an uplink that had one before. After that, it is treated as having none."""
 QUIET_S, QUIET_TRIES = 0.5, 4
 """A network manager fails if the address vanishes before it has added the routes."""
 BUSY_POLL_S, IDLE_POLL_S = 0.25, 2.0
@@ -67,7 +67,7 @@ _log = logging.getLogger(__name__)
 
 
 class HostAddresses:
-    """The addresses of one chassis host. `own` is the interface with its address in the cluster, if that must move."""
+    """The addresses of one chassis host. `own` is the interface with the cluster address, if that must move."""
 
     def __init__(self, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath, own: str) -> None:
         self.own = own
@@ -80,7 +80,7 @@ class HostAddresses:
         self._addressed = {own} if own else set()
         """The interfaces that have addresses, or are expected to."""
         self._ports: set[str] = set()
-        """Of all bridges, as last seen."""
+        """The ports of all bridges, as last seen."""
         self._began_s = time.monotonic()
         self._addressed_s: dict[str, float] = {}
         """When each interface was first seen with its address."""
@@ -92,7 +92,7 @@ class HostAddresses:
 
     @classmethod
     async def prepare(cls, cluster: Cluster, host: Host, layout: Layout, datapath: Datapath) -> HostAddresses:
-        """Look at the host's interfaces, and change nothing. Raises `Refused` when the underlay is wrong."""
+        """Inspect the host's interfaces without changing anything. Raises `Refused` for a bad underlay."""
         own = await own_interface(host, layout.state_dir / "underlay.json", in_userspace=datapath is Datapath.NETDEV)
         made, state = cls(cluster, host, layout, datapath, own), await read_state()
         for name, move in made._moves.items():
@@ -106,7 +106,7 @@ class HostAddresses:
         return AddressMove(interface, self._layout, in_userspace=self._in_userspace)
 
     def _candidate_bridges(self, interface: str) -> dict[str, Path]:
-        """Return the bridges for an interface, best first, each with the file that says that it was given up."""
+        """Return an interface's candidate bridges, best first, each with the file that records a failed move."""
         is_own, folder = interface == self.own, self._layout.state_dir
         bridges = [provider_bridge(physnet) for physnet, name in self._host.uplinks.items() if name == interface]
         found = {bridge: folder / (OWN_UPLINK if is_own else f"{bridge}-given-up.json") for bridge in bridges}
@@ -121,7 +121,7 @@ class HostAddresses:
         return [each for each in found if each is not None and each.interface == interface]
 
     def bridge_for(self, interface: str) -> str:
-        """Return the bridge whose port an interface is to be; "" if all were given up."""
+        """Return the bridge that an interface should be added to, or "" if all moves failed."""
         failed = {each.file for each in self._given_up(interface)}
         return next((bridge for bridge, file in self._candidate_bridges(interface).items() if file not in failed), "")
 
@@ -130,18 +130,18 @@ class HostAddresses:
 
     @property
     def bridges(self) -> set[str]:
-        """The bridges that may get addresses of the host."""
+        """The bridges that may receive host addresses."""
         return {bridge for name in self._addressed for bridge in self._candidate_bridges(name)}
 
     @property
     def ports(self) -> list[str]:
-        """The interfaces that are ports for good, so no rollback gives them back to the kernel."""
+        """The interfaces that are permanently ports, so no rollback can return them to the kernel."""
         plain = (name for name in self.host.uplinks.values() if name not in self._addressed)
         return [*plain, *(name for name in self._moves if self._is_done(name))]
 
     @property
     def host(self) -> Host:
-        """The host as Open vSwitch is to serve it: without uplinks that were given up.
+        """The host as Open vSwitch should be configured for it: without the uplinks whose move failed.
 
         A port stays in its bridge for as long as its addresses are there.
         """
@@ -155,7 +155,7 @@ class HostAddresses:
     def wanted_switch(
         self, view: SwitchView, attached: tuple[WantedPort, ...], absent: Collection[str], southbound: str
     ) -> WantedSwitch:
-        """Return what Open vSwitch must hold. An interface with addresses is added by its move only."""
+        """Return the desired Open vSwitch configuration. An interface with addresses is added only by its move."""
         self._ports = {name for bridge in view.bridges.values() for name in bridge.ports}
         confirmed = {name: moved for name, move in self._moves.items() if self._is_done(name) and (moved := move.moved)}
         own = confirmed.get(self.own)
@@ -180,7 +180,7 @@ class HostAddresses:
         return replace(wanted, bridges=tuple(map(adjusted, wanted.bridges)))
 
     def report(self) -> dict[str, Finding]:
-        """Return the moves that were given up or are not confirmed yet, for the host's facts."""
+        """Return the failed and the unconfirmed moves, for the host report."""
         found = {}
         for name in self._moves:
             if failed := self._given_up(name):
@@ -191,7 +191,7 @@ class HostAddresses:
         return found
 
     async def take_over(self) -> None:
-        """Continue from what earlier agents moved in this boot. Call it before ports are removed from bridges."""
+        """Resume the moves that earlier agents made in this boot. Call it before removing ports from bridges."""
         async with self._lock:
             await adopt(self._layout, in_userspace=self._in_userspace)
             for folder in sorted(moves_dir(self._layout).glob("*")):
@@ -201,14 +201,14 @@ class HostAddresses:
                     forget_move(self._layout, folder.name)
 
     def recheck(self) -> None:
-        """Have `run` restore what bridges have lost, as when they are created again."""
+        """Make `run` restore any configuration that the bridges have lost, for example by being recreated."""
         self._is_stale = True
         self._changed.set()
 
-    async def place_own(self, ask: Callable[[], None]) -> None:
-        """Return when the host's own address is on its bridge, or stays on its interface; safe to repeat.
+    async def place_own(self, reconcile: Callable[[], None]) -> None:
+        """Wait until the host's cluster address is on its bridge, or is known to stay on its interface. Idempotent.
 
-        `ask` has the switch's settings applied. The other interfaces follow in `run`.
+        `reconcile` triggers a reconciliation of the switch settings. `run` handles the other interfaces.
         """
         with task_health.step(f"{self.own} to get the address {self._host.address}"):
             while self.own:
@@ -219,13 +219,13 @@ class HostAddresses:
                 except OvenbirdError as error:
                     if not self._moves[self.own].is_confirmed:
                         raise
-                    _log.warning(NOT_ASSERTED, extra={"error": str(error)})  # `run` retries, and reports it
+                    _log.warning(NOT_ASSERTED, extra={"error": str(error)})  # `run` retries and reports the error
                     return
-                ask()  # for another bridge, if one was given up
+                reconcile()  # to create another bridge if the move failed
                 await asyncio.sleep(BUSY_POLL_S)
 
-    async def run(self, ask: Callable[[], None]) -> None:
-        """Make and confirm the moves, and follow the network manager. `ask` has the switch's settings applied."""
+    async def run(self, reconcile: Callable[[], None]) -> None:
+        """Perform and confirm the moves, and follow the network manager. `reconcile` applies the switch settings."""
         self._is_stale = True
         async with asyncio.TaskGroup() as group:
             links = {*self._moves, *(bridge for name in self._moves for bridge in self._candidate_bridges(name))}
@@ -242,11 +242,11 @@ class HostAddresses:
                     services[each] = group.create_task(link_services.while_moved(*each, self._layout))
                 if (now := (self.host, self.report())) != seen:  # the watchdog and the operator act through files
                     is_busy, seen = True, now
-                    ask()
+                    reconcile()
                 await self._await_change(BUSY_POLL_S if is_busy else IDLE_POLL_S)
 
     async def _await_change(self, timeout_s: float) -> None:
-        """Return after the time, or when the IP configuration has changed and is quiet again."""
+        """Wait for the timeout, or until the IP configuration has changed and is stable again."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._changed.wait()
@@ -259,7 +259,7 @@ class HostAddresses:
             self._changed.set()
 
     async def _advance_all(self) -> bool:
-        """Take the next step for every interface; return whether nothing is left to wait for."""
+        """Take the next step for every interface; return whether all are done."""
         self._changed.clear()
         is_forced, self._is_stale, is_done = self._is_stale, False, True
         state = await read_state()
@@ -273,9 +273,9 @@ class HostAddresses:
         return is_done
 
     async def _advance(self, move: AddressMove, state: KernelState, *, is_forced: bool) -> bool:
-        """Return whether the interface's configuration is where it belongs afterwards."""
+        """Take the next step for one interface; return whether its configuration is now in the right place."""
         moved, name = move.moved, move.interface
-        bridge = self.bridge_for(name)  # after `moved`: a rollback writes its reason first
+        bridge = self.bridge_for(name)  # read after `moved`, because a rollback writes its reason first
         if moved is not None and moved.bridge != bridge:
             await move.revert()
         elif moved is not None and bridge in state.links and (is_forced or move.has_drifted(state)):
@@ -293,7 +293,7 @@ class HostAddresses:
         return moved is not None or name not in self._addressed or not self.bridge_for(name)
 
     def _is_configured(self, interface: str, config: Config) -> bool:
-        """Whether the network manager has finished; once the interface is a port, DHCP gets no answers on it."""
+        """Return whether the network manager has finished. Once the interface is a port, DHCP gets no replies on it."""
         if interface == self.own and not has_address(config, self._host.address):
             return False
         if not addresses_of(config):
@@ -308,7 +308,7 @@ class HostAddresses:
     async def _begin(self, move: AddressMove, bridge: str, state: KernelState) -> None:
         name, file = move.interface, self._candidate_bridges(move.interface)[bridge]
         config, last = config_of(state, name), last_move(self._layout, name) or LastMove()
-        # What has worked before is not refused at a boot, when nobody is there to correct it.
+        # A move that worked before is not refused at boot, when no operator is there to fix the problem.
         is_new = last.bridge != bridge and name not in self._ports
         if is_new and (reason := await self._refusal(state, name, bridge)):
             write_atomically(file, AbandonedMove(file=file, interface=name, bridge=bridge, reason=reason).to_json())
@@ -324,7 +324,7 @@ class HostAddresses:
         await move.begin(moved, [each.address for each in self._cluster.hosts if each.name != self._host.name])
 
     async def _refusal(self, state: KernelState, interface: str, bridge: str) -> str:
-        """Return what the preflight would refuse, which an uplink that is added later has not been through."""
+        """Return the preflight blockers, if any. An uplink that was added later has not had a preflight check."""
         cluster = replace(self._cluster, datapath=self._datapath.value)
         findings = await asyncio.to_thread(check_host, self.host, cluster, is_new=True)
         lockouts = [each for each in findings if each.severity is Severity.LOCKOUT and bridge in each.message]

@@ -1,4 +1,4 @@
-"""What an interface had when its configuration was last moved, which outlives a reboot."""
+"""A record of each interface's configuration at its last move, which persists across reboots."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from ovenbird.process.links import read_state
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LastMove:
-    """Tells the next boot what to wait for."""
+    """The configuration to wait for at the next boot."""
 
     bridge: str = ""
     slots: Sequence[str] = ()
     uses_ra: bool = False
 
     def is_complete(self, config: Config) -> bool:
-        """Whether the interface has all of it again."""
+        """Return whether the interface has all of its recorded configuration again."""
         return {item.slot for item in config}.issuperset(self.slots)
 
 
@@ -44,7 +44,7 @@ def last_move(layout: Layout, interface: str) -> LastMove | None:
 
 
 def forget_move(layout: Layout, interface: str) -> None:
-    """Expect nothing of an interface any more."""
+    """Delete the record of an interface."""
     _file(layout, interface).unlink(missing_ok=True)
     remembered = layout.state_dir / "underlay.json"
     if (known := read_underlay(remembered)) and known.interface == interface:
@@ -52,7 +52,7 @@ def forget_move(layout: Layout, interface: str) -> None:
 
 
 def remember_move(layout: Layout, interface: str, moved: Moved, *, mtu: int) -> None:
-    """Record a move; for the host's address in the cluster also in `underlay.json`."""
+    """Record a move. A move of the host's cluster address is also recorded in `underlay.json`."""
     config = plan.movable(permanent_config(moved))
     last = LastMove(bridge=moved.bridge, slots=[item.slot for item in config], uses_ra=moved.uses_ra)
     if last != last_move(layout, interface):
@@ -68,7 +68,7 @@ def remember_move(layout: Layout, interface: str, moved: Moved, *, mtu: int) -> 
 
 
 async def adopt(layout: Layout, *, in_userspace: bool) -> None:
-    """Take over a move that an earlier version made in this boot, which left only `underlay.json`."""
+    """Adopt a move that an earlier version made in this boot and recorded only in `underlay.json`."""
     known = read_underlay(layout.state_dir / "underlay.json")
     if known is None or known.home == known.interface:
         return
@@ -78,10 +78,10 @@ async def adopt(layout: Layout, *, in_userspace: bool) -> None:
     config = config_of(await read_state(), known.home)
     if not set(known.addresses).intersection(plan.addresses_of(config)):
         if not (in_userspace and await is_given_to_userspace(known.interface)):
-            # It was moved in earlier boots only.
+            # The move was made in an earlier boot, not in this one.
             write_atomically(_file(layout, known.interface), json.dumps(asdict(LastMove(bridge=known.home))))
             return
-        config = _config_of(known)  # the bridge went with ovs-vswitchd
+        config = _config_of(known)  # the bridge disappeared when ovs-vswitchd exited
     given_up = str(layout.state_dir / OWN_UPLINK)
     move.save(Moved(bridge=known.home, mac=known.mac, config=config, given_up=given_up, uses_ra=plan.uses_ra(config)))
 

@@ -1,4 +1,4 @@
-"""Prepares interfaces for the userspace datapath, which reads them through packet sockets beside the kernel's stack."""
+"""Prepares interfaces for the userspace datapath, which reads them through packet sockets, alongside the kernel."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ MAX_INTERFACES = 100
 _SIOCGIFADDR = 0x8915
 _RTMGRP_LINK = 1
 _RTNLGRP_IP_CONFIG = (5, 7, 8, 9, 11, 19, 32)
-"""Addresses, routes and rules of IPv4, the same of IPv6, and nexthop objects."""
+"""The rtnetlink groups for IPv4 and IPv6 addresses, routes and rules, and for nexthop objects."""
 _RTM_ADDRESS = (20, 21)
 _RTA_OIF = struct.pack("HH", 8, 4)
-"""Length and type of the attribute with the link of a route that has one next hop."""
+"""Length and type of the attribute that holds the output interface of a route with a single next hop."""
 _MESSAGE_BYTES = 1024
 
 
 async def give_to_userspace(*interfaces: str) -> None:
-    """Make interfaces ports of ovs-vswitchd alone; safe to repeat.
+    """Reserve interfaces for ovs-vswitchd. Idempotent.
 
-    The kernel still sees what arrives and would answer a second time, or let a workload talk to the host behind Open
-    vSwitch's back: so it drops all of it (nftables, netdev ingress: behind the packet socket, before the stack). And
-    it must fill in checksums when it sends (`tx off`), as nothing after ovs-vswitchd does.
+    The kernel still sees incoming packets, so it would send duplicate replies, or let a workload reach the host without
+    passing Open vSwitch. An nftables netdev ingress chain, which runs after the packet socket and before the IP stack,
+    drops them all. Checksum offload is turned off (`tx off`), because nothing after ovs-vswitchd computes checksums.
     """
     if not interfaces:
         return
@@ -50,7 +50,7 @@ async def has_checksum_offload(interface: str) -> bool:
 
 
 async def is_given_to_userspace(interface: str) -> bool:
-    """Return whether the kernel drops what arrives on an interface."""
+    """Return whether the kernel drops all packets that arrive on an interface."""
     try:
         await run("nft", "list", "chain", "netdev", NFT_TABLE, f"on-{interface}")
     except CommandFailed:
@@ -59,7 +59,7 @@ async def is_given_to_userspace(interface: str) -> bool:
 
 
 async def keep_in_userspace(*interfaces: str) -> tuple[str, ...]:
-    """Give those to userspace again whose rule somebody has taken away, and return them."""
+    """Restore the drop rule of interfaces that have lost it, and return those interfaces."""
     listed = json.loads(await run("nft", "-j", "list", "chains", "netdev"))["nftables"]
     chains = [each["chain"] for each in listed if "chain" in each]
     there = {each["name"] for each in chains if each["table"] == NFT_TABLE and each.get("policy") == "drop"}
@@ -69,12 +69,12 @@ async def keep_in_userspace(*interfaces: str) -> tuple[str, ...]:
 
 
 def has_interface(name: str) -> bool:
-    """Whether this host has an interface of that name now."""
+    """Return whether an interface with this name exists."""
     return (SYSFS / name).exists()
 
 
 def interface_indexes(names: Iterable[str]) -> dict[str, int]:
-    """Return the index of each of these interfaces that exists; one that is created again has another."""
+    """Return the index of each of these interfaces that exists. A recreated interface has a new index."""
     found = {}
     for name in names:
         with suppress(OSError):
@@ -83,19 +83,19 @@ def interface_indexes(names: Iterable[str]) -> dict[str, int]:
 
 
 def possible_uplinks(of_workloads: Collection[str]) -> tuple[str, ...] | None:
-    """Return the interfaces that Open vSwitch could take as uplinks; None if there are too many to report."""
+    """Return the interfaces that could be used as uplinks, or None if there are too many to report."""
     names = (name for _, name in socket.if_nameindex() if name != "lo" and name not in of_workloads)
     found = tuple(sorted(name for name in names if _master(name) in ("", "ovs-system")))
     return found if len(found) <= MAX_INTERFACES else None
 
 
 async def watch_links(changed: asyncio.Event) -> None:
-    """Set an event whenever an interface comes, goes or changes (rtnetlink(7)), until cancelled."""
+    """Set an event whenever an interface is added, removed or changed (rtnetlink(7)), until cancelled."""
     await _watch(_RTMGRP_LINK, changed)
 
 
 async def watch_ip_config(changed: asyncio.Event, links: Collection[str]) -> None:
-    """Set an event whenever an address, route or rule changes that may concern these links, until cancelled."""
+    """Set an event whenever an address, route or rule that may affect these links changes, until cancelled."""
 
     def matters(message: bytes) -> bool:
         indexes = [struct.pack("I", index) for index in interface_indexes(links).values()]
@@ -106,14 +106,14 @@ async def watch_ip_config(changed: asyncio.Event, links: Collection[str]) -> Non
     await _watch(sum(1 << (group - 1) for group in _RTNLGRP_IP_CONFIG), changed, matters)
 
 
-async def _watch(groups: int, changed: asyncio.Event, matters: Callable[[bytes], bool] = bool) -> None:
+async def _watch(groups: int, changed: asyncio.Event, is_relevant: Callable[[bytes], bool] = bool) -> None:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE) as events:
         events.bind((0, groups))
         while True:
             try:
-                if matters(await asyncio.get_running_loop().sock_recv(events, _MESSAGE_BYTES)):
+                if is_relevant(await asyncio.get_running_loop().sock_recv(events, _MESSAGE_BYTES)):
                     changed.set()
-            except OSError:  # ENOBUFS: events were dropped, which is a change too
+            except OSError:  # ENOBUFS: events were dropped, so assume a change
                 changed.set()
             await asyncio.sleep(0)
 
@@ -127,14 +127,14 @@ def _master(interface: str) -> str:
 
 
 def first_address(interface: str) -> str:
-    """Return an interface's first IPv4 address (netdevice(7)), "" if it has none: cheap enough to ask all the time."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking, suppress(OSError):
-        told = fcntl.ioctl(asking, _SIOCGIFADDR, struct.pack("256s", interface.encode()[:15]))
-        return socket.inet_ntoa(told[20:24])
+    """Return an interface's first IPv4 address (netdevice(7)), or "" if it has none. Cheap enough to poll."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock, suppress(OSError):
+        result = fcntl.ioctl(sock, _SIOCGIFADDR, struct.pack("256s", interface.encode()[:15]))
+        return socket.inet_ntoa(result[20:24])
     return ""
 
 
 async def return_to_kernel(name: str) -> None:
-    """Let the kernel's stack have an interface again; one that was never taken, or is gone, is no error."""
+    """Return an interface to the kernel's IP stack. It is no error if it was never taken or no longer exists."""
     with suppress(CommandFailed):
         await run("nft", "delete", "chain", "netdev", NFT_TABLE, f"on-{name}")

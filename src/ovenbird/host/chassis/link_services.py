@@ -1,9 +1,9 @@
 """Keeps an interface's DNS settings and DHCP lease working while its addresses are on a bridge.
 
-The network manager keeps the interface, and its configuration is not edited. What it has set up there is saved as shell
-scripts in /run/ovenbird/links/INTERFACE/, which set up the same for the bridge in `$1`. A script stays when the manager
-drops a setting, as it does when it receives no DHCP replies. Nothing that they set up depends on the agent, and
-nothing outlasts a reboot.
+The network manager still owns the interface, and its configuration is not edited. Its settings are saved as shell
+scripts in /run/ovenbird/links/INTERFACE/, which apply the same settings to the bridge given in `$1`. A script is kept
+when the manager drops a setting, as it does when it receives no DHCP replies. The result does not depend on the agent
+and does not survive a reboot.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _SOURCES = (
 _DHCPCD = "10-dhcpcd.sh"
 _NETWORK_MANAGER = "40-network-manager.sh"
 _ACTIVE = "bridge"
-"""File that a rollback deletes. The scripts stay for the next move: the manager may have no lease by then."""
+"""A file that a rollback deletes. The scripts are kept for the next move: the manager may have no lease by then."""
 
 _applying = asyncio.Lock()
 _log = logging.getLogger(__name__)
@@ -52,7 +52,7 @@ _log = logging.getLogger(__name__)
 
 async def before_move(interface: str, bridge: str, layout: Layout) -> Sequence[Sequence[str]]:
     """Save the interface's settings, and return the commands that undo `after_move`; any of them may fail."""
-    if not unit.are_enabled():  # a lab's host shares systemd and the resolver with the machine
+    if not unit.are_enabled():  # a lab host shares systemd and the resolver with the real machine
         return ()
     await _save(interface, layout)
     if read_lease(interface) is not None:
@@ -73,7 +73,7 @@ async def after_move(interface: str, bridge: str, layout: Layout) -> None:
 
 
 async def while_moved(interface: str, bridge: str, layout: Layout) -> None:
-    """Follow the manager: it may set DNS servers or store a lease some time after the address."""
+    """Track the network manager, which may set DNS servers or store a lease some time after the address."""
     applied: list[int] = []
     while unit.are_enabled():
         await asyncio.sleep(POLL_S)
@@ -88,7 +88,7 @@ async def while_moved(interface: str, bridge: str, layout: Layout) -> None:
 
 
 async def after_return(interface: str, bridge: str, layout: Layout) -> None:
-    """Leave DNS and the lease to the manager again."""
+    """Return DNS and the lease to the network manager."""
     if unit.are_enabled():
         for command in _undo(interface, bridge, layout):
             with suppress(OvenbirdError):
@@ -96,7 +96,7 @@ async def after_return(interface: str, bridge: str, layout: Layout) -> None:
 
 
 def _undo(interface: str, bridge: str, layout: Layout) -> Iterator[tuple[str, ...]]:
-    """Yield the commands. Copies of DNS settings that the manager has dropped stay."""
+    """Yield the undo commands. Copies of DNS settings that the manager has dropped are kept."""
     directory = _directory(interface, layout)
     yield ("rm", "-f", str(directory / _ACTIVE))
     yield ("systemctl", "stop", _dhcp_unit(interface))
@@ -116,7 +116,7 @@ async def _save(interface: str, layout: Layout) -> None:
     if (lease := read_lease(interface)) is not None:
         scripts["30-lease.sh"] = _renewal(interface, lease)
         if lease.client is Client.DHCPCD:
-            # It answers each removal of its address with a new request, and would do so forever.
+            # dhcpcd requests a new lease each time its address is removed, and would do so forever.
             scripts[_DHCPCD] = f"dhcpcd --exit {quote(interface)} || true"
             scripts["40-resolv.conf.sh"] = _resolv_conf()
     if (lease and lease.client is Client.NETWORK_MANAGER) or Path(_nm_conf(interface)).exists():
@@ -134,7 +134,7 @@ async def _apply(interface: str, bridge: str, layout: Layout) -> None:
 
 
 def _renewal(interface: str, lease: Lease) -> str:
-    """Return the script that runs a DHCP client on the bridge. That only holds the lease; it configures nothing."""
+    """Return the script that runs a DHCP client on the bridge. The client only renews the lease."""
     name = quote(_dhcp_unit(interface))
     description = f'"DHCP lease of client {lease.client_id} on $1"'
     options = ["-f", "-s", "/bin/true", "-x", f"0x3d:{lease.client_id}"]
@@ -186,7 +186,7 @@ async def _network_manager(interface: str) -> str:
     """Return the script that makes NetworkManager's DNS settings global, so that they outlast its lease."""
     try:
         shown = await run("nmcli", "--terse", "--escape=no", "--fields=IP4,IP6", "device", "show")
-    except CommandFailed:  # it is being restarted
+    except CommandFailed:  # NetworkManager is restarting
         return ""
     servers, domains = (
         ",".join(dict.fromkeys(re.findall(rf"^IP[46]\.(?:{field})\[\d+\]:(\S+)", shown, re.MULTILINE)))

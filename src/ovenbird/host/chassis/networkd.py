@@ -29,7 +29,7 @@ _log = logging.getLogger(__name__)
 
 
 async def keep_off_bridges(host: Host, layout: Layout) -> None:
-    """Declare the links unmanaged that the operator's files would match by accident. Call it before they exist."""
+    """Mark as unmanaged the links that the operator's files would match by accident. Call it before they exist."""
     if not unit.are_enabled():
         return
     bridges = (
@@ -55,13 +55,13 @@ async def keep_off_bridges(host: Host, layout: Layout) -> None:
     except OSError as error:
         _log.warning(NETWORKD_NOT_CONFIGURED, extra={"file": str(own), "error": str(error)})
         return
-    with suppress(OvenbirdError):  # networkctl would start a networkd that does not run
+    with suppress(OvenbirdError):  # networkctl would start networkd if it is not running
         await run("systemctl", "--quiet", "is-active", "systemd-networkd")
         await run("networkctl", "reload")
 
 
 def matched_by_accident(links: Sequence[str], files: Iterable[str]) -> list[str]:
-    """Return the links that one of these .network files may match, and that none of them names."""
+    """Return the links that one of these .network files may match although none of them names the link."""
     patterns = [pattern for text in files for pattern in _name_patterns(text)]
     return [link for link in links if link not in patterns and any(fnmatchcase(link, one) for one in patterns)]
 

@@ -1,11 +1,11 @@
-"""Pauses one host's ovn-controller for a moment, and makes sure that it goes on.
+"""Pauses the host's ovn-controller briefly, and guarantees that it is resumed.
 
-Paused by its control command `debug/pause` its flows stay as they are, BFD and what ovs-vswitchd does go on, and so
-does its thread that answers ARP and DHCP. What it missed meanwhile it does not look at again by itself, so it is told
-to compute everything anew afterwards: one that was only resumed would answer for a router for ever.
+After `debug/pause`, the flows stay unchanged, while BFD, ovs-vswitchd and the thread that answers ARP and DHCP keep
+running. ovn-controller does not process the changes that it missed, so a full recompute is requested after resuming.
+Without it, ovn-controller would keep answering for a router that has moved.
 
-A paused ovn-controller is as good as a dead one. So a process of its own resumes it even if this agent is killed, and
-an agent that starts resumes it first.
+A paused ovn-controller is effectively dead. A separate watchdog process therefore resumes it even if the agent is
+killed, and a starting agent resumes it first.
 """
 
 from __future__ import annotations
@@ -25,35 +25,35 @@ from ovenbird.process.daemon import DaemonSpec
 NOT_PAUSED = "controller.not_paused"
 NOT_RESUMED = "controller.not_resumed"
 RECOMPUTE = "inc-engine/recompute"
-"""Command of ovn-controller: compute everything anew."""
+"""The ovn-controller command for a full recompute."""
 PAUSE, RESUME, STATUS = "debug/pause", "debug/resume", "debug/status"
 WATCHDOG_S = 5
-"""After so long the process of its own resumes ovn-controller; whoever pauses it must be done by then."""
+"""The watchdog resumes ovn-controller after this time, so the caller must be done by then."""
 PAUSE_TIMEOUT_S = 0.3
 RETRY_S = 0.2
 RESUME_TIMEOUT_S = 2.0
-"""How long one that does not answer is told again and again to go on."""
+"""How long to retry resuming an ovn-controller that does not respond."""
 
 _log = logging.getLogger(__name__)
 
 
 @asynccontextmanager
 async def paused(controller: DaemonSpec) -> AsyncIterator[bool]:
-    """Pause ovn-controller while the block runs; yields whether it is: one that does not answer is left as it is."""
-    rescue = await _start_watchdog(controller)
+    """Pause ovn-controller while the block runs. Yields False if it did not respond to the pause command."""
+    watchdog = await _start_watchdog(controller)
     try:
         yield await _pause(controller)
     finally:
         if await resume(controller):
             with suppress(ProcessLookupError):
-                os.killpg(rescue.pid, signal.SIGKILL)
-        await rescue.wait()
+                os.killpg(watchdog.pid, signal.SIGKILL)
+        await watchdog.wait()
 
 
 async def resume(controller: DaemonSpec) -> bool:
-    """Let it go on, and have everything computed anew: in this order, a paused one forgets that it was asked to.
+    """Resume ovn-controller, then request a recompute; return whether it received both commands.
 
-    Returns whether it has been told.
+    The order matters: a paused ovn-controller discards the recompute request.
     """
     deadline_s = time.monotonic() + RESUME_TIMEOUT_S
     while True:
@@ -61,7 +61,7 @@ async def resume(controller: DaemonSpec) -> bool:
             await daemon.appctl(controller, RESUME)
             await daemon.appctl(controller, RECOMPUTE)
         except (OvsdbError, OSError) as error:
-            # One that has ended meanwhile starts anew, and is not paused.
+            # If it has exited in the meantime, its replacement starts unpaused.
             if time.monotonic() > deadline_s:
                 _log.error(NOT_RESUMED, extra={"error": str(error)})
                 return False
@@ -71,7 +71,7 @@ async def resume(controller: DaemonSpec) -> bool:
 
 
 async def resume_if_paused(controller: DaemonSpec) -> None:
-    """Resume what an earlier agent left paused."""
+    """Resume ovn-controller if an earlier agent left it paused."""
     with suppress(OvsdbError, OSError):
         if (await daemon.appctl(controller, STATUS)).strip() == "paused":
             await resume(controller)
@@ -87,7 +87,7 @@ async def _pause(controller: DaemonSpec) -> bool:
 
 
 async def _start_watchdog(controller: DaemonSpec) -> asyncio.subprocess.Process:
-    """Start what resumes ovn-controller if this agent does not live to do it."""
+    """Start a process that resumes ovn-controller if this agent dies first."""
     running = daemon.find(controller)
     control = controller.control.replace("{pid}", str(running.pid) if running else "none")
     ask = "ovs-appctl --timeout=5 --target"

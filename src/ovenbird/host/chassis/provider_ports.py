@@ -1,8 +1,8 @@
-"""Keeps hosts of a physical network away from this host's services, which its provider bridges would lead them to.
+"""Blocks access from physical networks to this host's services through its provider bridges.
 
-A bridge of Open vSwitch has a port of its own in the host's stack, with an IPv6 address that the kernel made and ARP
-for any of the host's addresses. Nothing but ICMP, neighbor discovery included, comes in by it until an administrator
-gives it an address: from then on it is an interface like the host's others, and theirs to filter.
+Each Open vSwitch bridge has an internal port in the host's IP stack, which gets an automatic IPv6 address and answers
+ARP for any of the host's addresses. Only ICMP, including neighbor discovery, is accepted on that port. Once an operator
+assigns it an address, it is an ordinary interface, and filtering it is the operator's job.
 """
 
 from __future__ import annotations
@@ -19,25 +19,28 @@ IF_INET6 = Path("/proc/net/if_inet6")
 ARP_IGNORE = "/proc/sys/net/ipv4/conf/{}/arp_ignore"
 _GLOBAL = "00"
 _PERMANENT = 0x80
-"""Flag of an address that no router's advertisement has made (IFA_F_PERMANENT)."""
+"""The flag of an address that did not come from a router advertisement (IFA_F_PERMANENT)."""
 
 
 class ProviderPorts:
-    """The own ports of one host's provider bridges."""
+    """The internal ports of one host's provider bridges."""
 
     def __init__(self, bridges: Iterable[str], own_address: str) -> None:
-        """`own_address`: the host's in the cluster, which stays reachable wherever it lies."""
+        """`own_address` is the host's cluster address, which must stay reachable on any interface."""
         self._bridges = tuple(sorted(bridges))
         self._own = ip_address(own_address)
         self._closed: tuple[str, ...] | None = None
         self._table = ManagedTable("inet", "ovenbird")
 
     async def reconcile(self, *, is_filtered: bool) -> None:
-        """Filter what has no address; `is_filtered`: nobody changed the packet filter. Raises `OvenbirdError`."""
+        """Filter the bridges that have no address. Raises `OvenbirdError`.
+
+        `is_filtered` means that the nftables ruleset has not changed since the last call.
+        """
         closed = tuple(name for name in self._bridges if not _has_address(name, self._own))
         for name in closed:
             setting = Path(ARP_IGNORE.format(name))
-            with suppress(FileNotFoundError):  # ovs-vswitchd is away; it makes userspace's ports anew
+            with suppress(FileNotFoundError):  # ovs-vswitchd is down; it recreates userspace ports when it starts
                 if setting.read_text(encoding="ascii").strip() == "0":
                     setting.write_text("1\n", encoding="ascii")
         if not self._bridges or (is_filtered and closed == self._closed):
@@ -47,7 +50,7 @@ class ProviderPorts:
 
 
 def _chains(bridges: Iterable[str]) -> str:
-    """Return the chains of nft(8); the host does not forward either what comes from there."""
+    """Return the nft(8) chains that drop both input and forwarded traffic from these bridges."""
     names = [f'        iifname "{name}"' for name in bridges]
     return "\n".join(
         (
@@ -64,7 +67,7 @@ def _chains(bridges: Iterable[str]) -> str:
 
 
 def _has_address(interface: str, own: IPv4Address | IPv6Address) -> bool:
-    """Whether somebody gave an interface an address: any of IPv4, or one of IPv6 that is not the kernel's own."""
+    """Return whether an interface was assigned an address: any IPv4 one, or a non-automatic IPv6 one."""
     if first_address(interface):
         return True
     with suppress(OSError):

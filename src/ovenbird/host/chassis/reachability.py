@@ -1,4 +1,4 @@
-"""Whether a host still reaches others through a link once its addresses have moved there. Changes nothing."""
+"""Checks whether a host still reaches its peers through a link after its addresses moved there. Read-only."""
 
 from __future__ import annotations
 
@@ -11,24 +11,27 @@ from ovenbird.process.command import run
 
 PING_TIMEOUT_S = 0.5
 MAX_PEERS = 8
-"""Of each kind of witness, so many are asked: one answer is enough."""
+"""The maximum number of peers of each kind to probe. One reply is enough."""
 BY_PING, BY_NEIGHBOUR = "ping", "ARP or neighbour discovery"
 
 Responders = dict[str, list[str]]
-"""How they answered, per IP version -> addresses. Of each entry, one must answer the same way after the move."""
+"""IP version and probe method -> addresses that responded.
+
+After the move, one address of each entry must respond again.
+"""
 
 
 async def find_responders(link: str, gateways: Sequence[str], hosts: Sequence[str]) -> Responders:
-    """Return who answers through a link now: its gateways and the cluster's hosts or, failing that, its neighbours.
+    """Return the peers that respond through a link: its gateways and cluster hosts or, failing that, any neighbors.
 
-    Many gateways of rented servers ignore ping, but every gateway answers ARP.
+    The gateways of hosting providers often ignore ping, but every gateway answers ARP.
     """
-    asked = list(dict.fromkeys([*gateways[:MAX_PEERS], *hosts[:MAX_PEERS]]))
-    pinged = await _ping_all(link, asked)
+    targets = list(dict.fromkeys([*gateways[:MAX_PEERS], *hosts[:MAX_PEERS]]))
+    pinged = await _ping_all(link, targets)
     reachable = await _reachable(link)
-    resolved = [one for one in reachable if one in asked]
+    resolved = [one for one in reachable if one in targets]
     if not (pinged or resolved):
-        resolved = reachable[:MAX_PEERS]  # such as the operator's own machine
+        resolved = reachable[:MAX_PEERS]  # for example, the operator's own machine
     found = {}
     for version in (4, 6):
         for how, answered in ((BY_PING, pinged), (BY_NEIGHBOUR, resolved)):
@@ -38,20 +41,20 @@ async def find_responders(link: str, gateways: Sequence[str], hosts: Sequence[st
     return found
 
 
-async def unresponsive(link: str, witnesses: Responders) -> Responders:
-    """Return the entries of which nobody answers through a link."""
-    pinged = await _ping_all(link, (one for addresses in witnesses.values() for one in addresses))
+async def unresponsive(link: str, responders: Responders) -> Responders:
+    """Return the entries in which no address responds through a link."""
+    pinged = await _ping_all(link, (one for addresses in responders.values() for one in addresses))
     resolved = await _reachable(link)
     return {
         how: addresses
-        for how, addresses in witnesses.items()
+        for how, addresses in responders.items()
         if set(addresses).isdisjoint(pinged if how.endswith(BY_PING) else (*pinged, *resolved))
     }
 
 
 async def _ping_all(link: str, addresses: Iterable[str]) -> list[str]:
     async def answers(address: str) -> bool:
-        try:  # bound to the link: an answer through another one proves nothing
+        try:  # bind to the link: a reply through another link proves nothing
             await run(
                 "ping", "-nq", "-c", "1", "-W", str(PING_TIMEOUT_S), "-I", link, address, timeout_s=PING_TIMEOUT_S + 3
             )
@@ -59,11 +62,11 @@ async def _ping_all(link: str, addresses: Iterable[str]) -> list[str]:
             return False
         return True
 
-    asked = tuple(addresses)
-    return [one for one, yes in zip(asked, await asyncio.gather(*map(answers, asked)), strict=True) if yes]
+    targets = tuple(addresses)
+    return [one for one, yes in zip(targets, await asyncio.gather(*map(answers, targets)), strict=True) if yes]
 
 
 async def _reachable(link: str) -> list[str]:
-    """Return the neighbours that have answered lately; a packet to a stale one starts `delay`, then a probe."""
+    """Return the neighbors that responded recently. A packet to a stale one starts `delay`, then a probe."""
     shown = await run("ip", "-json", "neighbour", "show", "dev", link, "nud", "reachable", "nud", "delay")
     return [one["dst"] for one in json.loads(shown)]

@@ -1,7 +1,7 @@
-"""Tells when a SB that was built anew may be given to ovn-controller.
+"""Decides when ovn-controller may connect to a recreated SB database.
 
-After the loss of all central hosts the new databases are empty until somebody restores a backup. ovn-controller would
-take away every flow for which it finds nothing there; left alone, it goes on with those of the old SB.
+After the loss of all central hosts, the new databases are empty until a backup is restored. If ovn-controller connected
+then, it would delete every flow that the new SB lacks. While it stays disconnected, it keeps the old flows.
 """
 
 from __future__ import annotations
@@ -12,23 +12,23 @@ from collections.abc import Callable, Collection
 from ovenbird.ovsdb import Client, OvsdbError, Transaction
 
 MAX_PORTS_CHECKED = 20
-"""Any of so many ports is enough: they come back together."""
+"""Finding any one of this many ports is enough, because they are restored together."""
 PORTS_TIMEOUT_S = 60.0
-"""What is newer than the backup never comes back: then any content will do, after so long."""
+"""Ports that are newer than the backup never reappear. After this time, an SB with any network is accepted."""
 QUERY_S = 2.0
 
 
 class RebuiltSouthbound:
-    """A SB that was built anew, as one host sees it."""
+    """One host's view of a recreated SB database."""
 
     def __init__(self, served: Callable[[], Collection[str]]) -> None:
-        """Take in `served`: the logical ports that this host forwards for."""
+        """Take `served`, which returns the logical ports that this host forwards for."""
         self._served = served
         self._filled_s: float | None = None
-        """Since when it has had networks."""
+        """When the new SB was first seen to contain networks."""
 
     async def has_local_ports(self, client: Client) -> bool:
-        """Whether ovn-controller loses nothing by it."""
+        """Return whether ovn-controller can switch to the new SB without losing flows."""
         if not await has_sb_global(client):
             self._filled_s = None
             return False
@@ -53,7 +53,7 @@ class RebuiltSouthbound:
 
 
 async def has_sb_global(client: Client) -> bool:
-    """Whether ovn-northd has made SB_Global: ovn-controller 23.03.1 dies of SIGSEGV on a SB without that row."""
+    """Return whether ovn-northd has created SB_Global. Without it, ovn-controller 23.03.1 crashes with SIGSEGV."""
     txn = Transaction()
     txn.select("SB_Global", columns=["nb_cfg"])
     try:

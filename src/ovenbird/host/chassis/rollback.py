@@ -1,6 +1,6 @@
-"""The shell script that gives an interface its IP configuration back, and the watchdog that runs it.
+"""The shell script that restores an interface's IP configuration, and the watchdog that runs it.
 
-Both need neither the agent nor Python. The watchdog runs the script unless the move is confirmed in time.
+Neither depends on the agent or on Python. The watchdog runs the script unless the move is confirmed in time.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from ovenbird.process.command import run
 
 CONFIRM_TIMEOUT_S = 60
 LOCK_S = 10
-"""How long the script waits for an agent that is changing something; one that hangs must not block it."""
+"""How long the script waits for the agent's lock. A hung agent must not block the rollback."""
 SCRIPT_S = 60.0
 _LOCK_POLL_S = 0.05
 _PATH = "PATH=$PATH:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -36,17 +36,17 @@ exec sh "${0%/*}/rollback.sh" "$1"
 
 
 def moves_dir(layout: Layout) -> Path:
-    """Return the folder with one folder per moved interface. It is below /run: no move outlives a boot."""
+    """Return the directory with one subdirectory per moved interface. It is under /run: no move survives a reboot."""
     return layout.agent_pidfile.with_name("moved")
 
 
 def _spare(given_up: Path) -> Path:
-    """Return the file that the script renames to record a failure, which works on a full disk too."""
+    """Return the file that the script renames to record a failure, which works even on a full disk."""
     return Path(f"{given_up}.spare")
 
 
 def script_of(commands: Iterable[Sequence[str]]) -> str:
-    """Return commands for sh(1), which continues after one that fails."""
+    """Return the commands as an sh(1) script that continues after a failed command."""
     return "".join(f"{shlex.join(command)}\n" for command in commands)
 
 
@@ -65,7 +65,7 @@ class Rollback:
         lock, marker, moved = (shlex.quote(str(path)) for path in (self._lock, given_up, self.moved))
         lines = (
             "#!/bin/sh",
-            f"# Gives {self.folder.name} its IP configuration back. $1 is the file of an unconfirmed move, if any.",
+            f"# Restores the IP configuration of {self.folder.name}. $1 is the file of an unconfirmed move, if any.",
             _PATH,
             f"exec 9> {lock}",
             f"flock --wait {LOCK_S} 9",
@@ -75,8 +75,8 @@ class Rollback:
         write_atomically(self._script, "\n".join(lines))
 
     async def arm(self, failure: AbandonedMove) -> None:
-        """Start the watchdog, which records that failure."""
-        name = f"{time.monotonic_ns()}"  # the watchdog of an earlier move must not take it for its own
+        """Start the watchdog, which records `failure` if it rolls back."""
+        name = f"{time.monotonic_ns()}"  # unique, so that the watchdog of an earlier move ignores this file
         pending, watchdog = self.folder / f"{name}.pending", self.folder / "watchdog.sh"
         write_atomically(_spare(failure.file), "")
         write_atomically(pending, failure.to_json())
@@ -95,25 +95,25 @@ class Rollback:
         return next(self.folder.glob("*.pending"), None)
 
     def disarm(self, given_up: Path) -> None:
-        """End the watchdog; the caller holds the lock."""
+        """Stop the watchdog. The caller must hold the lock."""
         if pending := self.pending:
             pending.unlink(missing_ok=True)
         _spare(given_up).unlink(missing_ok=True)
 
     async def run(self, failure: AbandonedMove | None = None) -> None:
-        """Run the script now: for a pending move that failed, or without a failure for one that is not pending."""
+        """Run the script now: with `failure` for a pending move that failed, without it for a confirmed move."""
         arguments = []
         if failure is not None:
             async with self.locked():
                 if (pending := self.pending) is None:
-                    return  # the watchdog came first
+                    return  # the watchdog has already rolled back
                 write_atomically(pending, failure.to_json())
             arguments.append(str(pending))
         await run("sh", str(self._script), *arguments, timeout_s=SCRIPT_S)
 
     @asynccontextmanager
     async def locked(self) -> AsyncIterator[None]:
-        """Keep the script from running meanwhile; if it runs, wait for its end."""
+        """Prevent the script from running during the block. If it is running, wait for it to finish."""
         self.folder.mkdir(parents=True, exist_ok=True)
         with self._lock.open("w") as lock:
             while True:

@@ -1,9 +1,9 @@
-"""Keeps SB within a host's reach: on gateways also with the central tier away, and after SB was built anew.
+"""Keeps SB available to ovn-controller: on gateways while the central hosts are down, and after SB is recreated.
 
-A gateway's ovn-controller talks to the members itself. Beside it runs a relay of SB that nobody but this agent reads:
-it holds all of SB in memory. When no member can be had, SB is copied out of the relay into a file, served from there,
-and ovn-controller is pointed to it; when a member is back, to the members again (docs/adr/0006-southbound-copy.md).
-It must never write to the relay, nor let ovn-controller near a SB that is empty.
+A gateway's ovn-controller normally connects directly to the SB members. A local SB relay, which only this agent reads,
+holds all of SB in memory. When no member is reachable, the agent copies the relay's contents to a file, serves that
+copy, and points ovn-controller to it until a member is back (docs/adr/0006-southbound-copy.md). The agent never writes
+to the relay, and never points ovn-controller to an empty SB.
 """
 
 from __future__ import annotations
@@ -36,25 +36,25 @@ REBUILT = "southbound.rebuilt"
 POLL_S = 0.25
 COPY_TIMEOUT_S = 30.0
 RETRY_S = 2.0
-"""After a copy that could not be made."""
+"""Delay before retrying a failed copy."""
 PROBE_MS = 2500
-"""Members that are silent for twice this are lost: sooner than for ovn-controller (10 s), later than a long commit."""
+"""A member is considered down after twice this time: sooner than by ovn-controller (10 s), later than a long commit."""
 UNRESPONSIVE_S = 2.0
-"""The client asks a server that says nothing after one second, and a live one answers at once."""
+"""The client probes an idle server after one second, and a live server responds immediately."""
 SB_GLOBAL_QUERY = '["OVN_Southbound", {"op": "select", "table": "SB_Global", "where": [], "columns": ["nb_cfg"]}]'
 
 _log = logging.getLogger(__name__)
 
 
 def relay_spec(cluster: Cluster, layout: Layout) -> DaemonSpec:
-    """Return the relay of SB (ovsdb-server(1), "relay:"). Its socket is root's alone: it would forward writes."""
+    """Return the specification of the SB relay (ovsdb-server(1)). Only root may use its socket: it forwards writes."""
     stem = layout.southbound_relay
     source = f"relay:{Database.SB.value}:{','.join(cluster.daemon_remotes(Database.SB))}"
     return replace(_server("ovnsb_relay", source, str(stem), layout, tls_options(cluster)), restart_on_change=True)
 
 
 def copy_spec(layout: Layout) -> DaemonSpec:
-    """Return the server of the copy."""
+    """Return the specification of the server for the local copy."""
     return _server("ovnsb_copy", str(layout.southbound_copy_file), str(layout.southbound_copy), layout)
 
 
@@ -69,7 +69,7 @@ def _server(name: str, database: str, stem: str, layout: Layout, options: tuple[
 
 
 class Southbound:
-    """One host's way to SB. `use` points ovn-controller to a remote, "" being the members."""
+    """One host's access to SB. `use` points ovn-controller to a remote; "" selects the members."""
 
     def __init__(
         self,
@@ -82,7 +82,7 @@ class Southbound:
         served: Callable[[], Collection[str]],
         news: asyncio.Event,
     ) -> None:
-        """Take in `served`: the logical ports that this host forwards for."""
+        """Take `served`, which returns the logical ports that this host forwards for."""
         self._cluster = cluster
         self._layout = layout
         self._controller = controller
@@ -97,24 +97,24 @@ class Southbound:
         self._members: Client | None = None
         self._relayed: Client
         self._filled: daemon.Running | None = None
-        """The relay that was seen to hold SB."""
+        """The relay process that is known to hold SB."""
         self._had_members = False
         self._changed_s = time.monotonic()
         self._report: SouthboundReport | None = None
         if is_gateway and daemon.find(self._copy.spec) is not None:
-            # The agent alone was started again: nothing has changed for ovn-controller.
+            # Only the agent was restarted; ovn-controller is still using the copy.
             self._switch_to(Path.COPY)
 
     @property
     def specs(self) -> tuple[DaemonSpec, ...]:
-        """Daemons that should run now."""
+        """The daemons that should be running now."""
         if not self._is_gateway:
             return ()
         return (self._relay.spec, self._copy.spec) if self._path is Path.COPY else (self._relay.spec,)
 
     @property
     def is_alive(self) -> bool:
-        """Whether what ovn-controller was given as SB gives signs of life; a member that went silent may hold it up."""
+        """Whether ovn-controller's SB server is responsive. An unresponsive member can stall ovn-controller."""
         if self._path is Path.COPY:
             return self._copy.up.is_set()
         session = self._members.session if self._members is not None else None
@@ -122,15 +122,15 @@ class Southbound:
 
     @property
     def on_members(self) -> bool:
-        """Whether ovn-controller is given SB by the members, and not by a copy of before."""
+        """Whether ovn-controller uses the SB members rather than the local copy."""
         return self._path is Path.MEMBERS
 
     def report(self) -> SouthboundReport | None:
-        """Return what a gateway's facts hold of it; None on other hosts."""
+        """Return the state for a gateway's host report; None on other hosts."""
         return self._report
 
     async def run(self) -> None:
-        """Keep it until cancelled."""
+        """Manage the SB connection until cancelled."""
         remotes = self._cluster.remotes(Database.SB)
         relay = f"unix:{self._layout.southbound_relay}.sock"
         name = Database.SB.value
@@ -150,7 +150,7 @@ class Southbound:
                 await asyncio.sleep(POLL_S)
 
     async def _run_relay(self, members: Client) -> None:
-        """Start it when a member answers: one that finds none asks again after ever longer pauses."""
+        """Start the relay once a member responds. A relay that finds no member reconnects with a growing backoff."""
         if daemon.find(self._relay.spec) is None:
             await members.session_after(None)
         await self._relay.run()
@@ -197,10 +197,10 @@ class Southbound:
             self._report = report
             self._news.set()
 
-    # The copy.
+    # The local copy.
 
     async def _make_copy(self) -> None:
-        """Write what the relay holds into the file, whole or not at all."""
+        """Write the relay's contents to the file atomically."""
         file = self._layout.southbound_copy_file
         unfinished = file.with_suffix(".unfinished")
         began = time.monotonic()
@@ -208,7 +208,7 @@ class Southbound:
         await write_snapshot(relay, Database.SB.value, unfinished, timeout_s=COPY_TIMEOUT_S)
         answer = await run("ovsdb-tool", "query", str(unfinished), SB_GLOBAL_QUERY, timeout_s=COPY_TIMEOUT_S)
         if "nb_cfg" not in answer:
-            raise OvenbirdError("the relay holds an empty SB", code="empty_southbound", evidence=answer[:200])
+            raise OvenbirdError("the SB relay is empty", code="empty_southbound", evidence=answer[:200])
         unfinished.rename(file)
         took_ms = round(1000 * (time.monotonic() - began))
         _log.warning(COPY_TAKEN, extra={"bytes": file.stat().st_size, "took_ms": took_ms})
@@ -221,7 +221,7 @@ class Southbound:
         self._switch_to(Path.COPY)
 
     async def _leave_copy(self) -> None:
-        """Point ovn-controller to the members, then end the copy: what it wrote there it writes to them again."""
+        """Point ovn-controller to the members, then stop the copy. ovn-controller repeats its writes there."""
         self._switch_to(Path.MEMBERS)
         if self._copy_task is not None:
             self._copy_task.cancel()
@@ -238,14 +238,14 @@ class Southbound:
         self._path = path
         self._use(f"unix:{self._layout.southbound_copy}.sock" if path is Path.COPY else "")
 
-    # A SB that was built anew.
+    # A recreated SB.
 
     async def _members_usable(self, client: Client) -> bool:
-        """Whether ovn-controller may talk to the members; one that was given SB's copy keeps that until it may.
+        """Return whether ovn-controller may use the members. Until then, it stays on the local copy if it has one.
 
-        If SB was built anew, ovn-controller and the relay forget the indexes of the old one, or they would refuse it as
-        stale for ever (ovn-controller(8), `sb-cluster-state-reset`). Until the new one has what they serve, they go on
-        with the old.
+        If SB was recreated, ovn-controller and the relay must forget the old Raft index, or they would reject the new
+        database as stale forever (ovn-controller(8), `sb-cluster-state-reset`). They keep the old data until the new SB
+        contains this host's ports.
         """
         cid = client.server.cid if client.server is not None else ""
         file = self._layout.southbound_cluster

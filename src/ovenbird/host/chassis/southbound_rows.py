@@ -1,9 +1,8 @@
-"""One copy of the rows of SB that a gateway's agent follows, for all of its parts: one connection, one set of rows.
+"""A read-only SB replica that all tasks of a gateway's agent share.
 
-It asks for what is to be announced (`host/gateway/announcer.py`), who belongs to which group
-(`host/gateway/membership.py`), what nobody claims (`host/gateway/unclaimed.py`) and what others do
-(`host/gateway/stale_flows.py`), not for logical flows. While SB is away, what was there at last stays. Must never
-write.
+It monitors the addresses to announce (`host/gateway/announcer.py`), HA chassis group membership and unclaimed ports
+(`host/gateway/recompute.py`), and other gateways' claims (`host/gateway/stale_flows.py`), but no logical flows. While
+SB is unreachable, it keeps the last known rows.
 """
 
 from __future__ import annotations
@@ -27,12 +26,12 @@ TABLES = {
 }
 CLAIMED, PINNED = "chassisredirect", "l3gateway"
 KINDS = ("patch", PINNED, "localnet", CLAIMED)
-"""Types of the bindings that say what is to be announced, and where; and who carries a router."""
+"""The Port_Binding types that define what to announce, on which network, and where a router is active."""
 WHERE = {"Port_Binding": [("type", "==", kind) for kind in KINDS]}
 
 
 class SouthboundRows:
-    """The rows. `run` keeps them; `changes` tells of each change."""
+    """The shared replica. `run` maintains it, and `changes` yields it after each change."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -40,7 +39,7 @@ class SouthboundRows:
         self._there = asyncio.Event()
 
     async def run(self) -> None:
-        """Keep them until cancelled."""
+        """Maintain the replica until cancelled."""
         remotes, tls = self._cluster.remotes(Database.SB), tls_of(self._cluster)
         async with (
             Client(Database.SB.value, remotes, tls=tls, leader_only=False) as client,
@@ -54,7 +53,7 @@ class SouthboundRows:
                 self._there.clear()
 
     def claimed_by(self, chassis: str) -> frozenset[str]:
-        """Return the routers' ports that a chassis claims; none while SB is away."""
+        """Return the router ports that a chassis claims; empty while SB is unreachable."""
         if self._replica is None or not self._replica.synced:
             return frozenset()
         names = {uuid: row["name"] for uuid, row in self._replica.table("Chassis").items()}
@@ -65,7 +64,7 @@ class SouthboundRows:
         )
 
     def claimed_by_others(self, chassis: str) -> frozenset[str]:
-        """Return the gateway ports that another chassis claims; none while SB is away."""
+        """Return the gateway ports that other chassis claim; empty while SB is unreachable."""
         if self._replica is None or not self._replica.synced:
             return frozenset()
         names = {uuid: row["name"] for uuid, row in self._replica.table("Chassis").items()}
@@ -76,14 +75,14 @@ class SouthboundRows:
         )
 
     def unclaimed(self) -> frozenset[str]:
-        """Return the distributed gateway ports that no chassis claims; none while SB is away."""
+        """Return the distributed gateway ports that no chassis claims; empty while SB is unreachable."""
         if self._replica is None or not self._replica.synced:
             return frozenset()
         rows = self._replica.table("Port_Binding").values()
         return frozenset(_router_port(row) for row in rows if row["type"] == CLAIMED and not row["chassis"])
 
     async def changes(self, *tables: str) -> AsyncIterator[Replica]:
-        """Yield the rows as they are now, then after each change of one of these tables."""
+        """Yield the replica immediately, and again after each change to one of these tables."""
         while True:
             await self._there.wait()
             assert self._replica is not None

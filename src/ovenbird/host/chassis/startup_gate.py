@@ -1,19 +1,21 @@
-"""Holds a started ovs-vswitchd back from the tunnels until ovn-controller has given it its flows.
+"""Keeps the tunnels of a newly started ovs-vswitchd closed until ovn-controller has installed its flows.
 
-Open vSwitch brings its tunnels' BFD up by itself, so a gateway that came back would draw traffic that it has no flows
-for. Two means keep BFD down meanwhile. `flow-restore-wait` (ovs-vswitchd.conf.db(5), Open_vSwitch.other_config) makes
-ovs-vswitchd process no packet at all, on any bridge. Where the host's own traffic may go through Open vSwitch, only the
-tunnels are blocked instead (`host.chassis.tunnel_block`). A boot never waits: `packaging/open-vswitch` disables BFD
-before ovs-vswitchd starts, and leaves a file that asks for the block.
+Open vSwitch brings up BFD on its tunnels automatically, so a restarted gateway would attract traffic before it has
+flows. There are two ways to keep BFD down. `flow-restore-wait` (ovs-vswitchd.conf.db(5), Open_vSwitch.other_config)
+stops ovs-vswitchd from processing any packet on any bridge. If the host's own traffic may pass through Open vSwitch,
+only the tunnels are blocked instead (`host.chassis.tunnel_block`). A boot never uses `flow-restore-wait`:
+`packaging/open-vswitch` disables BFD before ovs-vswitchd starts, and leaves a file that requests the tunnel block.
 
-A gateway is let go in two steps: first it hears the other gateways, then everybody. One that sees a workload's host
-before it sees the gateway that carries a router by now would take itself for the best that lives, and answer as well.
-So would one that sees one of the other gateways before the rest: sessions come up one by one, within a second, and
-ovn-controller is paused until all of them are there.
-Without flows it is of no use to anybody, so it waits for them as long as it takes. A host with workloads of its own, or
-without other gateways, waits a few seconds only.
-And on a gateway that is not the only one the next ovs-vswitchd is told to wait as soon as this one works, so that
-one that its own monitor has restarted is held as well. A running one does not read it again.
+A gateway is released in two steps: first the tunnels to the other gateways open, then all others. If it saw a compute
+host before a router's current active gateway, it would consider itself the best live gateway and answer for the router
+too. The same would happen if it saw only some of the other gateways. Their sessions come up one at a time within a
+second, so ovn-controller is paused until all are up.
+
+A gateway without flows is useless, so it waits for them indefinitely. A host that has its own workloads, or no other
+gateways, waits only a few seconds.
+
+If there are other gateways, `flow-restore-wait` is set again as soon as ovs-vswitchd is in service. The running process
+ignores it, but one that its monitor restarts is held too.
 """
 
 from __future__ import annotations
@@ -41,28 +43,29 @@ SWITCH_RELEASED = "switch.released"
 SWITCH_NOT_HELD = "switch.not_held"
 KEY = "flow-restore-wait"
 MAX_WAIT_S = 10.0
-"""The longest wait for flows where no other gateway can carry on meanwhile."""
+"""The maximum wait for flows if no other gateway can serve in the meantime."""
 POLL_S = 0.05
 RENEW_S = 3.0
-"""The block of the tunnels is renewed this often."""
+"""Renewal interval of the tunnel block."""
 BRIDGES_S = 3.0
-"""How long a new ovs-vswitchd may take to have its bridges."""
+"""How long a new ovs-vswitchd may take to create its bridges."""
 STABLE_POLLS = 4
-"""The flows are complete when their number stayed the same this many times."""
+"""The flows are considered complete when their count is unchanged for this many polls."""
 GATEWAYS_FIRST_S = 2.5
-"""How long other gateways may take to be seen: BFD sends once a second while a session is down (RFC 5880, 6.8.3)."""
+"""How long to wait for BFD with the other gateways. A down session sends once a second (RFC 5880, 6.8.3)."""
 SERVING = "ovenbird-serving"
-"""external_ids key: the ovs-vswitchd that has been let go, so that a restarted agent does not hold it once more."""
+"""The external_ids key that identifies the released ovs-vswitchd, so that a restarted agent does not hold it again."""
 _FLOW_COUNT = re.compile(r"flow_count=(\d+)")
 
 _log = logging.getLogger(__name__)
 
 
 class StartupGate:
-    """Holds one host's ovs-vswitchd; `underlay_bridge` carries the host's own address, "" if none does.
+    """The startup gate of one host's ovs-vswitchd.
 
-    `gateways`: the other gateways, by name, with their addresses; none if this host is no gateway.
-    `has_host_addresses`: any address of the host is on a bridge, perhaps the one that SSH uses.
+    `underlay_bridge` is the bridge with the host's cluster address, or "". `gateways` maps the other gateways' names to
+    their addresses, and is empty if this host is not a gateway. `has_host_addresses` means that some host address is on
+    a bridge, possibly the one that SSH uses.
     """
 
     def __init__(
@@ -80,7 +83,7 @@ class StartupGate:
         self._gateways = dict(gateways)
         self._renewed_s = 0.0
         self._tunnels_blocked = False
-        """Whether the tunnels are blocked, and everything else passes."""
+        """Whether the tunnels are blocked while all other traffic passes."""
         self._client = client
         self._replica = replica
         self._layout = layout
@@ -89,22 +92,22 @@ class StartupGate:
         self._tunnels = FlowBlock(self._bridge(underlay_bridge)) if underlay_bridge else FilterBlock()
 
     async def prepare(self) -> None:
-        """Have the next ovs-vswitchd wait, if conf.db still holds tunnels from before."""
+        """Make the next ovs-vswitchd wait, if conf.db still contains tunnels from the previous run."""
         ports = self._replica.table("Port").values()
         if any("ovn-chassis-id" in port["external_ids"] for port in ports):
             await self._set_wait(True)
 
     def is_serving(self, running: Running | None) -> bool:
-        """Whether this very process was let go before: what is asked of the next one does not concern it."""
+        """Return whether this process was already released. If so, `flow-restore-wait` is meant for its successor."""
         root = root_row(self._replica)
         return running is not None and root is not None and root["external_ids"].get(SERVING) == _process_id(running)
 
     async def rearm(self, running: Running | None) -> None:
-        """Have the next ovs-vswitchd wait, however it is started, where another gateway can carry on meanwhile."""
+        """Make the next ovs-vswitchd wait, however it is started, if another gateway can serve in the meantime."""
         root = root_row(self._replica)
         if running is None or root is None or not self._gateways:
             return
-        txn = Transaction("ovenbird agent: the next ovs-vswitchd is to wait")
+        txn = Transaction("ovenbird agent: hold the next ovs-vswitchd")
         txn.mutate("Open_vSwitch", "external_ids", "delete", [SERVING], uuid=root.uuid)
         txn.mutate("Open_vSwitch", "external_ids", "insert", {SERVING: _process_id(running)}, uuid=root.uuid)
         txn.mutate("Open_vSwitch", "other_config", "delete", [KEY], uuid=root.uuid)
@@ -112,12 +115,12 @@ class StartupGate:
         await self._client.transact(txn)
 
     async def block_tunnels_only(self) -> None:
-        """Block only the tunnels: after a boot, and where a waiting switch would stop the host's own traffic."""
+        """Block only the tunnels: after a boot, or if `flow-restore-wait` would stop the host's own traffic."""
         self._tunnels_blocked = False
-        is_in_the_way = self._is_waiting and (
+        stops_host_traffic = self._is_waiting and (
             self._underlay_bridge or self._has_host_addresses or self._has_other_bridges
         )
-        if not (is_in_the_way or self._layout.hold_tunnels.exists()):
+        if not (stops_host_traffic or self._layout.hold_tunnels.exists()):
             return
         began = time.monotonic()
         while not self._tunnels_blocked:
@@ -125,7 +128,7 @@ class StartupGate:
                 await self._tunnels.block()
                 self._tunnels_blocked, self._renewed_s = True, time.monotonic()
             except OvenbirdError as error:
-                # One that its own monitor has just started has no bridges yet; it drops everything meanwhile.
+                # An ovs-vswitchd that its monitor has just restarted has no bridges yet, and drops everything.
                 if time.monotonic() - began > BRIDGES_S:
                     _log.warning(SWITCH_NOT_HELD, extra={"error": str(error)})
                     break
@@ -140,9 +143,9 @@ class StartupGate:
             _log.warning(SWITCH_NOT_HELD, extra={"error": str(error)})
 
     async def release(self, held: Running | None) -> None:
-        """Open the tunnels as soon as the switch has its flows and may serve; not at all if that process is gone.
+        """Open the tunnels once the switch has its flows. Do nothing if the held process has exited.
 
-        Without other gateways that can carry on it is opened after the longest time, whatever it has.
+        If no other gateway can serve, the tunnels are opened after `MAX_WAIT_S` regardless.
         """
         if not (self._is_waiting or self._tunnels_blocked or self._underlay_bridge):
             return
@@ -160,12 +163,12 @@ class StartupGate:
         _log.info(SWITCH_RELEASED, extra={"flows": last, "took_ms": took_ms})
 
     async def _wait_for_flows(self, held: Running | None, *, longest_s: float) -> int:
-        """Return how many flows there are when they are complete; when the process is gone, or after the time."""
+        """Wait until the flows are complete, the process exits or the time is up; return the number of flows."""
         began = time.monotonic()
-        last, calm = 0, 0
-        while calm < STABLE_POLLS and time.monotonic() - began < longest_s and _is_running(held):
+        last, stable = 0, 0
+        while stable < STABLE_POLLS and time.monotonic() - began < longest_s and _is_running(held):
             count = await self._flow_count()
-            calm = calm + 1 if count == last and count > 0 else 0
+            stable = stable + 1 if count == last and count > 0 else 0
             last = count
             if self._tunnels_blocked and time.monotonic() - self._renewed_s >= RENEW_S:
                 await self._try_to_block()
@@ -173,13 +176,13 @@ class StartupGate:
         return last
 
     async def _wait_for_gateways(self) -> None:
-        """Return when BFD is up with the other gateways, or cannot be expected any more."""
+        """Wait until BFD is up with all other gateways, or until the timeout."""
         deadline_s = time.monotonic() + GATEWAYS_FIRST_S
         while self._gateways_down() and time.monotonic() < deadline_s:
             await asyncio.sleep(POLL_S)
 
     def _gateways_down(self) -> frozenset[str]:
-        """Return the other gateways with which BFD should run and is not up."""
+        """Return the other gateways whose BFD session is enabled but not up."""
         interfaces = self._replica.table("Interface")
         unseen = set()
         for port in self._replica.table("Port").values():
@@ -203,7 +206,7 @@ class StartupGate:
 
     @property
     def _has_other_bridges(self) -> bool:
-        """Whether there are bridges that are not OVN's: the operator may reach the host through one."""
+        """Whether there are bridges that do not belong to OVN. The operator may reach the host through one."""
         root = root_row(self._replica)
         mappings = root["external_ids"].get(MAPPINGS, "").split(",") if root is not None else ()
         ours = {INTEGRATION_BRIDGE, *(mapping.partition(":")[2] for mapping in mappings)}
@@ -222,14 +225,14 @@ class StartupGate:
         root = root_row(self._replica)
         if root is None:
             return
-        txn = Transaction("ovenbird agent: hold the switch" if wait else "ovenbird agent: let the switch go")
+        txn = Transaction("ovenbird agent: hold the switch" if wait else "ovenbird agent: release the switch")
         txn.mutate("Open_vSwitch", "other_config", "delete", [KEY], uuid=root.uuid)
         if wait:
             txn.mutate("Open_vSwitch", "other_config", "insert", {KEY: "true"}, uuid=root.uuid)
         await self._client.transact(txn)
 
     async def _flow_count(self) -> int:
-        """Return how many flows br-int has; 0 when it cannot be asked."""
+        """Return the number of flows in br-int, or 0 if it cannot be queried."""
         with suppress(OvenbirdError):
             words = ("ovs-ofctl", "dump-aggregate", self._bridge(INTEGRATION_BRIDGE))
             match = _FLOW_COUNT.search(await run(*words, timeout_s=2))

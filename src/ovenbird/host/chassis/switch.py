@@ -1,4 +1,4 @@
-"""Open vSwitch's own database: a live view of it, and `plan.host.switch`'s steps as one transaction."""
+"""Reads the Open vSwitch database, and turns the steps of `plan.host.switch` into one transaction."""
 
 from __future__ import annotations
 
@@ -31,16 +31,16 @@ TABLES: Mapping[str, tuple[str, ...]] = {
     "Port": ("name", "interfaces", "external_ids"),
     "Interface": ("name", "type", "external_ids", "bfd_status", "error", "mac_in_use", "ofport"),
 }
-"""What is read; Interface.statistics is left out, as it changes all the time."""
+"""The monitored columns. Interface.statistics is omitted because it changes constantly."""
 
 
 def root_row(replica: Replica) -> Row | None:
-    """Return the one row of Open_vSwitch; None while the database is new."""
+    """Return the single row of the Open_vSwitch table, or None if the database is new."""
     return next(iter(replica.table("Open_vSwitch").values()), None)
 
 
 def view_of(replica: Replica) -> SwitchView:
-    """Return what Open vSwitch holds."""
+    """Return the current Open vSwitch configuration."""
     root = root_row(replica)
     if root is None:
         return SwitchView(uuid="", external_ids={}, bridges={})
@@ -80,13 +80,13 @@ def _set(value: Any) -> frozenset[str]:
 
 
 def is_settled(replica: Replica) -> bool:
-    """Whether ovs-vswitchd carried out everything that was asked of it (ovs-vswitchd.conf.db(5), `cur_cfg`)."""
+    """Return whether ovs-vswitchd has applied all requested changes (ovs-vswitchd.conf.db(5), `cur_cfg`)."""
     root = root_row(replica)
     return root is not None and int(root["cur_cfg"]) >= int(root["next_cfg"])
 
 
 def transaction_of(steps: tuple[SwitchStep, ...], view: SwitchView) -> Transaction:
-    """Return one transaction that carries out the steps and asks ovs-vswitchd to follow (`next_cfg`)."""
+    """Return one transaction that performs the steps and increments `next_cfg`."""
     txn = Transaction("ovenbird agent")
     root = view.uuid
     keys = next((step for step in steps if isinstance(step, SetKeys)), None)
@@ -134,7 +134,7 @@ def _set_keys(
     uuid: str,
     remove: Collection[str] = (),
 ) -> None:
-    """Set and remove keys of a map; every other key is somebody else's and stays."""
+    """Set and remove keys of a map column, leaving all other keys untouched."""
     if keys or remove:
         txn.mutate(table, column, "delete", [*keys, *remove], uuid=uuid)
     if keys:

@@ -18,9 +18,9 @@ from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 
 RECONNECT_S = 0.5
 EMPTY_S = 10.0
-"""How long br-int may be without flows: an ovn-controller that starts deletes all flows before it installs them."""
+"""How long br-int may have no flows. A starting ovn-controller deletes all flows before it installs them."""
 SAVE_INPORT_TABLE = 64
-"""ovn-controller always has a flow here, and few of them (ovn-architecture(7), "Architectural Physical Life Cycle")."""
+"""A small table that always has a flow of ovn-controller (ovn-architecture(7), "Architectural Physical Life Cycle")."""
 
 
 class SwitchChecks:
@@ -29,14 +29,16 @@ class SwitchChecks:
     def __init__(self, host: Host, chassis: Chassis, layout: Layout) -> None:
         self._chassis = chassis
         self._socket = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
-        self._uplinks = {} if Role.GATEWAY in host.roles else host.uplinks  # a gateway measures them more often
+        self._uplinks = (
+            {} if Role.GATEWAY in host.roles else host.uplinks
+        )  # a gateway's health checks cover its uplinks
         self._bridges = ProviderBridges()
         self._flows: set[bytes] | None = None
         """None while they cannot be read."""
         self._empty_since_s = 0.0
 
     def report(self) -> dict[str, Finding]:
-        """Return the results, for the host's facts."""
+        """Return the results for the host report."""
         found = {FLOWS: self._flows_finding(), **self._chassis.addresses.report()}
         for physnet, interface in self._uplinks.items():
             link = carrier(interface)
@@ -46,7 +48,7 @@ class SwitchChecks:
 
     def _flows_finding(self) -> Finding:
         if self._flows is None:
-            return Finding(State.UNKNOWN, f"{INTEGRATION_BRIDGE} does not answer OpenFlow requests")
+            return Finding(State.UNKNOWN, f"{INTEGRATION_BRIDGE} does not respond to OpenFlow requests")
         if self._flows:
             return Finding(State.OK)
         if time.monotonic() - self._empty_since_s < EMPTY_S:
@@ -54,7 +56,7 @@ class SwitchChecks:
         return Finding(State.BAD, f"{INTEGRATION_BRIDGE} has none of OVN's flows, so it drops every packet")
 
     async def run(self) -> None:
-        """Follow the flows until cancelled, across restarts of ovs-vswitchd."""
+        """Monitor the flows until cancelled, across restarts of ovs-vswitchd."""
         while True:
             with suppress(OSError, EOFError, OvenbirdError):
                 await self._follow_flows()

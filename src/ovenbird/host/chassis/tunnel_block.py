@@ -10,20 +10,20 @@ from ovenbird.process.ruleset import ManagedTable
 
 GENEVE_PORT = 6081
 LIFETIME_S = 10
-"""So that the tunnels open even if the agent dies."""
+"""The block expires after this time, so the tunnels open even if the agent dies."""
 COOKIE = "0x6f76656e"
 TABLE = ("inet", "ovenbird_tunnels")
 
 
 @dataclass(frozen=True, slots=True)
 class FlowBlock:
-    """By OpenFlow, on the bridge that has the host's address: the userspace datapath bypasses netfilter."""
+    """Blocks with OpenFlow on the bridge that has the host's address: the userspace datapath bypasses netfilter."""
 
     bridge: str
-    """Its management socket."""
+    """The bridge's management socket."""
 
     async def block(self, but: Iterable[str] = ()) -> None:
-        """Block the tunnels, but those to these addresses. Raises `OvenbirdError`."""
+        """Block all tunnels except those to these addresses. Raises `OvenbirdError`."""
         match = f"cookie={COOKIE},hard_timeout={LIFETIME_S},udp,tp_dst={GENEVE_PORT}"
         flows = [f"{match},priority=65000,actions=drop"]
         flows += [
@@ -37,10 +37,10 @@ class FlowBlock:
 
 
 class FilterBlock:
-    """By nftables, for the kernel's tunnels. BFD needs both directions to come up, so input is enough."""
+    """Blocks the kernel's tunnels with nftables. BFD needs both directions, so filtering input is enough."""
 
     async def block(self, but: Iterable[str] = ()) -> None:
-        """Block the tunnels, but those to these addresses. Raises `OvenbirdError`."""
+        """Block all tunnels except those to these addresses. Raises `OvenbirdError`."""
         lines = (
             f"set ports {{ type inet_service; flags timeout; elements = {{ {GENEVE_PORT} timeout {LIFETIME_S}s }}; }}",
             "chain input {",

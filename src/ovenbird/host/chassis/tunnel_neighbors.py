@@ -47,12 +47,12 @@ def _remotes(chassis: Chassis) -> set[str]:
 
 
 async def _resolve(vswitchd: daemon.DaemonSpec, next_hops: dict[str, str]) -> None:
-    """Resolve the next hops that the cache lacks, and note them in `next_hops` by remote address."""
+    """Resolve the next hops that are missing from the cache, and record them in `next_hops` by remote address."""
     shown = await daemon.appctl(vswitchd, "tnl/neigh/show") if next_hops else ""
     cached = {line.split()[0] for line in shown.splitlines() if line.strip() and "STALE" not in line}
     missing = [remote for remote, hop in next_hops.items() if hop not in cached]
     wanted: dict[str, dict[str, str]] = {}  # bridge -> next hop -> own address
-    # At random, so that hosts that are down do not starve the others.
+    # Choose at random, so that hosts that are down do not starve the others.
     for remote in random.sample(missing, min(len(missing), MAX_REQUESTS)):
         with suppress(UnixctlError, KeyError):  # no route
             words = (await daemon.appctl(vswitchd, "ovs/route/lookup", remote)).split()

@@ -26,26 +26,26 @@ from ovenbird.plan.host.tunnel_probes import Tunnel
 
 FAULTS_CHANGED = "tunnels.faults_changed"
 HARMLESS_GAP_S = plan.FAILED_LOSSES * plan.ROUND_S / 2
-"""A host that returns no probes for this long is not yet a fault to its peers."""
+"""A host may return no probes for this long before its peers report a fault."""
 INSTALL_S = 5.0
 CHECK_ROUNDS, CHECK_ROUND_S = 8, 0.3
-"""For a check on request; enough rounds to find any path MTU."""
+"""Rounds of an on-demand check: enough to find any path MTU."""
 
 _log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TunnelPort:
-    """A tunnel port that ovn-controller has made."""
+    """A tunnel port created by ovn-controller."""
 
     number: int
-    """0 while it has none."""
+    """The OpenFlow port number; 0 if it has none yet."""
     has_bfd: bool
     error: str
 
 
 class TunnelProbes:
-    """Probes until cancelled; `report` has the results."""
+    """Probes the tunnels continuously; `report` returns the results."""
 
     def __init__(self, host: Host, chassis: Chassis, layout: Layout, underlay_mtu: int) -> None:
         self._host = host
@@ -59,12 +59,12 @@ class TunnelProbes:
         self._round_s = -math.inf
         """When the last round ended."""
         self._complete_s = time.monotonic()
-        """When the last round ended that could use every tunnel port."""
+        """End of the last round in which every tunnel port was usable."""
         self._answers_from_s = 0.0
         self._obstacle = ""
 
     def report(self) -> TunnelsReport:
-        """Return what is known now."""
+        """Return the current results."""
         now_s = time.monotonic()
         is_overdue = now_s - self._complete_s > UNKNOWN_GRACE_S
         return TunnelsReport(
@@ -76,7 +76,7 @@ class TunnelProbes:
         )
 
     async def run(self) -> None:
-        """Probe; while Open vSwitch is away, try again every round."""
+        """Probe until cancelled. While Open vSwitch is down, retry every round."""
         await self._chassis.settled.wait()
         while True:
             try:
@@ -85,13 +85,13 @@ class TunnelProbes:
                 async with ProbeConnection(_socket(self._layout)) as bridge:
                     await self._probe(bridge)
             except (OSError, EOFError):  # TimeoutError is an OSError
-                self._obstacle = "ovs-vswitchd does not answer"
+                self._obstacle = "ovs-vswitchd does not respond"
             except OvenbirdError as error:
                 self._obstacle = error.message
             await asyncio.sleep(plan.ROUND_S)
 
     async def _probe(self, bridge: ProbeConnection) -> None:
-        # The startup gate would take our flows for those of ovn-controller.
+        # The startup gate would mistake the probe flows for ovn-controller's flows.
         if self._chassis.held is not False:
             raise Unavailable("ovs-vswitchd is waiting for ovn-controller's flows")
         await bridge.listen()
@@ -101,10 +101,10 @@ class TunnelProbes:
             await change_flows(self._layout, INTEGRATION_BRIDGE, flows(self._host.address), timeout_s=INSTALL_S)
             while await self._one_round(bridge):
                 pass
-            self._obstacle = f"the probes' flows keep disappearing from {INTEGRATION_BRIDGE}"
+            self._obstacle = f"the probe flows keep disappearing from {INTEGRATION_BRIDGE}"
 
     async def _one_round(self, bridge: ProbeConnection) -> bool:
-        """Probe the tunnels that are due; return False if the flows are gone, and the round does not count."""
+        """Probe the tunnels that are due. Return False, and discard the round, if the probe flows are gone."""
         self._round += 1
         found = tunnel_ports(self._chassis)
         ports = {peer: port for peer, port in found.items() if port.number}
@@ -122,7 +122,7 @@ class TunnelProbes:
 
     def _end_round(self, ports: Mapping[str, TunnelPort]) -> None:
         now_s = time.monotonic()
-        if now_s - self._round_s > HARMLESS_GAP_S:  # every peer needs a turn to see that this host is back
+        if now_s - self._round_s > HARMLESS_GAP_S:  # every peer needs time to probe this host again
             self._answers_from_s = now_s + (plan.FAILED_LOSSES + len(ports) // plan.PEERS_PER_ROUND) * plan.ROUND_S
         self._round_s = now_s
         if broken := min((peer for peer, port in ports.items() if not port.number), default=""):
@@ -144,7 +144,7 @@ async def check_tunnels(chassis: Chassis, layout: Layout, peers: Collection[str]
         for this_round in range(CHECK_ROUNDS):
             results = await _probe_round(bridge, ports, failing, mtu, this_round, CHECK_ROUND_S)
             if results is None:
-                raise Unavailable(f"the probes' flows are missing from {INTEGRATION_BRIDGE}")
+                raise Unavailable(f"the probe flows are missing from {INTEGRATION_BRIDGE}")
             if not (failing := {peer: tunnel for peer, tunnel in results.items() if tunnel.losses}):
                 break
         used = [peer for peer in sorted(failing) if await _is_used(bridge, ports[peer])]
@@ -152,7 +152,7 @@ async def check_tunnels(chassis: Chassis, layout: Layout, peers: Collection[str]
 
 
 def tunnel_ports(chassis: Chassis) -> dict[str, TunnelPort]:
-    """Return the tunnel ports by the chassis at their other end."""
+    """Return the tunnel ports by remote chassis."""
     if chassis.replica is None:
         return {}
     interfaces = chassis.replica.table("Interface")
@@ -173,7 +173,7 @@ async def _probe_round(
     this_round: int,
     wait_s: float,
 ) -> dict[str, Tunnel] | None:
-    """Return the tunnels after one round of probes; None if this host's flows are gone."""
+    """Run one round of probes and return the updated tunnels, or None if this host's probe flows are gone."""
     returned = await bridge.probe({ports[peer].number: plan.sizes(one, mtu) for peer, one in tunnels.items()}, wait_s)
     if returned is None:
         return None
@@ -181,7 +181,7 @@ async def _probe_round(
 
 
 async def _is_used(bridge: ProbeConnection, port: TunnelPort) -> bool:
-    """Whether the two hosts share a network. Gateways are reached by a `bundle` action, which is not an output."""
+    """Return whether OVN uses the tunnel. BFD counts too: gateways are reached by `bundle`, not by an output action."""
     return port.has_bfd or await bridge.outputs_to(port.number)
 
 

@@ -1,4 +1,4 @@
-"""Which interface has the host's address in the cluster, also while that address is on a bridge.
+"""Finds the interface that has the host's cluster address, even while that address is on a bridge.
 
 `underlay.json` records it across reboots, in the format of earlier versions.
 """
@@ -27,7 +27,7 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Underlay:
-    """What the underlay interface carried before Open vSwitch took it."""
+    """The configuration of the underlay interface before it was added to Open vSwitch."""
 
     interface: str
     mac: str
@@ -37,17 +37,17 @@ class Underlay:
     routes: tuple[str, ...]
     """As `ip route` takes them, without the device, e.g. `default via 10.0.0.254`."""
     home: str = UNDERLAY_BRIDGE
-    """The bridge that has them."""
+    """The bridge that now has the addresses."""
 
     def has(self, address: str) -> bool:
-        """Whether that address is among them."""
+        """Return whether this is one of the recorded addresses."""
         return any(one.split("/")[0] == address for one in self.addresses)
 
 
 def was_moved(address: str, remembered: Path) -> bool:
-    """Return whether this agent has put an address on a bridge: it may be away until ovs-vswitchd is back.
+    """Return whether the agent moved an address to a bridge, so it may be missing until ovs-vswitchd is back.
 
-    Not if the interface has another one by now: then the host was given a new address.
+    Returns False if the interface now has a different address, which means that the host was renumbered.
     """
     known = read_underlay(remembered)
     if known is None or not known.has(address):
@@ -57,49 +57,49 @@ def was_moved(address: str, remembered: Path) -> bool:
 
 
 async def interfaces_with_address(address: str) -> tuple[str, ...]:
-    """Return the interfaces that have an address."""
+    """Return the interfaces that have this address."""
     return tuple(name for name, link in (await read_links()).items() if address in _addresses(link))
 
 
 async def find_interface(address: str, remembered: Path) -> str:
-    """Return the interface that carries this host's address, or carried it before it was moved to the bridge.
+    """Return the interface that has this host's address, or had it before it was moved to a bridge.
 
-    "" when there is none that Open vSwitch could take, or a bridge of an administrator's has the address already.
-    Raises `Refused` when nothing says where the address of the bridge came from.
+    Returns "" if there is no interface that Open vSwitch can use, or if the operator's own bridge has the address.
+    Raises `Refused` if the address is on br-phy and its original interface is not recorded.
     """
     links = {name: link for name, link in (await read_links()).items() if address in _addresses(link)}
-    carriers = list(links)
-    if (known := read_underlay(remembered)) and known.has(address) and _are_ours(carriers, known):
+    interfaces = list(links)
+    if (known := read_underlay(remembered)) and known.has(address) and _are_ours(interfaces, known):
         return known.interface
-    if carriers == [UNDERLAY_BRIDGE]:
+    if interfaces == [UNDERLAY_BRIDGE]:
         raise Refused(
-            f"{UNDERLAY_BRIDGE} carries {address}, and {remembered} does not say from which interface",
+            f"{UNDERLAY_BRIDGE} has the address {address}, but {remembered} does not record its original interface",
             code="no_underlay_interface",
             subject=UNDERLAY_BRIDGE,
-            hint="restart the host: its interface then has the address again",
+            hint="reboot the host to put the address back on its interface",
         )
-    if any(link.get("linkinfo", {}).get("info_kind") == "tun" for link in links.values()):  # as its bridges' ports are
+    if any(link.get("linkinfo", {}).get("info_kind") == "tun" for link in links.values()):  # a userspace bridge's port
         return ""
     for name, link in links.items():
         if link["link_type"] == "ether":
             return name
-    hint = "tunnels to other hosts work only with the address on an Ethernet interface"
-    _log.warning(NO_UNDERLAY, extra={"address": address, "carried_by": carriers, "hint": hint})
+    hint = "tunnels to other hosts work only if the address is on an Ethernet interface"
+    _log.warning(NO_UNDERLAY, extra={"address": address, "carried_by": interfaces, "hint": hint})
     return ""
 
 
 async def own_interface(host: Host, remembered: Path, *, in_userspace: bool) -> str:
-    """Return the interface with the host's address if Open vSwitch needs it as a port, else "".
+    """Return the interface with the host's address if it must become an Open vSwitch port, otherwise "".
 
-    It does for an uplink, and for the userspace datapath, which sends tunnel packets itself. Raises `Refused` if
+    It must if it is an uplink, or with the userspace datapath, which sends tunnel packets itself. Raises `Refused` if
     `underlay_interface` is wrong.
     """
     links = await read_links()
-    carriers = [name for name, link in links.items() if host.address in _addresses(link)]
+    interfaces = [name for name, link in links.items() if host.address in _addresses(link)]
     known = read_underlay(remembered)
-    if known is not None and known.has(host.address) and _are_ours(carriers, known):
-        carriers = [known.interface]
-    if uplink := next((name for name in host.uplinks.values() if name in carriers), ""):
+    if known is not None and known.has(host.address) and _are_ours(interfaces, known):
+        interfaces = [known.interface]
+    if uplink := next((name for name in host.uplinks.values() if name in interfaces), ""):
         return uplink
     if not in_userspace:
         return ""
@@ -113,41 +113,41 @@ async def own_interface(host: Host, remembered: Path, *, in_userspace: bool) -> 
             evidence=f"this host has {', '.join(sorted(links))}",
             hint="correct underlay_interface in cluster.yaml",
         )
-    if interface not in carriers:
+    if interface not in interfaces:
         raise Refused(
             f"underlay interface {interface} does not have the address {host.address}",
             code="no_underlay_address",
             subject=interface,
             evidence=f"it has {', '.join(_addresses(links[interface])) or 'no address'}",
-            hint="give the interface its address, or correct cluster.yaml",
+            hint="assign the address to the interface, or correct cluster.yaml",
         )
     return interface
 
 
-def _are_ours(carriers: Sequence[str], known: Underlay | None) -> bool:
-    """Whether the address lies only where this agent has put it, or nowhere.
+def _are_ours(interfaces: Sequence[str], known: Underlay | None) -> bool:
+    """Return whether the address is only on interfaces where the agent expects it, or on none.
 
-    Whoever restarts the host's network service gives it back to the interface as well.
+    Restarting the host's network service also puts it back on the original interface.
     """
-    return known is not None and set(carriers) <= {known.interface, known.home, UNDERLAY_BRIDGE}
+    return known is not None and set(interfaces) <= {known.interface, known.home, UNDERLAY_BRIDGE}
 
 
 def write_underlay(underlay: Underlay, remembered: Path) -> None:
-    """Record where the host's address came from."""
+    """Record the original interface of the host's address."""
     if underlay != read_underlay(remembered):
         write_atomically(remembered, json.dumps(asdict(underlay)))
 
 
 def read_underlay(remembered: Path) -> Underlay | None:
-    """Return what was recorded, if anything was."""
+    """Return the record, or None if there is none."""
     try:
         known = json.loads(remembered.read_text(encoding="utf-8"))
-    except (FileNotFoundError, ValueError):  # a power cut may leave it empty
+    except (FileNotFoundError, ValueError):  # a power loss may leave the file empty
         return None
     known.pop("former", None)
     return Underlay(**{**known, "addresses": tuple(known["addresses"]), "routes": tuple(known["routes"])})
 
 
 def _addresses(link: Mapping[str, Any]) -> tuple[str, ...]:
-    """Return the addresses that a link has, without those that every link has."""
+    """Return a link's addresses, except link-local ones."""
     return tuple(one["local"] for one in link.get("addr_info", ()) if one.get("scope") != "link")

@@ -1,4 +1,4 @@
-"""Measures whether an uplink can carry traffic: its link, and its port in the provider bridge."""
+"""Checks whether an uplink is usable: its link state, and its port in the provider bridge."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from ovenbird.process.daemon import read_small_file
 
 
 class ProviderBridges:
-    """The state of a host's provider bridges, computed again only when Open vSwitch's database has changed."""
+    """The state of a host's provider bridges, recomputed only when the Open vSwitch database changes."""
 
     def __init__(self) -> None:
         self._known: dict[str, tuple[Replica, int, Finding]] = {}
 
     def check(self, replica: Replica | None, physnet: str, interface: str) -> Finding:
-        """Return whether ovs-vswitchd has that port in the provider bridge, and the bridge is mapped for OVN."""
+        """Check that the interface is a port of the provider bridge, and that the bridge is mapped for OVN."""
         if replica is None or not replica.synced:
-            return Finding(State.UNKNOWN, "Open vSwitch's database cannot be read")
+            return Finding(State.UNKNOWN, "the Open vSwitch database cannot be read")
         known = self._known.get(physnet)
         if known is None or known[0] is not replica or known[1] != replica.version:
             known = self._known[physnet] = (replica, replica.version, _bridge(replica, physnet, interface))
@@ -44,7 +44,7 @@ def _bridge(replica: Replica, physnet: str, interface: str) -> Finding:
 
 
 def in_other_bridges(replica: Replica | None) -> set[str]:
-    """Return the interfaces of OVS bridges that cannot be provider bridges: an interface cannot be in two bridges."""
+    """Return the interfaces of Open vSwitch bridges other than provider bridges: an interface can be in only one."""
     if replica is None or not replica.synced:
         return set()
     ports, interfaces = replica.table("Port"), replica.table("Interface")
@@ -54,11 +54,11 @@ def in_other_bridges(replica: Replica | None) -> set[str]:
 
 
 def carrier(interface: str) -> Finding:
-    """Return whether an interface exists, is up and has a carrier."""
+    """Check that an interface exists, is up and has a carrier."""
     try:
         carrier = read_small_file(f"{SYSFS}/{interface}/carrier").strip()
     except FileNotFoundError:
         return Finding(State.BAD, f"{interface} does not exist")
-    except OSError:  # EINVAL: the interface is switched off by the host itself
-        return Finding(State.BAD, f"{interface} is switched off")
+    except OSError:  # EINVAL: the interface is administratively down
+        return Finding(State.BAD, f"{interface} is administratively down")
     return Finding(State.OK, interface) if carrier == "1" else Finding(State.BAD, f"{interface} has no carrier")

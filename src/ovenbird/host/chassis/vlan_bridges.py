@@ -1,8 +1,9 @@
-"""Moves VLAN networks from the provider bridge, where earlier versions had them, to their own bridge.
+"""Moves VLAN networks from the provider bridge, where earlier versions put them, to their own bridge.
 
-If only the mapping changed, ovn-controller would recreate both ends of each patch port and their flows; and one that
-started recently deletes no ports, so all its transactions would fail on duplicate names. So the ports and the mapping
-move in one transaction, which leaves br-int alone. Only SB knows which ports to move: until it answers, nothing does.
+If only the mapping changed, ovn-controller would recreate both ends of each patch port and their flows. A recently
+started ovn-controller deletes no ports, so all its transactions would then fail on duplicate names. The ports and the
+mapping therefore move in one transaction, which leaves br-int untouched. Only SB knows which ports to move, so nothing
+moves while it is unreachable.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _log = logging.getLogger(__name__)
 
 
 async def move_vlans(cluster: Cluster, host: Host, layout: Layout, chassis: Chassis) -> None:
-    """Move them whenever the old mapping is found; runs until cancelled."""
+    """Move the VLAN networks whenever the old mapping is found, until cancelled."""
     await chassis.settled.wait()
     while host.uplinks:
         replica = chassis.replica

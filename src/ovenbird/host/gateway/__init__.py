@@ -1,1 +1,1 @@
-"""What only gateways do: fitness, announcements, routes, planned moves."""
+"""Gateway-only tasks: health checks, announcements, BGP routes and planned moves."""

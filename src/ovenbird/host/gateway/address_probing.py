@@ -1,7 +1,7 @@
-"""Probes the addresses of the routers that are active on this gateway, to find other machines that answer for them.
+"""Detects address conflicts by probing the addresses of the routers that are active on this gateway.
 
-Probes leave by the uplink itself, with its MAC address, so no switch or ARP cache learns a router's address from them.
-`plan.host.address_watch` decides what is sent and what the answers mean.
+Probes are sent directly on the uplink with its own MAC address, so no switch or ARP cache learns a router's address
+from them. `plan.host.address_watch` decides what to send and interprets the replies.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ _log = logging.getLogger(__name__)
 
 
 class AddressProbing:
-    """The probes of one gateway."""
+    """The address conflict probes of one gateway."""
 
     def __init__(self, host: Host, announcer: Announcer, may_probe: Callable[[], bool], news: asyncio.Event) -> None:
-        """`may_probe`: false while this gateway has flows for routers that may rightly be active elsewhere."""
+        """`may_probe` returns False while this gateway has flows for routers that may be active elsewhere."""
         self._uplinks = host.uplinks
         self._announcer = announcer
         self._may_probe = may_probe
@@ -38,10 +38,10 @@ class AddressProbing:
         self._sockets: dict[str, ArpSocket] = {}
         self._unchecked: dict[str, Unchecked] = {}
         self._last_round_s = time.monotonic()
-        self._stuck = Unchecked(why="its probes do not run", since_s=time.time())
+        self._stuck = Unchecked(why="the probes are not running", since_s=time.time())
 
     def report(self) -> AddressesReport:
-        """Return what was found, for the host's facts."""
+        """Return the results for the host report."""
         if time.monotonic() - self._last_round_s > STUCK_S:
             return AddressesReport(unchecked=dict.fromkeys(self._uplinks, self._stuck))
         return AddressesReport(conflicts=self._watch.conflicts, unchecked=dict(self._unchecked))
@@ -64,34 +64,34 @@ class AddressProbing:
     def _round(self, now_s: float) -> None:
         active = {one: owner for one, owner in self._announcer.active.items() if one.physnet in self._uplinks}
         self._watch.watch(active, now_s)
-        troubles = dict.fromkeys(self._uplinks, self._announcer.unknown_reason)
-        answers = [each for physnet in self._uplinks for each in self._read_replies(physnet, troubles)]
+        errors = dict.fromkeys(self._uplinks, self._announcer.unknown_reason)
+        replies = [each for physnet in self._uplinks for each in self._read_replies(physnet, errors)]
         if self._may_probe():
-            # A second gateway's answer has turned the switches to it: turn them back.
-            self._announcer.announce_again(self._watch.handle_replies(answers, now_s))
-            self._send(self._watch.due(now_s), troubles)
+            # A second gateway's reply has redirected the switches to it. Announce again to take the traffic back.
+            self._announcer.announce_again(self._watch.handle_replies(replies, now_s))
+            self._send(self._watch.due(now_s), errors)
         self._unchecked = {
             physnet: Unchecked(why=why, since_s=self._unchecked.get(physnet, Unchecked(since_s=time.time())).since_s)
-            for physnet, why in troubles.items()
+            for physnet, why in errors.items()
             if why
         }
 
-    def _read_replies(self, physnet: str, troubles: dict[str, str]) -> Iterator[tuple[Probe, str]]:
+    def _read_replies(self, physnet: str, errors: dict[str, str]) -> Iterator[tuple[Probe, str]]:
         try:
             if physnet not in self._sockets:
                 self._sockets[physnet] = ArpSocket(self._uplinks[physnet], ipv6=True)
             for reply in self._sockets[physnet].replies():
                 yield Probe(physnet, reply.responder.vlan, reply.responder.address, reply.requester), reply.mac.hex(":")
         except OSError as error:
-            troubles[physnet] = self._close_failed(physnet, error)
+            errors[physnet] = self._close_failed(physnet, error)
 
-    def _send(self, probes: Iterable[Probe], troubles: dict[str, str]) -> None:
+    def _send(self, probes: Iterable[Probe], errors: dict[str, str]) -> None:
         for probe in probes:
             try:
                 if (uplink := self._sockets.get(probe.physnet)) is not None:
                     uplink.send(Target(probe.address, probe.vlan), sender=probe.sender)
             except OSError as error:
-                troubles[probe.physnet] = self._close_failed(probe.physnet, error)
+                errors[probe.physnet] = self._close_failed(probe.physnet, error)
 
     def _close_failed(self, physnet: str, error: OSError) -> str:
         if (uplink := self._sockets.pop(physnet, None)) is not None:

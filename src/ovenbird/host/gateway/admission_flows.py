@@ -1,11 +1,10 @@
-"""Which MAC addresses this host answers for just now: read from the flows by which ovs-vswitchd forwards.
+"""Determines from br-int's admission flows which MAC addresses this host currently answers for.
 
-ovn-controller gives the flow that lets packets to a router's outer MAC address in only to the gateway that carries the
-router, and takes it away when it does not. These flows change with BFD at once; SB's Port_Binding says the same later,
-and not at all while SB is away. Datapath and port count as much as the MAC address: every chassis has such flows for a
-router's inner ports, which may have the same MAC address (Incus), and since OVN 23.09.2 flows without a port, for
-"packet too big" from tunnels.
-It must never take what was true before a lost connection for true.
+ovn-controller installs the flow that admits packets for a router's external MAC address only on the active gateway.
+These flows follow BFD immediately, whereas Port_Binding follows later, and not at all while SB is unreachable. The
+datapath and port must match as well as the MAC address. Every chassis has such flows for a router's internal ports,
+which may share the MAC address (Incus), and since OVN 23.09.2 there are flows without a port for "packet too big" from
+tunnels. All state is discarded when the connection is lost.
 """
 
 from __future__ import annotations
@@ -23,8 +22,10 @@ from ovenbird.plan.host.announcing import Ingress
 FOLLOWED = "announce.flows_followed"
 UNFOLLOWED = "announce.flows_not_followed"
 ADMISSION_TABLE = 8
-"""First table of OVN's ingress pipeline: admission of packets by their destination MAC address in a router's. It
-has had this number since OVN 20.03; those of later tables change."""
+"""The first table of OVN's ingress pipeline, where a router admits packets by destination MAC address.
+
+Its number has been stable since OVN 20.03, unlike those of later tables.
+"""
 RETRY_S = 0.1
 BARRIER_TIMEOUT_S = 1.0
 
@@ -32,7 +33,7 @@ _log = logging.getLogger(__name__)
 
 
 class AdmissionFlows:
-    """Follows the flows of one bridge. Nothing is held while they cannot be followed."""
+    """Monitors the admission flows of one bridge. While they cannot be monitored, nothing counts as admitted."""
 
     def __init__(self, bridge: Path, on_change: Callable[[], None]) -> None:
         self._path = bridge
@@ -42,19 +43,19 @@ class AdmissionFlows:
         self._connection: Connection | None = None
         self._barriers: dict[int, asyncio.Future[None]] = {}
         self.is_followed = False
-        """Whether the flows have been followed once; when they cannot be any more, nothing is carried."""
+        """Whether the flows have been read completely at least once."""
 
     @property
     def is_connected(self) -> bool:
-        """Whether the flows are followed right now."""
+        """Whether the flows are being monitored right now."""
         return self._connection is not None
 
     def admits(self, ingress: Ingress) -> bool:
-        """Whether this host admits packets for a MAC address at a router port."""
+        """Return whether this host admits packets for a MAC address at a router port."""
         return self._count[ingress] > 0
 
     async def refresh(self) -> bool:
-        """Return once all that has changed up to this moment is known; False if that cannot be found out."""
+        """Wait until all flow changes up to now have been received; return False if that cannot be confirmed."""
         connection = self._connection
         if connection is None:
             return False
@@ -66,29 +67,29 @@ class AdmissionFlows:
         return answered.done() and not answered.cancelled()
 
     async def run(self) -> None:
-        """Follow until cancelled."""
-        told = ""
+        """Monitor the flows until cancelled."""
+        last_error = ""
         while True:
             try:
                 async with Connection(self._path) as connection:
                     connection.monitor_table(ADMISSION_TABLE)
-                    all_told = connection.send_barrier()
+                    initial_barrier = connection.send_barrier()
                     self._connection = connection
                     _log.info(FOLLOWED, extra={"bridge": self._path.name})
-                    told = ""
+                    last_error = ""
                     while True:
                         changes, barrier = await connection.next_changes()
                         self._apply(changes)
-                        if barrier == all_told:
+                        if barrier == initial_barrier:
                             self.is_followed = True
                             self._on_change()
                         if barrier is not None and (answered := self._barriers.pop(barrier, None)) is not None:
                             answered.set_result(None)
             except (OSError, EOFError, TimeoutError, Unavailable) as error:
-                # Nobody listens while ovs-vswitchd starts again: then it forwards nothing either.
-                if str(error) != told:
-                    told = str(error)
-                    _log.info(UNFOLLOWED, extra={"bridge": self._path.name, "error": told})
+                # The socket is closed while ovs-vswitchd restarts, and nothing is forwarded then either.
+                if str(error) != last_error:
+                    last_error = str(error)
+                    _log.info(UNFOLLOWED, extra={"bridge": self._path.name, "error": last_error})
             finally:
                 self._reset()
             await asyncio.sleep(RETRY_S)

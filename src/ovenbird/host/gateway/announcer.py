@@ -1,10 +1,10 @@
-"""Announces on the physical networks what this gateway carries: at once when it takes it, repeatedly, and for good.
+"""Announces the addresses that this gateway serves: immediately after a takeover, then periodically.
 
-OVN announces by itself, a second later; without this process everything works as with stock OVN. Frames enter the
-provider bridge where routers' own packets do, so the bridge learns from them as well: ovs-vswitchd otherwise notes an
-address that came back from another gateway only with its next statistics, up to half a second late, and drops what
-comes in for it meanwhile. A stale announcement is worse than none: right before each sending it is made sure that this
-host answers for the address at that moment.
+OVN sends its own gratuitous ARPs a second later, so without the agent everything works as in stock OVN. Frames are
+injected into the provider bridge at the routers' patch port, so the bridge learns from them too. Otherwise ovs-vswitchd
+would notice that a MAC address has returned from another gateway only at its next statistics pass, and drop inbound
+traffic for up to half a second. A stale announcement is worse than none, so the flows are checked immediately before
+each send.
 """
 
 from __future__ import annotations
@@ -45,18 +45,21 @@ if TYPE_CHECKING:
 ANNOUNCED = "announce.taken"
 UNSENT = "announce.not_sent"
 BATCH_SIZE = 256
-"""Frames sent before other work of this process gets its turn."""
+"""The number of frames to send before yielding to other tasks."""
 RETRY_S = 0.1
 SUPPRESS_S = 2.5
-"""What is still carried so long after it should have been lost is announced again."""
+"""If an address is still served here this long after it should have moved, announcements resume."""
 WITHDRAW_DELAY_S = 0.05
-"""A route goes so long after others were to begin with it: they are told of this gateway's silence only then."""
+"""Delay before withdrawing a route once suppression starts.
+
+The new gateway advertises it only after it learns of that.
+"""
 
 _log = logging.getLogger(__name__)
 
 
 class Announcer:
-    """Announces what one host carries."""
+    """Announces the addresses that one host serves."""
 
     def __init__(
         self,
@@ -66,13 +69,13 @@ class Announcer:
         rows: SouthboundRows,
         trusted: Callable[[], bool],
         early: Callable[[], bool],
-        outside: NextHopConfirmation,
+        confirmation: NextHopConfirmation,
         rules: BridgeRules,
     ) -> None:
-        """Take in whom to ask.
+        """Create the announcer.
 
-        `trusted`: whether the flows say what is carried; those of an ovn-controller that hangs do not. `early`: whether
-        hosts still send to the gateway that carried before, so that answers should go there as well.
+        `trusted` returns whether the flows are current, which they are not while ovn-controller hangs. `early` returns
+        whether hosts still send to the previous gateway, in which case replies should go there too.
         """
         self._host = host
         self._chassis = chassis
@@ -80,7 +83,7 @@ class Announcer:
         self._rows = rows
         self._trusted = trusted
         self._is_early = early
-        self._confirmation = outside
+        self._confirmation = confirmation
         self._rules = rules
         self._routed: Routed | None = None
         self._has_read = False
@@ -91,16 +94,16 @@ class Announcer:
         self._bridges: dict[str, Connection] = {}
         self._steered: frozenset[Announcement] = frozenset()
         self._suppressed: dict[Announcement, float] = {}
-        """What others announce now -> when this gateway speaks of it again, if it still carries it (monotonic)."""
+        """Addresses that another gateway now announces -> when to resume if still served here (monotonic)."""
 
     @property
     def known(self) -> frozenset[Announcement]:
-        """All that this host would announce if it carried it."""
+        """All addresses on this host's physical networks, whether or not it serves them."""
         return frozenset(one for one in self._known if one.physnet in self._host.physnets)
 
     @property
     def served(self) -> frozenset[Announcement]:
-        """What this host answers for, by the flows that there are."""
+        """The addresses that this host answers for, according to its current flows."""
         return frozenset(one for one in self.known if self._admission.admits(self._known[one].answering))
 
     @property
@@ -114,15 +117,15 @@ class Announcer:
 
     @property
     def unknown_reason(self) -> str:
-        """Why it is not known which routers are active here; "" if it is."""
+        """Why the routers that are active here are unknown; "" if they are known."""
         if not self._admission.is_connected:
             return f"the flows of {INTEGRATION_BRIDGE} cannot be read"
-        return "" if self._has_read else "its agent has not read SB"
+        return "" if self._has_read else "the agent has not read SB yet"
 
-    def announce_again(self, those: Collection[Announcement]) -> None:
+    def announce_again(self, addresses: Collection[Announcement]) -> None:
         """Announce these once more, if this host still answers for them."""
-        if those:
-            self._schedule.send_now(time.monotonic(), those)
+        if addresses:
+            self._schedule.send_now(time.monotonic(), addresses)
             self._woken.set()
 
     def gateway_port(self, one: Announcement) -> str:
@@ -131,22 +134,22 @@ class Announcer:
         return "" if owner.is_distributed else owner.port
 
     def wake(self) -> None:
-        """See again what is carried, and announce what is new."""
+        """Recheck which addresses are served, and announce new ones."""
         self._woken.set()
 
     def repeat(self) -> None:
-        """Announce once more what was taken lately: only now is it this gateway's alone."""
+        """Restart the announcements of recently acquired addresses, now that the previous gateway has released them."""
         self._steered = frozenset()
         self._schedule.restart_recent(time.monotonic())
         self._confirmation.reconfirm()
         self._woken.set()
 
     async def steer_inbound(self) -> None:
-        """Have what comes for all that this host carries handed in while others announce it as well."""
+        """Steer inbound traffic for all served addresses to OVN while another gateway also announces them."""
         await self._rules.steer_inbound(self._announceable())
 
     async def suppress(self, macs: Collection[str]) -> None:
-        """Tell nobody outside of these addresses any more: another gateway does, and this one is about to lose them."""
+        """Stop announcing these MAC addresses, because they are moving to another gateway that announces them."""
         lost = [one for one in self._known if one.mac in macs]
         await self._rules.suppress_learning(lost)
         self._suppressed |= dict.fromkeys(lost, time.monotonic() + SUPPRESS_S)
@@ -155,7 +158,7 @@ class Announcer:
     async def run(self, routed: Routed | None = None) -> None:
         """Announce until cancelled.
 
-        `routed` tells of what is on physical networks that this host routes to: there are no frames to tell by.
+        `routed` advertises the addresses on routed physical networks, where no frames can be sent.
         """
         self._routed = routed
         await self._chassis.settled.wait()
@@ -167,7 +170,7 @@ class Announcer:
             group.create_task(self._reannounce())
 
     async def _watch_addresses(self) -> None:
-        """Keep what is to be announced that of SB; while SB is away, what it was at last."""
+        """Track the addresses to announce in SB. While SB is unreachable, keep the last known set."""
         async for replica in self._rows.changes("Port_Binding", "Datapath_Binding"):
             keys = {uuid: row["tunnel_key"] for uuid, row in replica.table("Datapath_Binding").items()}
             known = announcements([_binding(row, keys) for row in replica.table("Port_Binding").values()])
@@ -180,16 +183,16 @@ class Announcer:
     async def _announce(self) -> None:
         while True:
             now_s = time.monotonic()
-            held = self._announceable()
-            await self._end_suppression(held)
-            self._confirmation.set_served(held)
+            served = self._announceable()
+            await self._end_suppression(served)
+            self._confirmation.set_served(served)
             if self._routed is not None:
-                held = self._on_uplinks(held)
-                routes = self._announceable() - held - self._handed_over(now_s)
+                served = self._on_uplinks(served)
+                routes = self._announceable() - served - self._handed_over(now_s)
                 self._routed.set_served(
                     ServedAddresses(addresses=routes, is_known=self._has_read and self._admission.is_followed)
                 )
-            new = self._schedule.set_addresses(held - self._suppressed.keys(), now_s)
+            new = self._schedule.set_addresses(served - self._suppressed.keys(), now_s)
             if new:
                 _log.info(ANNOUNCED, extra={"addresses": len(new), "first": min(new).address})
             if self._schedule.next_s <= now_s:
@@ -202,17 +205,17 @@ class Announcer:
             next_s = min((self._schedule.next_s, *self._suppressed.values(), *handed_s))
             await self._until_woken(max(0.0, next_s - time.monotonic()))
 
-    async def _end_suppression(self, held: frozenset[Announcement]) -> None:
-        """End the silence about what is lost, and about what stays here after all: others have announced that."""
+    async def _end_suppression(self, served: frozenset[Announcement]) -> None:
+        """End the suppression of addresses that have moved, or that stayed here although others announced them."""
         now_s = time.monotonic()
-        ended = {one for one, until_s in self._suppressed.items() if one not in held or until_s <= now_s}
+        ended = {one for one, until_s in self._suppressed.items() if one not in served or until_s <= now_s}
         if ended:
             await self._rules.restore_learning(ended)
             for one in ended:
                 del self._suppressed[one]
 
     async def _reannounce(self) -> None:
-        """Announce all again whenever another gateway was lost or is back: it may have announced the same."""
+        """Announce again whenever another gateway fails or recovers: it may have announced the same addresses."""
         while True:
             await self._confirmation.peers_changed.wait()
             began_s = time.monotonic()
@@ -234,20 +237,20 @@ class Announcer:
         return frozenset(one for one in self.served if (one.localnet, one.mac) not in self._rules.muted)
 
     def _handed_over(self, now_s: float) -> set[Announcement]:
-        """Return what others tell by now, and this gateway goes on forwarding for a moment."""
+        """Return the addresses that another gateway now advertises, and that this one forwards a little longer."""
         return {one for one, until_s in self._suppressed.items() if now_s >= until_s - SUPPRESS_S + WITHDRAW_DELAY_S}
 
-    def _on_uplinks(self, those: frozenset[Announcement]) -> frozenset[Announcement]:
-        """Return what frames tell of: what is on physical networks that this host has an uplink to."""
-        return frozenset(one for one in those if one.physnet in self._host.uplinks) if self._routed else those
+    def _on_uplinks(self, addresses: frozenset[Announcement]) -> frozenset[Announcement]:
+        """Return the addresses that are announced with frames: those on physical networks with a local uplink."""
+        return frozenset(one for one in addresses if one.physnet in self._host.uplinks) if self._routed else addresses
 
     async def _send(self) -> None:
-        """Send what is due, of what this host still carries at this moment."""
+        """Send the announcements that are due for addresses that this host still serves."""
         if not await self._admission.refresh() or not self._trusted():
             await asyncio.sleep(RETRY_S)
             return
         now_s = time.monotonic()
-        # What is taken while another gateway is lost waits for nobody: nobody else carries it.
+        # In a failover there is no reason to wait, because no other gateway serves these addresses.
         if self._is_early() and not self._confirmation.lost_gateway(now_s):
             await self._prepare()
             return
@@ -257,27 +260,27 @@ class Announcer:
             if start:
                 await asyncio.sleep(0)
                 await self._admission.refresh()
-            held = self._announceable() - self._suppressed.keys() if start else frozenset(ready)
+            served = self._announceable() - self._suppressed.keys() if start else frozenset(ready)
             by_bridge: dict[str, list[tuple[int, bytes]]] = {}
             for one in ready[start : start + BATCH_SIZE]:
                 port = self._chassis.patch_number(one.localnet)
-                if port and one in held:
+                if port and one in served:
                     frames = by_bridge.setdefault(provider_bridge(one.physnet), [])
                     frames.append((port, frame(one)))
-                    if (question := self._confirmation.arp_request(one, now_s)) is not None:
-                        frames.append((port, question))
+                    if (request := self._confirmation.arp_request(one, now_s)) is not None:
+                        frames.append((port, request))
             for bridge, frames in by_bridge.items():
                 await self._send_to(bridge, frames)
 
     async def _prepare(self) -> None:
-        """Be ready for what comes in as soon as it is announced; that is soon."""
+        """Steer inbound traffic for newly acquired addresses, which will be announced shortly."""
         taken = self._schedule.recent(time.monotonic())
         new, self._steered = taken - self._steered, taken
         await self._rules.steer_inbound(new)
         await self._until_woken(RETRY_S)
 
     async def _send_to(self, bridge: str, frames: list[tuple[int, bytes]]) -> None:
-        # A connection of before ends with the ovs-vswitchd that it was to: a second one is tried at once.
+        # The cached connection is dead if ovs-vswitchd has restarted, so retry once immediately.
         for is_last in (False, True):
             try:
                 await (await self._connected(bridge)).send(frames)

@@ -1,7 +1,7 @@
-"""Keeps BIRD on a gateway that routes, and knows whether its BGP sessions are up.
+"""Runs BIRD on a routed gateway, and monitors its BGP sessions.
 
-It is started, adopted and left running like the other daemons: a restarted agent interrupts no session. Must never
-decide which routes there are: those are the kernel's.
+Like the other daemons, BIRD is adopted and left running, so an agent restart interrupts no session. This module does
+not choose routes; BIRD reads them from the kernel.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ POLL_S = 0.2
 QUERY_TIMEOUT_S = 1.0
 CONFIGURE_S = 5.0
 STARTUP_GRACE_S = 8.0
-"""After its start sessions may take so long: until then it proves nothing that there is none."""
+"""How long sessions may take to come up after BIRD starts. Until then, a missing session is not a failure."""
 PROGRAM = "bird"
 USER = "bird"
-"""Name of its user and of its group."""
+"""The name of BIRD's user and group."""
 
 _log = logging.getLogger(__name__)
 
 
 class Bird:
-    """BIRD on one host. `finding` is what its sessions say of the way out."""
+    """BIRD on one host. `finding` is the state of the upstream connection according to its sessions."""
 
     def __init__(self, cluster: Cluster, host: Host, bgp: Bgp, layout: Layout) -> None:
         log = str(layout.bird_log)
@@ -54,24 +54,24 @@ class Bird:
         self._was_up = False
         self._has_answered = False
         self.sessions: tuple[Session, ...] = ()
-        self.finding = Finding(State.UNKNOWN, "BIRD was not asked yet")
+        self.finding = Finding(State.UNKNOWN, "BIRD has not been queried yet")
 
     def report(self) -> tuple[BgpReport, ...]:
-        """Return the sessions for the host's facts."""
+        """Return the sessions for the host report."""
         return tuple(
             BgpReport(neighbor=each.address, state="up" if each.is_up else "down", default_route=bool(each.imported))
             for each in self.sessions
         )
 
     def report_daemon(self) -> DaemonReport:
-        """Return its process for the host's facts."""
+        """Return the process state for the host report."""
         running = daemon.find(self._kept.spec)
         if running is None:
             return DaemonReport(pid=0, alive=False)
         return DaemonReport(pid=running.pid, alive=True if self.sessions else None)
 
     async def run(self) -> None:
-        """Keep it, and look at its sessions, until cancelled."""
+        """Keep BIRD running and monitor its sessions, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._kept.run())
             group.create_task(self._watch())
@@ -87,7 +87,7 @@ class Bird:
         self._began_s = time.monotonic()
 
     async def _prepare(self) -> None:
-        """Write what it reads, and have ready what it writes: its directories are not its own."""
+        """Write the configuration, and create the pid and log files, because BIRD does not own their directories."""
         await self._write()
         spec = self._kept.spec
         for file in (spec.pidfile, spec.log):
@@ -97,7 +97,7 @@ class Bird:
         spec.pidfile.write_text("", encoding="ascii")
 
     async def _configure(self) -> None:
-        """Give one that runs what holds now; what stays the same interrupts nothing."""
+        """Reload a running BIRD if its configuration changed. Unchanged sessions are not interrupted."""
         if self._file.exists() and self._file.read_text(encoding="ascii") == self._config:
             return
         await self._write()
@@ -125,7 +125,7 @@ class Bird:
         found = uplink_finding(self.sessions)
         self._was_up = self._was_up or found.state is State.OK
         if found.state is State.BAD and not self._was_up and time.monotonic() - self._began_s < STARTUP_GRACE_S:
-            return Finding(State.UNKNOWN, f"{found.evidence}; it has just been started")
+            return Finding(State.UNKNOWN, f"{found.evidence}; BIRD has just started")
         return found
 
     def _no_response_finding(self) -> Finding:
@@ -133,11 +133,11 @@ class Bird:
             return Finding(State.BAD, "BIRD is not installed (package bird2)")
         runs = daemon.find(self._kept.spec) is not None
         starts = not self._has_answered and time.monotonic() - self._began_s < STARTUP_GRACE_S
-        return Finding(State.UNKNOWN if starts else State.BAD, f"BIRD does not {'answer' if runs else 'run'}")
+        return Finding(State.UNKNOWN if starts else State.BAD, f"BIRD is not {'responding' if runs else 'running'}")
 
 
 async def stop_leftover(layout: Layout) -> None:
-    """On a host that routes no more: end the BIRD of before, so that neighbors forget it, and take its routes back."""
+    """On a host that no longer uses BGP, stop a leftover BIRD so that neighbors drop it, and remove its routes."""
     spec = _spec(layout)
     if not spec.pidfile.exists():
         return
@@ -151,7 +151,7 @@ async def stop_leftover(layout: Layout) -> None:
 
 
 def _has_user() -> bool:
-    """Whether the distribution's package has made BIRD's user and group."""
+    """Return whether the distribution's package has created BIRD's user and group."""
     try:
         return bool(pwd.getpwnam(USER) and grp.getgrnam(USER))
     except KeyError:
@@ -165,12 +165,12 @@ def _chown_to_bird(file: Path, *, owner: str = USER) -> None:
 
 def _spec(layout: Layout) -> DaemonSpec:
     run = layout.bird_run
-    # With a user of its own it keeps of root's rights only those over the network's settings.
-    rights = ("-u", USER, "-g", USER) if _has_user() else ()
+    # Under its own user, BIRD drops all root privileges except the network capabilities.
+    user = ("-u", USER, "-g", USER) if _has_user() else ()
     files = ("-c", str(run / "bird.conf"), "-s", str(run / "bird.ctl"), "-P", str(run / "bird.pid"))
     return DaemonSpec(
         name=PROGRAM,
-        argv=(PROGRAM, *rights, *files),
+        argv=(PROGRAM, *user, *files),
         pidfile=run / "bird.pid",
         control=str(run / "bird.ctl"),
         log=layout.bird_log,

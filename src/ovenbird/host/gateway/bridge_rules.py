@@ -1,18 +1,17 @@
-"""The flows that this agent adds to a gateway's provider bridges: all of them, beside Open vSwitch's own.
+"""The OpenFlow rules that the agent adds to a gateway's provider bridges.
 
-| rule | for | what it does | priority |
-|---|---|---|---|
-| closed | a gateway that is cut off while its ovn-controller does not work | nothing of OVN leaves | 65000 |
-| muted | addresses that others have by now (`plan.host.isolation`) | nothing leaves in their names | 64500 |
-| quiet | addresses that a planned move is about to take away | packets leave, but teach nobody | 64001, 64000 |
-| led in | addresses that a planned move moves | what comes for them is handed in | 64000 |
+    rule        priority      effect
+    blocked     65000         drops all traffic from OVN: the gateway is isolated and ovn-controller has failed
+    muted       64500         drops traffic from addresses that other gateways now serve (`plan.host.isolation`)
+    suppressed  64001, 64000  forwards traffic from moving addresses without letting switches learn from it
+    steered     64000         sends inbound traffic for moving addresses to OVN
 
-A provider bridge learns where a MAC address is from frames. While a router moves, two gateways send in its name, and
-each one's bridge learns from the other's announcement that the router is outside: it would drop what comes in for it,
-for up to half a second. So that is led in. And the one that still forwards what comes late would turn the physical
-network back to itself with each frame, so it is quiet: its packets leave with the uplink's own address as their source.
+A provider bridge learns MAC addresses from frames. During a planned move two gateways send with the router's MAC
+address, so each bridge learns from the other's announcements that the router is behind the uplink. It would then drop
+inbound traffic for up to half a second; the steering rule prevents that. Each late packet that the old gateway forwards
+would also redirect the physical switches back to it, so its source is rewritten to the uplink's own MAC address.
 
-All end by themselves if this agent does. Must never decide for whom they are needed.
+All rules expire if the agent dies. The callers decide which addresses need them.
 """
 
 from __future__ import annotations
@@ -30,15 +29,18 @@ from ovenbird.plan.host.switch import provider_bridge
 from ovenbird.process.command import run
 
 BLOCKED, MUTED, SUPPRESSED, STEERED = "0x6f766973", "0x6f76696d", "0x6f766f75", "0x6f766969"
-"""Cookies, one for each kind of rule."""
+"""One cookie for each kind of rule."""
 LIFETIME_S = 5
-"""Longer than a move is held (`host.gateway.move_pause`): where nothing is carried any more, br-int drops what is led
-in. Others are renewed in time."""
+"""Longer than a move's pause (`host.gateway.move_pause`).
+
+That is harmless: br-int drops steered traffic for routers that have left. Blocking and muting rules are renewed before
+they expire.
+"""
 SUPPRESS_S = 3
-"""If this agent dies: a router that stays here after all is not heard for that long."""
+"""If the agent dies, a router that stays here after all goes unannounced for this long."""
 RENEW_S = 1.5
 CHANGE_TIMEOUT_S = 2.0
-"""How long a change may take."""
+"""Timeout for a flow change."""
 SHOW_TIMEOUT_S = 5.0
 STEER_FAILED = "bridge.not_led_in"
 SUPPRESS_FAILED = "bridge.not_quiet"
@@ -46,40 +48,40 @@ _PATCH = re.compile(r"^\s*(\d+)\(patch-.*?\):", re.MULTILINE)
 
 
 class BridgeRules:
-    """The rules of one host. What a move needs and cannot have is logged; the others raise `OvenbirdError`."""
+    """The rules of one host. Failures of steering and suppression are logged; others raise `OvenbirdError`."""
 
     def __init__(self, host: Host, chassis: Chassis, layout: Layout) -> None:
         self._host = host
         self._chassis = chassis
         self._layout = layout
         self._steered: dict[Announcement, float] = {}
-        """What frames are handed in for -> until when (monotonic)."""
+        """Steered address -> expiry (monotonic)."""
         self._matches: dict[str, set[str]] = {}
-        """Bridge -> what its flows match."""
+        """Bridge -> the matches of its muting flows."""
         self._renewed_s = 0.0
         self.muted: frozenset[tuple[str, str]] = frozenset()
-        """Localnet port and MAC address of what is muted."""
+        """The localnet port and MAC address of each muted address."""
 
     async def block_all(self) -> None:
-        """Let nothing of OVN out for `LASTS_S`."""
+        """Drop all traffic from OVN for `LIFETIME_S`."""
         for bridge in self._bridges():
             for port in _PATCH.findall(await run("ovs-ofctl", "show", self._target(bridge), timeout_s=SHOW_TIMEOUT_S)):
                 flow = f"cookie={BLOCKED},priority=65000,hard_timeout={LIFETIME_S},in_port={port},actions=drop"
                 await change_flows(self._layout, bridge, [f"add {flow}"], timeout_s=CHANGE_TIMEOUT_S)
 
     async def unblock_all(self) -> None:
-        """Let all out again that `close` held back."""
+        """Remove the rules that `block_all` added."""
         for bridge in self._bridges():
             await change_flows(self._layout, bridge, [f"delete cookie={BLOCKED}/-1"], timeout_s=CHANGE_TIMEOUT_S)
 
-    async def mute(self, those: Collection[Announcement]) -> None:
-        """Have nothing said for these, and for no others; to be repeated while it should last."""
-        wanted, muted = self._from_routers(those), frozenset((one.localnet, one.mac) for one in those)
+    async def mute(self, addresses: Collection[Announcement]) -> None:
+        """Drop traffic from exactly these addresses. Call it repeatedly to keep the rules from expiring."""
+        wanted, muted = self._from_routers(addresses), frozenset((one.localnet, one.mac) for one in addresses)
         now_s = time.monotonic()
         if (wanted, muted) == (self._matches, self.muted) and now_s - self._renewed_s < RENEW_S:
             return
         before, self._matches = self._matches, wanted
-        # Who is no longer muted may be announced only when it may also answer.
+        # An address counts as muted until its rule is gone, so it is not announced before it can reply.
         self.muted |= muted
         for bridge in sorted(before.keys() | wanted.keys()):
             gone = before.get(bridge, set()) - wanted.get(bridge, set())
@@ -90,10 +92,10 @@ class BridgeRules:
         self._renewed_s = now_s
         self.muted = muted
 
-    async def steer_inbound(self, carried: Collection[Announcement]) -> None:
-        """Have what comes for these handed in for `LASTS_S`, whatever the bridge has learnt."""
+    async def steer_inbound(self, addresses: Collection[Announcement]) -> None:
+        """Send inbound traffic for these addresses to OVN for `LIFETIME_S`, regardless of MAC learning."""
         by_bridge: dict[str, set[str]] = {}
-        for one in carried:
+        for one in addresses:
             uplink = self._chassis.port_number(self._host.uplinks.get(one.physnet, ""))
             patch = self._chassis.patch_number(one.localnet)
             if uplink and patch:
@@ -103,21 +105,21 @@ class BridgeRules:
         await try_flows(self._layout, by_bridge, STEER_FAILED)
 
     async def stop_steering(self, gone: Collection[Announcement]) -> None:
-        """Lead nothing in for what is not declared any more: its network may get another patch port."""
+        """Stop steering addresses that were deleted, because their network may get a different patch port."""
         now_s = time.monotonic()
         ended = [one for one in self._steered.keys() & set(gone) if self._steered.pop(one) > now_s]
         await self._delete(STEERED, "dl_dst", ended, STEER_FAILED)
 
-    async def suppress_learning(self, lost: Collection[Announcement]) -> None:
-        """Teach nobody anything in the name of these for `QUIET_S`, and go on forwarding."""
+    async def suppress_learning(self, addresses: Collection[Announcement]) -> None:
+        """Keep forwarding for these addresses for `SUPPRESS_S`, but do not let switches or neighbors learn them."""
         by_bridge: dict[str, set[str]] = {}
-        for one in lost:
+        for one in addresses:
             by_bridge.setdefault(provider_bridge(one.physnet), set()).update(self._suppression_flows(one))
         await try_flows(self._layout, by_bridge, SUPPRESS_FAILED)
 
-    async def restore_learning(self, again: Collection[Announcement]) -> None:
-        """Take back what `quieten` did to these."""
-        await self._delete(SUPPRESSED, "dl_src", again, SUPPRESS_FAILED)
+    async def restore_learning(self, addresses: Collection[Announcement]) -> None:
+        """Undo `suppress_learning` for these addresses."""
+        await self._delete(SUPPRESSED, "dl_src", addresses, SUPPRESS_FAILED)
 
     def _suppression_flows(self, one: Announcement) -> Iterator[str]:
         uplink = self._host.uplinks.get(one.physnet, "")
@@ -125,20 +127,20 @@ class BridgeRules:
         own = self._chassis.port_mac(uplink)
         if out and patch and own:
             match = f"cookie={SUPPRESSED},hard_timeout={SUPPRESS_S},in_port={patch},dl_src={one.mac}"
-            telling = "icmp6,icmp_type=136" if ":" in one.address else "arp"  # neighbor advertisement, or ARP
-            yield f"add {match},priority=64001,{telling},actions=drop"
+            protocol = "icmp6,icmp_type=136" if ":" in one.address else "arp"  # neighbor advertisement, or ARP
+            yield f"add {match},priority=64001,{protocol},actions=drop"
             yield f"add {match},priority=64000,actions=mod_dl_src:{own},output:{out}"
 
-    def _from_routers(self, those: Iterable[Announcement]) -> dict[str, set[str]]:
+    def _from_routers(self, addresses: Iterable[Announcement]) -> dict[str, set[str]]:
         found: dict[str, set[str]] = {}
-        for one in those:
+        for one in addresses:
             if patch := self._chassis.patch_number(one.localnet):
                 found.setdefault(provider_bridge(one.physnet), set()).add(f"in_port={patch},dl_src={one.mac}")
         return found
 
-    async def _delete(self, cookie: str, field: str, those: Iterable[Announcement], failed: str) -> None:
+    async def _delete(self, cookie: str, field: str, addresses: Iterable[Announcement], failed: str) -> None:
         by_bridge: dict[str, set[str]] = {}
-        for one in those:
+        for one in addresses:
             by_bridge.setdefault(provider_bridge(one.physnet), set()).add(
                 f"delete cookie={cookie}/-1,{field}={one.mac}"
             )

@@ -1,8 +1,8 @@
-"""Measures how long ovs-vswitchd has to wait for a processor, and which BFD sessions flap meanwhile.
+"""Measures how long ovs-vswitchd waits for a CPU, and which BFD sessions flap in the meantime. Read-only.
 
-The kernel counts for each thread how long it was ready and did not run (proc(5), /proc/pid/schedstat): all that is seen
-of a busy host, without being misled by how busy this process is itself. What a virtual machine's own host keeps from it
-is in no such count: that is measured besides. Must never end or change anything.
+The kernel counts how long each thread was runnable but not running (proc(5), /proc/pid/schedstat). That shows a busy
+host, and is not distorted by this process's own load. It excludes time that a hypervisor steals from a virtual machine,
+so steal time is measured separately.
 """
 
 from __future__ import annotations
@@ -21,29 +21,31 @@ from ovenbird.process import daemon, steal_time
 
 SAMPLE_S = 0.2
 WINDOW_S = 60.0
-"""The worst wait of so long counts: faster timers must not come back between two bursts of load."""
+"""The worst wait within this window counts, so that faster timers do not return between two bursts of load."""
 BEFORE_FLAP_S = 3.0
 NON_BFD_THREADS = ("revalidator", "urcu", "ct_clean", "dpif_")
-"""How ovs-vswitchd's threads are called that have nothing to do with BFD."""
+"""Name prefixes of the ovs-vswitchd threads that do not handle BFD."""
 NAME_CACHE_S = 5.0
-"""How long the names of threads are remembered."""
+"""How long thread names are cached."""
 STARTING_S = 5.0
-"""A process that has just started builds everything at once; what it waits for then says nothing of later."""
+"""A newly started ovs-vswitchd builds everything at once, so its waits during this time are ignored."""
 SHORT_S = 1.5
-"""A session that failed because this host was late is up again after 0.7 to 1.0 s here (seven seen), and after 2.6 s
-and more where the peer was killed and started again."""
+"""A session that failed because this host was slow was up again after 0.7 to 1.0 s (seven cases measured).
+
+If the peer was killed and restarted, it took at least 2.6 s.
+"""
 FLAPS_KEPT = 20
 
 
 class SlidingMaximum:
-    """The worst of what was measured lately, at any time."""
+    """The maximum of the measurements in a sliding time window."""
 
     def __init__(self) -> None:
         self._falling: deque[tuple[float, float]] = deque()
-        """(monotonic moment, ms): each is the worst since."""
+        """(monotonic time, ms), where each entry is the maximum since its time."""
 
     def add(self, now_s: float, ms: float) -> None:
-        """Note one measurement; what is older than `REMEMBERED_S` is forgotten."""
+        """Add a measurement, and drop those older than `WINDOW_S`."""
         while self._falling and self._falling[-1][1] <= ms:
             self._falling.pop()
         self._falling.append((now_s, ms))
@@ -51,21 +53,21 @@ class SlidingMaximum:
             self._falling.popleft()
 
     def class_since(self, since_s: float) -> int:
-        """Return the class of the worst since then; 0 if nothing was measured."""
+        """Return the bucket of the maximum since `since_s`, or 0 if there are no measurements."""
         return wait_class(next((ms for at_s, ms in self._falling if at_s >= since_s), 0.0))
 
 
 class CpuPressureMonitor:
-    """The strain on one host. `report` is for its facts."""
+    """Measures the CPU pressure on one host."""
 
     def __init__(self, chassis: Chassis) -> None:
         self._chassis = chassis
         self._waited_ns: dict[str, int] = {}
-        """Thread -> how long it has waited since it began."""
+        """Thread -> its total wait since it started."""
         self._non_bfd: set[str] = set()
-        """Threads that have nothing to do with BFD."""
+        """The threads that do not handle BFD."""
         self._known: set[str] = set()
-        """Threads whose names were read; a thread has its own a moment after it began."""
+        """The threads whose names were read. A thread sets its name shortly after it starts."""
         self._named_s = 0.0
         self._waits, self._steal_times = SlidingMaximum(), SlidingMaximum()
         self._stolen_ms: Mapping[str, float] = {}
@@ -76,7 +78,7 @@ class CpuPressureMonitor:
         self._flaps: deque[Flap] = deque(maxlen=FLAPS_KEPT)
 
     def report(self) -> CpuPressureReport:
-        """Return what was found, for the host's facts."""
+        """Return the results for the host report."""
         waited_ms = self._waits.class_since(time.monotonic() - WINDOW_S)
         return CpuPressureReport(waited_ms=waited_ms, flaps=tuple(self._flaps))
 
@@ -94,7 +96,7 @@ class CpuPressureMonitor:
             ((count - self._waited_ns[thread]) / 1e6 for thread, count in counts.items() if thread in self._waited_ns),
             default=0.0,
         )
-        # A look that came late has summed up many waits: only a look's share of them counts.
+        # A late sample covers many waits, so scale it down to one sampling interval.
         waited_ms *= min(1.0, SAMPLE_S / max(SAMPLE_S, now_s - self._sampled_s))
         self._waited_ns, self._sampled_s = counts, now_s
         if running is not None and running.started != self._started:
@@ -127,7 +129,7 @@ class CpuPressureMonitor:
     def _note_session_up(self, peer: str, count: int) -> None:
         now_s = time.monotonic()
         is_flap = count > self._flap_counts.get(peer, count)
-        # One that was down for longer had lost its peer, as when that died.
+        # A session that was down for longer had really lost its peer, for example because the peer died.
         if is_flap and now_s - self._up_s.get(peer, 0.0) < SHORT_S:
             since_s = now_s - BEFORE_FLAP_S
             flap = Flap(
@@ -141,11 +143,11 @@ class CpuPressureMonitor:
         self._flap_counts[peer], self._up_s[peer] = count, now_s
 
     def _waits_ns(self, pid: int, now_s: float) -> dict[str, int]:
-        """Return how long each of its threads that may handle BFD has waited for a processor since it began."""
+        """Return the total CPU wait of each thread that may handle BFD."""
         tasks = f"/proc/{pid}/task"
         try:
             threads = {thread.name for thread in os.scandir(tasks)}
-        except OSError:  # it has ended
+        except OSError:  # the process has exited
             return {}
         if threads != self._known or now_s - self._named_s > NAME_CACHE_S:
             self._known, self._named_s = threads, now_s
@@ -160,7 +162,7 @@ class CpuPressureMonitor:
 
 
 def _text(path: str) -> str:
-    """Return a file of /proc, "" when its thread has ended."""
+    """Read a file in /proc; return "" if its thread has exited."""
     try:
         return daemon.read_small_file(path)
     except OSError:

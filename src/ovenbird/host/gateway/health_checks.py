@@ -1,8 +1,8 @@
-"""Measures on a gateway host what BFD between tunnels cannot see: uplinks, next hops, daemons that hang.
+"""Runs a gateway's health checks for failures that tunnel BFD cannot detect: uplinks, next hops and hung daemons.
 
-What it finds goes into the host's facts at once; who carries routers is decided by the acting controller
-(`plan.gateways.health`). One thing is done here, because only this host can: an ovn-controller that hangs is ended, so
-that its supervisor starts another. Left alone, its flows would go on answering ARP for routers that others carry.
+Results go into the host report immediately, and the active controller decides whether to move routers
+(`plan.gateways.health`). The only local action is to kill a hung ovn-controller so that its supervisor restarts it.
+Otherwise its flows would keep answering ARP for routers that are now active elsewhere.
 """
 
 from __future__ import annotations
@@ -39,19 +39,19 @@ HEALTH_CHANGED = "fitness.changed"
 CONTROLLER_KILLED = "fitness.hung_controller_ended"
 DAEMON_POLL_S = 0.5
 REPEATED_S = 30.0
-"""An ovn-controller that hung twice within this time is not trusted for as long."""
+"""An ovn-controller that hung twice within this time is reported as failed."""
 SETTLE_S = 5.0
-"""Measuring starts after this time even if the switch is not set up: that is when it is needed most."""
+"""Checks start after this time even if the switch is not set up, because that is when they matter most."""
 NETWORKS = {"Object": ("kind", "name", "spec")}
 
 _log = logging.getLogger(__name__)
 
 
 class GatewayHealthChecks:
-    """The fitness of one gateway host. `told()` is for its facts."""
+    """The health checks of one gateway host. `report` returns the results."""
 
     def __init__(self, host: Host, chassis: Chassis, client: Client, bird: Bird | None = None) -> None:
-        """`bird` tells of the networks that the host routes to."""
+        """`bird` provides the state of routed physical networks."""
         self._host = host
         self._bird = bird
         self._chassis = chassis
@@ -63,19 +63,19 @@ class GatewayHealthChecks:
         self._next_hops = {physnet: NextHops(provider_bridge(physnet)) for physnet in host.uplinks}
         self._bridges = ProviderBridges()
         self._found: dict[tuple[str, str], Finding] = {}
-        """(physical network or "" for the host, measurement) -> what it says."""
+        """(physical network, or "" for the host; measurement) -> result."""
         self._hops: dict[str, dict[str, Hop]] = {}
-        """Physical network -> measurement -> the next hop that is asked."""
+        """Physical network -> measurement -> the next hop that it probes."""
         self._macs: dict[str, str] = {}
-        """Measurement -> hardware address of the next hop, as last told."""
+        """Measurement -> the next hop's MAC address, as last reported."""
         self._killed_s: list[float] = []
-        """When a hung ovn-controller was ended (monotonic)."""
+        """When a hung ovn-controller was killed (monotonic)."""
         self._vswitchd_alive_s = 0.0
-        """ovs-vswitchd answered a question that was asked then (monotonic)."""
+        """When the last request that ovs-vswitchd answered was sent (monotonic)."""
         self._probe_missed = asyncio.Event()
 
     def report(self) -> GatewayHealthReport:
-        """Return what was found, for the host's facts."""
+        """Return the results for the host report."""
         physnets: dict[str, dict[str, Finding]] = {physnet: {} for physnet in sorted(self._host.physnets)}
         host: dict[str, Finding] = {}
         for (physnet, what), finding in sorted(self._found.items()):
@@ -90,7 +90,7 @@ class GatewayHealthChecks:
         return GatewayHealthReport(host=host, physnets=physnets, next_hops=upstream, neighbors=neighbors)
 
     def upstreams(self) -> list[Upstream]:
-        """Return the next hops of external networks as they are now."""
+        """Return the current IPv4 upstream routers of the external networks."""
         return [
             Upstream(
                 physnet=physnet,
@@ -106,16 +106,16 @@ class GatewayHealthChecks:
 
     @property
     def hangs(self) -> bool:
-        """Whether ovn-controller is known not to answer; asking it would only take time."""
+        """Whether ovn-controller is known not to respond, so that querying it would only waste time."""
         return self._found.get(("", OVN_CONTROLLER), Finding(State.OK)).state is not State.OK
 
     @property
     def controller_is_bad(self) -> bool:
-        """Whether ovn-controller is known not to work: what it has once asked of ovs-vswitchd says nothing any more."""
+        """Whether ovn-controller is known to have failed, so that its flows are stale."""
         return self._found.get(("", OVN_CONTROLLER), Finding(State.OK)).state is State.BAD
 
     async def run(self) -> None:
-        """Measure until cancelled."""
+        """Run the checks until cancelled."""
         with suppress(TimeoutError):
             await asyncio.wait_for(self._chassis.settled.wait(), SETTLE_S)
         try:
@@ -130,7 +130,7 @@ class GatewayHealthChecks:
                 probes.close()
 
     def _note(self, physnet: str, what: str, finding: Finding) -> None:
-        """Keep a finding; a new state or new evidence is told at once."""
+        """Store a result, and report it immediately if its state or evidence changed."""
         before = self._found.get((physnet, what), Finding())
         if (physnet, what) in self._found and replace(before, since_s=0.0) == finding:
             return
@@ -150,8 +150,8 @@ class GatewayHealthChecks:
             for physnet, interface in self._host.uplinks.items():
                 self._note(physnet, UPLINK, carrier(interface))
                 self._note(physnet, BRIDGE, self._bridges.check(self._chassis.replica, physnet, interface))
-                # Answers that came while this process did not run are read first; silence then proves nothing.
-                # Nor does it while a new ovs-vswitchd is held back, which forwards nothing.
+                # If this process was delayed, a missing reply proves nothing. The same holds while the startup gate
+                # holds a new ovs-vswitchd, which forwards nothing.
                 is_held = self._next_hops[physnet].has_suspect and self._chassis.held is not False
                 found = self._next_hops[physnet].tick(
                     count_silence=not (late or is_held), switch_turned_s=self._vswitchd_alive_s
@@ -169,23 +169,23 @@ class GatewayHealthChecks:
             await asyncio.sleep(min((probes.pause_s for probes in self._next_hops.values()), default=NORMAL_INTERVAL_S))
 
     def _note_macs(self) -> None:
-        """Keep where next hops are; another machine behind the same address is told at once."""
+        """Store the next hops' MAC addresses, and report a change immediately."""
         macs = {name: mac for probes in self._next_hops.values() for name, mac in probes.macs().items()}
         if macs != self._macs:
             self._macs = macs
             self._chassis.news.set()
 
     async def _watch_vswitchd_loop(self) -> None:
-        """While a next hop is in doubt, find out whether ovs-vswitchd's loop turns: else nothing passes through it."""
+        """While a next hop misses probes, check that ovs-vswitchd's main loop runs; if not, no probe can pass."""
         while True:
             await self._probe_missed.wait()
             self._probe_missed.clear()
-            asked_s = time.monotonic()
+            sent_s = time.monotonic()
             if await daemon.is_responsive(self._chassis.vswitchd_spec):
-                self._vswitchd_alive_s = asked_s
+                self._vswitchd_alive_s = sent_s
 
     async def _watch_networks(self) -> None:
-        """Keep the next hops those of what is declared; what cannot be read stays as it was."""
+        """Keep the probed next hops in sync with the desired state. While that is unreadable, keep the last set."""
         where = {"Object": [("kind", "==", kind) for kind in ("ExternalNetwork", "Router")]}
         async with Replica(self._client, NETWORKS, where=where) as replica:
             async for _ in replica.changes():
@@ -218,9 +218,9 @@ class GatewayHealthChecks:
             await asyncio.sleep(DAEMON_POLL_S)
 
     def _fail_if_repeated(self, finding: Finding) -> Finding:
-        lately = [at_s for at_s in self._killed_s if time.monotonic() - at_s < REPEATED_S]
-        if finding.state is State.OK and len(lately) > 1:
-            return Finding(State.BAD, f"it hung {len(lately)} times within {REPEATED_S:.0f} s")
+        recent = [at_s for at_s in self._killed_s if time.monotonic() - at_s < REPEATED_S]
+        if finding.state is State.OK and len(recent) > 1:
+            return Finding(State.BAD, f"hung {len(recent)} times within {REPEATED_S:.0f} s")
         return finding
 
 

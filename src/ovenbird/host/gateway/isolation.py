@@ -1,9 +1,9 @@
-"""Silences a gateway host that is cut off; and one that has no ovn-controller, for what others carry by now.
+"""Stops an isolated gateway, or one without a working ovn-controller, from answering for other gateways' addresses.
 
-Cut off: wholly, if its ovn-controller cannot take its routers away from it, and else for what it does not carry, until
-it sees the other gateways again. What routers send into a provider network is dropped on that network's bridge, by
-flows that end by themselves if this agent does. Nothing else of the host is touched. Whether to do so is
-decided in `ovenbird.plan.host.isolation`.
+An isolated gateway is blocked completely if its ovn-controller cannot release its routers. Otherwise only the addresses
+that it does not serve are muted, until it sees the other gateways again. Traffic from the routers is dropped on the
+provider bridge, by flows that expire if the agent dies. The host's other traffic is not affected.
+`ovenbird.plan.host.isolation` makes the decisions.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _log = logging.getLogger(__name__)
 
 
 class IsolationGuard:
-    """Watches one gateway host for it."""
+    """Detects the isolation of one gateway, and applies the resulting rules."""
 
     def __init__(
         self,
@@ -49,10 +49,10 @@ class IsolationGuard:
         announcer: Announcer,
         rules: BridgeRules,
         gateways: Collection[str],
-        left_behind: StaleFlows,
+        stale_flows: StaleFlows,
     ) -> None:
-        """`announcer` knows what this host carries; `gateways`: all of the cluster."""
-        self._stale_flows = left_behind
+        """`announcer` knows which addresses this host serves. `gateways` names all gateways of the cluster."""
+        self._stale_flows = stale_flows
         self._chassis = chassis
         self._southbound = southbound
         self._announcer = announcer
@@ -64,7 +64,7 @@ class IsolationGuard:
 
     @property
     def is_blocked(self) -> bool:
-        """Whether this host is to say nothing at all."""
+        """Whether all of OVN's traffic to the provider networks must be blocked."""
         return self._known.blocked
 
     async def run(self) -> None:
@@ -76,7 +76,7 @@ class IsolationGuard:
 
     async def _check(self) -> None:
         sessions = self._sessions()
-        # ovn-controller is asked only when it matters.
+        # Query ovn-controller only when the result matters.
         works = await self._controller_works() if is_isolated(sessions) or self._known.restricted else None
         fresh = self._southbound.on_members
         before, now_s = self._known, time.monotonic()
@@ -84,9 +84,9 @@ class IsolationGuard:
         try:
             if now.blocked:
                 await self._rules.block_all()
-            left = self._stale_flows.addresses_to_mute()
-            if left or now.restricted or now.alone_since_s is not None or self._rules.muted:
-                await self._mute(now, left)
+            stale = self._stale_flows.addresses_to_mute()
+            if stale or now.restricted or now.alone_since_s is not None or self._rules.muted:
+                await self._mute(now, stale)
             if before.blocked and not now.blocked:
                 await self._rules.unblock_all()
         except OvenbirdError as error:
@@ -97,22 +97,22 @@ class IsolationGuard:
         if now.restricted != before.restricted:
             _log.info(WARY if now.restricted else TRUSTING, extra={"addresses": len(self._muted)})
 
-    async def _mute(self, now: Isolation, left: frozenset[Announcement]) -> None:
-        """Say nothing for what was not carried at this look and the one before: the flows may be newer than BFD."""
-        known, carried = self._announcer.known, self._announcer.served
-        steady, self._served = carried & self._served, carried
+    async def _mute(self, now: Isolation, stale: frozenset[Announcement]) -> None:
+        """Mute addresses that were not served in both this check and the previous one: flows may be ahead of BFD."""
+        known, served = self._announcer.known, self._announcer.served
+        steady, self._served = served & self._served, served
         self._muted = muted(known, steady, self._muted, now)
-        quiet = self._muted | left
-        if quiet or self._rules.muted:
+        to_mute = self._muted | stale
+        if to_mute or self._rules.muted:
             before = self._rules.muted
-            await self._rules.mute(quiet)
+            await self._rules.mute(to_mute)
             if self._rules.muted != before:
                 self._announcer.wake()
-                if left:
-                    _log.warning(LEFT_BEHIND, extra={"addresses": len(left)})
+                if stale:
+                    _log.warning(LEFT_BEHIND, extra={"addresses": len(stale)})
 
     def _sessions(self) -> dict[str, bool | None]:
-        """Return this host's ends of BFD by peer; none while it is held, which has its own way of letting go."""
+        """Return the BFD session states by peer; empty while the startup gate, which has its own logic, is closed."""
         replica = self._chassis.replica
         if replica is None or not replica.synced or self._chassis.held:
             return {}
@@ -127,9 +127,9 @@ class IsolationGuard:
         return found
 
     async def _controller_works(self) -> bool:
-        """Whether ovn-controller answers and has a SB to work with.
+        """Return whether ovn-controller responds and has a working SB connection.
 
-        It takes a member that fell silent for a live one for ten seconds, and does nothing while a commit hangs there.
+        It takes ten seconds to notice an unresponsive member, and does nothing while a commit is pending there.
         """
         if not self._southbound.is_alive:
             return False

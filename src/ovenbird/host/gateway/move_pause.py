@@ -1,6 +1,6 @@
-"""Has this gateway go on forwarding what a planned move takes from it, and this host sending there, until all may turn.
+"""Pauses ovn-controller during a planned move, so that the old gateway keeps forwarding and senders keep using it.
 
-ovn-controller is paused meanwhile (`host.chassis.pause`): for seconds at most, whatever becomes of whoever asked.
+The pause (`host.chassis.pause`) lasts a few seconds at most, even if the controller that requested it fails.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ LET_GO = "handover.let_go"
 NOT_HELD = "handover.not_held"
 MAX_PAUSE_S = 3.5
 EARLY_S = 1.8
-"""Hosts that send are let go within that time, or nobody waits for it."""
+"""Senders are resumed within this time. If not, the new gateway stops waiting for them."""
 WRITE_S = 1.0
 TABLES = {"Handover": ("gateway", "request", "held", "silence", "silent")}
 
@@ -36,15 +36,15 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class _Request:
-    """What a row asks of this host."""
+    """A pause request for this host: one Handover row."""
 
     uuid: str
     silence: frozenset[str]
-    """MAC addresses of routers that it should tell nobody outside of any more."""
+    """The router MAC addresses that this host must stop announcing."""
 
 
 class MovePause:
-    """Watches what is asked of one gateway, and does it."""
+    """Watches for pause requests to one host, and executes them."""
 
     def __init__(
         self,
@@ -54,26 +54,26 @@ class MovePause:
         *,
         gateways: Collection[str] = (),
     ) -> None:
-        """`gateways`: the hosts that do not only send."""
+        """`gateways` names the gateway hosts; any other paused host is a sender."""
         self._name = host.name
         self._gateways = frozenset(gateways)
         self._announcer: Announcer | None = None
         self._chassis = chassis
         self._client = client
         self._wanted: dict[int, _Request] = {}
-        """By request."""
+        """The requests by number."""
         self._changed = asyncio.Event()
         self.holding = False
-        """Whether others may answer already for what this gateway still forwards."""
+        """Whether this host is paused, so that another gateway may already answer for its routers."""
         self._early_until_s = -math.inf
 
     @property
     def senders_wait(self) -> bool:
-        """Whether hosts that send to gateways still send to those that are to lose routers. Soon they do not."""
+        """Whether senders are still paused, and therefore still send to the old gateways."""
         return time.monotonic() < self._early_until_s
 
     async def run(self, announcer: Announcer | None = None) -> None:
-        """Watch until cancelled. `announcer` is the one of a gateway."""
+        """Handle requests until cancelled. Only gateways pass an `announcer`."""
         self._announcer = announcer
         await self._chassis.settled.wait()
         await resume_if_paused(self._chassis.controller_spec)
@@ -87,7 +87,7 @@ class MovePause:
         async with Replica(self._client, TABLES) as replica:
             async for _ in replica.changes():
                 rows = replica.table("Handover")
-                # Columns that a database of an older version does not have.
+                # The database of an older version lacks these columns.
                 knows = replica.has("Handover", "silent")
                 self._wanted = {
                     int(row["request"]): _Request(uuid, frozenset(row["silence"] if knows else ()))
@@ -96,8 +96,8 @@ class MovePause:
                 }
                 self._changed.set()
                 before, others = others, {uuid for uuid, row in rows.items() if row["gateway"] != self._name}
-                spoke, silent = others - silent, {uuid for uuid in others if knows and rows[uuid]["silent"]}
-                if before - others or spoke & silent:
+                announcing, silent = others - silent, {uuid for uuid in others if knows and rows[uuid]["silent"]}
+                if before - others or announcing & silent:
                     self._early_until_s = -math.inf
                     if self._announcer is not None:
                         self._announcer.repeat()
@@ -105,7 +105,7 @@ class MovePause:
                     self._early_until_s = time.monotonic() + EARLY_S
 
     async def _handle_requests(self) -> None:
-        """Hold once for each request; what was asked before this agent started is over."""
+        """Pause once for each request, ignoring requests from before this agent started."""
         await self._changed.wait()
         done = self._wanted.keys()
         while True:
@@ -130,7 +130,7 @@ class MovePause:
         _log.info(LET_GO, extra={"request": request, "took_ms": round(1000 * (time.monotonic() - began_s))})
 
     async def _wait(self, request: int) -> None:
-        """Tell that this gateway goes on forwarding, and wait until that is wanted no more, but not too long."""
+        """Acknowledge the pause, and wait until the request is withdrawn or the time is up."""
         try:
             if self._announcer is not None:
                 await self._announcer.steer_inbound()
@@ -144,12 +144,12 @@ class MovePause:
 
     async def _until_released(self, request: int) -> None:
         is_silent = False
-        while (asked := self._wanted.get(request)) is not None:
+        while (wanted := self._wanted.get(request)) is not None:
             self._changed.clear()
-            if asked.silence and not is_silent:
+            if wanted.silence and not is_silent:
                 is_silent = True
                 if self._announcer is not None:
-                    await self._announcer.suppress(asked.silence)
+                    await self._announcer.suppress(wanted.silence)
                 if request in self._wanted:
                     await self._acknowledge(request, "silent")
             await self._changed.wait()

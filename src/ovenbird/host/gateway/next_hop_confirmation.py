@@ -1,10 +1,9 @@
-"""Asks the outside whether it has learnt what this gateway carries, and hears the answers.
+"""Confirms that the upstream router has learned the addresses that this gateway serves.
 
-Questions are ARP requests in a router's name to its next hop, sent together with announcements
-(`host/gateway/announcer.py`) until one is answered. An answer is read on the uplink itself, before Open vSwitch has it:
-that it arrived at this host is what counts. Open vSwitch forwards it all the same, and OVN takes it for what it is. The
-uplink is listened to only while an answer is awaited. Must never ask in the name of an address that this host does not
-carry at that moment.
+With each announcement (`host/gateway/announcer.py`), an ARP request is sent from the router's address to its next hop,
+until one is answered. The reply is read on the uplink before Open vSwitch sees it, because its arrival at this host is
+the proof. Open vSwitch still forwards it to OVN as a normal ARP reply. The uplink is monitored only while a reply is
+expected. Requests are sent only from addresses that this host currently serves.
 """
 
 from __future__ import annotations
@@ -29,20 +28,20 @@ CHANGED = "outside.not_learnt"
 LISTEN_FAILED = "outside.uplink_not_heard"
 POLL_S = 1.0
 RECENT_LOSS_S = 2.0
-"""Longer than hosts that send to gateways may be held (`ovenbird.host.gateway.move_pause`)."""
+"""Longer than senders may be paused (`ovenbird.host.gateway.move_pause`)."""
 
 _log = logging.getLogger(__name__)
 
 
 class NextHopConfirmation:
-    """What the outside knows of this host. `report` is for its facts."""
+    """Tracks which of this host's addresses the upstream router has confirmed."""
 
     def __init__(
         self, host: Host, chassis: Chassis, upstreams: Callable[[], Sequence[Upstream]], gateways: Collection[str]
     ) -> None:
-        """`upstreams`: the next hops as they are now; `gateways`: all of the cluster."""
+        """`upstreams` returns the current next hops. `gateways` names all gateways of the cluster."""
         self.peers_changed = asyncio.Event()
-        """Set when another gateway was lost, or is back; whoever waits for it clears it."""
+        """Set when another gateway fails or recovers. The waiter clears it."""
         self._gateways = frozenset(gateways)
         self._uplinks = host.uplinks
         self._chassis = chassis
@@ -55,11 +54,11 @@ class NextHopConfirmation:
 
     @property
     def unconfirmed(self) -> frozenset[str]:
-        """MAC addresses carried here of which nobody outside has been heard to know."""
+        """The MAC addresses served here that the upstream router has not confirmed yet."""
         return self._claims.unconfirmed
 
     def report(self) -> AnnouncementsReport:
-        """Return what is known, for the host's facts."""
+        """Return the state for the host report."""
         return self._claims.report(time.monotonic())
 
     async def run(self) -> None:
@@ -71,21 +70,21 @@ class NextHopConfirmation:
         finally:
             self._listen_only_on(())
 
-    def set_served(self, held: frozenset[Announcement]) -> None:
-        """Note what this host carries now."""
-        if self._claims.set_served(held, self._lost_s, time.monotonic(), int(1000 * time.time())):
+    def set_served(self, served: frozenset[Announcement]) -> None:
+        """Update the addresses that this host serves."""
+        if self._claims.set_served(served, self._lost_s, time.monotonic(), int(1000 * time.time())):
             self._chassis.news.set()
 
     def reconfirm(self) -> None:
-        """Ask again for what was taken lately: whoever carried it before has only now let go of it."""
+        """Confirm recently acquired addresses again, because the previous gateway has only now released them."""
         self._claims.reconfirm(time.monotonic(), RECENT_S)
 
     def lost_gateway(self, now_s: float) -> bool:
-        """Whether another gateway was lost a moment ago and is not back."""
+        """Return whether another gateway failed recently and has not recovered."""
         return any(now_s - self._lost_s[peer] <= RECENT_LOSS_S for peer in self._gateways & self._lost_s.keys())
 
     def arp_request(self, one: Announcement, now_s: float) -> bytes | None:
-        """Return the question to send behind an announcement; `now_s` is that of the round (monotonic)."""
+        """Return the ARP request to send after an announcement, if any. `now_s` identifies the round (monotonic)."""
         upstream = self._claims.next_hop_to_probe(one, self._upstreams(), now_s)
         if upstream is None or not self._listen_for(upstream):
             return None
@@ -104,31 +103,31 @@ class NextHopConfirmation:
     # The uplinks.
 
     def _listen_for(self, upstream: Upstream) -> bool:
-        """Listen to an uplink for that next hop; False if that cannot be done: an answer would be missed."""
+        """Listen for this next hop's replies on its uplink; return False if that is not possible."""
         physnet = upstream.physnet
         try:
             if physnet in self._sockets:
                 self._sockets[physnet].add_source(upstream.address)
                 return True
-            ear = ArpSocket(self._uplinks[physnet], of=[upstream.address])
+            listener = ArpSocket(self._uplinks[physnet], of=[upstream.address])
         except OSError as error:
             _log.info(LISTEN_FAILED, extra={"uplink": self._uplinks[physnet], "error": error.strerror})
             return False
-        self._sockets[physnet] = ear
-        asyncio.get_running_loop().add_reader(ear.fileno(), self._read_replies, physnet)
+        self._sockets[physnet] = listener
+        asyncio.get_running_loop().add_reader(listener.fileno(), self._read_replies, physnet)
         return True
 
     def _listen_only_on(self, physnets: Iterable[str]) -> None:
         for physnet in self._sockets.keys() - set(physnets):
-            ear = self._sockets.pop(physnet)
-            asyncio.get_running_loop().remove_reader(ear.fileno())
-            ear.close()
+            listener = self._sockets.pop(physnet)
+            asyncio.get_running_loop().remove_reader(listener.fileno())
+            listener.close()
 
     def _read_replies(self, physnet: str) -> None:
         now_s = time.monotonic()
         try:
             replies = self._sockets[physnet].replies()
-        except OSError as error:  # the uplink is gone or was switched off
+        except OSError as error:  # the uplink was removed or set down
             _log.info(LISTEN_FAILED, extra={"uplink": self._uplinks[physnet], "error": error.strerror})
             self._listen_only_on(self._sockets.keys() - {physnet})
             return
@@ -139,7 +138,7 @@ class NextHopConfirmation:
                 _log.info(LEARNT, extra={"mac": mac, **to_json(claim)})
                 self._chassis.news.set()
 
-    # Peers that are lost.
+    # BFD sessions.
 
     async def _watch_sessions(self) -> None:
         while True:

@@ -1,13 +1,14 @@
-"""Has ovn-controller compute everything anew where it keeps to what is over.
+"""Triggers a full recompute in ovn-controller in two cases where it keeps stale state.
 
-ovn-controller 23.03 decides anew who carries a router when BFD changes, and misses two other cases:
+ovn-controller 23.03 reevaluates a router's active gateway when BFD changes, but misses these cases:
 
-- This gateway was taken out of a router's group: it may go on answering for the router. Computing anew, it lets go.
-- Others claimed its routers for a moment and let go of them: SB says that nobody carries them. Packets flow, but
-  whoever asks SB does not know where, so nothing is ever moved or followed. Computing anew, it claims them.
+- This gateway was removed from a router's HA chassis group, but may keep answering for the router. A recompute releases
+  the router.
+- Another gateway briefly claimed one of this gateway's routers and released it, so SB shows no active gateway. Traffic
+  flows, but the controller cannot move or track the router. A recompute claims it again.
 
-It costs a great ovn-controller seconds. So it must never be done for what another gateway claims: two that don't see
-each other would do nothing else.
+A recompute takes seconds in a large network. It is never triggered for a port that another gateway claims, because two
+partitioned gateways would then recompute continuously.
 """
 
 from __future__ import annotations
@@ -28,12 +29,13 @@ LEFT = "recompute.left_group"
 UNCLAIMED = "recompute.unclaimed"
 TABLES = ("HA_Chassis_Group", "HA_Chassis", "Chassis")
 AFTER_S = (0.1, 0.5, 2.0)
-"""When it is asked, after a group was left: ovn-controller hears of that by a connection of its own, maybe later."""
+"""Delays between recomputes after leaving a group. ovn-controller has its own SB connection and may learn of it later.
+"""
 POLL_S = 0.5
 UNCLAIMED_S = 1.5
-"""A claim that comes by itself has come by then: OVN holds claims off for half a second."""
+"""A normal claim arrives within this time; OVN postpones repeated claims by half a second."""
 PAUSE_S = 10.0
-"""Between two attempts to have a router claimed."""
+"""The interval between attempts to get a router claimed."""
 
 _log = logging.getLogger(__name__)
 
@@ -42,7 +44,7 @@ class Recompute:
     """Watches one gateway for both cases."""
 
     def __init__(self, name: str, chassis: Chassis, rows: SouthboundRows, announcer: Announcer) -> None:
-        """`announcer` knows what this host answers for, by the flows that there are."""
+        """`announcer` knows which addresses this host answers for, according to its flows."""
         self._name = name
         self._chassis = chassis
         self._rows = rows
@@ -74,12 +76,12 @@ class Recompute:
 
     async def _watch_unclaimed(self) -> None:
         since_s: dict[str, float] = {}
-        """Port that nobody claims and this host carries -> since when."""
+        """Unclaimed port that is active on this host -> since when."""
         while True:
             now_s = time.monotonic()
             unclaimed = self._rows.unclaimed()
-            carried = set(map(self._announcer.gateway_port, self._announcer.served)) if unclaimed else set()
-            since_s = {port: since_s.get(port, now_s) for port in unclaimed & carried}
+            served = set(map(self._announcer.gateway_port, self._announcer.served)) if unclaimed else set()
+            since_s = {port: since_s.get(port, now_s) for port in unclaimed & served}
             if any(now_s - at_s >= UNCLAIMED_S for at_s in since_s.values()):
                 await self._recompute(UNCLAIMED, {"ports": len(since_s), "first": min(since_s)})
                 since_s.clear()
@@ -95,7 +97,7 @@ class Recompute:
 
 
 def groups_of(chassis: str, tables: Mapping[str, Mapping[str, Row]]) -> frozenset[str]:
-    """Return the names of the groups that a chassis belongs to, of the rows of SB by table and UUID."""
+    """Return the names of the HA chassis groups that contain a chassis. `tables` has the SB rows by table and UUID."""
     ours = {uuid for uuid, row in tables["Chassis"].items() if row["name"] == chassis}
     members = {uuid for uuid, row in tables["HA_Chassis"].items() if row["chassis"] in ours}
     return frozenset(row["name"] for row in tables["HA_Chassis_Group"].values() if members & set(row["ha_chassis"]))

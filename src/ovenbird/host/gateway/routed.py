@@ -1,8 +1,8 @@
-"""Tells upstream what this gateway carries, where it shares no layer 2 with it: by routes of the kernel.
+"""Advertises this gateway's addresses on routed physical networks by installing kernel routes for BIRD.
 
-As soon as the flows say that an address is carried here its route is there, and BIRD tells the neighbors; as soon as
-it is not, the route goes. What is known of it is kept when this agent starts anew: no route is taken away because
-nobody could be asked yet. It must never add a route while others still send to the gateway that carried before.
+A route is added as soon as the flows show that its address is served here, and removed as soon as they do not. Routes
+survive an agent restart: none is removed just because the state is not known yet. A route is never added while hosts
+still send to the previous gateway.
 """
 
 from __future__ import annotations
@@ -43,10 +43,10 @@ NOT_SET = "routed.not_set"
 READY = "routed.ready"
 POLL_S = 2.0
 RETRY_S = 0.05
-"""While something is not to be told yet."""
+"""Retry interval while a route is being held back."""
 LINKS_S = 0.2
 UNSURE_S = 15.0
-"""After this agent's start: what is there stays until it is known what is carried, but no longer than this."""
+"""After the agent starts, existing routes are kept until the served addresses are known, but at most this long."""
 _OBJECTS = {"Object": ("kind", "name", "spec", "assigned", "revision")}
 _WHERE = {"Object": [("kind", "==", kind) for kind in ("ExternalNetwork", "Network", "Router")]}
 
@@ -67,7 +67,7 @@ class Routed:
         may_add: Callable[[], bool],
         is_silent: Callable[[], bool],
     ) -> None:
-        """`may_add`: whether what is new may be told; `is_silent`: whether nothing may be told at all."""
+        """`may_add` returns whether new routes may be advertised, and `is_silent` whether all must be withdrawn."""
         self._bgp = bgp
         self._filter_chains = filter_chains(bgp.physnets, [host.address for host in cluster.hosts])
         self._filter = ManagedTable("ip", routed_links.NFT_TABLE)
@@ -82,13 +82,13 @@ class Routed:
         self._installed: frozenset[AdvertisedRoute] = frozenset()
         self._last_error = ""
 
-    def set_served(self, held: ServedAddresses) -> None:
-        """Take in what is carried from now on."""
-        self._served = held
+    def set_served(self, served: ServedAddresses) -> None:
+        """Update the addresses that this host serves."""
+        self._served = served
         self._woken.set()
 
     async def run(self) -> None:
-        """Keep the routes, and what they need, until cancelled."""
+        """Maintain the routes and their prerequisites until cancelled."""
         await self._chassis.settled.wait()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_networks())
@@ -110,18 +110,18 @@ class Routed:
     # Links.
 
     async def _keep_links(self) -> None:
-        """Have the bridges' ports ready: at once when ovs-vswitchd has made them anew, and else now and then."""
+        """Configure the bridges' internal ports: immediately when ovs-vswitchd recreates them, and periodically."""
         seen: tuple[object, ...] = ()
-        looked_s = 0.0
-        with RulesetMonitor() as news:
+        checked_s = 0.0
+        with RulesetMonitor() as changes:
             while True:
                 now = (self._networks, daemon.find(self._chassis.vswitchd_spec), *map(_index, self._bgp.physnets))
-                if now != seen or time.monotonic() - looked_s >= POLL_S:
-                    done = await self._try(self._ready_links, first=now != seen, is_filtered=not news.has_changed())
+                if now != seen or time.monotonic() - checked_s >= POLL_S:
+                    done = await self._try(self._ready_links, first=now != seen, is_filtered=not changes.has_changed())
                     if done and now != seen:
                         _log.info(READY, extra={"physnets": list(self._bgp.physnets)})
                         self._woken.set()
-                    seen, looked_s = (now if done else ()), time.monotonic()
+                    seen, checked_s = (now if done else ()), time.monotonic()
                 await asyncio.sleep(LINKS_S)
 
     async def _ready_links(self, *, first: bool, is_filtered: bool) -> None:
@@ -141,21 +141,21 @@ class Routed:
 
     async def _keep_routes(self) -> None:
         began_s = time.monotonic()
-        looked_s = -POLL_S
+        checked_s = -POLL_S
         while True:
             self._woken.clear()
-            if time.monotonic() - looked_s >= POLL_S and await self._try(self._read):
-                looked_s = time.monotonic()
+            if time.monotonic() - checked_s >= POLL_S and await self._try(self._read):
+                checked_s = time.monotonic()
             wanted, waits = self._wanted(time.monotonic() - began_s)
             lines = changes(wanted, self._installed)
             if lines and not await self._try(self._change, lines=lines, wanted=wanted):
-                looked_s, waits = -POLL_S, True
+                checked_s, waits = -POLL_S, True
             with suppress(TimeoutError):
                 async with asyncio.timeout(RETRY_S if waits else POLL_S):
                     await self._woken.wait()
 
     def _wanted(self, running_s: float) -> tuple[frozenset[AdvertisedRoute], bool]:
-        """Return the routes to have, and whether there are more that are to be looked at again soon."""
+        """Return the desired routes, and whether others are being held back and need a check soon."""
         if self._is_blocked():
             return frozenset(), False
         if not self._served.is_known and running_s < UNSURE_S:
@@ -177,7 +177,7 @@ class Routed:
         _log.info(ROUTES_SET, extra={"new": new, "gone": gone, "routes": len(wanted), "took_ms": took_ms})
 
     async def _try(self, act: Callable[..., Awaitable[None]], **options: Any) -> bool:
-        """Do something of the kernel's or Open vSwitch's; what fails is told once, and done again later."""
+        """Run a kernel or Open vSwitch operation and return whether it succeeded. Each error is logged only once."""
         try:
             await act(**options)
         except (OvenbirdError, OSError, ValueError) as error:
@@ -190,7 +190,7 @@ class Routed:
 
 
 def _index(physnet: str) -> str:
-    """Return the number of a bridge's port, another one each time that it is made; "" while there is none."""
+    """Return the index of a bridge's internal port, which changes when it is recreated; "" if it does not exist."""
     try:
         return daemon.read_small_file(f"/sys/class/net/{provider_bridge(physnet)}/ifindex")
     except OSError:
@@ -198,7 +198,7 @@ def _index(physnet: str) -> str:
 
 
 def _declared(row: Any) -> Declared | None:
-    """Return a stored object; None for one that cannot be read, which others tell of."""
+    """Parse a stored object. Return None if it is unreadable, which is reported elsewhere."""
     try:
         assigned = read_object(row["assigned"])
         others = tuple(assigned.pop("others", ()))

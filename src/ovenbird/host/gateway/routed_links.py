@@ -1,8 +1,9 @@
-"""Makes the host's kernel the next hop of routers on physical networks that it routes to.
+"""Makes the host's kernel the routers' next hop on routed physical networks.
 
-The provider bridge's own port gets the network's `gateway` address, alone and not with the network: nothing may follow
-from it but an answer to ARP. Whatever OVN sends comes to that port, to whichever address its routers have learnt; it is
-routed by a table of its own (`ovenbird.plan.host.routed`). Workloads must not reach the host's own services through it.
+The provider bridge's internal port gets the network's `gateway` address as a /32, so that it only answers ARP and
+creates no connected route. All traffic from OVN is sent to that port, whichever MAC address the routers have learned,
+and is routed by a dedicated table (`ovenbird.plan.host.routed`). Workloads must not reach the host's own services
+through it.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _RULES = range(RULES_FROM, RULES_FROM + 100)
 
 
 async def ensure_addresses(gateways: Mapping[str, Collection[str]]) -> None:
-    """Have bridges up with exactly these addresses: physical network -> addresses. Raises `OvenbirdError`."""
+    """Set the bridges up with exactly these addresses, given by physical network. Raises `OvenbirdError`."""
     lines: list[str] = []
     for physnet, wanted in gateways.items():
         bridge = provider_bridge(physnet)
@@ -43,7 +44,7 @@ async def ensure_addresses(gateways: Mapping[str, Collection[str]]) -> None:
 
 
 async def ensure_rules(physnets: Collection[str], networks: Collection[RoutedNetwork]) -> None:
-    """Have our rules of policy routing, and no others in their place; one that stays is not touched.
+    """Reconcile the policy routing rules in our priority range, leaving correct ones untouched.
 
     Raises `OvenbirdError`.
     """
@@ -53,7 +54,7 @@ async def ensure_rules(physnets: Collection[str], networks: Collection[RoutedNet
         number, _, rule = line.partition(":")
         if number.isdigit() and int(number) in _RULES:
             there.append((int(number), " ".join(rule.replace("[detached]", "").split()).removeprefix("from all ")))
-    # Several rules may have one preference: what is more than there are numbers shares the last one.
+    # Rules may share a preference, so any that exceed the range use its last number.
     wanted = [(min(number, _RULES[-1]), rule) for number, rule in enumerate(rules(physnets, networks), RULES_FROM)]
     lines = [f"rule add pref {number} {rule}" for number, rule in wanted if (number, rule) not in there]
     lines += [f"rule del pref {number} {rule}" for number, rule in there if (number, rule) not in wanted]
@@ -62,12 +63,12 @@ async def ensure_rules(physnets: Collection[str], networks: Collection[RoutedNet
 
 
 async def ensure_sysctls(physnets: Collection[str], neighbors: Iterable[str]) -> None:
-    """Have the kernel forward between the bridges and the legs that lead to these neighbors. Raises `OvenbirdError`.
+    """Enable forwarding between the bridges and the interfaces to these BGP neighbors. Raises `OvenbirdError`.
 
-    Sources are not checked against routes there (`rp_filter`): the way back is another one. `all` counts beside each
-    interface's own value; others keep what held for them.
+    `rp_filter` is disabled on them because routing is asymmetric. The kernel uses the maximum of `all` and the
+    interface's value, so `all` is cleared and its value is copied to the other interfaces.
     """
-    legs = {leg for address in neighbors for leg in await _interfaces_to(address)}
+    interfaces = {interface for address in neighbors for interface in await _interfaces_to(address)}
     bridges = {provider_bridge(physnet) for physnet in physnets}
     strictest = _value("conf/all/rp_filter")
     if strictest > 0:
@@ -76,18 +77,18 @@ async def ensure_sysctls(physnets: Collection[str], neighbors: Iterable[str]) ->
                 _set(f"conf/{directory.name}/rp_filter", strictest)
         _set("conf/all/rp_filter", 0)
     _set("conf/all/send_redirects", 0)
-    for name in legs | bridges:
+    for name in interfaces | bridges:
         _set(f"conf/{name}/rp_filter", 0)
         _set(f"conf/{name}/forwarding", 1)
         _set(f"conf/{name}/send_redirects", 0)
     for name in bridges:
-        # A router asks for addresses of its network that other gateways carry.
+        # A router sends ARP requests for addresses in its network that other gateways serve.
         _set(f"conf/{name}/proxy_arp", 1)
         _set(f"neigh/{name}/proxy_delay", 0)
 
 
 async def ensure_flows(layout: Layout, physnets: Collection[str]) -> None:
-    """Lead what OVN sends to the bridge's own port, whatever hardware address it has. Raises `OvenbirdError`."""
+    """Send IP traffic from OVN to the bridge's internal port, whatever its destination MAC. Raises `OvenbirdError`."""
     for physnet in physnets:
         lines = (
             f"add cookie={COOKIE},priority=101,ip,in_port=LOCAL,actions=NORMAL",
@@ -97,7 +98,7 @@ async def ensure_flows(layout: Layout, physnets: Collection[str]) -> None:
 
 
 async def read_routes() -> frozenset[AdvertisedRoute]:
-    """Return what the kernel has of our routes. Raises `OvenbirdError`."""
+    """Return our routes in the kernel. Raises `OvenbirdError`."""
     try:
         shown = await _json("-4", "route", "show", "table", str(TABLE), "proto", str(PROTOCOL))
     except CommandFailed:  # a table without routes does not exist
@@ -106,23 +107,23 @@ async def read_routes() -> frozenset[AdvertisedRoute]:
 
 
 async def change_routes(lines: Collection[str]) -> None:
-    """Apply lines of `ip -batch`, each for itself. Raises `OvenbirdError` if one of them fails."""
+    """Apply `ip -batch` lines, continuing after errors. Raises `OvenbirdError` if any of them fails."""
     await run("ip", "-4", "-force", "-batch", "-", stdin="\n".join(lines) + "\n")
 
 
 async def clear() -> None:
-    """Take routes, rules and the filter away: this host routes no more. Raises `OvenbirdError`."""
+    """Remove the routes, rules and filter from a host that no longer routes. Raises `OvenbirdError`."""
     if there := await read_routes():
         await change_routes(changes((), there))
     await ensure_rules((), ())
-    with suppress(CommandFailed):  # it never was there
+    with suppress(CommandFailed):  # the table never existed
         await run("nft", "delete", "table", "ip", NFT_TABLE)
 
 
 async def _interfaces_to(address: str) -> list[str]:
     try:
         found = await _json("-4", "route", "get", address)
-    except CommandFailed:  # no way there yet: its interface may come
+    except CommandFailed:  # no route yet; the interface may appear later
         return []
     return [str(each["dev"]) for each in found if "dev" in each]
 
@@ -140,7 +141,7 @@ def _value(name: str) -> int:
 
 
 def _set(name: str, value: int) -> None:
-    """Write a setting that is not so; an interface that has just gone is no error."""
+    """Write a sysctl if its value differs. It is no error if the interface has just disappeared."""
     if _value(name) != value:
         with suppress(FileNotFoundError):
             (SETTINGS / name).write_text(f"{value}\n", encoding="ascii")

@@ -1,8 +1,8 @@
-"""Frames that tell a physical network where an address is now. Bytes in, bytes out; nothing is sent here.
+"""Builds the frames that announce an address on a physical network. This module does no I/O.
 
-IPv4: an ARP announcement (RFC 5227 section 3), a request in the form that OVN itself uses. IPv6: an unsolicited
-neighbor advertisement (RFC 4861 section 7.2.6). A MAC address alone: a RARP request (RFC 903), as hypervisors send
-after a migration; it teaches switches and is answered by nobody.
+IPv4 uses a gratuitous ARP request (RFC 5227 section 3), in the same form as OVN. IPv6 uses an unsolicited neighbor
+advertisement (RFC 4861 section 7.2.6). A MAC address without an IP address uses a RARP request (RFC 903), as
+hypervisors do after a migration; switches learn from it, and no host replies.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _MIN_FRAME = 60
 
 
 def frame(announcement: Announcement) -> bytes:
-    """Return the frame, with an IEEE 802.1Q tag if the network has a VLAN, at least 60 bytes long."""
+    """Build the announcement, padded to 60 bytes, with an IEEE 802.1Q tag if the network has a VLAN."""
     mac = bytes.fromhex(announcement.mac.replace(":", ""))
     tag = _tag(announcement)
     if not announcement.address:
@@ -35,9 +35,9 @@ def frame(announcement: Announcement) -> bytes:
 
 
 def next_hop_request(announcement: Announcement, next_hop: str, next_hop_mac: str) -> bytes:
-    """Return an ARP request to a next hop in the name of an IPv4 address, tagged and padded as an announcement is.
+    """Build an ARP request from an announced IPv4 address to its next hop, tagged and padded like an announcement.
 
-    It goes to the next hop's own hardware address and disturbs nobody else; the answer goes to the announcement's.
+    It is unicast to the next hop's MAC address, and the reply goes to the announced MAC address.
     """
     mac, to = (bytes.fromhex(each.replace(":", "")) for each in (announcement.mac, next_hop_mac))
     body = _arp(_ARP_REQUEST, mac, socket.inet_aton(announcement.address), bytes(6), socket.inet_aton(next_hop))

@@ -1,15 +1,13 @@
-"""Probes of upstream next hops, by ARP or, for IPv6, by neighbor solicitations.
+"""Probes upstream next hops with ARP requests or IPv6 neighbor solicitations.
 
-They are sent from a provider bridge's own port: the way that a router's packets take.
+Probes are sent from a provider bridge's internal port, so they take the same path as a router's packets. An ARP probe
+has the sender address 0.0.0.0 (RFC 5227 section 2.1.1), so no ARP cache learns from it. A neighbor solicitation uses
+the bridge's link-local address, because the reply to one without a source would be multicast to all nodes (RFC 4861
+section 7.2.4). Both are unicast while the next hop responds, and broadcast or multicast otherwise. Probes never use a
+router's address, and each call sends at most one probe per target.
 
-An ARP probe has the sender address 0.0.0.0 (RFC 5227 section 2.1.1), so nobody's ARP cache learns from it. A neighbor
-solicitation without an address of its own would be answered to all nodes (RFC 4861 section 7.2.4), so it has the
-bridge's link-local one. Both go to the next hop's hardware address while that answers, so that they disturb nobody
-else, and to everybody once it does not.
-Must never send an address of ours, nor more than one probe per call and target.
-
-The same kind of socket, listening to an uplink *before* Open vSwitch takes its frames, hears answers to questions that
-were asked in a router's name (`host/gateway/next_hop_confirmation.py`), and probes for address conflicts
+The same socket type, bound to an uplink where it sees frames before Open vSwitch does, receives the replies to requests
+sent from a router's address (`host/gateway/next_hop_confirmation.py`), and probes for address conflicts
 (`host/gateway/address_probing.py`).
 """
 
@@ -53,24 +51,24 @@ _MAX_FRAME_BYTES = 2048
 _ANCILLARY = socket.CMSG_SPACE(_AUXDATA.size) + socket.CMSG_SPACE(_TIMESTAMP.size)
 _MIN_FRAME = 60
 MAX_FRAMES = 512
-"""Frames read at a time: more than a socket keeps, so an answer that has come is among them, and a flood has an end."""
+"""Frames read per call. More than a socket buffers, so no queued reply is missed, but bounded in case of a flood."""
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """A next hop: its IPv4 or IPv6 address, and the VLAN of the network that it is in (0: untagged)."""
+    """A next hop: its IPv4 or IPv6 address, and the VLAN of its network (0 if untagged)."""
 
     address: str
     vlan: int = 0
 
     @property
     def is_ipv6(self) -> bool:
-        """Whether it is asked by neighbor discovery."""
+        """Whether it is probed with neighbor discovery."""
         return ":" in self.address
 
 
 def request(target: Target, source: bytes, destination: bytes = BROADCAST, sender: str = UNSPECIFIED) -> bytes:
-    """Return the frame of a probe (RFC 826, RFC 4861; IEEE 802.1Q for the tag)."""
+    """Build the frame of a probe (RFC 826, RFC 4861; IEEE 802.1Q for the tag)."""
     tag = struct.pack("!HH", ETH_P_8021Q, target.vlan) if target.vlan else b""
     if target.is_ipv6:
         return solicitation(source, target.address, destination if destination != BROADCAST else None, tag)
@@ -84,20 +82,20 @@ class Reply:
     """An ARP reply, or a neighbor advertisement."""
 
     destination: bytes
-    """Hardware address that it was sent to."""
+    """The destination MAC address."""
     responder: Target
     mac: bytes
-    """Hardware address of who answers."""
+    """The responder's MAC address."""
     ago_s: float = 0.0
-    """How long ago the kernel got it: this process may have been busy with something else."""
+    """How long ago the kernel received it. This process may have been busy since."""
     requester: str = UNSPECIFIED
-    """Sender address of the ARP request that it answers."""
+    """The sender address of the ARP request that it answers."""
 
 
 def reply(frame: bytes, vlan: int = 0, ago_s: float = 0.0) -> Reply | None:
-    """Return the ARP reply or neighbor advertisement in an untagged frame; None for what is none."""
-    if (told := parse_advertisement(frame)) is not None:
-        return Reply(frame[:6], Target(told[0], vlan), told[1], ago_s)
+    """Parse an untagged frame as an ARP reply or neighbor advertisement; return None if it is neither."""
+    if (advertisement := parse_advertisement(frame)) is not None:
+        return Reply(frame[:6], Target(advertisement[0], vlan), advertisement[1], ago_s)
     if len(frame) < 42 or frame[12:22] != struct.pack("!HHHBBH", ETH_P_ARP, 1, 0x0800, 6, 4, _REPLY):
         return None
     return Reply(
@@ -106,7 +104,7 @@ def reply(frame: bytes, vlan: int = 0, ago_s: float = 0.0) -> Reply | None:
 
 
 def filter_replies_to(own: bytes, *, ipv6: bool) -> list[Instruction]:
-    """Return the filter that takes what answers this hardware address: ARP replies, and neighbor advertisements."""
+    """Return a filter for ARP replies, and optionally neighbor advertisements, sent to this MAC address."""
     is_icmpv6 = (*only_if(HALF, 12, ETH_P_IPV6), *only_if(BYTE, 20, ICMPV6))
     advertisements = (*is_icmpv6, *only_if(BYTE, 54, NEIGHBOR_ADVERTISEMENT))
     return [
@@ -121,7 +119,7 @@ def filter_replies_to(own: bytes, *, ipv6: bool) -> list[Instruction]:
 
 
 def filter_replies_from(addresses: Collection[str]) -> list[Instruction]:
-    """Return the filter that takes ARP replies of these addresses, to whomever; what is told to all answers nobody."""
+    """Return a filter for unicast ARP replies from these addresses. A broadcast is not a reply to a request."""
     return [
         (BYTE, 0, 0, 0),
         (IF_BIT, 0, 1, 1),
@@ -135,19 +133,22 @@ def filter_replies_from(addresses: Collection[str]) -> list[Instruction]:
 
 
 class ArpSocket:
-    """Sends probes on one interface and hears the answers. Raises `OSError` when the interface is not there or down."""
+    """Sends probes on one interface and receives the replies. Raises `OSError` if the interface is missing or down."""
 
     def __init__(self, interface: str, *, ipv6: bool = False, of: Collection[str] = ()) -> None:
-        """`ipv6`: hear neighbor advertisements as well. `of`: hear what these addresses answer others, not this host.
+        """Open the socket.
 
-        It is a socket of all protocols (packet(7)). One of a single protocol sees frames only after Open vSwitch has
-        taken those of its ports, and after the kernel has cleared the tag of a VLAN that it has no interface for.
+        With `ipv6`, it also receives neighbor advertisements. With `of`, it receives the replies from those addresses
+        to any host, instead of the replies to this host.
+
+        The socket is bound to all protocols (packet(7)). A single-protocol socket sees frames only after Open vSwitch
+        has consumed those of its ports, and after the kernel has cleared the tag of a VLAN that has no interface.
         """
         self.ipv6 = ipv6
         self.of = frozenset(of)
         self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
         try:
-            self._socket.bind((interface, 0))  # hears nothing yet
+            self._socket.bind((interface, 0))  # receives nothing yet
             self.own: bytes = self._socket.getsockname()[4]
             attach_filter(self._socket, filter_replies_from(self.of) if of else filter_replies_to(self.own, ipv6=ipv6))
             self._socket.setsockopt(_SOL_PACKET, _PACKET_AUXDATA, 1)
@@ -159,11 +160,11 @@ class ArpSocket:
             raise
 
     def fileno(self) -> int:
-        """Return the descriptor, to wait for answers on."""
+        """Return the file descriptor, to wait for replies."""
         return self._socket.fileno()
 
     def close(self) -> None:
-        """Close it."""
+        """Close the socket."""
         self._socket.close()
 
     def send(self, target: Target, destination: bytes = BROADCAST, *, sender: str = UNSPECIFIED) -> None:
@@ -171,17 +172,17 @@ class ArpSocket:
         self._socket.send(request(target, self.own, destination, sender))
 
     def answers(self) -> list[tuple[Target, bytes]]:
-        """Return who has answered us since the last call, and with which hardware address."""
+        """Return the targets that replied to this host since the last call, each with its MAC address."""
         return [(one.responder, one.mac) for one in self.replies() if one.destination == self.own]
 
     def add_source(self, address: str) -> None:
-        """Hear what this address answers others, too."""
+        """Also receive the replies from this address to other hosts."""
         if address not in self.of:
             self.of |= {address}
             attach_filter(self._socket, filter_replies_from(self.of))
 
     def replies(self) -> list[Reply]:
-        """Return the replies that have come since the last call, whoever they are for; `MOST_FRAMES` at most."""
+        """Return up to `MAX_FRAMES` replies received since the last call, for any destination."""
         found: list[Reply] = []
         for _ in range(MAX_FRAMES):
             try:
@@ -194,7 +195,7 @@ class ArpSocket:
 
 
 def _vlan(ancillary: list[tuple[int, int, bytes]]) -> int:
-    """Return the VLAN that the kernel took off the frame (packet(7), PACKET_AUXDATA)."""
+    """Return the VLAN ID that the kernel stripped from the frame (packet(7), PACKET_AUXDATA)."""
     for level, kind, data in ancillary:
         if (level, kind) == (_SOL_PACKET, _PACKET_AUXDATA) and len(data) >= _AUXDATA.size:
             status, _, _, _, _, tci, _ = _AUXDATA.unpack(data[: _AUXDATA.size])
@@ -203,7 +204,7 @@ def _vlan(ancillary: list[tuple[int, int, bytes]]) -> int:
 
 
 def _ago_s(ancillary: list[tuple[int, int, bytes]]) -> float:
-    """Return how long ago the kernel got the frame (socket(7), SO_TIMESTAMPNS); 0 if it does not say."""
+    """Return how long ago the kernel received the frame (socket(7), SO_TIMESTAMPNS), or 0 if unknown."""
     for level, kind, data in ancillary:
         if (level, kind) == (socket.SOL_SOCKET, _SO_TIMESTAMPNS) and len(data) >= _TIMESTAMP.size:
             seconds, nanoseconds = _TIMESTAMP.unpack(data[: _TIMESTAMP.size])

@@ -1,4 +1,4 @@
-"""Pings, first packets of TCP and datagrams as frames (RFC 792, RFC 4443, RFC 9293, RFC 768)."""
+"""Builds test frames: ICMP echo requests, TCP SYNs and UDP datagrams (RFC 792, RFC 4443, RFC 9293, RFC 768)."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ _ICMP = struct.Struct("!BBHHH")
 _TCP = struct.Struct("!HHIIBBHHH")
 _UDP = struct.Struct("!HHHH")
 MIN_PING_BYTES = IPV6 + _ICMP.size
-"""Size of the smallest ping, of either family."""
+"""The smallest ping size that is valid for both address families."""
 REQUEST, REQUEST6 = 8, 128
 _SYN, _WINDOW = 0x02, 64240
 _DNS_HEADER = struct.pack("!HHHHH", 0x0100, 1, 0, 0, 0)
 _ADDRESS_RECORD = struct.pack("!HH", 1, 1)
 
 
-def request(echo: Echo, identifier: int, size: int, order: str) -> bytes:
-    """Return the frame of a ping whose IP packet has this size, of what begins a connection, or of a datagram."""
+def request(echo: Echo, identifier: int, size: int, request_id: str) -> bytes:
+    """Build the frame of an echo request whose IP packet has this size, of a TCP SYN, or of a UDP datagram."""
     is_ipv6 = ":" in echo.target
     pseudo = packed_addresses(echo.source, echo.target)
     if echo.tcp:
         protocol, body = socket.IPPROTO_TCP, _syn_segment(echo, identifier, pseudo)
     elif echo.udp:
-        protocol, body = socket.IPPROTO_UDP, _datagram(echo, identifier, pseudo, dns_query(order, echo.number))
+        protocol, body = socket.IPPROTO_UDP, _datagram(echo, identifier, pseudo, dns_query(request_id, echo.number))
     else:
         protocol = socket.IPPROTO_ICMPV6 if is_ipv6 else socket.IPPROTO_ICMP
         payload = bytes(size - (IPV6 if is_ipv6 else IPV4) - _ICMP.size)
@@ -40,15 +40,15 @@ def request(echo: Echo, identifier: int, size: int, order: str) -> bytes:
     return frame(echo.to_mac, echo.from_mac, echo.source, echo.target, protocol, body)
 
 
-def dns_query(order: str, number: int) -> bytes:
-    """Return what a datagram holds: a question for DNS, which says what it is and is answered at once (RFC 6761)."""
-    labels = (f"{number}-{order}", "connectivity-check", "ovenbird", "invalid")
+def dns_query(request_id: str, number: int) -> bytes:
+    """Build the UDP payload: a DNS query for a self-describing name under `.invalid`, answered locally (RFC 6761)."""
+    labels = (f"{number}-{request_id}", "connectivity-check", "ovenbird", "invalid")
     name = b"".join(len(each).to_bytes() + each.encode("ascii", "replace") for each in labels)
     return struct.pack("!H", number) + _DNS_HEADER + name + b"\0" + _ADDRESS_RECORD
 
 
 def _syn_segment(echo: Echo, port: int, pseudo: bytes) -> bytes:
-    """Return a segment whose number comes back in the answer, one greater."""
+    """Build a SYN with the echo's number as its sequence number. The reply acknowledges that number plus one."""
 
     def segment(found: int) -> bytes:
         return _TCP.pack(port, echo.tcp, echo.number, 0, _TCP.size // 4 << 4, _SYN, _WINDOW, found, 0)
@@ -64,7 +64,7 @@ def _datagram(echo: Echo, port: int, pseudo: bytes, payload: bytes) -> bytes:
 
 
 def _with_checksum(make: Callable[[int], bytes], protocol: int, pseudo: bytes) -> bytes:
-    """Return what `make` makes of its checksum; with `pseudo`, the addresses count as well."""
+    """Build a packet by passing its checksum to `make`. If `pseudo` is given, the pseudo-header is included."""
     bare = make(0)
     head = pseudo + struct.pack("!II", len(bare), protocol) if pseudo else b""
     return make(checksum(head + bare) or 0xFFFF)

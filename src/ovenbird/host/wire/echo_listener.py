@@ -1,7 +1,7 @@
-"""Hears the answers to what `host.wire.echo` makes, and datagrams that arrive.
+"""Receives the replies to the frames of `host.wire.echo`, and the test datagrams themselves.
 
-An ear is at the interface of who seems to have sent a packet, or is to get it. That one's system ends a connection that
-it has not begun.
+A listener is bound to the interface of the workload that is the apparent sender or the destination of a packet. The
+workload's own TCP stack resets a connection that it did not open.
 """
 
 from __future__ import annotations
@@ -21,23 +21,23 @@ _MAX_FRAME_BYTES = 65536
 _RST = 0x04
 _ECHO_REPLY, _ECHO_REPLY6 = 0, 129
 _PORT_UNREACHABLE, _PORT_UNREACHABLE6 = 0x0303, 0x0104
-"""Type and code of ICMP."""
+"""ICMP type and code."""
 _UDP_HEAD = 8
 
 Received = tuple[int, int]
-"""Number of an echo, and the size that was answered, or what the port said."""
+"""The number of an echo, and either the size of the reply or the state of the port."""
 Reader = Callable[[bytes], Received | None]
 
 
 class EchoListener:
-    """Hears one sort of answers at one interface. Raises OSError when that is not there."""
+    """Receives one kind of reply on one interface. Raises OSError if the interface does not exist."""
 
     def __init__(self, interface: str, only: Sequence[Instruction], read: Reader) -> None:
         self._read = read
         self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
         try:
             attach_filter(self._socket, only)
-            self._socket.bind((interface, ETH_P_ALL))  # also what the host sends there
+            self._socket.bind((interface, ETH_P_ALL))  # includes outgoing frames
         except OSError:
             self._socket.close()
             raise
@@ -49,7 +49,7 @@ class EchoListener:
         self._socket.close()
 
     def received(self) -> Iterator[Received]:
-        """Yield what has come since the last call."""
+        """Yield the replies received since the last call."""
         for _ in range(MAX_FRAMES):
             try:
                 frame = self._socket.recv(_MAX_FRAME_BYTES)
@@ -60,7 +60,7 @@ class EchoListener:
 
 
 def reply_filters(echoes: Sequence[Echo], identifier: int) -> Iterator[tuple[list[Instruction], Reader]]:
-    """Yield what to listen to for the answers to a workload's echoes, which all have this identifier."""
+    """Yield a filter and a reader for each kind of reply to a workload's echoes, which share this identifier."""
     for is_ipv6 in sorted({":" in echo.target for echo in echoes}):
         own = [echo for echo in echoes if (":" in echo.target) is is_ipv6]
         at = ETHERNET + (IPV6 if is_ipv6 else IPV4)
@@ -81,9 +81,9 @@ def reply_filters(echoes: Sequence[Echo], identifier: int) -> Iterator[tuple[lis
             yield only, _only_from_target(targets, at, _echo_reply_reader(at, is_ipv6=is_ipv6))
 
 
-def arrival_filters(echoes: Sequence[Echo], order: str) -> Iterator[tuple[list[Instruction], Reader]]:
-    """Yield what to listen to for datagrams that come to a workload."""
-    numbers = {dns_query(order, echo.number): echo.number for echo in echoes}
+def arrival_filters(echoes: Sequence[Echo], request_id: str) -> Iterator[tuple[list[Instruction], Reader]]:
+    """Yield a filter and a reader for each kind of test datagram that a workload should receive."""
+    numbers = {dns_query(request_id, echo.number): echo.number for echo in echoes}
     for is_ipv6, port in sorted({(":" in echo.target, echo.udp) for echo in echoes}):
         at = ETHERNET + (IPV6 if is_ipv6 else IPV4)
 
@@ -95,7 +95,7 @@ def arrival_filters(echoes: Sequence[Echo], order: str) -> Iterator[tuple[list[I
 
 
 def _match_protocol(protocol: int, is_ipv6: bool) -> list[Instruction]:
-    """Take packets of one protocol, without options."""
+    """Match packets of one protocol that have no IP options."""
     if is_ipv6:
         return [*only_if(HALF, 12, ETH_P_IPV6), *only_if(BYTE, 20, protocol)]
     return [*only_if(HALF, 12, ETH_P_IP), *only_if(BYTE, 14, 0x45), *only_if(BYTE, 23, protocol)]
@@ -106,19 +106,19 @@ def _icmp(is_ipv6: bool) -> int:
 
 
 def _match_port_unreachable(at: int, identifier: int, *, is_ipv6: bool) -> list[Instruction]:
-    """Take what says that nobody listens where a datagram went, which it quotes."""
+    """Match ICMP port unreachable errors that quote one of our datagrams."""
     kind = only_if(HALF, at, _PORT_UNREACHABLE6 if is_ipv6 else _PORT_UNREACHABLE)
     sender = at + _UDP_HEAD + (IPV6 if is_ipv6 else IPV4)
     return [*_match_protocol(_icmp(is_ipv6), is_ipv6), *kind, *only_if(HALF, sender, identifier), ACCEPT]
 
 
 def _only_from_target(targets: Mapping[int, bytes], at: int, read: Callable[[bytes], Received]) -> Reader:
-    """Take only what comes from who was asked: nobody's program takes an answer from another address."""
+    """Accept only replies from the target's address, as an application would."""
 
     def checked(frame: bytes) -> Received | None:
-        heard = read(frame)
-        target = targets.get(heard[0])
-        return heard if target and frame[at - 2 * len(target) : at - len(target)] == target else None
+        received = read(frame)
+        target = targets.get(received[0])
+        return received if target and frame[at - 2 * len(target) : at - len(target)] == target else None
 
     return checked
 
@@ -142,7 +142,7 @@ def _tcp_reader(at: int) -> Callable[[bytes], Received]:
 
 
 def _udp_reader(at: int, numbers: Mapping[bytes, int]) -> Reader:
-    """Know a datagram by its sender."""
+    """Identify a UDP reply by its source address."""
     size = len(next(iter(numbers)))
 
     def read(frame: bytes) -> Received | None:
@@ -153,7 +153,7 @@ def _udp_reader(at: int, numbers: Mapping[bytes, int]) -> Reader:
 
 
 def _port_unreachable_reader(at: int, numbers: Mapping[bytes, int]) -> Reader:
-    """Know a refusal by the receiver of what it quotes."""
+    """Identify a port unreachable error by the destination of the quoted datagram."""
     size = len(next(iter(numbers)))
     quoted = at + _UDP_HEAD + (IPV6 if size > 4 else IPV4)
 

@@ -1,6 +1,6 @@
-"""Neighbor discovery's frames (RFC 4861 sections 4.3 and 4.4): bytes in, bytes out; nothing is sent here.
+"""Builds and parses neighbor discovery frames (RFC 4861 sections 4.3 and 4.4). This module does no I/O.
 
-Announcements use it (`host/wire/announcement.py`), and probes of next hops (`host/wire/arp_probe.py`).
+It is used for announcements (`host/wire/announcement.py`) and next hop probes (`host/wire/arp_probe.py`).
 """
 
 from __future__ import annotations
@@ -14,26 +14,26 @@ from ovenbird.model.addresses6 import derived_address6
 ICMPV6 = 58
 NEIGHBOR_SOLICITATION, NEIGHBOR_ADVERTISEMENT = 135, 136
 _HOP_LIMIT = 255
-"""Whoever gets less knows that a router has passed it on, and drops it."""
+"""Receivers drop a packet with a lower hop limit, because a router must have forwarded it."""
 _SOURCE_LINK_ADDRESS, _TARGET_LINK_ADDRESS = 1, 2
 _ROUTER_AND_OVERRIDE = 0xA0000000
 _ALL_NODES = IPv6Address("ff02::1").packed
 _SOLICITED_NODE = IPv6Address("ff02::1:ff00:0").packed[:13]
 _HEAD = 14 + 40
-"""Ethernet without a tag, and IPv6."""
+"""The size of the untagged Ethernet header plus the IPv6 header."""
 _ADVERTISEMENT = _HEAD + 24
 
 
 def unsolicited_advertisement(mac: bytes, own: bytes, tag: bytes = b"") -> bytes:
-    """Return the frame that tells all nodes of a link where an address is; `tag`: of its VLAN."""
+    """Build an unsolicited neighbor advertisement to all nodes. `tag` is the VLAN tag, if any."""
     body = struct.pack("!I", _ROUTER_AND_OVERRIDE) + own + _link_address(_TARGET_LINK_ADDRESS, mac)
     return _frame(_multicast(_ALL_NODES), mac, tag, own, _ALL_NODES, NEIGHBOR_ADVERTISEMENT, body)
 
 
 def solicitation(mac: bytes, target: str, target_mac: bytes | None, tag: bytes = b"") -> bytes:
-    """Return the question for an address, to who has it by hardware address, else to all that may.
+    """Build a neighbor solicitation: unicast if the target's MAC address is known, otherwise multicast.
 
-    It comes from the link-local address that follows from `mac`: whoever answers may note that one, and no other.
+    The source is the link-local address derived from `mac`, so that is the only address the responder can cache.
     """
     wanted, source = IPv6Address(target).packed, IPv6Address(derived_address6("fe80::/64", mac.hex(":"))).packed
     to = wanted if target_mac is not None else _SOLICITED_NODE + wanted[13:]
@@ -42,14 +42,14 @@ def solicitation(mac: bytes, target: str, target_mac: bytes | None, tag: bytes =
 
 
 def parse_advertisement(frame: bytes) -> tuple[str, bytes] | None:
-    """Return the address and hardware address that an untagged neighbor advertisement tells; None for what is none."""
+    """Return the IP and MAC address in an untagged neighbor advertisement, or None for any other frame."""
     if len(frame) < _ADVERTISEMENT or frame[12:14] != ETH_P_IPV6.to_bytes(2):
         return None
     if (frame[20], frame[21], frame[_HEAD], frame[_HEAD + 1]) != (ICMPV6, _HOP_LIMIT, NEIGHBOR_ADVERTISEMENT, 0):
         return None
     option = frame[_ADVERTISEMENT : _ADVERTISEMENT + 8]
-    told = len(option) == 8 and option[0] == _TARGET_LINK_ADDRESS
-    return str(IPv6Address(frame[_HEAD + 8 : _ADVERTISEMENT])), option[2:] if told else frame[6:12]
+    has_option = len(option) == 8 and option[0] == _TARGET_LINK_ADDRESS
+    return str(IPv6Address(frame[_HEAD + 8 : _ADVERTISEMENT])), option[2:] if has_option else frame[6:12]
 
 
 def _link_address(kind: int, mac: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""Whole frames with an IPv4 or IPv6 packet (RFC 791, RFC 8200), and the Internet checksum."""
+"""Builds Ethernet frames with an IPv4 or IPv6 packet (RFC 791, RFC 8200), and computes the Internet checksum."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ import struct
 from ipaddress import ip_address
 
 ETHERNET, IPV4, IPV6 = 14, 20, 40
-"""Sizes of headers: an untagged frame's, and packets' without options."""
+"""Header sizes without a VLAN tag or IP options."""
 ETH_P_IP, ETH_P_IPV6 = 0x0800, 0x86DD
 _DONT_FRAGMENT, _TTL = 0x4000, 64
 _IP = struct.Struct("!BBHHHBBH")
 
 
 def frame(to_mac: str, from_mac: str, source: str, target: str, protocol: int, body: bytes) -> bytes:
-    """Return the frame of a packet that must not be fragmented."""
+    """Build the frame of a packet that must not be fragmented."""
     ends = packed_addresses(source, target)
     macs = bytes.fromhex(f"{to_mac}{from_mac}".replace(":", ""))
     if ":" in target:
@@ -25,7 +25,7 @@ def frame(to_mac: str, from_mac: str, source: str, target: str, protocol: int, b
 
 
 def packed_addresses(source: str, target: str) -> bytes:
-    """Return two addresses as a header has them."""
+    """Return the source and destination addresses as they appear in an IP header."""
     return ip_address(source).packed + ip_address(target).packed
 
 

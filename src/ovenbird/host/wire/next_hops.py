@@ -1,8 +1,7 @@
-"""The upstream next hops on one physical network: asked a few times per second whether they are still there.
+"""Probes the next hops on one physical network a few times per second.
 
-How often each is asked follows from what is known of it (`plan.gateways.probing`). Must never have more than one
-question on its way to a next hop, nor ask one that answers more often than that says because of another one; nor hold
-against it what a switch that is too busy to forward has kept.
+Each next hop's interval depends only on its own state (`plan.gateways.probing`), and it has at most one probe
+outstanding. A probe that a stalled ovs-vswitchd did not forward does not count as missed.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from ovenbird.model.facts import Finding, State
 from ovenbird.plan.gateways.probing import FAILURE_THRESHOLD, FAST_INTERVAL_S, NORMAL_INTERVAL_S, ProbeState
 
 EARLY_S = 0.005
-"""A tick may come this much before a question is due."""
+"""A tick may send a probe this much before it is due."""
 
 
 @dataclass(slots=True)
@@ -24,19 +23,19 @@ class _NextHop:
     target: Target
     probing: ProbeState = field(default_factory=ProbeState)
     mac: bytes = BROADCAST
-    """Where it is asked."""
+    """The destination of the next probe."""
     last_mac: str = ""
-    """Hardware address of its last answer."""
+    """The MAC address in its last reply."""
     is_pending: bool = False
-    """A probe is on its way."""
+    """Whether a probe is outstanding."""
     due_s: float = 0.0
-    """When it is asked again, and the answer to the last probe has been waited for (monotonic)."""
+    """When the last probe times out and the next one is due (monotonic)."""
     sent_s: float = 0.0
-    """When the last probe left (monotonic)."""
+    """When the last probe was sent (monotonic)."""
 
 
 class NextHops:
-    """The next hops behind one provider bridge, by the name of their measurement."""
+    """The next hops behind one provider bridge, by measurement name."""
 
     def __init__(self, bridge: str) -> None:
         self._bridge = bridge
@@ -44,34 +43,34 @@ class NextHops:
         self._hops: dict[str, _NextHop] = {}
 
     def macs(self) -> dict[str, str]:
-        """Return the hardware addresses of those that answer."""
+        """Return the MAC addresses of the next hops that respond."""
         return {name: hop.last_mac for name, hop in self._hops.items() if hop.probing.state is State.OK}
 
     def mac(self, name: str) -> str:
-        """Return the hardware address of one, "" as soon as it leaves a question unanswered."""
+        """Return a next hop's MAC address, or "" as soon as it misses a probe."""
         mac = self._hops[name].mac if name in self._hops else BROADCAST
         return mac.hex(":") if mac != BROADCAST else ""
 
     def missed(self, name: str) -> int:
-        """Return how many questions in a row one has left unanswered."""
+        """Return how many consecutive probes a next hop has missed."""
         return self._hops[name].probing.missed
 
     def set_targets(self, wanted: Mapping[str, Target]) -> None:
-        """Ask these from now on. One that stays keeps what is known of it."""
+        """Set the next hops to probe. Unchanged ones keep their state."""
         self._hops = {
             name: hop if (hop := self._hops.get(name)) is not None and hop.target == target else _NextHop(target)
             for name, target in wanted.items()
         }
 
     def close(self) -> None:
-        """Stop asking."""
+        """Stop probing."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None
 
     @property
     def pause_s(self) -> float:
-        """Time until `tick` should be called again, seconds: shorter while a next hop is in doubt."""
+        """The seconds until the next `tick`; shorter while a next hop is suspect."""
         return (
             FAST_INTERVAL_S
             if any(hop.probing.pause_s == FAST_INTERVAL_S for hop in self._hops.values())
@@ -80,15 +79,15 @@ class NextHops:
 
     @property
     def has_suspect(self) -> bool:
-        """Whether one has missed a probe, and not yet so many that it counts as silent."""
+        """Whether a next hop has missed a probe, but not yet enough to be declared down."""
         probings = (hop.probing for hop in self._hops.values())
         return any(each.state is not State.BAD and 0 < each.missed < FAILURE_THRESHOLD for each in probings)
 
     def tick(self, *, count_silence: bool, switch_turned_s: float) -> dict[str, Finding]:
-        """Read the answers, ask those that are due, and return what is known. To be called every `pause_s`.
+        """Read the replies, send the probes that are due, and return the results. Call it every `pause_s`.
 
-        `switch_turned_s` is the latest moment (monotonic) of which it is known that ovs-vswitchd worked after it: once
-        there is doubt, silence counts only if it did after the probe had left.
+        `switch_alive_s` is the latest time (monotonic) after which ovs-vswitchd is known to have run. After a first
+        miss, further misses count only if ovs-vswitchd ran after the probe was sent.
         """
         if not self._hops:
             self.close()
@@ -96,7 +95,7 @@ class NextHops:
         try:
             self._exchange(count_silence=count_silence, switch_turned_s=switch_turned_s)
         except OSError as error:
-            # The bridge is not there or was made anew: nobody could be asked, which says nothing of the next hop.
+            # The bridge is missing or was recreated. No probe could be sent, so the next hop's state is unknown.
             self.close()
             return {name: Finding(State.UNKNOWN, f"{self._bridge}: {error.strerror}") for name in self._hops}
         return {name: _finding(hop) for name, hop in self._hops.items()}
@@ -109,16 +108,16 @@ class NextHops:
             self._socket = ArpSocket(self._bridge, ipv6=ipv6)
             for hop in self._hops.values():
                 hop.is_pending = False
-        answers, now_s = dict(self._socket.answers()), time.monotonic()
+        replies, now_s = dict(self._socket.answers()), time.monotonic()
         for hop in self._hops.values():
-            if (mac := answers.get(hop.target)) is not None:
+            if (mac := replies.get(hop.target)) is not None:
                 hop.probing, hop.mac, hop.last_mac, hop.is_pending = hop.probing.after_reply(), mac, mac.hex(":"), False
             if now_s < hop.due_s - EARLY_S:
                 continue
             if hop.is_pending:
                 if count_silence and (not hop.probing.missed or switch_turned_s >= hop.sent_s):
                     hop.probing = hop.probing.after_timeout()
-                # Its hardware address may have changed, as when another router took over there.
+                # Its MAC address may have changed, for example after an upstream failover.
                 hop.mac = BROADCAST
             self._socket.send(hop.target, hop.mac)
             hop.is_pending, hop.sent_s, hop.due_s = True, now_s, now_s + hop.probing.pause_s

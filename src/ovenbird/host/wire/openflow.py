@@ -1,7 +1,7 @@
-"""The little of OpenFlow that a host's agent needs: to follow the flows of one table, to count, and to send packets.
+"""A minimal OpenFlow client that monitors one table, reads flow counters and sends packets. It never changes a flow.
 
-OpenFlow 1.0 with Open vSwitch's flow monitor (ovs-ofctl(8), `monitor`; Open vSwitch's nicira-ext.h) over a bridge's
-management socket. It must never change a flow.
+It uses OpenFlow 1.0 with Open vSwitch's flow monitor extension (ovs-ofctl(8), `monitor`; nicira-ext.h) over a bridge's
+management socket.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _STATS_REQUEST, _STATS_REPLY, _BARRIER_REQUEST, _BARRIER_REPLY = 16, 17, 18, 19
 _HEADER = struct.Struct("!BBHI")
 _VENDOR_STATS, _NICIRA, _AGGREGATE, _FLOW_MONITOR = 0xFFFF, 0x2320, 1, 2
 _STATS = struct.Struct("!HHII4x")
-"""Body of a vendor's statistics message: type, flags, vendor, subtype."""
+"""The body of a vendor statistics message: type, flags, vendor, subtype."""
 _MONITOR = struct.Struct("!IHHHB5x")
 """nx_flow_monitor_request: id, flags, out_port, match_len, table_id."""
 _INITIAL, _ADDED, _DELETED = 1, 2, 4
@@ -36,22 +36,22 @@ _WITH_COOKIE = struct.Struct("!HHB3xIQ4x")
 _COOKIE = 0x00013C08
 """NXM_NX_COOKIE without a mask."""
 _COUNTED = struct.Struct("!QQ")
-"""First fields of an answer to that: packets, bytes."""
+"""The first fields of the aggregate reply: packets, bytes."""
 _EVENT_DELETED, _EVENT_ABBREVIATED = 1, 3
 _ALL_TABLES, _NO_PORT, _NO_BUFFER = 0xFF, 0xFFFF, 0xFFFFFFFF
 NORMAL, THROUGH_TABLES = 0xFFFA, 0xFFF9
-"""What is done with a frame: what a switch without flows would do, or what the bridge's flows say."""
+"""Output ports for a frame: normal L2 switching, or the bridge's flow tables."""
 _ETHERNET_DESTINATION = 0x00000206
 """NXM_OF_ETH_DST without a mask."""
 _INPORT = 0x00011C04
-"""NXM_NX_REG14 without a mask: the logical port by which a packet comes in (ovn-architecture(7))."""
+"""NXM_NX_REG14 without a mask: the logical input port (ovn-architecture(7))."""
 _DATAPATH = 0x80000408
 """OXM_OF_METADATA without a mask: the logical datapath."""
 HANDSHAKE_S = 2.0
 
 
 class Change(Enum):
-    """What became of a flow."""
+    """The kind of a flow update."""
 
     PRESENT = "present"
     GONE = "gone"
@@ -59,17 +59,17 @@ class Change(Enum):
 
 @dataclass(frozen=True, slots=True)
 class FlowChange:
-    """One flow that is there now, or no more."""
+    """A flow that was added or removed."""
 
     change: Change
     identity: bytes
-    """Priority and match: the same for the same flow."""
+    """Priority and match, which identify the flow."""
     ingress: Ingress | None
     """None unless it matches one datapath, one logical port and one destination MAC address."""
 
 
 def flow_changes(body: bytes) -> Iterator[FlowChange]:
-    """Yield the flows of a statistics reply's body; nothing for a reply that is not a flow monitor's."""
+    """Yield the flow updates in a statistics reply, or nothing if it is not a flow monitor reply."""
     if len(body) < _STATS.size:
         return
     kind, _flags, vendor, subtype = _STATS.unpack_from(body)
@@ -103,9 +103,9 @@ def _ingress(match: bytes) -> Ingress | None:
 
 
 def packet_out(in_port: int, frame: bytes, rule: int = NORMAL) -> bytes:
-    """Return the body of a message that has a frame forwarded as if it had come in through a port.
+    """Build the body of a packet-out message that injects a frame as if it had arrived on a port.
 
-    By the NORMAL rule a bridge learns where the frame's source is, as from a real packet.
+    With NORMAL, the bridge learns the source MAC address as it would from a real packet.
     """
     action = struct.pack("!HHHH", 0, 8, rule, 0)
     return struct.pack("!IHH", _NO_BUFFER, in_port, len(action)) + action + frame
@@ -121,14 +121,14 @@ class Connection:
         self._writer: asyncio.StreamWriter
 
     async def __aenter__(self) -> Self:
-        """Connect; raises OSError when nobody listens, Unavailable for one that does not speak OpenFlow 1.0."""
+        """Connect. Raises OSError if the socket is closed, or Unavailable if the peer does not support OpenFlow 1.0."""
         async with asyncio.timeout(HANDSHAKE_S):
             self._reader, self._writer = await asyncio.open_unix_connection(str(self._path))
             self._send(_HELLO)
             kind, _, _ = await self._receive()
         if kind != _HELLO:
             self._writer.close()
-            raise Unavailable(f"{self._path} does not speak OpenFlow 1.0", subject=str(self._path))
+            raise Unavailable(f"{self._path} does not support OpenFlow 1.0", subject=str(self._path))
         return self
 
     async def __aexit__(
@@ -137,16 +137,16 @@ class Connection:
         self._writer.close()
 
     def monitor_table(self, table: int) -> None:
-        """Ask for the flows of a table: those that there are, then each that comes or goes. Read with `messages`."""
+        """Subscribe to a table's existing flows and to later additions and deletions. Read them with `next_changes`."""
         monitor = _MONITOR.pack(1, _INITIAL | _ADDED | _DELETED, _NO_PORT, 0, table)
         self._send(_STATS_REQUEST, _STATS.pack(_VENDOR_STATS, 0, _NICIRA, _FLOW_MONITOR) + monitor)
 
     def send_barrier(self) -> int:
-        """Ask for an answer that comes after those to everything asked before; return its number."""
+        """Send a barrier request, whose reply follows those to all earlier requests, and return its transaction ID."""
         return self._send(_BARRIER_REQUEST)
 
     async def send(self, frames: list[tuple[int, bytes]], rule: int = NORMAL) -> None:
-        """Send frames, each as if it had come in through a port of that number."""
+        """Inject frames, each as if it had arrived on the given port number."""
         for in_port, frame in frames:
             self._send(_PACKET_OUT, packet_out(in_port, frame, rule))
         number = self.send_barrier()
@@ -156,10 +156,10 @@ class Connection:
                 if kind == _BARRIER_REPLY and answered == number:
                     return
                 if kind == _ERROR:
-                    raise Unavailable(f"{self._path} refuses a packet", evidence=body[:4].hex())
+                    raise Unavailable(f"{self._path} rejected a packet-out message", evidence=body[:4].hex())
 
     async def count(self, cookies: Sequence[int]) -> list[tuple[int, int]]:
-        """Return the packets and bytes of all flows with each cookie; flows that are made anew begin at 0."""
+        """Return the packet and byte counts of all flows with each cookie. Recreated flows start at 0."""
         found = []
         for cookie in cookies:
             wanted = _WITH_COOKIE.pack(_NO_PORT, 4 + 8, _ALL_TABLES, _COOKIE, cookie)
@@ -167,19 +167,19 @@ class Connection:
             async with asyncio.timeout(HANDSHAKE_S):
                 kind, answered, body = await self._next()
             if (kind, answered) != (_STATS_REPLY, number) or len(body) < _STATS.size + _COUNTED.size:
-                raise Unavailable(f"{self._path} does not count", evidence=body[:4].hex())
+                raise Unavailable(f"{self._path} returned no flow counters", evidence=body[:4].hex())
             found.append(_COUNTED.unpack_from(body, _STATS.size))
         return found
 
     async def next_changes(self) -> tuple[list[FlowChange], int | None]:
-        """Return the flows of the next message, and the number of the barrier if it answers one."""
+        """Return the flow updates in the next message, and its transaction ID if it is a barrier reply."""
         kind, number, body = await self._next()
         if kind == _ERROR:
-            raise Unavailable(f"{self._path} refuses to be followed", evidence=body[:4].hex())
+            raise Unavailable(f"{self._path} rejected the flow monitor request", evidence=body[:4].hex())
         return (list(flow_changes(body)) if kind == _STATS_REPLY else []), (number if kind == _BARRIER_REPLY else None)
 
     async def _next(self) -> tuple[int, int, bytes]:
-        """Return the next message that is not about the connection itself."""
+        """Return the next message, answering echo requests along the way."""
         while True:
             kind, number, body = await self._receive()
             if kind != _ECHO_REQUEST:

@@ -1,7 +1,7 @@
-"""Probes that go through br-int's tunnel ports, and that the peer's Open vSwitch sends back (ADR 0029).
+"""Sends probes through br-int's tunnel ports, which the peer's Open vSwitch reflects (ADR 0029).
 
-They have VNI 0, which OVN gives to no network: a peer without the two flows drops them, and no guest can send or get
-one. Sizes are those of the outer IP packet.
+Probes use VNI 0, which OVN never assigns. A peer without the two probe flows drops them, and no guest can send or
+receive one. Sizes refer to the outer IP packet.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _REQUEST, _REPLY, _SOURCE = (bytes.fromhex(f"026f76656e0{last}") for last in "12
 _ETHERTYPE = 0x88B5
 """IEEE 802 local experimental."""
 _OUTER_BYTES = 20 + 8 + 8
-"""IPv4, UDP and Geneve. Probes lack OVN's option, and are that much longer inside."""
+"""IPv4, UDP and Geneve headers. Probes have no OVN option, so their payload is that much longer."""
 _FRAME = struct.Struct("!6s6sH8s")
 """Destination, source, ethertype, token; zeros follow."""
 
@@ -35,12 +35,12 @@ _OUT = struct.Struct("!IHHHHHH")
 _IN = struct.Struct("!6xH2x")
 """ofp_packet_in: in_port."""
 _AGGREGATE_REQUEST = struct.Struct("!HHII4xHHB3x")
-"""A vendor's statistics request, then nx_flow_stats_request: out_port, match_len, table_id."""
+"""A vendor statistics request, then nx_flow_stats_request: out_port, match_len, table_id."""
 _FLOW_COUNT = struct.Struct("!32xI")
 
 
 def flows(address: str) -> list[str]:
-    """Return what `ovs-ofctl add-flows` needs to install the flows on the host with that tunnel endpoint."""
+    """Return the `ovs-ofctl add-flows` lines that install the probe flows on the host with this tunnel endpoint."""
     match = f"cookie={COOKIE:#x},table=0,priority=65000,tun_id=0,tun_dst={address},dl_type={_ETHERTYPE:#x}"
     return [
         f"delete table=0,cookie={COOKIE:#x}/-1",
@@ -50,7 +50,7 @@ def flows(address: str) -> list[str]:
 
 
 def request(token: bytes, size: int) -> bytes:
-    """Return the frame of a probe."""
+    """Build the frame of a probe."""
     return _FRAME.pack(_REQUEST, _SOURCE, _ETHERTYPE, token).ljust(size - _OUTER_BYTES, b"\0")
 
 
@@ -69,10 +69,10 @@ class ProbeConnection(Connection):
     _returned: dict[int, set[int]]
 
     async def listen(self) -> None:
-        """Have the replies sent to this connection."""
+        """Have probe replies sent to this connection."""
         self._returned = {}
         self._send(_VENDOR, struct.pack("!II6xH", _NICIRA, _SET_CONTROLLER_ID, CONTROLLER_ID))
-        # The flags are the whole bridge's handling of fragments, and must stay as they are.
+        # The flags control fragment handling for the whole bridge, so they must be preserved.
         flags = (await self._call(_GET_CONFIG, b"", least_bytes=2))[:2]
         self._send(_SET_CONFIG, flags + struct.pack("!H", _WHOLE_PACKET))
 
@@ -84,15 +84,15 @@ class ProbeConnection(Connection):
             for size in each:
                 self._send(_PACKET_OUT, output + request(self._token, size))
         await asyncio.sleep(wait_s)
-        # Replies are queued before this answer, so none is missed however late this process runs.
+        # Replies are queued before this response, so none is missed even if this process is delayed.
         return self._returned if await self.has_flows() else None
 
     async def has_flows(self) -> bool:
-        """Whether the probes' flows are installed: ovn-controller removes them when it connects."""
+        """Return whether the probe flows are installed. ovn-controller removes them when it connects."""
         return await self._flow_count(0, _ANY_PORT, struct.pack("!IQ", _NXM_COOKIE, COOKIE)) == FLOWS
 
     async def outputs_to(self, port: int) -> bool:
-        """Whether any flow sends to a port. Open vSwitch reads every flow for this."""
+        """Return whether any flow outputs to a port. Open vSwitch scans every flow for this."""
         return await self._flow_count(_ALL_TABLES, port, b"") > 0
 
     async def _flow_count(self, table: int, out_port: int, match: bytes) -> int:
@@ -101,7 +101,7 @@ class ProbeConnection(Connection):
         return int(_FLOW_COUNT.unpack_from(body)[0])
 
     async def _call(self, kind: int, body: bytes, *, least_bytes: int) -> bytes:
-        """Return the answer to a request, and note the replies to probes that come before it."""
+        """Send a request and return its response, recording the probe replies that arrive before it."""
         number = self._send(kind, body)
         async with asyncio.timeout(HANDSHAKE_S):
             while True:
@@ -111,5 +111,5 @@ class ProbeConnection(Connection):
                         self._returned[reply[0]].add(reply[1])
                 elif answered == number:
                     if got == _ERROR or len(answer) < least_bytes:
-                        raise Unavailable(f"{self._path} refuses an OpenFlow request", evidence=answer[:4].hex())
+                        raise Unavailable(f"{self._path} rejected an OpenFlow request", evidence=answer[:4].hex())
                     return answer

@@ -1,1 +1,1 @@
-"""Workloads' ends on one host."""
+"""Workload interfaces on one host."""

@@ -1,8 +1,7 @@
-"""Carries out the `Attachment` rows of this host: makes workload ends, keeps them as declared, undoes them, reports.
+"""Reconciles this host's `Attachment` rows: creates, updates and removes workload interfaces, and reports their status.
 
-The rows are what is wanted; what was made is told by the record on disk and by the marks in Open vSwitch. A row that
-goes away has exactly its own things undone. While the database cannot be asked, nothing is undone: not knowing is no
-reason to unplug anybody.
+The rows are the desired state. The record on disk and the ownership tags in Open vSwitch show what was created.
+Deleting a row removes only the resources of that row. Nothing is removed while the database is unreachable.
 """
 
 from __future__ import annotations
@@ -43,13 +42,13 @@ ATTACH_FAILED = "attachment.failed"
 
 TABLES = {
     "Attachment": ("port", "node", "spec", "status"),
-    # What is declared changes with the revision, or when objects of a great change get rows of their own.
+    # The desired state changes with the revision, or when the objects of a large change get their own rows.
     "Cluster": ("revision",),
     "Batch": ("revision", "part"),
 }
 RETRY_S = 1.0
 CHECK_S = 5.0
-"""How often it is checked that what was made is still there."""
+"""The interval for checking that the created resources still exist."""
 
 SWITCH_S, POLL_S = 3.0, 0.02
 NOT_IN_SWITCH = "Open vSwitch does not have its port yet"
@@ -69,22 +68,22 @@ class Attachments:
         self._record = Record(self._path)
         self._script = layout.state_dir / "udhcpc.sh"  # Debian mounts /run with noexec
         self._rows: dict[str, Row] = {}
-        """port -> its row as the database has it: what was written counts once it is seen there"""
+        """Port -> its row in the database. A write counts only once it appears here."""
         self._tasks: dict[str, tuple[str, asyncio.Task[None]]] = {}
-        """port -> (spec, the task that makes and keeps it)"""
+        """Port -> (spec, the task that creates and maintains the attachment)."""
         self._declared = DeclaredPorts(client, self._rows.keys, cluster.underlay_mtu)
         self._declared_change = Signal()
         self._failing_since_s: dict[str, float] = {}
 
     def unattached(self) -> tuple[str, ...]:
-        """Return the first ports that have long been failing to attach, other than because their machine is off."""
+        """Return the first few ports that keep failing to attach, except those whose machine is powered off."""
         before_s = time.monotonic() - BIND_GRACE_S
         return tuple(sorted(port for port, since_s in self._failing_since_s.items() if since_s <= before_s))[
             :MAX_REPORTED
         ]
 
     async def run(self) -> None:
-        """Follow the rows until cancelled."""
+        """Reconcile the attachments until cancelled."""
         await self._chassis.settled.wait()
         self._record = Record.load(self._path)
         where = {"Attachment": [("node", "==", self._node)]}
@@ -121,7 +120,7 @@ class Attachments:
                 self._tasks[port] = (row["spec"], asyncio.create_task(self._maintain(port), name=f"attachment {port}"))
 
     def _known_ports(self) -> set[str]:
-        """Ports that we made something for, now or in an earlier life."""
+        """Return the ports for which this agent or an earlier one created resources."""
         known = set(self._tasks) | set(self._record.made)
         if self._chassis.replica is not None:
             bridge = view_of(self._chassis.replica).bridges.get(INTEGRATION_BRIDGE)
@@ -130,10 +129,10 @@ class Attachments:
         return known
 
     async def _maintain(self, port: str) -> None:
-        """Make one attachment, say so, and mend it whenever it is found broken or is declared in another way."""
+        """Create one attachment, report its status, and repair it whenever it breaks or its declaration changes."""
         while (row := self._rows.get(port)) is not None:
             version, pause_s = self._declared.version, RETRY_S
-            # While nobody can be asked or told, that is all that is known: it does not make the workload broken.
+            # An unreachable database does not mean that the workload is broken.
             with suppress(OvsdbError):
                 status = await self._attach(port, read_object(row["spec"]))
                 await self._write_status(port, status)
@@ -144,10 +143,10 @@ class Attachments:
                         await self._declared_change.wait()
 
     async def _attach(self, port: str, spec: Mapping[str, Any]) -> dict[str, Any]:
-        """Bring one attachment about and return its status; quick when all is in place. Raises `OvsdbError`."""
+        """Reconcile one attachment and return its status; fast if nothing changed. Raises `OvsdbError`."""
         try:
             if not re.fullmatch(NAME_PATTERN, port):
-                raise Refused(f"{port!r} is not the name of a port", code="bad_name", subject=port)
+                raise Refused(f"{port!r} is not a valid port name", code="bad_name", subject=port)
             settings = await self._declared.settings(port)
             kind, dhcp = spec.get("type", "namespace"), spec.get("address", "dhcp") == "dhcp"
             interface = ends.host_end(port) if kind == "namespace" else spec.get("interface", "")
@@ -159,8 +158,8 @@ class Attachments:
                 workload = Workload(port=port, type=kind, interface=interface, settings=settings)
                 status = await self._attach_interface(workload)
             else:
-                raise Refused(f"unknown type of attachment {kind!r}", code="unknown_attachment_type", subject=port)
-            # A pending interface waits for its own machine.
+                raise Refused(f"unknown attachment type {kind!r}", code="unknown_attachment_type", subject=port)
+            # A pending interface attachment is waiting for its machine, which is not a failure.
             is_failing = status["state"] != "attached" and kind == "namespace"
         except (OvenbirdError, OSError, ValueError) as error:
             status = {"state": "failed", "address": "", "detail": str(error)}
@@ -180,7 +179,7 @@ class Attachments:
         if why := await self._why_not_in_switch(workload):
             return _pending(f"interface {name}: {why}")
         had, address = self._record.settings(workload.port), wanted.address.partition("/")[0]
-        # Its machine sets its address itself. Whether it has taken a new one is known once it answers for it.
+        # The machine configures its own address. It has adopted a new one once it answers ARP for it.
         moved = had and (had.network, had.mac, had.address) != (wanted.network, wanted.mac, wanted.address)
         if had and moved and not await responds_to_arp(name, address, wanted.mac):
             return _pending(_required_change(name, had, wanted), had.address)
@@ -210,29 +209,29 @@ class Attachments:
         return {"state": "attached", "address": shown.partition("/")[0], "detail": detail}
 
     async def _set_up(self, workload: Workload, inside: InterfaceState, had: PortSettings | None) -> str:
-        """Have a namespace's interface as declared; return what is still lacking."""
+        """Configure a namespace's interface as declared; return what is still missing, or ""."""
         port, wanted = workload.port, workload.settings
         if had is None and wanted.address in inside.addresses and wanted.mac == inside.mac:
-            self._record.set_up(port, wanted)  # an older version has done it
+            self._record.set_up(port, wanted)  # already configured by an older version
             return ""
         instead_of = next(iter(inside.addresses), "")
         if had is not None and had.address in inside.addresses:
             instead_of = had.address
-        if had is not None or inside.mac != wanted.mac:  # the agent may have ended between making and setting it
+        if had is not None or inside.mac != wanted.mac:  # the agent may have exited between creating and configuring it
             await ends.change_link(workload, inside, had or wanted, self._script)
         await ends.configure_address(workload, self._script, instead_of=instead_of)
         inside = await ends.read_interface(port)
         if wanted.address not in inside.addresses:
-            still = f"it has {instead_of}, and {wanted.address} is declared: " if instead_of else ""
-            return f"{still}no DHCP answer yet"
-        # Of a change, DHCP may tell one part before the other.
+            still = f"it has {instead_of}, but {wanted.address} is declared: " if instead_of else ""
+            return f"{still}no DHCP response yet"
+        # After a change, DHCP may offer the new address before the other new settings.
         if had is not None and (await ends.default_gateway(port), inside.mtu) != (wanted.gateway, wanted.mtu):
-            return f"has {wanted.address}; DHCP does not tell the declared gateway and MTU yet"
+            return f"has {wanted.address}; DHCP does not offer the declared gateway and MTU yet"
         self._record.set_up(port, wanted)
         return ""
 
     async def _why_not_in_switch(self, workload: Workload) -> str:
-        """Want the workload's port and wait a little until Open vSwitch has it; return why it has not, or ""."""
+        """Request the workload's port and wait briefly for Open vSwitch; return why it is missing, or ""."""
         port, deadline_s = workload.switch_port(), time.monotonic() + SWITCH_S
         self._chassis.attach(port)
         while not (there := self._chassis.has_port(port)) and time.monotonic() < deadline_s:
@@ -244,13 +243,13 @@ class Attachments:
         return f"Open vSwitch cannot use it: {error}" if error else ""
 
     async def _check_interface(self, port: str, name: object) -> None:
-        """Refuse an interface that is not there, or that somebody else uses. Raises `Refused`."""
+        """Raise `Refused` if the interface does not exist or is already in use."""
         host = self._cluster.host(self._node)
         why = why_not_interface(name, host) if host is not None else ""
         if why or not isinstance(name, str):
             raise Refused(why, code="interface_taken", subject=port, hint="attach the workload's own interface")
         if not interface_exists(name):
-            raise Refused(f"there is no interface {name!r} on {self._node}", code="no_interface", subject=port)
+            raise Refused(f"interface {name!r} does not exist on {self._node}", code="no_interface", subject=port)
         used = next((each for each, made in self._record.made.items() if made["interface"] == name), "")
         if used not in ("", port):
             raise Refused(f"interface {name} is attached to port {used}", code="interface_taken", subject=port)
@@ -262,10 +261,10 @@ class Attachments:
                     raise Refused(message, code="interface_taken", subject=port)
         if not used and (why := await host_usage(name)):
             raise Refused(
-                f"interface {name} {why}: {self._node} itself uses it",
+                f"interface {name} is in use by the host {self._node}: it {why}",
                 code="interface_taken",
                 subject=port,
-                hint="attach the workload's own interface, or take that away first",
+                hint="attach the workload's own interface, or remove that address or route first",
             )
 
     async def _detach(self, port: str) -> None:
@@ -284,9 +283,9 @@ class Attachments:
         _log.info(DETACHED, extra={"port": port})
 
     async def _write_status(self, port: str, status: Mapping[str, Any]) -> None:
-        """Write how an attachment does, unless the database says so already. Raises `OvsdbError`.
+        """Write an attachment's status, unless the database already has it. Raises `OvsdbError`.
 
-        Whether a write that was not confirmed came about is seen in the row, never remembered.
+        The status is compared with the row, not with the last write, because an unconfirmed write may have failed.
         """
         row = self._rows.get(port)
         if row is None or read_object(row["status"]) == status:
@@ -301,12 +300,15 @@ class Attachments:
 
 
 def _pending(detail: str, address: str = "") -> dict[str, Any]:
-    """Return the status of an attachment that is still being made, or changed: then it has an address."""
+    """Return the status of an attachment that is being created or changed. Only the latter has an address."""
     return {"state": "pending", "address": address.partition("/")[0], "detail": detail}
 
 
 def _required_change(interface: str, had: PortSettings, wanted: PortSettings) -> str:
-    """Say what the machine behind an interface must change."""
+    """Describe what the machine behind an interface must change."""
     takes = [f"the MAC address {wanted.mac}"] if had.mac != wanted.mac else []
     takes.append(f"the address {wanted.address}" + (f" with the gateway {wanted.gateway}" if wanted.gateway else ""))
-    return f"interface {interface}: its machine must take {' and '.join(takes)}: renew its DHCP lease, or set it there"
+    return (
+        f"interface {interface}: its machine must use {' and '.join(takes)}: renew its DHCP lease, or configure "
+        "it manually"
+    )

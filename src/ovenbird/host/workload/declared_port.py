@@ -1,8 +1,7 @@
-"""What is declared of this host's ports, read from the Ovenbird database whenever the declared state has changed.
+"""Reads the settings of this host's ports from the Ovenbird database whenever the desired state changes.
 
-All ports are read together, with their networks: a question for each port after each change would be the database's
-main load. What stands in a row is text of whoever wrote it: it is parsed here, and what cannot be is an error of that
-port alone.
+All ports and their networks are read together, because one query per port and change would be the database's main load.
+Row contents are untrusted text. They are parsed here, and a parse error affects only that port.
 """
 
 from __future__ import annotations
@@ -24,12 +23,12 @@ _MAC_LENGTH = 17
 
 
 class DeclaredPorts:
-    """The settings of ports that are wanted on this host."""
+    """The settings of the ports that are attached on this host."""
 
     def __init__(self, client: Client, ports: Callable[[], Collection[str]], underlay_mtu: int) -> None:
-        """`ports` returns the names of those that are wanted now."""
+        """`ports` returns the names of the ports that should currently be attached."""
         self.version = 0
-        """Grows with each change of the declared state."""
+        """Incremented on each change of the desired state."""
         self._client = client
         self._ports = ports
         self._underlay_mtu = underlay_mtu
@@ -38,11 +37,11 @@ class DeclaredPorts:
         self._reading = asyncio.Lock()
 
     def invalidate(self) -> None:
-        """Have everything read again: something is declared in another way."""
+        """Invalidate the cached settings, because the desired state changed."""
         self.version += 1
 
     async def settings(self, port: str) -> PortSettings:
-        """Return a port's settings. Raises `Refused` with what is wrong, `OvsdbError` when nobody can be asked."""
+        """Return a port's settings. Raises `Refused` if they are invalid, or `OvsdbError` if the read fails."""
         async with self._reading:
             while self._known_version != self.version or port not in self._known:
                 version = self.version
@@ -57,11 +56,11 @@ class DeclaredPorts:
 async def read_ports(
     client: Client, ports: Collection[str], underlay_mtu: int
 ) -> dict[str, PortSettings | OvenbirdError]:
-    """Return the settings of each port, or why it has none. Raises `OvsdbError`."""
+    """Return each port's settings, or the error that prevents reading them. Raises `OvsdbError`."""
     rows = await _read(client, {Key("Port", port) for port in ports})
     wanted = {Key("Network", name) for row in rows.values() if (name := _reference(row, "network"))}
     rows |= await _read(client, wanted)
-    # A router matters for the MTU of networks that are VLANs of a physical network (`plan.declared.mtu`).
+    # The router affects the MTU of VLAN networks (`plan.declared.mtu`).
     behind = {Key("Router", name) for key in wanted & rows.keys() if (name := _reference(rows[key], "router", "vlan"))}
     rows |= await _read(client, behind)
     found: dict[str, PortSettings | OvenbirdError] = {}
@@ -74,7 +73,7 @@ async def read_ports(
 
 
 async def declared_among(client: Client, ports: Collection[str], *, timeout_s: float) -> frozenset[str]:
-    """Return those of the names that are declared Ports. Raises `OvsdbError`."""
+    """Return the names that are declared Ports. Raises `OvsdbError`."""
     return frozenset(key.name for key in await _read(client, {Key("Port", port) for port in ports}, timeout_s))
 
 
@@ -95,7 +94,7 @@ def _settings(port: str, rows: Mapping[Key, Mapping[str, Any]], underlay_mtu: in
 
 
 def _object(key: Key, rows: Mapping[Key, Mapping[str, Any]]) -> Declared | None:
-    """Return a stored object; None when there is none. Raises `Refused` when its row cannot be understood."""
+    """Return a stored object, or None if it does not exist. Raises `Refused` if its row cannot be parsed."""
     row = rows.get(key)
     if row is None:
         return None
@@ -127,7 +126,7 @@ def _mac(stored: object) -> str:
 
 
 def _reference(row: Mapping[str, Any], field: str, also: str = "") -> str:
-    """Return whom an object names in a field of its spec, if another field is there too; "" when it cannot be read."""
+    """Return the object name in a spec field, provided that the field `also` is set too; otherwise ""."""
     try:
         spec = json.loads(row["spec"])
         name = spec.get(field) if not also or spec.get(also) is not None else None

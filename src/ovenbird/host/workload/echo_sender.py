@@ -1,7 +1,7 @@
-"""Sends pings as if workloads did, when the whole cluster is told to, and reports which were answered, or arrived.
+"""Sends test packets on behalf of workloads for a cluster-wide request, and reports which got a reply or arrived.
 
-A ping enters the switch at the workload's own port and takes the way of its packets, so a virtual machine need not be
-entered; it sees an answer to a question that it has not asked, and drops it.
+A packet is injected at the workload's own port and follows the path of its real traffic, so no access to the virtual
+machine is needed. The workload receives an unsolicited reply and drops it.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 from ovenbird.plan.host.tunnel_probes import SMALL_BYTES
 
 TRIES, TRY_S = 3, 0.8
-"""The first packet may be lost while somebody on the way asks for a hardware address."""
+"""The first packet may be lost while a MAC address on the path is being resolved."""
 LATE_S = 1.0
-"""So much later than this host another may begin, or end."""
+"""Other hosts may start or finish this much later than this one."""
 MAX_ECHOES = 400
-"""Pings of one order; more are none of ours."""
+"""The maximum number of echoes in one request; any more are ignored."""
 MAX_BYTES = 9216
 HIGH_PORTS = range(1 << 15, 60999)
-"""From which systems choose a sender's port; for pings they are identifiers like any."""
+"""The ephemeral port range. Pings use the same numbers as identifiers."""
 
 
 class EchoSender(RequestHandler[EchoBatchRequest, EchoReport]):
-    """The pings of one host."""
+    """Handles echo requests on one host."""
 
     def __init__(self, node: str, chassis: Chassis, layout: Layout) -> None:
         super().__init__(EchoBatchRequest, chassis.news)
@@ -47,9 +47,9 @@ class EchoSender(RequestHandler[EchoBatchRequest, EchoReport]):
         self._bridge: Path = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
 
     async def _execute(self, order: EchoBatchRequest) -> EchoReport | None:
-        sane = [echo for echo in order.echoes[:MAX_ECHOES] if _is_valid(echo)]
-        own = [echo for echo in sane if echo.host == self._node]
-        awaited = [echo for echo in sane if echo.udp and echo.to_host == self._node]
+        valid = [echo for echo in order.echoes[:MAX_ECHOES] if _is_valid(echo)]
+        own = [echo for echo in valid if echo.host == self._node]
+        awaited = [echo for echo in valid if echo.udp and echo.to_host == self._node]
         peers = order.tunnels.get(self._node, ()) if SMALL_BYTES < order.underlay_mtu <= MAX_BYTES else ()
         if not own and not awaited and not peers:
             return None
@@ -64,25 +64,27 @@ class EchoSender(RequestHandler[EchoBatchRequest, EchoReport]):
         return EchoReport(id=order.id, answered=exchange.answered, arrived=tuple(sorted(exchange.arrived)))
 
     async def _exchange(self, exchange: Exchange) -> None:
-        """Send what is not answered yet, a few times, and listen."""
+        """Send the unanswered echoes up to `TRIES` times, and collect the replies."""
         with ExitStack() as stack:
             exchange.listen(stack)
             async with Connection(self._bridge) as bridge:
-                for turn in range(TRIES):
+                for attempt in range(TRIES):
                     frames = [(self._chassis.port_number(name), frame) for name, frame in exchange.frames()]
                     if frames:
                         await bridge.send(frames, THROUGH_TABLES)
-                    until_s = time.monotonic() + TRY_S + (LATE_S if turn == TRIES - 1 and exchange.is_awaiting else 0)
+                    until_s = (
+                        time.monotonic() + TRY_S + (LATE_S if attempt == TRIES - 1 and exchange.is_awaiting else 0)
+                    )
                     while time.monotonic() < until_s and not exchange.is_complete():
                         await asyncio.sleep(0.02)
                         exchange.receive()
 
 
 class Exchange:
-    """What one host sends and hears for an order."""
+    """The packets that one host sends and receives for a request."""
 
     def __init__(self, order: str, interfaces: Mapping[str, str], own: Iterable[Echo], awaited: Iterable[Echo]) -> None:
-        """`interfaces` of ports that are plugged in here; what is of others is left out."""
+        """`interfaces` has the ports that are plugged in here. Echoes of other ports are ignored."""
         self._order = order
         self._interfaces = interfaces
         self._own = [echo for echo in own if echo.port in interfaces]
@@ -92,27 +94,27 @@ class Exchange:
         self._reply_listeners: list[EchoListener] = []
         self._arrival_listeners: list[EchoListener] = []
         self.answered: dict[str, int] = {}
-        """Number of an echo -> greatest size that was answered."""
+        """Echo number -> the largest size that got a reply."""
         self.arrived: set[int] = set()
 
     @property
     def is_awaiting(self) -> bool:
-        """Whether some datagram has not arrived."""
+        """Whether an expected datagram has not arrived yet."""
         return len(self.arrived) < len(self._awaited)
 
     def is_complete(self) -> bool:
-        """Whether nothing more can come."""
+        """Return whether all expected replies and datagrams have arrived."""
         return not self.is_awaiting and not self._missing()
 
     def frames(self) -> list[tuple[str, bytes]]:
-        """Return what to send now, each with its workload's interface."""
+        """Return the frames to send now, each with its workload's interface."""
         return [
             (self._interfaces[echo.port], request(echo, self._identifiers[echo.port], size, self._order))
             for echo, size in self._missing()
         ]
 
     def listen(self, stack: ExitStack) -> None:
-        """Open the ears; `stack` closes them."""
+        """Open the listeners; `stack` closes them."""
         for port, identifier in self._identifiers.items():
             for wanted in reply_filters([echo for echo in self._own if echo.port == port], identifier):
                 self._reply_listeners.append(stack.enter_context(EchoListener(self._interfaces[port], *wanted)))
@@ -121,10 +123,10 @@ class Exchange:
                 self._arrival_listeners.append(stack.enter_context(EchoListener(self._interfaces[port], *wanted)))
 
     def receive(self) -> None:
-        """Note what has come."""
-        for number, size in (each for ear in self._reply_listeners for each in ear.received()):
+        """Record the replies and datagrams received so far."""
+        for number, size in (each for listener in self._reply_listeners for each in listener.received()):
             self.answered[str(number)] = max(size, self.answered.get(str(number), 0))
-        self.arrived.update(number for door in self._arrival_listeners for number, _ in door.received())
+        self.arrived.update(number for listener in self._arrival_listeners for number, _ in listener.received())
 
     def _missing(self) -> list[tuple[Echo, int]]:
         return [
@@ -134,5 +136,5 @@ class Exchange:
 
 def _is_valid(echo: Echo) -> bool:
     port = echo.tcp or echo.udp
-    is_fit = port < 1 << 16 if port else all(MIN_PING_BYTES <= size <= MAX_BYTES for size in echo.sizes)
-    return 0 <= echo.number < 1 << 16 and is_fit
+    is_in_range = port < 1 << 16 if port else all(MIN_PING_BYTES <= size <= MAX_BYTES for size in echo.sizes)
+    return 0 <= echo.number < 1 << 16 and is_in_range

@@ -1,4 +1,4 @@
-"""Counts the packets of flows of this host's switch when all hosts are told to."""
+"""Reads flow counters from this host's br-int for a cluster-wide request."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from ovenbird.model.layout import Layout
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE
 
 MAX_COOKIES = 10_000
-"""Cookies of one order; more are none of ours."""
+"""The maximum number of cookies in one request; any more are ignored."""
 
 
 class FlowCounter(RequestHandler[FlowCountRequest, FlowCountReport]):
-    """The counters of one host."""
+    """Handles flow counter requests on one host."""
 
     def __init__(self, chassis: Chassis, layout: Layout) -> None:
         super().__init__(FlowCountRequest, chassis.news)
         self._bridge = layout.ovs_run / f"{INTEGRATION_BRIDGE}.mgmt"
 
-    async def _execute(self, order: FlowCountRequest) -> FlowCountReport:
-        cookies = sorted({each for some in order.cookies.values() for each in some})[:MAX_COOKIES]
+    async def _execute(self, request: FlowCountRequest) -> FlowCountReport:
+        cookies = sorted({each for some in request.cookies.values() for each in some})[:MAX_COOKIES]
         try:
             async with Connection(self._bridge) as bridge:
                 found = dict(zip(cookies, await bridge.count(cookies), strict=True))
         except (OvenbirdError, OSError, EOFError, TimeoutError) as error:
-            return FlowCountReport(id=order.id, trouble=str(error) or type(error).__name__)
+            return FlowCountReport(id=request.id, trouble=str(error) or type(error).__name__)
         counts = {
             about: tuple(map(sum, zip(*(found.get(each, (0, 0)) for each in some), strict=True)))
-            for about, some in order.cookies.items()
+            for about, some in request.cookies.items()
             if some
         }
-        return FlowCountReport(id=order.id, counts={about: each for about, each in counts.items() if any(each)})
+        return FlowCountReport(id=request.id, counts={about: each for about, each in counts.items() if any(each)})

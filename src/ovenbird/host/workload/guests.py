@@ -1,8 +1,8 @@
-"""Binds guests that nobody attached, by setting `iface-id` on interfaces of br-int that name a declared Port.
+"""Binds guests that have no Attachment, by setting `iface-id` on br-int interfaces that name a declared Port.
 
 libvirt writes the name into Open vSwitch as `port-profile`, because it accepts only a UUID for `iface-id`. Incus and
-LXC give only the interface's name. Other managers of OVN share br-int and set `iface-id` themselves, often just after
-adding the port: their interfaces are left alone, and no write here replaces a value other than the one that was read.
+LXC provide only the interface name. Other OVN managers share br-int and set `iface-id` themselves, often just after
+adding the port. Their interfaces are left alone, and a write here replaces only the value that was read.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ GUEST_BOUND = "guest.bound"
 GUEST_NOT_BOUND = "guest.not_bound"
 WRITE_S = 5.0
 LOOKUP_S = 1.0
-"""The longest that a starting guest waits for the Ovenbird database."""
+"""The maximum time that a starting guest waits for the Ovenbird database."""
 RETRY_S = 1.0
 COLUMNS = {"Bridge": ("name", "ports"), "Port": ("interfaces",), "Interface": ("name", "type", "external_ids")}
 REVISIONS = {"Cluster": ("revision",), "Batch": ("revision", "part")}
@@ -34,13 +34,13 @@ _log = logging.getLogger(__name__)
 
 
 class GuestBinder:
-    """Follows the interfaces of br-int and the declared Ports; `run` until cancelled."""
+    """Watches the interfaces of br-int and the declared Ports, and binds matching guests."""
 
     def __init__(self, layout: Layout, client: Client) -> None:
         self._client = client
         self._remotes = [layout.ovs_socket]
         self._undeclared: dict[str, int] = {}
-        """Claimed names that are no Port -> version of the replica of `REVISIONS` when that was last so."""
+        """Claimed name that is not a Port -> the version of the `REVISIONS` replica at the last lookup."""
 
     async def run(self) -> None:
         """Bind guests until cancelled."""
@@ -65,7 +65,7 @@ class GuestBinder:
                         await changed.wait()
 
     async def _bind(self, client: Client, switch: Replica, revisions: Replica) -> bool:
-        """Bind the guests that are waiting; return False if a database did not answer."""
+        """Bind the waiting guests; return False if a database did not respond."""
         claims = [
             (row, port)
             for row in plugged_in(switch)
@@ -83,7 +83,7 @@ class GuestBinder:
         return all(declared.get(port) for port in self._outdated(ports, revisions))
 
     async def _look_up(self, ports: set[str], revisions: Replica) -> dict[str, bool]:
-        """Return whether each name is a declared Port; names for which there is no answer are left out."""
+        """Return whether each name is a declared Port, omitting names that could not be looked up."""
         self._undeclared = {port: version for port, version in self._undeclared.items() if port in ports}
         asked, version = self._outdated(ports, revisions), revisions.version
         found: frozenset[str] = frozenset()

@@ -1,6 +1,6 @@
-"""Interfaces that others have made, and that an attachment gives to Open vSwitch: whether it may, and who is behind.
+"""Checks for attaching an existing interface: whether the host uses it, and which machine is behind it.
 
-An interface that the host itself lives on would be cut off, so it is refused with what speaks against it.
+Attaching an interface that the host itself uses would disconnect the host, so that is refused with the reason.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from ovenbird.host.wire.arp_probe import ArpSocket, Target
 from ovenbird.process.command import run
 
 REPLY_TIMEOUT_S = 0.3
-"""How long a machine behind an interface may take to answer."""
+"""How long the machine behind an interface may take to reply."""
 
 
 def interface_exists(name: str) -> bool:
-    """Whether this host has the interface."""
+    """Return whether the interface exists on this host."""
     return Path("/sys/class/net", name).exists()
 
 
 async def host_usage(name: str) -> str:
-    """Return for what this host itself uses an interface; "" when it does not."""
+    """Describe how the host itself uses an interface; return "" if it does not."""
     links: list[Mapping[str, Any]] = json.loads(await run("ip", "-json", "address", "show", "dev", name) or "[]")
     addresses = [
         f"{one['local']}/{one['prefixlen']}"
@@ -42,7 +42,7 @@ async def host_usage(name: str) -> str:
 
 
 def _own_routes(routes: list[Mapping[str, Any]]) -> Iterator[str]:
-    """Yield the destinations that somebody chose: the kernel gives each interface link-local and multicast routes."""
+    """Yield the destinations of configured routes, skipping the kernel's link-local and multicast routes."""
     for route in routes:
         to = str(route.get("dst", ""))
         if route.get("type", "unicast") == "unicast" and not to.startswith(("fe80:", "ff00:")):
@@ -50,16 +50,16 @@ def _own_routes(routes: list[Mapping[str, Any]]) -> Iterator[str]:
 
 
 async def responds_to_arp(name: str, address: str, mac: str) -> bool:
-    """Whether the machine behind an interface has an IPv4 address and a MAC address: it is asked by ARP."""
+    """Return whether the machine behind an interface answers ARP for this IPv4 address with this MAC address."""
     try:
-        asking = ArpSocket(name)
+        probe = ArpSocket(name)
     except OSError:
         return False
     try:
-        asking.send(Target(address))
+        probe.send(Target(address))
         await asyncio.sleep(REPLY_TIMEOUT_S)
-        return (Target(address), bytes.fromhex(mac.replace(":", ""))) in asking.answers()
+        return (Target(address), bytes.fromhex(mac.replace(":", ""))) in probe.answers()
     except OSError:
         return False
     finally:
-        asking.close()
+        probe.close()

@@ -1,7 +1,7 @@
-"""Asks those of this host's workloads that are next hops whether they are still there, at their own interface.
+"""Probes the workloads on this host that are next hops of ECMP routes, directly on their interfaces.
 
-By ARP, or by neighbor solicitations where only their IPv6 address is a next hop. Only where another next hop leads to
-the same prefix: else nothing would follow from it. Who takes a dead one out is the acting controller
+It uses ARP, or neighbor solicitations if only a workload's IPv6 address is a next hop. A prefix's only next hop is not
+probed, because there is no alternative to it. The active controller withdraws dead next hops
 (`plan.gateways.dead_hops`).
 """
 
@@ -27,13 +27,13 @@ from ovenbird.plan.gateways.probing import FAILURE_THRESHOLD, NORMAL_INTERVAL_S
 TABLES = {"Object": ("kind", "spec"), "Cluster": ("revision",)}
 WHERE = {"Object": [("kind", "==", "Router")]}
 IDLE_S = 1.0
-"""How often it is looked whether a next hop has come to this host."""
+"""The interval for checking whether a next hop has appeared on this host."""
 GONE_S = 5.0
-"""How long a workload may be without an interface: one that moves to another host is asked there before."""
+"""How long a workload may have no interface. One that migrates is probed on its new host within this time."""
 
 
 class WorkloadHops:
-    """The next hops among one host's workloads. `report` is for its facts."""
+    """Probes the next hops among one host's workloads. `report` is for the host report."""
 
     def __init__(self, chassis: Chassis, client: Client, underlay_mtu: int) -> None:
         self._chassis = chassis
@@ -41,18 +41,18 @@ class WorkloadHops:
         self._underlay_mtu = underlay_mtu
         self._vias: frozenset[str] = frozenset()
         self._is_known = False
-        """Whether `_wanted` follows from what is declared now."""
+        """Whether `_wanted` reflects the current desired state."""
         self._local: Mapping[str, str] = {}
         self._wanted: Mapping[str, Target] = {}
-        """Port -> what it is asked for."""
+        """Port -> the address to probe."""
         self._probers: dict[str, tuple[str, NextHops]] = {}
-        """Port -> its interface, and who asks there."""
+        """Port -> its interface and its prober."""
         self._gone_s: dict[str, float] = {}
-        """Port that answered -> since when it has no interface (monotonic)."""
+        """Port that used to respond -> when its interface disappeared (monotonic)."""
         self.report: Mapping[str, Finding] = {}
 
     async def run(self) -> None:
-        """Ask until cancelled."""
+        """Probe until cancelled."""
         await self._chassis.settled.wait()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_routes())
@@ -68,10 +68,10 @@ class WorkloadHops:
         last_s = time.monotonic()
         try:
             while True:
-                there = self._interfaces()
-                if not self._is_known or there != self._local:
-                    with suppress(OvsdbError):  # while nobody can be asked, what is known goes on
-                        await self._select_targets(there)
+                local = self._interfaces()
+                if not self._is_known or local != self._local:
+                    with suppress(OvsdbError):  # while the database is unreachable, keep the current targets
+                        await self._select_targets(local)
                 late = time.monotonic() - last_s > 2 * NORMAL_INTERVAL_S + IDLE_S
                 last_s = time.monotonic()
                 self._set_report({port: self._finding(port, late=late) for port in self._wanted})
@@ -80,25 +80,25 @@ class WorkloadHops:
             for _, hops in self._probers.values():
                 hops.close()
 
-    async def _select_targets(self, there: Mapping[str, str]) -> None:
-        """Find out which workloads are next hops: those here, and those that were here."""
+    async def _select_targets(self, local: Mapping[str, str]) -> None:
+        """Determine which workloads are next hops, among those that are or were on this host."""
         vias, self._is_known = self._vias, True
-        ports = {*there, *self._wanted} if vias else set[str]()
+        ports = {*local, *self._wanted} if vias else set[str]()
         try:
             settings = await read_ports(self._client, ports, self._underlay_mtu) if ports else {}
         except OvsdbError:
             self._is_known = False
             raise
-        asked = {port: _target(one, vias) for port, one in settings.items() if isinstance(one, PortSettings)}
-        self._local = there
-        self._wanted = {port: target for port, target in asked.items() if target is not None}
+        targets = {port: _target(one, vias) for port, one in settings.items() if isinstance(one, PortSettings)}
+        self._local = local
+        self._wanted = {port: target for port, target in targets.items() if target is not None}
         for port, (interface, hops) in list(self._probers.items()):
-            if port not in self._wanted or there.get(port, interface) != interface:
+            if port not in self._wanted or local.get(port, interface) != interface:
                 hops.close()
                 del self._probers[port]
         for port, target in self._wanted.items():
-            if port in there and port not in self._probers:
-                self._probers[port] = (there[port], NextHops(there[port]))
+            if port in local and port not in self._probers:
+                self._probers[port] = (local[port], NextHops(local[port]))
             if port in self._probers:
                 self._probers[port][1].set_targets({port: target})
 
@@ -107,15 +107,15 @@ class WorkloadHops:
         if port in self._local:
             self._gone_s.pop(port, None)
             hops = self._probers[port][1]
-            # Questions and answers pass no switch, so nothing of the switch excuses silence.
+            # Probes and replies do not pass through the switch, so its state cannot explain a missing reply.
             found = hops.tick(count_silence=not late, switch_turned_s=time.monotonic())[port]
-            # Nor does anything between them: unlike one outside, a workload that never answered is dead, too.
+            # For the same reason, a workload that has never replied counts as dead, unlike an external next hop.
             is_dead = found.state is State.UNKNOWN and hops.missed(port) >= FAILURE_THRESHOLD
             return Finding(State.BAD, found.evidence) if is_dead else found
         gone_s = time.monotonic() - self._gone_s.setdefault(port, time.monotonic())
         if before.state is State.UNKNOWN or gone_s < GONE_S:
             return before
-        return Finding(State.BAD, "it has no interface any more")
+        return Finding(State.BAD, "its interface no longer exists")
 
     def _set_report(self, found: Mapping[str, Finding]) -> None:
         if found != self.report:
@@ -123,7 +123,7 @@ class WorkloadHops:
             self._chassis.news.set()
 
     def _interfaces(self) -> Mapping[str, str]:
-        """Return the interface of each port that is plugged in here, as far as it matters."""
+        """Return the interface of each port that is plugged in here; empty if there are no ECMP routes."""
         if not self._vias:
             return {}
         is_known = self._chassis.replica is not None and self._chassis.replica.synced
@@ -131,6 +131,6 @@ class WorkloadHops:
 
 
 def _target(has: PortSettings, vias: Collection[str]) -> Target | None:
-    """Return the address by which a workload is asked; None if it is no next hop."""
+    """Return the address to probe a workload at, or None if it is not a next hop."""
     own = [has.address.partition("/")[0], *([derived_address6(has.prefix6, has.mac)] if has.prefix6 else [])]
     return next((Target(address) for address in own if address in vias), None)

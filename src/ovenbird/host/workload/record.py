@@ -1,7 +1,7 @@
-"""What this host has made for workloads, and how it has set them up, kept in a file.
+"""The on-disk record of the resources that this host created for workloads, and of their settings.
 
-Something is remembered *before* it is made, so that a crash half-way leaves nothing that nobody knows of, and settings
-once they are known to be in place.
+A resource is recorded before it is created, so a crash never leaves an untracked one. Settings are recorded once they
+are known to be applied.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ class Record:
 
     path: Path
     made: dict[str, dict[str, Any]] = field(default_factory=dict)
-    """port -> {type, interface, settings}; an older version has left no settings."""
+    """Port -> {type, interface, settings}. Older versions stored no settings."""
     cluster_id: str = ""
-    """Cluster of the Ovenbird database that it was made for."""
+    """The cluster ID of the Ovenbird database that the resources were created for."""
 
     @classmethod
     def load(cls, path: Path) -> Record:
-        """Read the file; a missing one is empty."""
+        """Read the file. A missing file gives an empty record."""
         try:
             content = json.loads(path.read_text(encoding="utf-8"))
             return cls(path, content["made"], content["cluster_id"])
@@ -37,18 +37,18 @@ class Record:
             return cls(path)
 
     def add(self, port: str, kind: str, interface: str) -> None:
-        """Remember, before anything is made."""
+        """Record a resource before it is created."""
         made = self.made.get(port, {})
         if (made.get("type"), made.get("interface")) != (kind, interface):
             self.made[port] = {"type": kind, "interface": interface}
             self._save()
 
     def settings(self, port: str) -> PortSettings | None:
-        """Return how a workload was set up; None when that is not known."""
+        """Return the settings that were applied to a workload, or None if unknown."""
         return PortSettings.from_json(self.made.get(port, {}).get("settings"))
 
     def set_up(self, port: str, settings: PortSettings | None) -> None:
-        """Remember how a workload is set up; None: it is not, as it has just been made."""
+        """Record a workload's applied settings; None means that it was just created and is not configured."""
         if self.settings(port) == settings:
             return
         made = {key: value for key, value in self.made[port].items() if key != "settings"}
@@ -56,26 +56,26 @@ class Record:
         self._save()
 
     def bind_to_cluster(self, cluster_id: str, attached: Collection[str]) -> None:
-        """Remember the cluster. Raises `Refused` when it is another one, and does not have all that is here attached.
+        """Record the cluster ID. Raises `Refused` if it changed and the new cluster lacks some local attachments.
 
-        A database that was made anew may know of no attachment; that must not unplug every workload.
+        A recreated database may have no attachments at all, and that must not unplug every workload.
         """
         unknown = sorted(self.made.keys() - set(attached))
         if unknown and self.cluster_id and cluster_id != self.cluster_id:
             names = ", ".join(unknown)
             raise Refused(
-                f"the databases were made anew, and do not have these workloads attached here: {names}",
+                f"the databases were recreated and have no attachments for these workloads on this host: {names}",
                 code="other_cluster",
                 subject=unknown[0],
-                evidence="they are left as they are, and so are all others of this host",
-                hint=f"`ovenbird backup restore FILE`, or attach them again; to unplug them, delete {self.path}",
+                evidence="all workloads on this host are left unchanged",
+                hint=f"run `ovenbird backup restore FILE`, or attach them again; to unplug them, delete {self.path}",
             )
         if self.cluster_id != cluster_id:
             self.cluster_id = cluster_id
             self._save()
 
     def remove(self, port: str) -> None:
-        """Forget, after everything is undone."""
+        """Delete a port's entry after its resources have been removed."""
         if self.made.pop(port, None) is not None:
             self._save()
 

@@ -1,6 +1,6 @@
-"""Does what all hosts are told (`model.host_requests`) once, and keeps the answer for the host's facts.
+"""Executes each cluster-wide request (`model.host_requests`) once, and caches its result for the host report.
 
-Nothing of it is left when the order goes.
+The result is discarded when the request is withdrawn.
 """
 
 from __future__ import annotations
@@ -14,37 +14,37 @@ from ovenbird.model.host_requests import HostRequest, read_request
 
 
 class Report(Protocol):
-    """An answer."""
+    """The result of a request."""
 
     @property
     def id(self) -> str:
-        """Of the order."""
+        """The ID of the request."""
 
 
-O = TypeVar("O", bound=HostRequest)  # noqa: E741 - an order
+O = TypeVar("O", bound=HostRequest)  # noqa: E741 - the request type
 R = TypeVar("R", bound=Report)
 
 
 class RequestHandler(ABC, Generic[O, R]):
-    """One sort of orders."""
+    """Handles one kind of request."""
 
     def __init__(self, kind: type[O], news: asyncio.Event) -> None:
-        """`news` is set when there is an answer."""
+        """`news` is set when the result changes."""
         self._kind = kind
         self._news = news
         self.report: R | None = None
 
     async def handle(self, text: str) -> None:
-        """Do what an order says that was not done yet; without one, forget the last."""
-        order = read_request(self._kind, text)
-        if order is not None and order.until_s < time.time():
-            order = None  # whoever gave it has gone
-        if order is not None and self.report is not None and self.report.id == order.id:
+        """Execute the request unless it was already executed. If there is no request, discard the last result."""
+        request = read_request(self._kind, text)
+        if request is not None and request.until_s < time.time():
+            request = None  # expired; the requester is no longer waiting
+        if request is not None and self.report is not None and self.report.id == request.id:
             return
-        before, self.report = self.report, await self._execute(order) if order else None
+        before, self.report = self.report, await self._execute(request) if request else None
         if self.report != before:
             self._news.set()
 
     @abstractmethod
-    async def _execute(self, order: O) -> R | None:
-        """Do what an order says; None when it says nothing to this host."""
+    async def _execute(self, request: O) -> R | None:
+        """Execute a request. Return None if it does not concern this host."""

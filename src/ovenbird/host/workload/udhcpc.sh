@@ -1,11 +1,11 @@
 #!/bin/sh
-# Configures $interface of the namespace that it runs in. udhcpc calls it with what a DHCP server offered (busybox:
-# networking/udhcp), the agent with what is declared. $instead_of is the address that the interface had before.
+# Configures $interface in the current network namespace. udhcpc calls it with a DHCP lease (busybox: networking/udhcp),
+# and the agent calls it with the declared settings. $instead_of is the interface's previous address.
 settings=/proc/sys/net
 case $1 in
 bound | renew)
     [ -z "$mtu" ] || ip link set "$interface" mtu "$mtu"
-    # An old address that goes would take a new one of the same network along, and with it all routes.
+    # Otherwise, deleting the old address would also delete a new one in the same subnet, and all routes with it.
     echo 1 >"$settings/ipv4/conf/$interface/promote_secondaries"
     ip address replace "$ip/${mask:-32}" dev "$interface"
     for gateway in $router; do
@@ -15,16 +15,16 @@ bound | renew)
     [ -n "$instead_of" ] || exit 0
     [ -n "$router" ] || ip route delete default dev "$interface"
     [ "$instead_of" = "$ip/${mask:-32}" ] || ip address delete "$instead_of" dev "$interface"
-    # Addresses that the workload has added itself go behind the new one: what it sends comes from the first.
+    # Move the workload's own additional addresses after the new one, because the first is the default source.
     ip -4 -oneline address show dev "$interface" | while read -r _ _ _ other _; do
         [ "$other" != "$ip/${mask:-32}" ] || break
         ip address delete "$other" dev "$interface" && ip address add "$other" dev "$interface"
     done
-    # Neighbours may know the address as somebody else's, who had it until now.
+    # Send gratuitous ARP: neighbors may have cached the MAC address of this address's previous owner.
     busybox arping -q -A -c 3 -I "$interface" "$ip" >/dev/null 2>&1 &
     ;;
-ipv6-anew)
-    # The kernel keeps addresses of an old MAC or prefix, and asks for routers only when IPv6 begins.
+restart-ipv6)
+    # Restart IPv6: the kernel keeps addresses of an old MAC or prefix, and solicits routers only when IPv6 starts.
     echo 1 >"$settings/ipv6/conf/$interface/disable_ipv6"
     echo 0 >"$settings/ipv6/conf/$interface/disable_ipv6"
     ;;

@@ -1,6 +1,7 @@
-"""Counts the workloads in this host's switch, and notices those that have no steady network.
+"""Counts the workloads in this host's switch, and detects those whose port is unbound or flapping.
 
-Only central hosts know why, and whether a guest has its port's MAC address: this reports what the switch shows.
+This module reports only what the switch shows. The central hosts determine the cause, and whether a guest has its
+port's MAC address.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ INSTALLED, INSTALLED_AT = "ovn-installed", "ovn-installed-ts"
 
 
 class UnboundGuests:
-    """Looks from time to time. `ports`, `macs` and `report` are for the host's facts."""
+    """Polls the switch. `ports`, `macs` and `report` are for the host report."""
 
     def __init__(self, chassis: Chassis) -> None:
         self._chassis = chassis
@@ -32,7 +33,7 @@ class UnboundGuests:
         self.report: WorkloadsReport | None = None
 
     async def run(self) -> None:
-        """Look until cancelled."""
+        """Poll until cancelled."""
         await self._chassis.settled.wait()
         while True:
             replica, before = self._chassis.replica, (self.ports, self.macs, self.report)
@@ -46,13 +47,13 @@ class UnboundGuests:
 
     def _update(self, interfaces: Iterable[Row], now_s: float) -> None:
         ids, stale = _by_port(interfaces)
-        in_force = {port: one.get(INSTALLED_AT, "") if INSTALLED in one else "" for port, one in ids.items()}
-        self._guests = guests = update_guests(self._guests, in_force, now_s)
+        installed_at = {port: one.get(INSTALLED_AT, "") if INSTALLED in one else "" for port, one in ids.items()}
+        self._guests = guests = update_guests(self._guests, installed_at, now_s)
         self.macs = {port: one["attached-mac"] for port, one in ids.items() if "attached-mac" in one}
-        strays = [port for port, guest in guests.items() if guest.is_unstable(now_s)]
+        unstable = [port for port, guest in guests.items() if guest.is_unstable(now_s)]
         # Neutron's metadata ports are never bound, and must not crowd out real guests.
-        strays.sort(key=lambda port: (INSTALLED_AT not in ids[port], port not in self.macs, port))
-        self.ports = tuple(sorted(strays[:MAX_REPORTED]))
+        unstable.sort(key=lambda port: (INSTALLED_AT not in ids[port], port not in self.macs, port))
+        self.ports = tuple(sorted(unstable[:MAX_REPORTED]))
         self.report = WorkloadsReport(
             plugged=len(ids),
             flapping=tuple(port for port in self.ports if guests[port].is_flapping(now_s)),
@@ -64,7 +65,7 @@ class UnboundGuests:
 def _by_port(interfaces: Iterable[Row]) -> tuple[dict[str, Mapping[str, str]], set[str]]:
     """Return the `external_ids` of live interfaces by the port that they name, and the ports that stale ones hold."""
     live, stale = {}, set()
-    # Of two interfaces that name one port, the one that has it counts.
+    # If two interfaces name the same port, the bound one counts.
     for row in sorted(interfaces, key=lambda row: (INSTALLED in row["external_ids"], row.uuid)):
         ids = row["external_ids"]
         if port := port_of(row["name"], row["type"], ids):

@@ -1,7 +1,7 @@
-"""Probes the upstream next hops from a compute host, whose uplink may have a carrier and still lead nowhere.
+"""Probes the upstream routers from a compute host, whose uplink may have a carrier but no connectivity.
 
-Only distributed floating IPs depend on that, and nothing fails over, so it probes slowly: every compute host of a
-large cluster asks the same router.
+Only distributed floating IPs depend on that uplink, and they do not fail over. Probing is slow because every compute
+host of a large cluster probes the same router.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _WHERE = {"Object": [("kind", "==", "ExternalNetwork")]}
 
 
 class UpstreamProber:
-    """The next hops of the external networks to which OVN has connected this host; `report` is for its facts."""
+    """Probes the next hops of the external networks that OVN connected to this host. `report` has the results."""
 
     def __init__(self, host: Host, chassis: Chassis, client: Client) -> None:
         self.report: dict[str, Finding] = {}

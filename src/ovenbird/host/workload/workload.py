@@ -1,7 +1,7 @@
-"""Makes one workload's namespace on this host, keeps its interface as declared, and undoes exactly that.
+"""Creates, configures and removes the network namespace of one workload.
 
-Every step looks first and can be repeated: after an agent's restart nothing changes, after a reboot everything is
-made again. A workload is never unplugged to be changed.
+Every step is idempotent: an agent restart changes nothing, and after a reboot everything is recreated. A workload is
+never unplugged to change its settings.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ INNER_INTERFACE = "eth0"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Workload:
-    """What is to be made, all values known."""
+    """A workload with all of its settings resolved."""
 
     port: str
     type: str
@@ -37,27 +37,27 @@ class Workload:
 
     @property
     def mark(self) -> str:
-        """Mark of its port in Open vSwitch."""
+        """The ownership tag of its Open vSwitch port."""
         return mark_of(self.port)
 
     def switch_port(self) -> WantedPort:
-        """Return its port on br-int; `iface-id` is what ovn-controller binds by."""
+        """Return its port on br-int. ovn-controller binds it by `iface-id`."""
         ids = {"iface-id": self.port, "attached-mac": self.settings.mac}
         return WantedPort(name=self.interface, mark=self.mark, interface_ids=ids)
 
 
 @dataclass(frozen=True, slots=True)
 class InterfaceState:
-    """What the interface inside a namespace has."""
+    """The current configuration of the interface inside a namespace."""
 
     mac: str
     mtu: int
     addresses: tuple[str, ...]
-    """IPv4, each with the length of its prefix."""
+    """The IPv4 addresses, with prefix lengths."""
 
 
 def mark_of(port: str) -> str:
-    """Return the mark that a workload's port carries in Open vSwitch."""
+    """Return the ownership tag of a workload's Open vSwitch port."""
     return f"attachment:{port}"
 
 
@@ -67,17 +67,17 @@ def host_end(port: str) -> str:
 
 
 def namespace_exists(workload: Workload) -> bool:
-    """Whether the namespace and its interface are there."""
+    """Return whether the namespace and its interface exist."""
     return interface_exists(workload.interface) and (NAMESPACES / workload.port).exists()
 
 
 async def make_namespace(workload: Workload, *, ours: bool) -> None:
-    """Make the namespace and its veth pair. Raises `Refused` when a namespace of that name is there and is not ours."""
+    """Create the namespace and its veth pair. Raises `Refused` if a foreign namespace has the same name."""
     name, settings = workload.port, workload.settings
     if (NAMESPACES / name).exists():
         if not ours:
             raise Refused(
-                f"a network namespace {name} exists on this host and was not made for this port",
+                f"network namespace {name} already exists on this host and was not created for this port",
                 code="namespace_taken",
                 subject=name,
                 hint=f"remove it (ip netns delete {name}) or rename the port",
@@ -98,44 +98,44 @@ async def make_namespace(workload: Workload, *, ours: bool) -> None:
 
 
 async def disable_checksum_offload(name: str) -> None:
-    """Have a namespace fill in checksums itself: ovs-vswitchd, reading from the veth, does not. The kernel would."""
+    """Make a namespace compute checksums itself. Unlike the kernel datapath, ovs-vswitchd does not add them."""
     await run("ip", "netns", "exec", name, "ethtool", "-K", INNER_INTERFACE, "tx", "off")
 
 
 async def change_link(workload: Workload, inside: InterfaceState, had: PortSettings, script: Path) -> None:
-    """Give the interface its MAC address and MTU, and let IPv6 begin anew where its address follows from others now."""
+    """Set the interface's MAC address and MTU, and restart IPv6 if the inputs of its SLAAC address changed."""
     name, wanted = workload.port, workload.settings
     if inside.mac != wanted.mac or had.mtu != wanted.mtu:
         await run(
             "ip", "-netns", name, "link", "set", INNER_INTERFACE, "address", wanted.mac, "mtu", str(wanted.mtu), "up"
         )
     if inside.mac != wanted.mac or _slaac_inputs(had) != _slaac_inputs(wanted):
-        await _configure(name, script, "ipv6-anew", {})
+        await _configure(name, script, "restart-ipv6", {})
 
 
 def _slaac_inputs(settings: PortSettings) -> tuple[object, ...]:
-    """Return what an IPv6 address follows from, beside the MAC."""
+    """Return the settings that determine the SLAAC address, apart from the MAC address."""
     return settings.network, settings.prefix6, bool(settings.gateway)
 
 
 async def configure_address(workload: Workload, script: Path, *, instead_of: str = "") -> None:
-    """Configure the namespace's interface; DHCP may not answer yet. `instead_of` is the address that it had."""
+    """Configure the namespace's address; DHCP may not respond yet. `instead_of` is the previous address."""
     name, settings = workload.port, workload.settings
     if workload.dhcp:
         await _run_dhcp(name, script, instead_of)
         return
     address, _, prefix_len = settings.address.partition("/")
-    told = {"ip": address, "mask": prefix_len, "router": settings.gateway, "mtu": "", "instead_of": instead_of}
-    await _configure(name, script, "bound", told)
+    variables = {"ip": address, "mask": prefix_len, "router": settings.gateway, "mtu": "", "instead_of": instead_of}
+    await _configure(name, script, "bound", variables)
 
 
-async def _configure(name: str, script: Path, what: str, told: Mapping[str, str]) -> None:
+async def _configure(name: str, script: Path, what: str, variables: Mapping[str, str]) -> None:
     _write_script(script)
-    await run("ip", "netns", "exec", name, str(script), what, env={"interface": INNER_INTERFACE, **told})
+    await run("ip", "netns", "exec", name, str(script), what, env={"interface": INNER_INTERFACE, **variables})
 
 
 def _write_script(script: Path) -> None:
-    """Write the script where it is not, or is an older version's."""
+    """Write the script if it is missing or outdated."""
     content = Path(__file__).with_name("udhcpc.sh").read_bytes()
     if script.exists() and script.read_bytes() == content:
         return
@@ -158,7 +158,7 @@ async def _run_dhcp(name: str, script: Path, instead_of: str) -> None:
 
 
 async def read_interface(name: str) -> InterfaceState:
-    """Return what the interface in a workload's namespace has."""
+    """Return the current configuration of the interface in a workload's namespace."""
     links: list[Mapping[str, Any]] = json.loads(
         await run("ip", "-netns", name, "-json", "address", "show", INNER_INTERFACE)
     )
@@ -172,7 +172,7 @@ async def read_interface(name: str) -> InterfaceState:
 
 
 async def default_gateway(name: str) -> str:
-    """Return where a workload's default route leads, or ""."""
+    """Return the gateway of a workload's default route, or ""."""
     routes: list[Mapping[str, Any]] = json.loads(
         await run("ip", "-netns", name, "-json", "-4", "route", "show", "default", "dev", INNER_INTERFACE) or "[]"
     )
@@ -180,7 +180,7 @@ async def default_gateway(name: str) -> str:
 
 
 async def remove_namespace(port: str, interface: str) -> None:
-    """Remove the veth pair and the namespace; what is gone already is no error."""
+    """Remove the veth pair and the namespace. It is no error if they are already gone."""
     if interface_exists(interface):
         await run("ip", "link", "delete", interface)
     if (NAMESPACES / port).exists():

@@ -1,1 +1,1 @@
-"""Which gateway carries a router, and when that changes."""
+"""Decides each router's active gateway, and when it changes."""

@@ -1,10 +1,10 @@
-"""Static routes of which one next hop is dead while another leads to the same prefix: the dead one is taken out.
+"""Withdraws ECMP routes whose next hop is dead, and restores them after it recovers.
 
-OVN spreads flows over all routes to a prefix, and loses those of a next hop that does not answer. Whether it does is
-what the gateway measures that carries the router's leg, and of a workload its host. Unknown changes nothing;
-back is who has answered for the hold-down that gateways have, too. Where all next hops to a prefix are dead, all their
-routes stay.
-Pure; moments are of any clock that only goes forward.
+OVN spreads flows over all routes to a prefix, so the flows of a dead next hop are lost. The active gateway probes
+external next hops, and a workload's host probes the workload. Unknown state changes nothing. A next hop is restored
+after the same hold-down as a gateway. If all next hops of a prefix are dead, all its routes stay.
+
+Pure; times are from any monotonic clock.
 """
 
 from __future__ import annotations
@@ -22,29 +22,29 @@ from ovenbird.plan.gateways.hold_down import HoldDown
 from ovenbird.plan.gateways.next_hops import watched_routes
 
 HopKey = tuple[str, str]
-"""(leg, address of a next hop behind it)"""
+"""(gateway port, next hop address)"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HopStatus:
-    """What is thought of a next hop that has been silent."""
+    """The state of a next hop that failed recently."""
 
     is_withdrawn: bool = True
     recovered_since_s: float | None = None
-    """While it is out: since when it answers."""
+    """While it is withdrawn: since when it has been responding."""
     failures_s: tuple[float, ...] = ()
-    """When it was taken out, lately."""
+    """The recent times at which it was withdrawn."""
 
 
 def evaluate(
-    told: Mapping[HopKey, State], before: Mapping[HopKey, HopStatus], now_s: float, hold_down: HoldDown
+    reported: Mapping[HopKey, State], before: Mapping[HopKey, HopStatus], now_s: float, hold_down: HoldDown
 ) -> dict[HopKey, HopStatus]:
-    """Return the next hops that are out, or were lately; `told` has all that are watched."""
+    """Return the next hops that are or recently were withdrawn. `reported` has the state of all monitored ones."""
     found = {}
-    for spot, state in told.items():
-        hop = _evaluate_hop(before.get(spot, HopStatus(is_withdrawn=False)), state, now_s, hold_down)
+    for key, state in reported.items():
+        hop = _evaluate_hop(before.get(key, HopStatus(is_withdrawn=False)), state, now_s, hold_down)
         if hop.is_withdrawn or hop.failures_s:
-            found[spot] = hop
+            found[key] = hop
     return found
 
 
@@ -62,37 +62,39 @@ def _evaluate_hop(hop: HopStatus, state: State, now_s: float, hold_down: HoldDow
 
 
 RouteKey = tuple[str, str]
-"""Of a route: the prefix, and the next hop."""
+"""(prefix, next hop)"""
 
 
-def installed(routes: Iterable[RouteKey], silent: frozenset[str]) -> tuple[RouteKey, ...]:
-    """Return the routes that OVN is to have; `silent`: next hops that are out."""
+def installed(routes: Iterable[RouteKey], dead: frozenset[str]) -> tuple[RouteKey, ...]:
+    """Return the routes to install in OVN, given the withdrawn next hops in `dead`."""
     routes = tuple(routes)
-    alive = {to for to, via in routes if via not in silent}
-    return tuple((to, via) for to, via in routes if via not in silent or to not in alive)
+    alive = {to for to, via in routes if via not in dead}
+    return tuple((to, via) for to, via in routes if via not in dead or to not in alive)
 
 
-def dead_hops_of(router: str, spec: Router, silent: Mapping[str, frozenset[str]]) -> frozenset[str]:
-    """Return the next hops that are out for any leg of a router."""
-    return frozenset[str]().union(*(silent.get(leg, frozenset()) for leg in gateway_port_names(router, spec)))
+def dead_hops_of(router: str, spec: Router, dead: Mapping[str, frozenset[str]]) -> frozenset[str]:
+    """Return the next hops that are withdrawn for any of a router's gateway ports."""
+    return frozenset[str]().union(
+        *(dead.get(gateway_port, frozenset()) for gateway_port in gateway_port_names(router, spec))
+    )
 
 
 def shared_hops(inventory: InventoryView) -> dict[HopKey, str]:
-    """Return the next hops to watch, those of prefixes with several routes, and what their measurements are called."""
+    """Return the external next hops of ECMP routes, each with its measurement name."""
     found: dict[HopKey, str] = {}
     for name, declared in inventory.of_kind("Router").items():
         spec, several = declared.spec, _ecmp_prefixes(declared.spec)
         if not several or not isinstance(spec, Router):
             continue
-        for leg, network in zip(gateway_port_names(name, spec), gateway_port_networks(spec), strict=True):
+        for gateway_port, network in zip(gateway_port_names(name, spec), gateway_port_networks(spec), strict=True):
             external = inventory.spec(ExternalNetwork, network)
             watched = watched_routes(spec, network, external) if external is not None else {}
-            found |= {(leg, route.via): what for route, what in watched.items() if route.to in several}
+            found |= {(gateway_port, route.via): what for route, what in watched.items() if route.to in several}
     return found
 
 
 def workload_hops(inventory: InventoryView) -> dict[HopKey, str]:
-    """Return the next hops of such prefixes that are workloads, with their ports."""
+    """Return the next hops of ECMP routes that are workloads, each with its port."""
     found: dict[HopKey, str] = {}
     for name, declared in inventory.of_kind("Router").items():
         spec, several = declared.spec, _ecmp_prefixes(declared.spec)
@@ -106,18 +108,18 @@ def workload_hops(inventory: InventoryView) -> dict[HopKey, str]:
     return found
 
 
-def workload_state(told: Mapping[str, State], dead: Collection[str], attached_to: str = "") -> State:
-    """Return how a workload is that is a next hop.
+def workload_state(reported: Mapping[str, State], dead: Collection[str], attached_to: str = "") -> State:
+    """Return the state of a workload that is a next hop.
 
-    `told`: what each host says that has it, or had it last; unknown of a host whose agent is silent.
+    `reported` has the state from each host that has or last had the workload; it is unknown without a heartbeat.
     """
-    states = {state for host, state in told.items() if host not in dead}
+    states = {state for host, state in reported.items() if host not in dead}
     for state in (State.OK, State.UNKNOWN, State.BAD):
         if state in states:
             return state
     if attached_to:
         return State.BAD if attached_to in dead else State.OK
-    return State.BAD if told else State.UNKNOWN
+    return State.BAD if reported else State.UNKNOWN
 
 
 def _ecmp_prefixes(spec: object) -> set[str]:

@@ -1,9 +1,9 @@
-"""Which gateways are dead, by the word of those that watch them: each chassis' own end of its BFD session.
+"""Decides which gateways are dead by a majority vote of their BFD peers. Pure.
 
-Needed where OVN moves nothing by itself: a gateway router stays on its chassis, alive or not. One watcher may be cut
-off, or too busy to see the other's packets, so a majority of those that have a session must say so. Who does not know,
-or was not heard, has not said so; but who is lost itself, with the same rack perhaps, has no say. Pure. It must never
-take silence for death.
+This is needed for gateway routers, which OVN leaves on their chassis even if it is dead. A single peer may be isolated,
+or too busy to process BFD packets, so a majority of the peers must see the session down. An unknown state or a missing
+report never counts as a vote for down. Peers that are unreachable themselves, for example in the same failed rack, do
+not vote.
 """
 
 from __future__ import annotations
@@ -20,24 +20,24 @@ class BfdEndpoint:
     peer: str
     up: bool | None
     has_heartbeat: bool
-    """Whether the agent of `host` was heard lately."""
+    """Whether the agent of `host` has a recent heartbeat."""
 
 
-def dead_peers(watchers: Iterable[BfdEndpoint]) -> frozenset[str]:
-    """Return the peers that more than half of their watchers see down.
+def dead_peers(endpoints: Iterable[BfdEndpoint]) -> frozenset[str]:
+    """Return the hosts that more than half of their BFD peers see down.
 
-    No say has a watcher that is lost itself: nobody sees it up, and somebody sees it down or its agent is not heard.
-    Nor one that sees nobody while others see somebody: it is the one that is cut off.
+    A peer does not vote if it is unreachable itself: no host sees it up, and either a host sees it down or it has no
+    heartbeat. A peer that sees no host up while others do is the isolated one, so its "down" does not count.
     """
-    known = list(watchers)
-    heard = [watcher for watcher in known if watcher.has_heartbeat]
-    up = {watcher.peer for watcher in heard if watcher.up}
-    down = {watcher.peer for watcher in heard if watcher.up is False}
-    lost = {watcher.host for watcher in known if watcher.host in down or not watcher.has_heartbeat} - up
-    seeing = {watcher.host for watcher in heard if watcher.up} - lost
+    known = list(endpoints)
+    reporting = [endpoint for endpoint in known if endpoint.has_heartbeat]
+    up = {endpoint.peer for endpoint in reporting if endpoint.up}
+    down = {endpoint.peer for endpoint in reporting if endpoint.up is False}
+    lost = {endpoint.host for endpoint in known if endpoint.host in down or not endpoint.has_heartbeat} - up
+    seeing = {endpoint.host for endpoint in reporting if endpoint.up} - lost
     votes: dict[str, list[bool]] = {}
-    for watcher in known:
-        if watcher.host not in lost:
-            says_down = watcher.has_heartbeat and watcher.up is False and (watcher.host in seeing or not seeing)
-            votes.setdefault(watcher.peer, []).append(says_down)
-    return frozenset(peer for peer, said in votes.items() if 2 * sum(said) > len(said))
+    for endpoint in known:
+        if endpoint.host not in lost:
+            says_down = endpoint.has_heartbeat and endpoint.up is False and (endpoint.host in seeing or not seeing)
+            votes.setdefault(endpoint.peer, []).append(says_down)
+    return frozenset(peer for peer, ballots in votes.items() if 2 * sum(ballots) > len(ballots))

@@ -1,9 +1,11 @@
-"""Which gateways are fit to carry a router: what BFD between tunnels cannot see, judged from what agents measured.
+"""Evaluates gateway health from the agents' checks, which cover failures that tunnel BFD cannot detect.
 
-A pure function of what was told, of its own last answer and of a time that comes in. Each router is judged by what it
-needs (`Need`), not by what others on the same wire lack. Rules, in order of weight: unknown moves nothing; a gateway is
-left only for one that lacks less; bad news counts once it has stood long enough, good news only after a hold-down that
-grows with every relapse. Must never look at a clock.
+The result is a pure function of the measurements, the previous result and the given time. Each router is evaluated
+against its own `Requirements`, not against those of other routers on the same network. The rules, by precedence:
+
+1. Unknown state moves nothing.
+2. A router leaves a gateway only for one with fewer or less severe failures.
+3. A failure counts once it has persisted. A recovery counts after a hold-down that grows with every relapse.
 """
 
 from __future__ import annotations
@@ -21,18 +23,18 @@ UPLINK = "uplink"
 BRIDGE = "bridge"
 NEXT_HOP = "next hop of "
 BY_IPV6 = " by IPv6"
-"""Behind the name of a network: its IPv6 next hop."""
+"""The suffix after a network's name for its IPv6 next hop."""
 ROUTE = "route via "
 FRESH_S = 12.0
-"""An agent that gave no sign for this long (two heartbeats and some) tells nothing any more."""
+"""An agent's report is ignored after this long without a heartbeat (a little over two intervals)."""
 
 _CUT_OFF = frozenset({UPLINK, BRIDGE, OVS_VSWITCHD})
-"""Where one of them is bad, nothing passes."""
+"""If one of these checks fails, no traffic passes."""
 _ALWAYS = _CUT_OFF | {OVN_CONTROLLER}
 
 
 def hop_name(network: str, gateways: Collection[str | None], address: str) -> str:
-    """Return what the measurement of a next hop in an ExternalNetwork is called; `gateways`: its own next hops."""
+    """Return the measurement name of a next hop in an ExternalNetwork. `gateways` are the network's own next hops."""
     if address in gateways:
         return f"{NEXT_HOP}{network}{BY_IPV6 if ':' in address else ''}"
     return f"{ROUTE}{address} in {network}"
@@ -40,28 +42,28 @@ def hop_name(network: str, gateways: Collection[str | None], address: str) -> st
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Measurements:
-    """What is known of one gateway."""
+    """The health check results of one gateway."""
 
     name: str
     is_fresh: bool
-    """Whether its agent was heard of lately; what a silent one told last counts for nothing."""
+    """Whether its agent has a recent heartbeat. Otherwise the results are ignored."""
     physnets: Mapping[str, Mapping[str, Finding]] = field(default_factory=dict)
-    """Physical network -> measurement -> what it says. Those of the whole host are in every network."""
+    """Physical network -> measurement -> result. Host-wide measurements appear under every network."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Requirements:
-    """What a router's leg needs of the gateway that carries it, beside the daemons."""
+    """What a gateway port requires of its active gateway, in addition to working daemons."""
 
     physnets: frozenset[str]
-    """Physical networks with an uplink and a bridge."""
+    """The physical networks that need a working uplink and bridge."""
     next_hops: frozenset[str] = frozenset()
-    """Measurements of the next hops that lead on from its external network."""
+    """The measurements of the default next hops in its external network."""
     routes: frozenset[str] = frozenset()
-    """Measurements of its static routes' next hops."""
+    """The measurements of its static routes' next hops."""
 
     def __or__(self, other: Requirements) -> Requirements:
-        """Return the need of routers that move together."""
+        """Return the combined requirements of routers that move together."""
         return Requirements(
             physnets=self.physnets | other.physnets,
             next_hops=self.next_hops | other.next_hops,
@@ -70,71 +72,72 @@ class Requirements:
 
     @property
     def measured(self) -> frozenset[str]:
-        """All measurements that matter."""
+        """All relevant measurements."""
         return _ALWAYS | self.next_hops | self.routes
 
     def weight(self, what: str) -> int:
-        """Return how much it matters that a measurement is bad, 0 the most."""
+        """Return the severity of a failed measurement; 0 is the most severe."""
         if what in _CUT_OFF:
             return 0
         if what == OVN_CONTROLLER:
-            return 3  # what it has made goes on working
+            return 3  # its installed flows keep working
         return 1 if what in self.next_hops else 2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealthPolicy:
-    """How long news must stand. Seconds."""
+    """How long a change in health must persist before it counts, in seconds."""
 
     patience_s: Mapping[str, float] = field(default_factory=lambda: {OVN_CONTROLLER: 2.0})
-    """Before this, the host's own agent repairs by itself what it found; others count at once, as agents debounce."""
+    """Time for the local agent to repair a failure. Other checks count immediately, because agents debounce them."""
     next_hop_s: float = 0.2
-    """Agents do not lose a next hop that died in the same instant: wait until the others could have told, too."""
+    """Gateways notice a dead next hop at slightly different times, so wait until all could have reported it."""
     settle_s: float = 1.5
-    """When most gateways say the same at once, it is probably not theirs: wait whether all do."""
+    """If most gateways report the same failure, the cause is probably external, so wait to see whether all do."""
     hold_down: HoldDown = field(default_factory=lambda: HoldDown.of(GatewayTimes()))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealthStatus:
-    """What is thought of one gateway for one need."""
+    """The health of one gateway for one set of requirements."""
 
     cause: str = ""
-    """Measurement for which it was found unfit; "": it is fit."""
+    """The measurement that made it unhealthy; "" if it is healthy."""
     why: str = ""
-    """The cause with its evidence, for people."""
+    """The cause and its evidence, as text for users."""
     failing_since_s: Mapping[str, float] = field(default_factory=dict)
-    """Bad measurement -> since when it has been told."""
+    """Failing measurement -> when it was first reported."""
     recovered_since_s: float | None = None
-    """While unfit: since when it lacks no more than those that are fit."""
+    """While it is unhealthy: since when it has been no worse than the healthy gateways."""
     failures_s: tuple[float, ...] = ()
-    """When it was found unfit, lately."""
+    """The recent times at which it became unhealthy."""
 
     @property
     def is_healthy(self) -> bool:
-        """Whether it may carry routers."""
+        """Whether routers may be active on it."""
         return not self.cause
 
 
 HealthKey = tuple[str, Requirements]
-"""(gateway, what is needed of it)"""
+"""(gateway, requirements)"""
 HealthStatuses = Mapping[HealthKey, HealthStatus]
 Findings = Mapping[str, Mapping[str, Finding]]
-"""Gateway -> measurement that matters -> what it says. Empty for one that is silent."""
+"""Gateway -> relevant measurement -> result. Empty for a gateway without a recent heartbeat."""
 _HEALTHY = HealthStatus()
 
 
-def corroborated(sights: Sequence[Measurements]) -> tuple[Measurements, ...]:
-    """Return the sights, with a next hop that has never answered one gateway as bad if it answers another one.
+def corroborated(gateways: Sequence[Measurements]) -> tuple[Measurements, ...]:
+    """Mark a next hop that has never answered a gateway as failed there, if it answers another gateway.
 
-    On its own such silence proves nothing: the next hop may ignore probes. Beside an answer it shows a wrong uplink.
+    Alone, the missing reply proves nothing, because the next hop may ignore probes. If another gateway gets replies, it
+    shows a miswired uplink.
     """
     answered = {
-        (physnet, what): sight.name
-        for sight in sights
-        for physnet, findings in sight.physnets.items()
+        (physnet, what): gateway.name
+        for gateway in gateways
+        for physnet, findings in gateway.physnets.items()
         for what, finding in findings.items()
-        if sight.is_fresh and finding.state is State.OK
+        if gateway.is_fresh and finding.state is State.OK
     }
 
     def judged(physnet: str, what: str, finding: Finding) -> Finding:
@@ -142,71 +145,75 @@ def corroborated(sights: Sequence[Measurements]) -> tuple[Measurements, ...]:
             return finding
         return Finding(State.BAD, f"{finding.evidence}, but answers {answered[physnet, what]}", finding.since_s)
 
-    def of(sight: Measurements) -> dict[str, dict[str, Finding]]:
+    def of(gateway: Measurements) -> dict[str, dict[str, Finding]]:
         return {
-            net: {what: judged(net, what, one) for what, one in all_.items()} for net, all_ in sight.physnets.items()
+            net: {what: judged(net, what, one) for what, one in all_.items()} for net, all_ in gateway.physnets.items()
         }
 
-    return tuple(replace(sight, physnets=of(sight)) for sight in sights)
+    return tuple(replace(gateway, physnets=of(gateway)) for gateway in gateways)
 
 
 def evaluate(
-    sights: Sequence[Measurements],
+    gateways: Sequence[Measurements],
     needs: Iterable[Requirements],
     before: HealthStatuses,
     now_s: float,
     policy: HealthPolicy | None = None,
 ) -> dict[HealthKey, HealthStatus]:
-    """Return the verdicts on gateways, need by need; those that are fit and were all the time are left out.
+    """Return each gateway's status for each set of requirements, omitting gateways without recent failures.
 
-    `now_s` is any clock that only goes forward.
+    `now_s` is from any monotonic clock.
     """
     policy = policy or HealthPolicy()
-    bad = {what for sight in sights for findings in sight.physnets.values() for what in _failing(findings)}
+    bad = {what for gateway in gateways for findings in gateway.physnets.values() for what in _failing(findings)}
     remembered = {need for _, need in before}
     found: dict[HealthKey, HealthStatus] = {}
     for need in needs:
         if need not in remembered and need.measured.isdisjoint(bad):
             continue
-        told = {
-            sight.name: _relevant_findings(sight, need) for sight in sights if need.physnets <= sight.physnets.keys()
+        reported = {
+            gateway.name: _relevant_findings(gateway, need)
+            for gateway in gateways
+            if need.physnets <= gateway.physnets.keys()
         }
-        judged = _evaluate_all(told, {name: before.get((name, need), _HEALTHY) for name in told}, need, now_s, policy)
-        found |= {(name, need): verdict for name, verdict in judged.items() if verdict != _HEALTHY}
+        evaluated = _evaluate_all(
+            reported, {name: before.get((name, need), _HEALTHY) for name in reported}, need, now_s, policy
+        )
+        found |= {(name, need): status for name, status in evaluated.items() if status != _HEALTHY}
     return found
 
 
-def unhealthy_gateways(verdicts: HealthStatuses) -> dict[Requirements, frozenset[str]]:
-    """Return, by need, the gateways that must not carry such routers while another one can."""
+def unhealthy_gateways(statuses: HealthStatuses) -> dict[Requirements, frozenset[str]]:
+    """Return, for each set of requirements, the gateways to avoid while another one is available."""
     found: dict[Requirements, set[str]] = {}
-    for (name, need), verdict in verdicts.items():
-        if not verdict.is_healthy:
+    for (name, need), status in statuses.items():
+        if not status.is_healthy:
             found.setdefault(need, set()).add(name)
     return {need: frozenset(names) for need, names in found.items()}
 
 
-def failed_checks(sight: Measurements, need: Requirements) -> tuple[str, ...]:
-    """Return what a gateway lacks of what is needed, the worst first, each with its evidence."""
-    told = _relevant_findings(sight, need)
+def failed_checks(gateway: Measurements, need: Requirements) -> tuple[str, ...]:
+    """Return a gateway's failed checks for these requirements, most severe first, each with its evidence."""
+    reported = _relevant_findings(gateway, need)
     return tuple(
-        f"{what}: {told[what].evidence}" for what in sorted(_failing(told), key=lambda what: _order(need, what))
+        f"{what}: {reported[what].evidence}" for what in sorted(_failing(reported), key=lambda what: _order(need, what))
     )
 
 
-def is_waiting(verdicts: HealthStatuses, now_s: float, policy: HealthPolicy) -> bool:
-    """Whether something bad may not have stood for long enough yet: look again soon."""
+def is_waiting(statuses: HealthStatuses, now_s: float, policy: HealthPolicy) -> bool:
+    """Return whether a recent failure may not have persisted long enough yet, so that a recheck is due soon."""
     longest_s = 1.0 + max(policy.settle_s, policy.next_hop_s, *policy.patience_s.values())
     return any(
-        verdict.is_healthy and any(now_s - seen_s < longest_s for seen_s in verdict.failing_since_s.values())
-        for verdict in verdicts.values()
+        status.is_healthy and any(now_s - seen_s < longest_s for seen_s in status.failing_since_s.values())
+        for status in statuses.values()
     )
 
 
-def _relevant_findings(sight: Measurements, need: Requirements) -> dict[str, Finding]:
-    """Return the measurements that matter; of the same one on several physical networks, the worst."""
+def _relevant_findings(gateway: Measurements, need: Requirements) -> dict[str, Finding]:
+    """Return the relevant results. If a measurement exists on several physical networks, return the worst."""
     found: dict[str, Finding] = {}
-    for physnet in sorted(need.physnets) if sight.is_fresh else ():
-        findings = sight.physnets.get(physnet, {})
+    for physnet in sorted(need.physnets) if gateway.is_fresh else ():
+        findings = gateway.physnets.get(physnet, {})
         for what in need.measured & findings.keys():
             if what not in found or found[what].state is not State.BAD:
                 found[what] = findings[what]
@@ -222,7 +229,7 @@ def _order(need: Requirements, what: str) -> tuple[int, str]:
 
 
 Score = tuple[int, int, int, int]
-"""How many measurements of each weight are bad: of two gateways, the one with the lesser lacks less."""
+"""The number of failed measurements of each severity. The gateway with the lower score is better."""
 
 
 def _score(need: Requirements, bad: Iterable[str]) -> Score:
@@ -231,79 +238,83 @@ def _score(need: Requirements, bad: Iterable[str]) -> Score:
 
 
 def _evaluate_all(
-    told: Findings, before: Mapping[str, HealthStatus], need: Requirements, now_s: float, policy: HealthPolicy
+    reported: Findings, before: Mapping[str, HealthStatus], need: Requirements, now_s: float, policy: HealthPolicy
 ) -> dict[str, HealthStatus]:
-    lacks = {name: _score(need, _failing(findings)) for name, findings in told.items()}
-    least = min((lacks[name] for name, verdict in before.items() if verdict.is_healthy), default=(9, 0, 0, 0))
-    judged = {}
-    for name, verdict in before.items():
-        # What all others lack as well holds nobody down.
-        noted = _update_timestamps(verdict, told[name], now_s, policy, as_good=lacks[name] <= least)
-        judged[name] = _recover(noted, told[name], now_s, policy, is_best=lacks[name] < least)
-    return _mark_unhealthy(told, judged, need, now_s, policy)
+    scores = {name: _score(need, _failing(findings)) for name, findings in reported.items()}
+    least = min((scores[name] for name, status in before.items() if status.is_healthy), default=(9, 0, 0, 0))
+    evaluated = {}
+    for name, status in before.items():
+        # A failure that all other gateways share does not keep a gateway in hold-down.
+        noted = _update_timestamps(status, reported[name], now_s, policy, as_good=scores[name] <= least)
+        evaluated[name] = _recover(noted, reported[name], now_s, policy, is_best=scores[name] < least)
+    return _mark_unhealthy(reported, evaluated, need, now_s, policy)
 
 
 def _update_timestamps(
-    verdict: HealthStatus, findings: Mapping[str, Finding], now_s: float, policy: HealthPolicy, *, as_good: bool
+    status: HealthStatus, findings: Mapping[str, Finding], now_s: float, policy: HealthPolicy, *, as_good: bool
 ) -> HealthStatus:
-    """Note since when what is bad has been bad, and since when one that is unfit is as good as the others."""
-    seen = {what: verdict.failing_since_s.get(what, now_s) for what in _failing(findings)}
-    falls_s = tuple(at_s for at_s in verdict.failures_s if at_s > now_s - policy.hold_down.memory_s)
-    # A measurement that is no longer made (its network is gone) holds nobody down; one that failed does.
-    cause = findings.get(verdict.cause, Finding(State.OK))
-    good = not verdict.is_healthy and bool(findings) and as_good and cause.state is not State.UNKNOWN
-    since_s = (now_s if verdict.recovered_since_s is None else verdict.recovered_since_s) if good else None
-    return replace(verdict, failing_since_s=seen, failures_s=falls_s, recovered_since_s=since_s)
+    """Record since when each check has failed, and since when an unhealthy gateway has been as good as the others."""
+    seen = {what: status.failing_since_s.get(what, now_s) for what in _failing(findings)}
+    failures_s = tuple(at_s for at_s in status.failures_s if at_s > now_s - policy.hold_down.memory_s)
+    # A measurement that no longer exists (its network was deleted) counts as recovered; an unknown one does not.
+    cause = findings.get(status.cause, Finding(State.OK))
+    good = not status.is_healthy and bool(findings) and as_good and cause.state is not State.UNKNOWN
+    since_s = (now_s if status.recovered_since_s is None else status.recovered_since_s) if good else None
+    return replace(status, failing_since_s=seen, failures_s=failures_s, recovered_since_s=since_s)
 
 
 def _recover(
-    verdict: HealthStatus, findings: Mapping[str, Finding], now_s: float, policy: HealthPolicy, *, is_best: bool
+    status: HealthStatus, findings: Mapping[str, Finding], now_s: float, policy: HealthPolicy, *, is_best: bool
 ) -> HealthStatus:
-    """Let one return that has been good for long enough, or at once if all others are worse."""
-    if verdict.is_healthy or not findings:
-        return verdict
-    known = findings.get(verdict.cause, Finding(State.OK)).state is not State.UNKNOWN
-    hold_down_s = policy.hold_down.duration_s(verdict.failures_s, now_s)
-    stood = verdict.recovered_since_s is not None and now_s - verdict.recovered_since_s >= hold_down_s
-    if stood or (is_best and known and OVN_CONTROLLER not in _failing(findings)):
-        return replace(verdict, cause="", why="", recovered_since_s=None)
-    return verdict
+    """Mark a gateway healthy after its hold-down, or immediately if all others are worse."""
+    if status.is_healthy or not findings:
+        return status
+    known = findings.get(status.cause, Finding(State.OK)).state is not State.UNKNOWN
+    hold_down_s = policy.hold_down.duration_s(status.failures_s, now_s)
+    persistent = status.recovered_since_s is not None and now_s - status.recovered_since_s >= hold_down_s
+    if persistent or (is_best and known and OVN_CONTROLLER not in _failing(findings)):
+        return replace(status, cause="", why="", recovered_since_s=None)
+    return status
 
 
 def _mark_unhealthy(
-    told: Findings, judged: Mapping[str, HealthStatus], need: Requirements, now_s: float, policy: HealthPolicy
+    reported: Findings, evaluated: Mapping[str, HealthStatus], need: Requirements, now_s: float, policy: HealthPolicy
 ) -> dict[str, HealthStatus]:
-    """Find those unfit whose bad news has stood, as long as one stays that lacks less."""
-    found = dict(judged)
-    for name in sorted(judged, key=lambda name: min(judged[name].failing_since_s.values(), default=now_s)):
-        verdict = judged[name]
-        if not verdict.is_healthy:
+    """Mark gateways with persistent failures unhealthy, provided that a better gateway remains."""
+    found = dict(evaluated)
+    for name in sorted(evaluated, key=lambda name: min(evaluated[name].failing_since_s.values(), default=now_s)):
+        status = evaluated[name]
+        if not status.is_healthy:
             continue
-        stood = [what for what in verdict.failing_since_s if _has_persisted(what, need, verdict, told, now_s, policy)]
-        others = [told[other] for other, its in found.items() if other != name and its.is_healthy and told[other]]
-        if cause := next(filter(None, (_reason(need, stood, other) for other in others)), ""):
-            why = f"{cause}: {told[name][cause].evidence}"
-            falls_s = policy.hold_down.add_failure(verdict.failures_s, now_s)
-            found[name] = replace(verdict, cause=cause, why=why, failures_s=falls_s, recovered_since_s=None)
+        persistent = [
+            what for what in status.failing_since_s if _has_persisted(what, need, status, reported, now_s, policy)
+        ]
+        others = [
+            reported[other] for other, its in found.items() if other != name and its.is_healthy and reported[other]
+        ]
+        if cause := next(filter(None, (_reason(need, persistent, other) for other in others)), ""):
+            why = f"{cause}: {reported[name][cause].evidence}"
+            failures_s = policy.hold_down.add_failure(status.failures_s, now_s)
+            found[name] = replace(status, cause=cause, why=why, failures_s=failures_s, recovered_since_s=None)
     return found
 
 
-def _reason(need: Requirements, stood: Sequence[str], other: Mapping[str, Finding]) -> str:
-    """Return the worst of what a gateway lacks and another one has; "" if that one is no better place to go to."""
+def _reason(need: Requirements, persistent: Sequence[str], other: Mapping[str, Finding]) -> str:
+    """Return the worst failed check that passes on another gateway, or "" if that gateway is no better."""
     bad = _failing(other)
-    if OVN_CONTROLLER in bad or _score(need, bad) >= _score(need, stood):
+    if OVN_CONTROLLER in bad or _score(need, bad) >= _score(need, persistent):
         return ""
-    better = [what for what in stood if other.get(what, Finding()).state is State.OK]
+    better = [what for what in persistent if other.get(what, Finding()).state is State.OK]
     return min(better, key=lambda what: _order(need, what), default="")
 
 
 def _has_persisted(
-    what: str, need: Requirements, verdict: HealthStatus, told: Findings, now_s: float, policy: HealthPolicy
+    what: str, need: Requirements, status: HealthStatus, reported: Findings, now_s: float, policy: HealthPolicy
 ) -> bool:
-    """Whether one bad measurement is a reason to move: when most say the same, it is waited whether all do."""
-    states = [finding.state for findings in told.values() if (finding := findings.get(what)) is not None]
+    """Return whether a failure has lasted long enough for a move. The wait is longer if most gateways report it."""
+    states = [finding.state for findings in reported.values() if (finding := findings.get(what)) is not None]
     own_s = policy.next_hop_s if what in need.next_hops else policy.patience_s.get(what, 0.0)
     if what in need.routes:
-        own_s = policy.settle_s  # where another route leads there, this one is out by then
+        own_s = policy.settle_s  # by then, the route is withdrawn if an alternative exists
     wait_s = max(own_s, policy.settle_s if states.count(State.BAD) > states.count(State.OK) else 0.0)
-    return now_s - verdict.failing_since_s[what] >= wait_s
+    return now_s - status.failing_since_s[what] >= wait_s

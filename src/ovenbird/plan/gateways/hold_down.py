@@ -1,6 +1,6 @@
-"""For how long something must have been well before it counts again: longer with every relapse.
+"""The hold-down: how long something must be healthy before it is used again. It grows with every relapse.
 
-Pure; whoever judges keeps when it fell. Must never look at a clock.
+Pure; the caller keeps the failure times.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from ovenbird.model.cluster import GatewayTimes
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HoldDown:
-    """How it grows. Seconds; moments are of any clock that only goes forward."""
+    """The hold-down parameters, in seconds. Times are from any monotonic clock."""
 
     first_s: float
     longest_s: float
@@ -22,14 +22,14 @@ class HoldDown:
 
     @classmethod
     def of(cls, times: GatewayTimes) -> HoldDown:
-        """Return the hold-down that a cluster's gateways have."""
+        """Return the hold-down configured for a cluster's gateways."""
         return cls(first_s=times.hold_down_s, longest_s=times.longest_hold_down_s)
 
-    def duration_s(self, falls_s: Sequence[float], now_s: float) -> float:
-        """Return for how long it must be well, if it fell at those moments, the last one included."""
-        relapses = sum(at_s > now_s - self.memory_s for at_s in falls_s) - 1
+    def duration_s(self, failures_s: Sequence[float], now_s: float) -> float:
+        """Return the length of the hold-down after failures at these times, including the latest."""
+        relapses = sum(at_s > now_s - self.memory_s for at_s in failures_s) - 1
         return min(self.longest_s, self.first_s * 2.0 ** min(20, max(0, relapses)))
 
-    def add_failure(self, falls_s: Sequence[float], now_s: float) -> tuple[float, ...]:
-        """Return those moments that still count, and this one."""
-        return (*(at_s for at_s in falls_s if at_s > now_s - self.memory_s), now_s)
+    def add_failure(self, failures_s: Sequence[float], now_s: float) -> tuple[float, ...]:
+        """Return the failure times that still count, followed by `now_s`."""
+        return (*(at_s for at_s in failures_s if at_s > now_s - self.memory_s), now_s)

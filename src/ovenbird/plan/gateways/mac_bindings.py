@@ -1,10 +1,10 @@
-"""What OVN remembers of machines outside, compared with what gateways see: which of it must be corrected, or kept.
+"""Compares OVN's MAC bindings with the gateways' probes, and decides which to correct or refresh.
 
-A router asks once for the hardware address behind an address, and ovn-controller keeps the answer in SB (MAC_Binding,
-ovn-sb(5)). Nobody asks again: a machine that is replaced behind its address stays cut off until it speaks by a
-gratuitous ARP, or the answer is forgotten (FORGOTTEN_AFTER_S). Next hops, which gateways ask all the time, are put
-right at once, and never forgotten while they answer: OVN 23.03 forgets also what is in use, and holds packets up
-meanwhile.
+A router resolves an address once, and ovn-controller stores the result in SB (MAC_Binding, ovn-sb(5)). It is never
+revalidated, so a machine whose MAC address changes is unreachable until it sends a gratuitous ARP or the binding ages
+out (`MAC_BINDING_AGE_S`). Gateways probe next hops continuously, so their bindings are corrected immediately. They are
+also refreshed while the next hop responds, because OVN 23.03 ages out bindings that are in use and delays packets while
+it resolves them again.
 """
 
 from __future__ import annotations
@@ -13,43 +13,46 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 MAC_BINDING_AGE_S = 30
-"""OVN 23.03 forgets an answer so long after it was given, newer ones after the machine was last heard, which they note
-with a delay of up to as long again: a minute at most."""
+"""OVN 23.03 deletes a binding this long after creating it.
+
+Newer versions count from the neighbor's last packet, which they record with a delay of up to the same time, so a
+binding lasts a minute at most.
+"""
 REFRESH_AFTER_S = 18.0
-"""An answer of that age that is still right is renewed."""
+"""A correct binding is refreshed at this age."""
 BATCH_AFTER_S = 8.0
-"""And with it all of that age: few transactions, each with many."""
+"""All bindings of at least this age are refreshed with it, to keep the number of transactions low."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MacBinding:
-    """What OVN remembers of one neighbor of a router's port."""
+    """A MAC_Binding row: one neighbor of a router port."""
 
     uuid: str
     port: str
     address: str
     mac: str
     at_ms: int
-    """When it was learnt or renewed; unix time."""
+    """When it was learned or refreshed (Unix time)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Correction:
-    """A binding with the hardware address that its neighbor has."""
+    """A binding, and its neighbor's actual MAC address."""
 
     binding: MacBinding
     mac: str
 
     @property
     def has_changed(self) -> bool:
-        """Whether another machine is there."""
+        """Whether the neighbor's MAC address changed."""
         return self.mac != self.binding.mac
 
 
 def corrections(
     bindings: Iterable[MacBinding], seen: Mapping[str, Mapping[str, str]], now_ms: int
 ) -> tuple[Correction, ...]:
-    """Return what is to be written now. `seen`: router's port -> address -> hardware address, by its gateway."""
+    """Return the bindings to write now. `seen` maps router port -> IP address -> the probed MAC address."""
     known = [
         Correction(binding=binding, mac=mac)
         for binding in bindings

@@ -1,6 +1,6 @@
-"""What an operator's word about gateways would move, and what forbids it. The same decision as the controller's.
+"""Validates an operator's gateway request and predicts its moves, using the controller's own decision logic.
 
-Each answer is a prediction from what is known now: the controller decides again when it acts.
+Each result is a prediction from the current state. The controller decides again when it acts.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ MAX_SHOWN = 5
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PendingFailback:
-    """A router that goes home by itself."""
+    """A router that will fail back automatically."""
 
     move: Move
     after_s: float
-    """Seconds for which its home must have been good."""
+    """How many seconds its preferred gateway must be healthy first."""
 
 
 def drain_moves(
     node: str, names: Sequence[str], routers: Iterable[RouterState], gateways: Gateways, *, force: bool
 ) -> tuple[Move, ...]:
-    """Return the moves of draining a gateway. Refused `last_gateway`, unless forced: something has nowhere to go."""
+    """Return the moves for a drain. Raises `Refused` (`last_gateway`) if a router has nowhere to go, unless forced."""
     _require_gateway(node, names)
     left = [name for name in names if name not in gateways.excluded and name != node]
     drained = replace(gateways, drained=gateways.drained | {node})
@@ -48,22 +48,25 @@ def drain_moves(
             f"{node} cannot be drained: {_drain_blocker(stuck, left)}",
             code="last_gateway",
             subject=node,
-            evidence=_abbreviate(stuck) or f"drained or unfit: {_abbreviate(sorted(gateways.excluded)) or 'none'}",
-            hint="see `ovenbird gateway list` for gateways that are not good; --force drains it as far as that goes",
+            evidence=_abbreviate(stuck) or f"drained or unhealthy: {_abbreviate(sorted(gateways.excluded)) or 'none'}",
+            hint=(
+                "see `ovenbird gateway list` for unhealthy gateways; with --force, routers that cannot move stay "
+                "on this one"
+            ),
         )
     return tuple(sorted(moves))
 
 
 def _drain_blocker(stuck: Sequence[str], left: Sequence[str]) -> str:
     if not left:
-        return "there is no other gateway that is not drained"
-    return f"{len(stuck)} router(s) have no other gateway that is known to be good"
+        return "no other gateway is in service"
+    return f"{len(stuck)} router(s) have no other gateway that is known to be healthy"
 
 
 def undrain_moves(
     node: str, names: Sequence[str], routers: Iterable[RouterState], gateways: Gateways
 ) -> tuple[PendingFailback, ...]:
-    """Return the routers that will go home to a gateway by themselves once it is not drained any more."""
+    """Return the routers that will fail back to a gateway automatically once it is undrained."""
     _require_gateway(node, names)
     if node not in gateways.drained:
         return ()
@@ -80,43 +83,46 @@ def undrain_moves(
 def single_move(
     router: str, to: str, names: Sequence[str], routers: Iterable[RouterState], gateways: Gateways, *, force: bool
 ) -> tuple[Move, ...]:
-    """Return the move of one router, none when it is there. Refused when the gateway must not carry it."""
+    """Return the moves to put a router on a gateway; none if it is there. Raises `Refused` if that is not allowed."""
     _require_gateway(to, names)
     known = list(routers)
     found = next((each for each in known if each.name == router), None)
-    if found is None and (legs := [each.name for each in known if router_of(each.name) == router]):
+    if found is None and (ports := [each.name for each in known if router_of(each.name) == router]):
         raise UserError(
-            f"Router/{router} has several legs", code="not_found", hint=f"move one of them: {', '.join(legs)}"
+            f"Router/{router} has several gateway ports", code="not_found", hint=f"move one of them: {', '.join(ports)}"
         )
     if found is None:
         hint = did_you_mean(router, [each.name for each in known]) or "see `ovenbird gateway list`"
         raise UserError(f"Router/{router} has no gateway to move from", code="not_found", hint=hint)
     if to in found.barred:
         raise Refused(
-            f"{to} was taken out of the group of Router/{router}: it and {found.order[0]} don't see each other",
+            f"{to} was removed from the HA chassis group of Router/{router}: it cannot reach {found.order[0]}",
             code="apart",
             subject=to,
-            hint="`ovenbird status` says why; it comes back by itself",
+            hint="see `ovenbird status` for the cause; the gateway rejoins automatically when it is resolved",
         )
     if to not in found.eligible:
         raise Refused(
-            f"{to} has no uplink to the external network of Router/{router}, or is in none of its zones",
+            f"{to} has no uplink to the external network of Router/{router}, or is not in one of the router's zones",
             code="not_eligible",
             subject=to,
-            evidence=f"these have: {_abbreviate(sorted(found.eligible))}",
+            evidence=f"eligible gateways: {_abbreviate(sorted(found.eligible))}",
         )
     if to in gateways.for_router(found).excluded:
         if to in gateways.drained:
-            hint = f"`ovenbird gateway undrain {to}` first"
+            hint = f"run `ovenbird gateway undrain {to}` first"
             raise Refused(f"{to} is drained", code="excluded", subject=to, hint=hint)
-        hint = f"`ovenbird describe router {router_of(router)}` says what it lacks"
-        raise Refused(f"{to} is unfit for Router/{router}", code="excluded", subject=to, hint=hint)
+        hint = f"see `ovenbird describe router {router_of(router)}` for the failed health checks"
+        raise Refused(f"{to} is unhealthy for Router/{router}", code="excluded", subject=to, hint=hint)
     if to not in gateways.healthy_since_s and not force:
         raise Refused(
-            f"{to} is not known to be good",
+            f"{to} is not known to be healthy",
             code="not_good",
             subject=to,
-            hint="`ovenbird gateway list` says why; --force makes it the router's home all the same, for when it is",
+            hint=(
+                "see `ovenbird gateway list` for the reason; --force makes it the preferred gateway anyway, and "
+                "the router moves once it is healthy"
+            ),
         )
     found_moves = (Move(each.name, each.active or each.order[0], to) for each in _moving_along(found, known))
     at = found.active or found.order[0]
@@ -124,34 +130,38 @@ def single_move(
 
 
 def _moving_along(router: RouterState, routers: Sequence[RouterState]) -> list[RouterState]:
-    """Return all that move when a router does."""
+    """Return the router and all routers that move with it."""
     return [each for each in routers if each is router or (router.together and each.together == router.together)]
 
 
 def rebalancing(routers: Iterable[RouterState], gateways: Gateways) -> tuple[Move, ...]:
     """Return the fewest moves that balance the routers; see `ovenbird.plan.gateways.rebalance`."""
     known = list(routers)
-    # Those that share an order stay together: a move of one would be a move of all.
+    # Skip routers that share an order, because moving one would move all.
     return rebalance(
         [_assignment(router, gateways, known) for router in known if not router.together], gateways.weights
     )
 
 
 def _assignment(router: RouterState, gateways: Gateways, routers: Sequence[RouterState]) -> Assignment:
-    """Return where a router counts: at home if it goes there by itself, else where it is."""
+    """Return where a router counts: on its preferred gateway if it will fail back, otherwise on its first one."""
     gateways = gateways.for_router(router)
-    places = router.eligible & (frozenset(gateways.healthy_since_s) - gateways.excluded)
-    places -= {each.preferred for each in routers if router.apart and each.apart == router.apart and each is not router}
-    home = router.requested if router.requested in router.eligible else router.preferred
-    goes_home = home == router.requested or router.failback is not Failback.MANUAL
-    stays = not goes_home or home not in router.eligible or home in gateways.excluded
-    return Assignment(router=router.name, at=router.order[0] if stays else home, preferred=home, candidates=places)
+    candidates = router.eligible & (frozenset(gateways.healthy_since_s) - gateways.excluded)
+    candidates -= {
+        each.preferred for each in routers if router.apart and each.apart == router.apart and each is not router
+    }
+    preferred = router.requested if router.requested in router.eligible else router.preferred
+    fails_back = preferred == router.requested or router.failback is not Failback.MANUAL
+    stays = not fails_back or preferred not in router.eligible or preferred in gateways.excluded
+    return Assignment(
+        router=router.name, at=router.order[0] if stays else preferred, preferred=preferred, candidates=candidates
+    )
 
 
 def _require_gateway(node: str, names: Sequence[str]) -> None:
     if node not in names:
         there = ", ".join(names) or "none"
-        raise UserError(f"{node} is not a gateway", code="not_found", subject=node, hint=f"there are: {there}")
+        raise UserError(f"{node} is not a gateway", code="not_found", subject=node, hint=f"the gateways are: {there}")
 
 
 def _abbreviate(names: Sequence[str]) -> str:

@@ -1,7 +1,7 @@
-"""Next hops of routers: in which external network each is, what its measurement is called, and which leg needs it.
+"""Maps routers' next hops to their external networks, measurement names, and the gateway ports that require them.
 
-Gateways ask those in external networks. A next hop inside a network of the router's own is a workload, and asked by its
-own host.
+Gateways probe the next hops in external networks. A next hop in one of the router's internal networks is a workload,
+and its own host probes it.
 """
 
 from __future__ import annotations
@@ -21,23 +21,23 @@ DEFAULT_ROUTES = ("0.0.0.0/0", "::/0")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hop:
-    """A next hop in an ExternalNetwork, as gateways ask it."""
+    """A next hop in an ExternalNetwork that gateways probe."""
 
     network: str
     cidr: str
     address: str
     vlan: int
-    """0: untagged."""
+    """0 if untagged."""
     is_upstream: bool
-    """Whether it is the network's own next hop, not one of a static route."""
+    """Whether it is the network's upstream router, as opposed to the next hop of a static route."""
 
 
 def hops_to_probe(networks: Mapping[str, Mapping[str, Any]], routers: Iterable[Mapping[str, Any]]) -> dict[str, Hop]:
-    """Return what is to be asked in these external networks, by the name of the measurement.
+    """Return the next hops to probe in these external networks, by measurement name.
 
-    Specs are as they are stored; those of another version may hold less, or more.
+    The specs are raw stored data, and those of another version may have fewer or more fields.
     """
-    legs = [
+    ports = [
         (_external_networks(router), [str(route.get("via", "")) for route in router.get("routes") or ()])
         for router in routers
     ]
@@ -45,7 +45,7 @@ def hops_to_probe(networks: Mapping[str, Mapping[str, Any]], routers: Iterable[M
     for name, spec in networks.items():
         upstream = [str(spec[field]) for field in ("gateway", "gateway6") if spec.get(field)]
         cidr, cidr6, vlan = str(spec.get("cidr", "")), spec.get("cidr6"), int(spec.get("vlan") or 0)
-        routes = (via for there, hops in legs if name in there for via in hops if _is_in(via, cidr, cidr6))
+        routes = (via for there, hops in ports if name in there for via in hops if _is_in(via, cidr, cidr6))
         for address in (*upstream, *routes):
             is_upstream = address in upstream
             hop = Hop(network=name, cidr=cidr, address=address, vlan=vlan, is_upstream=is_upstream)
@@ -54,7 +54,7 @@ def hops_to_probe(networks: Mapping[str, Mapping[str, Any]], routers: Iterable[M
 
 
 def shared_vias(routers: Iterable[Mapping[str, Any]]) -> frozenset[str]:
-    """Return the next hops of prefixes to which a router has several routes; specs are as they are stored."""
+    """Return the next hops of ECMP routes, given the routers' raw stored specs."""
     found = set[str]()
     for router in routers:
         routes = [(str(each.get("to")), str(each.get("via"))) for each in router.get("routes") or ()]
@@ -65,8 +65,8 @@ def shared_vias(routers: Iterable[Mapping[str, Any]]) -> frozenset[str]:
 
 def _external_networks(router: Mapping[str, Any]) -> frozenset[str]:
     """Return the external networks of a stored router."""
-    legs = (router.get("external"), *(router.get("further") or ()))
-    return frozenset(str(leg.get("network")) for leg in legs if isinstance(leg, Mapping))
+    ports = (router.get("external"), *(router.get("further") or ()))
+    return frozenset(str(port.get("network")) for port in ports if isinstance(port, Mapping))
 
 
 def _is_in(address: str, cidr: str, cidr6: str | None) -> bool:
@@ -79,28 +79,28 @@ def _is_in(address: str, cidr: str, cidr6: str | None) -> bool:
 
 
 def is_on(address: str, external: ExternalNetwork) -> bool:
-    """Whether an address is one of an external network's."""
+    """Return whether an address is in an external network."""
     return _is_in(address, external.cidr, external.cidr6)
 
 
 def watched_name(network: str, external: ExternalNetwork, address: str) -> str:
-    """Return what the measurement of a next hop in that network is called."""
+    """Return the measurement name of a next hop in this network."""
     return hop_name(network, (external.gateway, external.gateway6), address)
 
 
 def watched_routes(spec: Router, network: str, external: ExternalNetwork) -> Mapping[Route, str]:
-    """Return a router's routes through an external network, and what the measurements of their next hops are called."""
+    """Return a router's routes through an external network, each with its next hop's measurement name."""
     return {route: watched_name(network, external, route.via) for route in spec.routes if is_on(route.via, external)}
 
 
 def requirements_of(spec: Router, network: str, external: ExternalNetwork, inward: frozenset[str]) -> Requirements:
-    """Return what a router's leg in an external network needs of its gateway.
+    """Return the health requirements of a router's gateway port in an external network.
 
-    `inward`: physical networks that carry networks behind the router.
+    `inward` names the physical networks of the VLAN networks behind the router.
     """
     declared = {route.to for route in spec.routes}
     is_first = spec.external is not None and spec.external.network == network
-    # A declared default route takes the place of the implied one.
+    # A declared default route replaces the implicit one.
     implied = (
         gateway
         for gateway, anywhere in zip((external.gateway, external.gateway6), DEFAULT_ROUTES, strict=True)

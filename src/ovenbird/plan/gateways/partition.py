@@ -1,9 +1,11 @@
-"""Which two gateways must not be in one group: they don't see each other though both work, or only one of them lives.
+"""Detects pairs of gateways that must not share an HA chassis group, and when they may again. Pure.
 
-OVN decides by BFD alone. Two gateways whose tunnel is cut while everybody else sees both carry a router both, and claim
-it in turn. And the last one of a group takes itself for cut off, and carries nothing, when no workload's host is behind
-the router to be seen instead of the dead one. Such pairs are found here, from what agents and SB say, and let go again.
-Pure. What is not known speaks for nothing, and one piece of evidence never takes a gateway out of service.
+OVN decides by BFD alone, which fails in two cases. If the tunnel between two gateways is down while all other hosts see
+both, both serve the router and claim it in turn. And if no compute host is behind a router, the last live gateway of
+its group considers itself isolated and serves nothing.
+
+Both cases are detected from host reports and SB. Unknown state counts as no evidence, and a single piece of evidence
+never takes a gateway out of service.
 """
 
 from __future__ import annotations
@@ -16,81 +18,81 @@ from itertools import combinations
 from ovenbird.plan.gateways.hold_down import HoldDown
 
 REPORT_VALID_S = 12.0
-"""What an agent told last counts for so long after its last sign."""
+"""An agent's report is valid for this long after its last heartbeat."""
 SETTLE_S = 0.3
-"""How long both must have missed each other, if both have long been seen by others."""
+"""How long the session between two gateways must be down, if both have had other sessions up for `STEADY_S`."""
 SETTLE_NEW_S = 3.0
-"""The same where one of them came into service lately: sessions come up one after the other."""
+"""The same if one of them came into service recently, because sessions come up one at a time."""
 STEADY_S = 3.0
-"""Seen by others for so long is long."""
+"""A gateway counts as established after it has had sessions up for this long."""
 MISSED_HEARTBEAT_S = 7.0
-"""An agent that gave no sign for so long has missed one."""
+"""After this long without a heartbeat, an agent has missed one."""
 
 Pair = frozenset[str]
 
 
 class PairFault(Enum):
-    """What is wrong with a pair."""
+    """The kind of fault between two gateways."""
 
     PARTITION = "partition"
-    """Both work and are seen, but not by each other."""
+    """Both are working and reachable, but not from each other."""
     UNPAIRED = "unpaired"
-    """One is dead, and the other does not take over what it carried, or has let go what it carried itself."""
+    """One is dead, and the other does not take over its routers, or has released its own."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Host:
-    """What is known of one chassis; gateways are judged, others are witnesses."""
+    """The state of one chassis. Gateways are evaluated; other hosts only provide evidence."""
 
     name: str
     is_gateway: bool
     heartbeat_age_s: float | None
-    """Since its agent's last sign; None: not known."""
+    """The time since its agent's last heartbeat; None if unknown."""
     confirms: bool | None
-    """Whether it has confirmed what SB asks for (nb_cfg)."""
+    """Whether it has confirmed the current nb_cfg."""
     bfd: Mapping[str, bool | None] = field(default_factory=dict)
-    """Its ends of sessions, by its agent's last word: peer -> up or not."""
+    """Peer -> whether the BFD session is up, according to the last report."""
     matters: bool = False
-    """Whether it carries a router, or is in the group of one that nobody carries, by SB."""
+    """Whether SB shows it as a router's active gateway, or as a group member of a router that has none."""
 
     @property
     def has_heartbeat(self) -> bool:
-        """Whether what it told counts."""
+        """Whether its report is recent enough to count."""
         return self.heartbeat_age_s is not None and self.heartbeat_age_s <= REPORT_VALID_S
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Partition:
-    """A pair that must not be in one group."""
+    """A pair of gateways that must not share a group."""
 
     why: PairFault
     lost: str = ""
-    """The dead one; "" when both work, and each router keeps the one that it has."""
+    """The dead gateway; "" if both work, in which case each router keeps its current one."""
     recovered_since_s: float | None = None
-    """Since when they see each other again."""
+    """Since when their session has been up again."""
     failures_s: tuple[float, ...] = ()
-    """When it was separated, lately."""
+    """The recent times at which the pair was separated."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PartitionState:
-    """What is known of pairs, and remembered from one look to the next."""
+    """The state of all pairs, kept between evaluations."""
 
     partitions: Mapping[Pair, Partition] = field(default_factory=dict)
     suspect_since_s: Mapping[tuple[Pair, PairFault], float] = field(default_factory=dict)
     seen_since_s: Mapping[str, float] = field(default_factory=dict)
-    """Gateway -> since when it has been seeing others without a break."""
+    """Gateway -> since when it has continuously had a session up."""
     failures_s: Mapping[Pair, tuple[float, ...]] = field(default_factory=dict)
-    """Of pairs that are together again."""
+    """The recent separation times of pairs that have recovered."""
 
     @property
     def is_waiting(self) -> bool:
-        """Whether something may have to be decided soon."""
+        """Whether a suspected fault may need a decision soon."""
         return bool(self.suspect_since_s)
 
 
 def evaluate(hosts: Sequence[Host], before: PartitionState, now_s: float, hold_down: HoldDown) -> PartitionState:
-    """Return which pairs must be apart; `now_s` is any clock that only goes forward."""
+    """Return the updated state of all pairs. `now_s` is from any monotonic clock."""
     gateways = sorted((host for host in hosts if host.is_gateway), key=lambda host: host.name)
     seen = {host.name: before.seen_since_s.get(host.name, now_s) for host in gateways if _sees_others(host, partner="")}
     partitions: dict[Pair, Partition] = {}
@@ -117,17 +119,17 @@ def evaluate(hosts: Sequence[Host], before: PartitionState, now_s: float, hold_d
 
 
 def allowed_members(
-    candidates: Sequence[str], members: Collection[str], carrier: str | None, partitions: Mapping[Pair, Partition]
+    candidates: Sequence[str], members: Collection[str], active: str | None, partitions: Mapping[Pair, Partition]
 ) -> tuple[str, ...]:
-    """Return those of a router's candidates that may be in its group, in their order; never none of several.
+    """Return the candidates that may be in a router's group, in order. At least one is always kept.
 
-    A dead one goes where OVN did not replace it, or where nobody carries the router (`carrier` is None), and stays away
-    from groups that it is not in (`members`).
+    A dead gateway is removed if OVN did not replace it or the router has no active gateway (`active` is None). It is
+    also not added to a group that it is not already in (`members`).
     """
     lost = {
         one.lost
         for pair, one in partitions.items()
-        if one.lost and pair.issubset(candidates) and (carrier in (one.lost, None) or one.lost not in members)
+        if one.lost and pair.issubset(candidates) and (active in (one.lost, None) or one.lost not in members)
     }
     alive = [name for name in candidates if name not in lost] or list(candidates)
     cut = {pair for pair, one in partitions.items() if not one.lost}
@@ -139,7 +141,7 @@ def allowed_members(
 
 
 def format_partitions(partitions: Mapping[Pair, Partition]) -> frozenset[str]:
-    """Return pairs as text: "partition g1 g2", or "unpaired g1 g2" with the dead one first."""
+    """Format pairs as "partition g1 g2", or as "unpaired g1 g2" with the dead gateway first."""
     return frozenset(
         " ".join((one.why.value, *sorted(pair, key=lambda name: (name != one.lost, name))))
         for pair, one in partitions.items()
@@ -147,7 +149,7 @@ def format_partitions(partitions: Mapping[Pair, Partition]) -> frozenset[str]:
 
 
 def parse_partitions(texts: Iterable[str]) -> dict[Pair, Partition]:
-    """Return the pairs that `written` has written; whatever is no such text is left out."""
+    """Parse the output of `format_partitions`, ignoring invalid entries."""
     found: dict[Pair, Partition] = {}
     for text in texts:
         word, _, rest = text.partition(" ")
@@ -159,7 +161,7 @@ def parse_partitions(texts: Iterable[str]) -> dict[Pair, Partition]:
 
 
 def needs_confirmation(hosts: Sequence[Host]) -> bool:
-    """Whether a chassis may be dead and SB has not asked it for anything since."""
+    """Return whether a gateway may be dead, and nb_cfg must be incremented to find out."""
     gateways = [host for host in hosts if host.is_gateway]
     return any(
         host.matters
@@ -172,7 +174,7 @@ def needs_confirmation(hosts: Sequence[Host]) -> bool:
 
 
 def seen_by(hosts: Sequence[Host]) -> dict[str, frozenset[str]]:
-    """Return, by chassis, which hosts that are heard see it by BFD."""
+    """Return, for each chassis, the hosts with a current report whose BFD session with it is up."""
     found: dict[str, set[str]] = {}
     for host in hosts:
         for peer, up in host.bfd.items() if host.has_heartbeat else ():
@@ -182,7 +184,7 @@ def seen_by(hosts: Sequence[Host]) -> dict[str, frozenset[str]]:
 
 
 def _suspected_fault(one: Host, other: Host, hosts: Sequence[Host]) -> tuple[PairFault | None, str]:
-    """Return what may be wrong with a pair, and who of both would be the dead one."""
+    """Return the suspected fault of a pair, and the dead gateway if there is one."""
     for alive, dead in ((one, other), (other, one)):
         if _misses(alive, dead) and _is_dead(dead, alive, hosts):
             return PairFault.UNPAIRED, dead.name
@@ -194,21 +196,21 @@ def _suspected_fault(one: Host, other: Host, hosts: Sequence[Host]) -> tuple[Pai
     ):
         sees = _sees_others(one, other.name), _sees_others(other, one.name)
         nobody = _has_others(one, other.name), _has_others(other, one.name)
-        # One that sees nobody though there are others, or is seen by none of them, is cut off itself or dead: then OVN
-        # knows what to do. What it told last may be from before.
+        # A gateway that sees none of its other peers, or that none of them sees, is isolated or dead, and OVN handles
+        # that. Its last report may be stale.
         gone = _is_gone(one, other, hosts) or _is_gone(other, one, hosts)
         return (PairFault.PARTITION, "") if not gone and (all(sees) or not any(nobody)) else (None, "")
     return None, ""
 
 
 def _misses(alive: Host, dead: Host) -> bool:
-    """Whether it works, and does not see the other."""
+    """Return whether `alive` is working and sees its session with `dead` down."""
     works = alive.heartbeat_age_s is not None and alive.heartbeat_age_s < MISSED_HEARTBEAT_S and alive.confirms is True
     return works and alive.bfd.get(dead.name) is False
 
 
 def _is_dead(dead: Host, alive: Host, hosts: Sequence[Host]) -> bool:
-    """Whether a router hangs on it, but neither agent nor ovn-controller gives a sign, and nobody sees it."""
+    """Return whether a router depends on `dead`, which has no heartbeat, confirms nothing and has no session up."""
     silent = dead.heartbeat_age_s is not None and dead.heartbeat_age_s >= MISSED_HEARTBEAT_S and dead.confirms is False
     seen = seen_by(hosts).get(dead.name, frozenset()) - {dead.name, alive.name}
     return dead.matters and silent and not seen
@@ -216,14 +218,14 @@ def _is_dead(dead: Host, alive: Host, hosts: Sequence[Host]) -> bool:
 
 def _settle_s(why: PairFault, pair: Pair, seen: Mapping[str, float], now_s: float) -> float:
     if why is PairFault.UNPAIRED:
-        return 0.0  # what it takes to be suspected has taken long enough
+        return 0.0  # the evidence for this fault already takes long enough to collect
     return SETTLE_S if all(now_s - seen.get(name, now_s) >= STEADY_S for name in pair) else SETTLE_NEW_S
 
 
 def _update_partition(
     known: Partition, one: Host, other: Host, hosts: Sequence[Host], now_s: float
 ) -> Partition | None:
-    """Return what a separated pair is now; None: it must not be separated any more, however short it was well."""
+    """Return the updated state of a separated pair, or None if the separation must end without a hold-down."""
     ends = one.bfd.get(other.name), other.bfd.get(one.name)
     if one.has_heartbeat and other.has_heartbeat and ends == (True, True) and one.confirms and other.confirms:
         since_s = now_s if known.recovered_since_s is None else known.recovered_since_s
@@ -234,18 +236,18 @@ def _update_partition(
 
 
 def _has_recovered(one: Partition, hold_down: HoldDown, now_s: float) -> bool:
-    """Whether they have seen each other for long enough."""
+    """Return whether the pair's session has been up for the whole hold-down."""
     return one.recovered_since_s is not None and now_s - one.recovered_since_s >= hold_down.duration_s(
         one.failures_s, now_s
     )
 
 
 def _is_gone(name: Host, partner: Host, hosts: Sequence[Host]) -> bool:
-    """Whether others had it in sight and nobody sees it any more."""
-    told = [
+    """Return whether a host has BFD peers besides its partner, and all of them see it down."""
+    reported = [
         host.bfd[name.name] for host in hosts if host.has_heartbeat and host is not partner and name.name in host.bfd
     ]
-    return bool(told) and not any(told) and None not in told
+    return bool(reported) and not any(reported) and None not in reported
 
 
 def _sees_others(host: Host, partner: str) -> bool:

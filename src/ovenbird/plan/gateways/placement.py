@@ -1,9 +1,11 @@
-"""Which gateways carry which router, in which order: least loaded for new routers, never a move for old ones.
+"""Assigns an ordered list of gateways to each router. New routers go to the least loaded; existing ones never move.
 
-OVN always lets the greatest live priority win, so a changed order is a move. An existing order is therefore kept
-as it is: gateways that are gone are dropped, new ones are appended. Who changes an order is
-`ovenbird.plan.gateways.failback`. Balance comes from where new routers go.
-Eligible is a gateway with an uplink to the physical network of the router's external leg, in one of its zones.
+OVN always activates the live gateway with the highest priority, so changing an order moves traffic. An existing order
+is therefore preserved: removed gateways are dropped and new ones are appended. Only `ovenbird.plan.gateways.failback`
+reorders. Balance results from the placement of new routers.
+
+A gateway is eligible if it has an uplink to the physical network of the router's gateway port, and is in one of the
+router's zones.
 """
 
 from __future__ import annotations
@@ -18,52 +20,55 @@ from ovenbird.plan.gateways.health import Requirements
 
 TOP_PRIORITY = 100
 PRIORITY_STEP = 10
-"""Room to raise a standby above its leader without touching the others. OVN breaks ties by name: none may be equal."""
+"""Leaves a gap to raise a standby above the first gateway without renumbering others.
+
+Priorities must differ, because OVN breaks ties by name.
+"""
 MAX_PRIORITY = 32767
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RouterNeed:
-    """A leg of a router: the physical network that it is in and how many gateways it wants."""
+    """The placement needs of a gateway port: its physical network and the number of gateways."""
 
     name: str
     physnet: str
     count: int = 5
     together: str = ""
-    """Legs of the same one have the same gateways in the same order; "": it has an order of its own."""
+    """Ports with the same value share the same gateways in the same order; "" gives a port its own order."""
     zones: frozenset[str] = frozenset()
-    """Availability zones that its gateways must be in; empty: any."""
+    """The availability zones that its gateways must be in; empty means any."""
     inward: frozenset[str] = frozenset()
-    """Physical networks that carry networks behind it: what comes back to those leaves the gateway there."""
+    """The physical networks of the VLAN networks behind the router. Return traffic leaves the gateway through them."""
     pinned: bool = False
-    """Whether OVN leaves it where it is, whatever BFD says: only the controller moves it."""
+    """Whether only the controller moves it, while OVN ignores BFD for it."""
     apart: str = ""
-    """Legs of the same one are on different gateways as far as there are enough."""
+    """Ports with the same value are placed on different gateways, if there are enough."""
     requirements: Requirements | None = None
-    """What its gateway must measure well; legs that share an order need the same."""
+    """The health checks that its gateway must pass. Ports that share an order have the same."""
 
     @property
     def physnets(self) -> frozenset[str]:
-        """Physical networks that its gateways must have an uplink to."""
+        """The physical networks that its gateways need an uplink to."""
         return self.inward | {self.physnet}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Unplaced:
-    """A router that no gateway may carry, and why each may not."""
+    """A router without an eligible gateway, and the reason."""
 
     router: str
     physnet: str
     lacking: tuple[str, ...]
-    """Gateways there are, none of which has an uplink to `physnet` and `inward` in the zones."""
+    """The existing gateways, none of which is in the zones and has uplinks to `physnet` and `inward`."""
     zones: tuple[str, ...] = ()
     """Zones that the router is restricted to."""
     inward: tuple[str, ...] = ()
-    """Physical networks that carry networks behind it."""
+    """The physical networks of the VLAN networks behind the router."""
 
     @property
     def detail(self) -> str:
-        """A sentence for people."""
+        """The reason, as a sentence for users."""
         if not self.lacking:
             return f"Router/{self.router} has no gateway: the cluster has no host with role gateway"
         where = f" in zone {' or '.join(self.zones)}" if self.zones else ""
@@ -74,14 +79,14 @@ class Unplaced:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Schedule:
-    """Where routers go, and those that have nowhere to go."""
+    """A placement, and the routers that could not be placed."""
 
     placement: Placement
     unplaced: tuple[Unplaced, ...] = ()
 
 
 def is_eligible(gateway: Gateway, router: RouterNeed) -> bool:
-    """Whether a gateway is eligible for a leg: by physical networks and by zone."""
+    """Return whether a gateway is eligible for a gateway port, by physical networks and zone."""
     return router.physnets <= gateway.physnets and (not router.zones or gateway.zone in router.zones)
 
 
@@ -95,17 +100,16 @@ def schedule(
     carriers: Mapping[str, str | None] | None = None,
     barred: Mapping[str, frozenset[str]] | None = None,
 ) -> Schedule:
-    """Place every router. The same arguments give the same schedule; with nothing changed it is `current`.
+    """Place every router. The result is deterministic, and equals `current` if nothing changed.
 
-    `excluded` gateways, and those that are `unfit` for it (router -> gateways), get a router only when there are no
-    others, or behind all others. A member too many stays while
-    `carriers` (router -> gateway, None when not known) says that it carries the router, or does not know.
-    `barred` (router -> gateways) must not be in a router's group at all, whoever carries it.
+    Gateways that are `excluded`, or `unfit` for a router (router -> gateways), are used only after all others. A
+    surplus member stays while `carriers` (router -> active gateway, None if unknown) shows that it is or may be active.
+    `barred` gateways (router -> gateways) are removed from a router's group even if they are active.
 
-    From an empty placement, with all gateways eligible for all routers and at least two wanted:
-    leaders per gateway differ by at most 1, and by at most 2 after any one gateway has failed and its routers have gone
-    to their second choices. That is for gateways of equal weight and without zones; otherwise leaders are in proportion
-    to the weights, and a router's next gateway is in a zone that it has none in yet, as long as there is one.
+    Starting from an empty placement, with all gateways eligible and at least two per router, the number of active
+    routers per gateway differs by at most 1, and by at most 2 after any one gateway fails. That holds for equal weights
+    without zones. Otherwise, active routers are proportional to the weights, and a router's next gateway is in a zone
+    that it does not use yet, if there is one.
     """
     load = _Load(gateways)
     kept: dict[str, tuple[tuple[str, int], ...]] = {}
@@ -150,41 +154,46 @@ def _fill_orders(
     last: Mapping[str, frozenset[str]],
     load: _Load,
 ) -> Placement:
-    """Extend what is kept of each order to what is needed.
+    """Extend each preserved order to the desired number of gateways.
 
-    Legs that have gateways come first: a new one joins those that it shares an order with, and keeps off its own.
+    Ports that already have gateways are handled first, so a new port adopts a shared order and avoids the gateways of
+    its router's other ports.
     """
     placed: dict[str, tuple[tuple[str, int], ...]] = {}
-    homes: dict[str, str] = {}
+    preferred_gateways: dict[str, str] = {}
     lists: dict[str, str] = {}
     for name in sorted(kept, key=lambda name: (not kept[name], name)):
         need, there = needs[name], kept[name]
         if need.together and (first := lists.setdefault(need.together, name)) != name:
-            placed[name], homes[name] = placed[first], homes[first]
+            placed[name], preferred_gateways[name] = placed[first], preferred_gateways[first]
             load.add_all(() if there else [gateway for gateway, _ in placed[name]])
             continue
         order = [gateway for gateway, _ in there]
         useless = len(last[name].intersection(order))
-        taken = frozenset(home for leg, home in homes.items() if need.apart and needs[leg].apart == need.apart)
-        fit = [gateway for gateway in eligible[name] if gateway not in last[name]]
-        order = load.extend(order, fit, need.count + useless, taken)
+        taken = frozenset(
+            preferred
+            for port, preferred in preferred_gateways.items()
+            if need.apart and needs[port].apart == need.apart
+        )
+        healthy = [gateway for gateway in eligible[name] if gateway not in last[name]]
+        order = load.extend(order, healthy, need.count + useless, taken)
         placed[name] = _with_priorities(there, load.extend(order, eligible[name], need.count, taken))
-        homes[name] = _preferred(name, placed[name], current, taken, fit)
-    return replace(current, routers=placed, preferred=homes)
+        preferred_gateways[name] = _preferred(name, placed[name], current, taken, healthy)
+    return replace(current, routers=placed, preferred=preferred_gateways)
 
 
 def _preferred(
-    name: str, order: Sequence[tuple[str, int]], current: Placement, taken: frozenset[str], fit: Sequence[str]
+    name: str, order: Sequence[tuple[str, int]], current: Placement, taken: frozenset[str], healthy: Sequence[str]
 ) -> str:
-    """Return a leg's home: the one that it has, but that of none of its siblings while another gateway is fit."""
-    home = current.preferred.get(name) or order[0][0]
-    own = (gateway for gateway, _ in order if gateway in fit and gateway not in taken)
-    return next(own, home) if home in taken else home
+    """Return a port's preferred gateway: the current one, unless a sibling port has it and another is healthy."""
+    preferred = current.preferred.get(name) or order[0][0]
+    own = (gateway for gateway, _ in order if gateway in healthy and gateway not in taken)
+    return next(own, preferred) if preferred in taken else preferred
 
 
 def _with_one_order(routers: Sequence[RouterNeed], current: Placement) -> Placement:
-    """Return a placement in which legs that share an order have the one that most of them have, those that have any."""
-    placed, homes = dict(current.routers), dict(current.preferred)
+    """Return a placement in which all placed ports that share an order have the order that most of them have."""
+    placed, preferred_gateways = dict(current.routers), dict(current.preferred)
     lists: dict[str, list[str]] = {}
     for router in sorted(routers, key=lambda router: router.name):
         if router.together and router.name in placed:
@@ -194,13 +203,13 @@ def _with_one_order(routers: Sequence[RouterNeed], current: Placement) -> Placem
         leader = max(names, key=lambda name: votes[placed[name]])
         for name in names:
             placed[name] = placed[leader]
-            if home := current.preferred.get(leader):
-                homes[name] = home
-    return replace(current, routers=placed, preferred=homes)
+            if preferred := current.preferred.get(leader):
+                preferred_gateways[name] = preferred
+    return replace(current, routers=placed, preferred=preferred_gateways)
 
 
 def renumbered(members: Sequence[tuple[str, int]], order: Sequence[str]) -> tuple[tuple[str, int], ...]:
-    """Return an order with priorities: the members' if one of both is the beginning of the other, else new ones."""
+    """Add priorities to an order: the existing ones if either list is a prefix of the other, otherwise new ones."""
     names = [gateway for gateway, _ in members]
     shared = min(len(names), len(order))
     return _with_priorities(members[:shared] if names[:shared] == list(order[:shared]) else (), order)
@@ -212,17 +221,20 @@ def _must_keep(
     """Return the members that must not be dropped now."""
     if carriers is None:
         return frozenset()
-    carrier = carriers.get(router)
-    return frozenset(gateway for gateway, _ in members if carrier in (None, gateway))
+    active = carriers.get(router)
+    return frozenset(gateway for gateway, _ in members if active in (None, gateway))
 
 
-def _preferred_first(order: Sequence[str], home: str | None) -> list[str]:
-    """Return where a router is when all is good: one that had to move away for a while still counts at home."""
-    return [*(gateway for gateway in order if gateway == home), *(gateway for gateway in order if gateway != home)]
+def _preferred_first(order: Sequence[str], preferred: str | None) -> list[str]:
+    """Move the preferred gateway to the front, so that a router that failed over still counts as its load."""
+    return [
+        *(gateway for gateway in order if gateway == preferred),
+        *(gateway for gateway in order if gateway != preferred),
+    ]
 
 
 class _Load:
-    """How many routers have which gateways first, second, ... and which orders begin in the same way."""
+    """Counts how often each gateway appears at each position, and how many orders share each prefix."""
 
     def __init__(self, gateways: Sequence[Gateway]) -> None:
         self._zones = {gateway.name: gateway.zone for gateway in gateways if gateway.zone}
@@ -243,10 +255,10 @@ class _Load:
     def extend(
         self, order: list[str], eligible: Sequence[str], count: int, last: frozenset[str] = frozenset()
     ) -> list[str]:
-        """Append gateways to an order, each the least loaded for its position, until there are `count` or no more.
+        """Append the least loaded gateway for each position until the order has `count` gateways or none is left.
 
-        Routers that share the gateways before a position are spread first: they all move there together when
-        those gateways fail. Gateways of `last` come after all others.
+        Spreading routers that share the preceding gateways takes precedence, because they all fail over together.
+        Gateways in `last` come after all others.
         """
         taken = tuple(order)
         while len(taken) < count and (left := [gateway for gateway in eligible if gateway not in taken]):
@@ -264,7 +276,7 @@ class _Load:
 
 
 def _with_priorities(members: Sequence[tuple[str, int]], order: Sequence[str]) -> tuple[tuple[str, int], ...]:
-    """Return the order with priorities: those that there are stay when they still say the same and leave room below."""
+    """Add priorities to an order, keeping the existing ones if they still descend and leave space below."""
     priorities = [priority for _, priority in members]
     falling = all(above > below for above, below in pairwise(priorities))
     missing = len(order) - len(members)

@@ -1,9 +1,8 @@
-"""From single answers to a state with hysteresis: what one measurement says after so many good and bad tries.
+"""Derives a measurement's state from individual probe results, with hysteresis. Pure.
 
-Pure: whoever measures feeds outcomes in. What never answered was never good, so its silence proves nothing: unknown.
-
-One unanswered try raises a doubt, and doubt is settled quickly: the next tries follow closely, until it has answered
-or is bad, and some more after that, so that what answers again at once is good again before anybody has acted.
+A target that has never replied stays unknown, because its silence proves nothing. After one missed probe, probing
+speeds up until the target replies or is declared down. A few more fast probes follow, so a target that returns
+immediately is healthy again before any router moves.
 """
 
 from __future__ import annotations
@@ -17,25 +16,25 @@ SUCCESS_THRESHOLD = 3
 NORMAL_INTERVAL_S = 0.15
 FAST_INTERVAL_S = 0.05
 SLOW_INTERVAL_S = 1.05
-"""Times between tries: of what answers; of what is in doubt; of what is silent."""
+"""The probe intervals for a target that replies, for a suspect one, and for one that is down or unknown."""
 FAST_PROBES_AFTER_FAILURE = 6
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProbeState:
-    """A row of tries of the same kind."""
+    """The state of a series of probes to one target."""
 
     state: State = State.UNKNOWN
     missed: int = 0
-    """In a row."""
+    """Consecutive missed probes."""
     answered: int = 0
-    """In a row."""
+    """Consecutive replies."""
     tries: int = 0
-    """Since it became what it is."""
+    """Probes since the last state change."""
 
     @property
     def pause_s(self) -> float:
-        """Time from one try to the next, seconds: also how long the answer to a try is waited for."""
+        """The seconds until the next probe, which is also the reply timeout."""
         match self.state:
             case State.OK:
                 return FAST_INTERVAL_S if self.missed else NORMAL_INTERVAL_S
@@ -45,13 +44,13 @@ class ProbeState:
                 return SLOW_INTERVAL_S
 
     def after_reply(self) -> ProbeState:
-        """Return what is known after an answer."""
+        """Return the state after a reply."""
         answered = self.answered + 1
         good = self.state is not State.BAD or answered >= SUCCESS_THRESHOLD
         return self._after(State.OK if good else State.BAD, missed=0, answered=answered)
 
     def after_timeout(self) -> ProbeState:
-        """Return what is known after a try without an answer."""
+        """Return the state after a missed probe."""
         missed = self.missed + 1
         bad = self.state is State.OK and missed >= FAILURE_THRESHOLD
         return self._after(State.BAD if bad else self.state, missed=missed, answered=0)

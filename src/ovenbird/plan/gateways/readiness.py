@@ -1,9 +1,9 @@
-"""Is a gateway good to carry routers, and since when? Judged from what SB and its own agent say.
+"""Decides from SB and the agent's report whether a gateway is ready to serve routers, and since when.
 
-Good needs every piece of evidence: that it is registered, has confirmed what NB asks for, that most others do not see
-it dead, and that its agent, heard lately, says that its daemons run, are connected and see peers by BFD, and that it
-does not hold the host back any more. One that speaks against it makes it not good; one that is missing makes it
-unknown, which is not good either, but is told apart. It must never judge from a guess.
+A gateway is healthy only with all of this evidence: it is registered in SB, it has confirmed nb_cfg, and most of its
+peers do not see it down. Its agent must have a recent heartbeat and report that the daemons are running and connected,
+that a BFD session is up, and that the startup gate is open. Any negative evidence makes the gateway unhealthy. Missing
+evidence makes it unknown, which is reported separately and does not count as healthy.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 HEARTBEAT_TIMEOUT_S = 15.0
-"""Three heartbeats of an agent."""
+"""Three heartbeat intervals."""
 BEHIND_S = 5.0
-"""How long a chassis may take to confirm what NB asks for; every change is not confirmed for a moment."""
+"""How long a chassis may take to confirm nb_cfg. Every change is briefly unconfirmed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayFacts:
-    """What is known of one gateway; None for what could not be asked."""
+    """The evidence about one gateway; None means unknown."""
 
     name: str
     registered: bool | None = None
@@ -27,51 +27,51 @@ class GatewayFacts:
     """Whether `Chassis_Private.nb_cfg` is less than `SB_Global.nb_cfg`."""
     heartbeat_age_s: float | None = None
     daemons_run: bool | None = None
-    """Whether its ovs-vswitchd and its ovn-controller run."""
+    """Whether its ovs-vswitchd and ovn-controller are running."""
     held: bool | None = False
-    """Whether its agent holds its ovs-vswitchd back from the tunnels. Agents of before do not tell: no evidence."""
+    """Whether the startup gate holds its ovs-vswitchd. Older agents do not report this, which counts as not held."""
     connected: bool | None = None
     """Whether its ovn-controller is connected to SB."""
     dead: bool = False
-    """Whether most of those that watch it by BFD say so (`ovenbird.plan.gateways.dead_peers`)."""
+    """Whether a majority of its BFD peers see it down (`ovenbird.plan.gateways.dead_peers`)."""
     bfd: tuple[bool | None, ...] = ()
-    """Its ends of BFD sessions: up or not. None at all is no evidence against it: it may be in no group."""
+    """Whether each of its BFD sessions is up. Having no sessions is acceptable, because it may be in no group."""
     incarnation: str = ""
-    """Changes when the host or one of its daemons starts anew: what was good before says nothing then."""
+    """Changes when the host or one of its daemons restarts, which resets the time it has been healthy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Readiness:
-    """One gateway, judged."""
+    """The readiness of one gateway."""
 
     healthy: bool | None
-    """None: not known."""
+    """None if unknown."""
     why: str = ""
-    """What speaks against it, or is not known."""
+    """Why it is unhealthy or unknown."""
 
 
 def evaluate_readiness(facts: GatewayFacts, *, behind_for_s: float = 0.0) -> Readiness:
-    """Return whether a gateway is good; `behind_for_s`: for how long it has been behind."""
-    heard = facts.heartbeat_age_s is not None and facts.heartbeat_age_s <= HEARTBEAT_TIMEOUT_S
-    # What its agent said counts only while it is heard.
+    """Return whether a gateway is healthy. `behind_for_s` is how long its nb_cfg has lagged."""
+    has_heartbeat = facts.heartbeat_age_s is not None and facts.heartbeat_age_s <= HEARTBEAT_TIMEOUT_S
+    # The agent's report counts only while its heartbeat is recent.
     evidence: tuple[tuple[bool | None, str], ...] = (
         (facts.registered, "not registered in SB"),
-        (None if facts.behind is None else behind_for_s < BEHIND_S, "does not confirm what NB asks for"),
-        (not facts.dead, "it is seen by BFD no more"),
-        (heard or None, "its agent is not heard"),
-        (facts.daemons_run if heard else None, "ovs-vswitchd or ovn-controller does not run"),
+        (None if facts.behind is None else behind_for_s < BEHIND_S, "has not confirmed the latest NB changes (nb_cfg)"),
+        (not facts.dead, "its peers report its BFD sessions down"),
+        (has_heartbeat or None, "no heartbeat from its agent"),
+        (facts.daemons_run if has_heartbeat else None, "ovs-vswitchd or ovn-controller is not running"),
         (
-            _negated(facts.held) if heard else None,
-            "its agent holds it until it has its flows, takes nothing from others and sees them",
+            _negated(facts.held) if has_heartbeat else None,
+            "its tunnels are blocked until it has its flows and sees the other gateways",
         ),
-        (facts.connected if heard else None, "ovn-controller is not connected to SB"),
-        (_sees_a_peer(facts.bfd) if heard else None, "no peer is seen by BFD"),
+        (facts.connected if has_heartbeat else None, "ovn-controller is not connected to SB"),
+        (_sees_a_peer(facts.bfd) if has_heartbeat else None, "no BFD session is up"),
     )
     for answer in (False, None):
-        for said, why in evidence:
-            if said is answer:
-                unsure = answer is None and why != "its agent is not heard"
-                return Readiness(healthy=answer, why=f"not known whether: {why}" if unsure else why)
+        for value, why in evidence:
+            if value is answer:
+                unsure = answer is None and why != "no heartbeat from its agent"
+                return Readiness(healthy=answer, why=f"cannot be ruled out: {why}" if unsure else why)
     return Readiness(healthy=True)
 
 
@@ -87,20 +87,20 @@ def _sees_a_peer(bfd: tuple[bool | None, ...]) -> bool | None:
 
 @dataclass(slots=True)
 class ReadinessWatch:
-    """Since when gateways are good: fed with facts and moments, in their order."""
+    """Tracks since when each gateway has been healthy. Feed it observations in time order."""
 
     lost_after_s: float
-    """One that was not known to be good for so long is lost."""
+    """A gateway that has not been known healthy for this long counts as lost."""
     since_s: dict[str, float] = field(default_factory=dict)
-    """Good now, and since when."""
+    """The healthy gateways, and since when."""
     statuses: dict[str, Readiness] = field(default_factory=dict)
     _missed_since_s: dict[str, float] = field(default_factory=dict)
-    """Not known to be good, and since when."""
+    """The gateways that are not known to be healthy, and since when."""
     _incarnations: dict[str, str] = field(default_factory=dict)
     _behind_since_s: dict[str, float] = field(default_factory=dict)
 
     def update(self, gateways: Iterable[GatewayFacts], now_s: float) -> Mapping[str, float]:
-        """Take in what is known now; return those known to be good, and since when."""
+        """Process the current evidence, and return the healthy gateways with the time each became healthy."""
         for facts in gateways:
             name = facts.name
             if facts.behind:
@@ -108,10 +108,10 @@ class ReadinessWatch:
             else:
                 self._behind_since_s.pop(name, None)
             behind_for_s = now_s - self._behind_since_s.get(name, now_s)
-            verdict = self.statuses[name] = evaluate_readiness(facts, behind_for_s=behind_for_s)
-            if not verdict.healthy or self._incarnations.get(name, facts.incarnation) != facts.incarnation:
+            status = self.statuses[name] = evaluate_readiness(facts, behind_for_s=behind_for_s)
+            if not status.healthy or self._incarnations.get(name, facts.incarnation) != facts.incarnation:
                 self.since_s.pop(name, None)
-            if verdict.healthy:
+            if status.healthy:
                 self.since_s.setdefault(name, now_s)
                 self._missed_since_s.pop(name, None)
             else:
@@ -120,7 +120,10 @@ class ReadinessWatch:
         return dict(self.since_s)
 
     def lost(self, now_s: float) -> frozenset[str]:
-        """Return those that were not known to be good for long. With none that is good, it is we who are blind."""
+        """Return the gateways that have long been unhealthy or unknown; none if no gateway is healthy.
+
+        In that case, the fault is more likely in this host's own view.
+        """
         if not self.since_s:
             return frozenset()
         return frozenset(name for name, since_s in self._missed_since_s.items() if now_s - since_s >= self.lost_after_s)

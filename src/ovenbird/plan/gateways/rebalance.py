@@ -1,7 +1,7 @@
-"""Fewest moves after which gateways carry as many routers each, give or take one.
+"""Finds the fewest moves that balance routers across gateways to within one router.
 
-Only between gateways that are known to be good. A router that waits for its home gateway is left alone: it goes home by
-itself. With nothing changed, the second answer is always "no move".
+Only gateways known to be healthy take part. A router that is waiting to fail back is left alone. The result is
+idempotent: rebalancing again gives no moves.
 """
 
 from __future__ import annotations
@@ -12,48 +12,48 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Assignment:
-    """Where a router counts."""
+    """The gateway on which a router counts as load."""
 
     router: str
     at: str
-    """Gateway that it is on, or will be by itself."""
+    """The gateway that it is on, or will fail back to automatically."""
     preferred: str
     candidates: frozenset[str]
-    """Good gateways that may carry it."""
+    """The healthy gateways that are eligible for it."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Move:
-    """A router that would leave one gateway for another."""
+    """A move of a router from one gateway to another."""
 
     router: str
     before: str
     after: str
 
 
-def rebalance(seats: Sequence[Assignment], weights: Mapping[str, int] | None = None) -> tuple[Move, ...]:
-    """Return the moves, by router. `weights`: gateway -> how much it should carry; 1 for those that are not in it.
+def rebalance(assignments: Sequence[Assignment], weights: Mapping[str, int] | None = None) -> tuple[Move, ...]:
+    """Return the moves, sorted by router. `weights` gives each gateway's relative share; the default is 1.
 
-    If all routers may be on the same gateways, those then have as many routers each, give or take one, and no fewer
-    moves would do. A router goes home rather than elsewhere.
+    If all routers have the same candidates, the result is balanced to within one router with the minimum number of
+    moves. Moves to a router's preferred gateway are chosen first.
     """
     at: dict[str, dict[str, Assignment]] = {}
-    for seat in seats:
-        for place in seat.candidates:
-            at.setdefault(place, {})
-        if seat.at in seat.candidates:
-            at[seat.at][seat.router] = seat
+    for assignment in assignments:
+        for gateway in assignment.candidates:
+            at.setdefault(gateway, {})
+        if assignment.at in assignment.candidates:
+            at[assignment.at][assignment.router] = assignment
     moves: dict[str, Move] = {}
     while (step := _step(at, weights or {})) is not None:
-        seat, source, target = step
-        del at[source][seat.router]
-        at[target][seat.router] = seat
-        moves[seat.router] = Move(seat.router, seat.at, target)
+        assignment, source, target = step
+        del at[source][assignment.router]
+        at[target][assignment.router] = assignment
+        moves[assignment.router] = Move(assignment.router, assignment.at, target)
     return tuple(sorted(move for move in moves.values() if move.before != move.after))
 
 
 def _step(at: dict[str, dict[str, Assignment]], weights: Mapping[str, int]) -> tuple[Assignment, str, str] | None:
-    """Return the next single move: from a fullest gateway to an emptiest that may take a router of it."""
+    """Return the next move: from the most loaded gateway to the least loaded one that can take one of its routers."""
 
     def filled(name: str, more: int = 0) -> float:
         return (len(at[name]) + more) / weights.get(name, 1)
@@ -62,10 +62,17 @@ def _step(at: dict[str, dict[str, Assignment]], weights: Mapping[str, int]) -> t
         for target in sorted(at, key=lambda name: (filled(name, 1), name)):
             if filled(target, 1) >= filled(source):
                 break
-            fitting = [seat for seat in at[source].values() if target in seat.candidates]
+            fitting = [assignment for assignment in at[source].values() if target in assignment.candidates]
             if fitting:
                 return (
-                    min(fitting, key=lambda seat: (seat.preferred != target, seat.preferred == source, seat.router)),
+                    min(
+                        fitting,
+                        key=lambda assignment: (
+                            assignment.preferred != target,
+                            assignment.preferred == source,
+                            assignment.router,
+                        ),
+                    ),
                     source,
                     target,
                 )

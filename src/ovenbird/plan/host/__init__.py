@@ -1,1 +1,1 @@
-"""What one host's switch holds, announces and routes."""
+"""Decisions about one host's switch configuration, announcements and routes."""

@@ -1,8 +1,8 @@
-"""Which external addresses a gateway probes when, and which answers are a conflict. Pure.
+"""Schedules a gateway's address conflict probes, and decides which replies are conflicts. Pure.
 
-Probes leave by the uplink and never reach the host's own OVN, so whoever answers is another machine. If it answers with
-the router's MAC address, it is a second gateway. A distributed floating IP is the exception: its workload's host
-answers for it, with the floating IP's MAC address.
+Probes leave through the uplink and never reach the host's own OVN, so any reply comes from another machine. A reply
+with the router's MAC address comes from a second gateway. Distributed floating IPs are the exception: the workload's
+host answers for them with the floating IP's MAC address.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ from ovenbird.plan.host.announcing import RECENT_S, Announcement, Owner
 
 ROUND_S = 1.0
 PER_ROUND = 20
-"""Addresses that are probed in one turn, beside the suspects."""
+"""The addresses probed per round, in addition to the suspects."""
 PERIOD_S = 5.0
 RECHECK_S = 2.0
-"""Between two probes of a suspect."""
+"""The probe interval for a suspect."""
 CONFIRMATIONS = 3
-"""Answered probes that confirm a conflict, and unanswered ones that end it. They span more than a planned move."""
+"""Consecutive replies that confirm a conflict, or misses that clear it. They span more time than a planned move."""
 MAX_SUSPECTS = 16
 PROXY_S = 60.0
-"""How long an answer for a control address counts."""
+"""How long a reply for a control address counts."""
 UNSPECIFIED = "0.0.0.0"
 
 
@@ -39,12 +39,12 @@ class Probe:
     vlan: int
     address: str
     sender: str = UNSPECIFIED
-    """ARP's sender address."""
+    """The ARP sender address."""
 
 
 @lru_cache(maxsize=1024)
 def control_addresses(cidr: str) -> frozenset[str]:
-    """Return addresses all over a subnet; none if it is too small. Who answers for all of them is an ARP proxy."""
+    """Return addresses spread over a subnet, or none if it is too small. Only an ARP proxy answers for all of them."""
     subnet = ip_network(cidr)
     size = subnet.num_addresses
     return frozenset(str(subnet[min(size * eighth // 8, size - 2)]) for eighth in (1, 3, 5, 7) if size >= 8)
@@ -57,11 +57,11 @@ class _Suspect:
     due_s: float
     answered: int = 1
     missed: int = 0
-    """Probes sent since its last answer."""
+    """Probes sent since its last reply."""
 
 
 class AddressWatch:
-    """The probes of one gateway. Call `watch`, `hear` and `due` once every `TURN_S`; times are of one clock."""
+    """The probes of one gateway. Call `watch`, `handle_replies` and `due` every `ROUND_S`, with the same clock."""
 
     def __init__(self) -> None:
         self._owners: Mapping[Announcement, Owner] = {}
@@ -69,21 +69,24 @@ class AddressWatch:
         self._suspects: dict[tuple[Announcement, str], _Suspect] = {}
         self._controls: set[Probe] = set()
         self._control_answers: dict[tuple[Probe, str], float] = {}
-        """Control probe and who answered it -> when."""
+        """(control probe, responder's MAC address) -> time of the reply."""
 
     def watch(self, owners: Mapping[Announcement, Owner], now_s: float) -> None:
-        """Probe these from now on. A new one waits until the previous gateway has let go: its answer moves the MAC."""
+        """Set the addresses to probe.
+
+        A new address waits until the previous gateway has released it, because its reply would redirect the switches.
+        """
         self._owners = owners
         self._due_s = {one: self._due_s.get(one, now_s + RECENT_S) for one in owners if one.address}
         self._suspects = {key: each for key, each in self._suspects.items() if key[0] in owners}
 
     def handle_replies(self, answers: Iterable[tuple[Probe, str]], now_s: float) -> set[Announcement]:
-        """Take in answered probes, each with the MAC address in the answer; return what a second gateway answered."""
-        heard = dict.fromkeys(answers)
-        self._note_controls(heard, now_s)
-        ours = {(one.physnet, one.vlan, one.address): one for one in self._due_s} if heard else {}
+        """Process (probe, responder's MAC) pairs, and return the addresses that a second gateway answered for."""
+        replies = dict.fromkeys(answers)
+        self._note_controls(replies, now_s)
+        ours = {(one.physnet, one.vlan, one.address): one for one in self._due_s} if replies else {}
         duplicated = set()
-        for probe, mac in heard:
+        for probe, mac in replies:
             one = ours.get((probe.physnet, probe.vlan, probe.address))
             if one is None or not self._is_suspicious(one, probe, mac):
                 continue
@@ -97,8 +100,8 @@ class AddressWatch:
         return duplicated
 
     def due(self, now_s: float) -> list[Probe]:
-        """Return the probes to send now; they count as sent."""
-        soon_s = now_s + ROUND_S / 2  # turns are never exactly on time
+        """Return the probes to send now, and record them as sent."""
+        soon_s = now_s + ROUND_S / 2  # rounds are never exactly on time
         again = {key: each for key, each in self._suspects.items() if each.due_s <= soon_s}
         for key, suspect in again.items():
             suspect.due_s, suspect.missed = now_s + RECHECK_S, suspect.missed + 1
@@ -130,10 +133,10 @@ class AddressWatch:
         )
 
     def _probes(self, chosen: Iterable[Announcement]) -> Iterator[Probe]:
-        """Yield the probes of these addresses.
+        """Yield the probes for these addresses.
 
-        Without NAT, OVN answers for a router's own address only to senders in its subnet. So a router that has no other
-        address is also asked from the subnet's network address, which no machine has.
+        Without NAT, OVN answers for a router's own address only to senders in its subnet. A router that has no other
+        address is therefore also probed from the subnet's network address, which no machine uses.
         """
         addresses = Counter((one.localnet, one.mac) for one in self._due_s if "." in one.address)
         for one in chosen:
@@ -146,7 +149,7 @@ class AddressWatch:
     def _is_suspicious(self, one: Announcement, probe: Probe, mac: str) -> bool:
         if mac == one.mac:
             return not self._owners[one].is_distributed
-        # Some proxies answer only requests with a sender address, so that control probes would not reveal them.
+        # Some proxies answer only requests that have a sender address, so control probes would not reveal them.
         return probe.sender == UNSPECIFIED and not self._is_proxy(one, mac)
 
     def _note_controls(self, answers: Iterable[tuple[Probe, str]], now_s: float) -> None:
@@ -162,7 +165,7 @@ class AddressWatch:
         return [Probe(one.physnet, one.vlan, address) for address in control_addresses(str(self._subnet(one)))]
 
     def _subnet(self, one: Announcement) -> IPv4Network | IPv6Network:
-        """Return the router's subnet that has the address; a usual one around it if there is none."""
+        """Return the router's subnet that contains the address, or else the surrounding /24 or /64."""
         address = ip_address(one.address)
         for text in self._owners[one].networks:
             try:

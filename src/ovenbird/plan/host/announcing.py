@@ -1,10 +1,10 @@
-"""What a gateway tells the physical network of the addresses that it carries, and when.
+"""Decides which addresses a gateway announces on the physical network, and when. Pure.
 
-OVN's own announcements begin a second after a gateway has taken a router, are five in all, and end for good
-(ovn-controller's pinctrl). Ours begin at once and go on slowly for as long as the gateway carries the address.
+OVN's own announcements (ovn-controller's pinctrl) start a second after a takeover and stop after five. Ours start
+immediately and continue at a low rate for as long as the gateway serves the address.
 
-Pure. What a router has outside comes from SB, where OVN keeps it for its own announcements; whether this host carries
-it is told by the caller, and nothing that it does not carry may ever be due.
+A router's external addresses come from SB, where OVN keeps them for its own announcements. The caller says which of
+them this host serves, and only those are ever due.
 """
 
 from __future__ import annotations
@@ -17,29 +17,32 @@ from ipaddress import ip_address
 from zlib import crc32
 
 OFFSETS_S = (0.0, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 4.0)
-"""After an address was taken."""
+"""The send times after an address is acquired."""
 LATE_OFFSETS_S = (8.0, 16.0, 32.0)
-"""Afterwards as well, as long as nobody outside has been heard to know."""
+"""Additional send times while the upstream router has not confirmed the address."""
 REFRESH_S = 60.0
-"""Afterwards: a switch that was restarted, or forgot, learns again."""
+"""The interval after that, so that a switch that restarted or aged out the address learns it again."""
 REANNOUNCE_OFFSETS_S = (0.3, 0.6, 1.0, 1.5, 2.0, 3.0, 4.0)
-"""After another gateway was lost, or is back. One that loses all others loses them one by one, and for a moment takes
-what those carry that it misses first: it announces that, and falls silent. The outside then sends to nobody."""
+"""The send times after another gateway fails or recovers.
+
+A gateway that becomes isolated loses its peers one at a time, briefly takes over the routers of the first, announces
+them, and then stops. Upstream traffic would be blackholed.
+"""
 RECENT_S = 5.0
-"""Longer than a gateway that lost an address may go on forwarding for it (`ovenbird.host.gateway.move_pause`)."""
+"""Longer than a gateway may keep forwarding for an address that it lost (`ovenbird.host.gateway.move_pause`)."""
 _MAC = re.compile(r"([0-9a-f]{2}:){5}[0-9a-f]{2}$", re.IGNORECASE)
 _RESIDENT = re.compile(r'is_chassis_resident\("(.+)"\)')
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Announcement:
-    """One address, or a MAC address alone, on one provider network."""
+    """An IP and MAC address, or only a MAC address, on one provider network."""
 
     localnet: str
-    """Logical port through which the logical network meets the physical one."""
+    """The localnet port that connects the logical network to the physical one."""
     physnet: str
     vlan: int
-    """0: untagged."""
+    """0 if untagged."""
     mac: str
     address: str
     """IPv4 or IPv6; "" to announce the MAC address alone."""
@@ -47,36 +50,36 @@ class Announcement:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServedAddresses:
-    """What a gateway carries."""
+    """The addresses that a gateway serves."""
 
     addresses: frozenset[Announcement] = frozenset()
     is_known: bool = False
-    """Whether it is known."""
+    """Whether the addresses are known yet."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Binding:
-    """What matters of a row of SB's Port_Binding (ovn-sb(5))."""
+    """The relevant columns of a Port_Binding row (ovn-sb(5))."""
 
     logical_port: str
     type: str
     datapath: str
     nat_addresses: frozenset[str] = frozenset()
-    """Each "MAC ADDRESS... [is_chassis_resident("PORT")]", from OVN and, for IPv6, from compile."""
+    """Each is "MAC ADDRESS... [is_chassis_resident("PORT")]", from OVN or, for IPv6, from our compiler."""
     physnet: str = ""
     vlan: int = 0
     datapath_key: int = 0
     port_key: int = 0
-    """Tunnel keys, by which OpenFlow knows the datapath and the port; 0 is no valid key."""
+    """The tunnel keys that identify the datapath and the port in OpenFlow; 0 is not a valid key."""
     peer: str = ""
-    """The router port behind a switch port, or the one that a chassisredirect port stands for."""
+    """The router port behind a switch port, or the one that a chassisredirect port represents."""
     addresses: str = ""
-    """Of a router port: "MAC NETWORK..."."""
+    """For a router port: "MAC NETWORK..."."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ingress:
-    """What a flow that admits packets to a router matches. A MAC address alone is not unique among router ports."""
+    """The match of a flow that admits packets to a router. A MAC address alone is not unique among router ports."""
 
     datapath_key: int
     port_key: int
@@ -106,23 +109,23 @@ _NO_PORT = Binding(logical_port="", type="", datapath="")
 
 
 def announcements(bindings: Collection[Binding]) -> dict[Announcement, Owner]:
-    """Return all that is to be announced by whoever carries it.
+    """Return every address that its serving chassis must announce.
 
-    A MAC address that has no IPv4 address is announced by itself as well: nobody would ask for it by ARP.
+    A MAC address without an IPv4 address is also announced by itself, because no ARP traffic would reveal it.
     """
     ports = {binding.logical_port: binding for binding in bindings}
-    wires: dict[str, list[Binding]] = {}
+    localnets: dict[str, list[Binding]] = {}
     for binding in bindings:
         if binding.type == "localnet":
-            wires.setdefault(binding.datapath, []).append(binding)
+            localnets.setdefault(binding.datapath, []).append(binding)
     found: dict[Announcement, Owner] = {}
     for binding in bindings:
-        for wire in wires.get(binding.datapath, ()) if binding.nat_addresses else ():
+        for localnet in localnets.get(binding.datapath, ()) if binding.nat_addresses else ():
             for mac, words in _by_mac(binding.nat_addresses).items():
                 owner = _owner(mac, words, ports.get(binding.peer, _NO_PORT), ports)
                 addresses = set(filter(_is_address, words))
                 for name in addresses if any("." in address for address in addresses) else {*addresses, ""}:
-                    found[Announcement(wire.logical_port, wire.physnet, wire.vlan, mac, name)] = owner
+                    found[Announcement(localnet.logical_port, localnet.physnet, localnet.vlan, mac, name)] = owner
     return found
 
 
@@ -165,60 +168,61 @@ class _Progress:
 
 @dataclass(slots=True)
 class Schedule:
-    """When what is due; moments are of one clock, in seconds."""
+    """The announcement schedule. All times are seconds of the same clock."""
 
     _progress: dict[Announcement, _Progress] = field(default_factory=dict)
 
-    def set_addresses(self, carried: frozenset[Announcement], now_s: float) -> frozenset[Announcement]:
-        """Announce these and no others from now on; return those that are new."""
-        for gone in self._progress.keys() - carried:
+    def set_addresses(self, addresses: frozenset[Announcement], now_s: float) -> frozenset[Announcement]:
+        """Set the addresses to announce, and return the new ones."""
+        for gone in self._progress.keys() - addresses:
             del self._progress[gone]
-        new = carried - self._progress.keys()
+        new = addresses - self._progress.keys()
         for one in new:
             self._progress[one] = _Progress(now_s, now_s)
         return new
 
     def recent(self, now_s: float) -> frozenset[Announcement]:
-        """Return what was taken lately."""
+        """Return the recently acquired addresses."""
         return frozenset(one for one, progress in self._progress.items() if now_s - progress.since_s <= RECENT_S)
 
     def restart_recent(self, now_s: float) -> None:
-        """Begin anew with what was taken lately."""
+        """Restart the schedule of the recently acquired addresses."""
         for progress in self._progress.values():
             if now_s - progress.since_s <= RECENT_S:
                 progress.since_s = progress.next_s = now_s
 
     def send_now(self, now_s: float, only: Collection[Announcement] | None = None) -> None:
-        """Send everything once more now, or only some."""
+        """Make all addresses, or only the given ones, due now."""
         for one, progress in self._progress.items():
             if only is None or one in only:
                 progress.next_s = min(progress.next_s, now_s)
 
-    def due(self, now_s: float, unlearnt: Collection[str] = ()) -> list[Announcement]:
-        """Return what should be sent now, the newest first; it counts as sent. `unlearnt`: MACs nobody knows yet.
+    def due(self, now_s: float, unconfirmed: Collection[str] = ()) -> list[Announcement]:
+        """Return the announcements that are due, newest first, and record them as sent.
 
-        Of several times that were missed, while this process did not run, one counts.
+        `unconfirmed` has the MAC addresses that the upstream router has not confirmed. Send times that were missed
+        while this process was delayed result in a single announcement.
         """
         ready = [one for one, progress in self._progress.items() if progress.next_s <= now_s]
         ready.sort(key=lambda one: (-self._progress[one].since_s, one))
         for one in ready:
             progress = self._progress[one]
-            offsets_s = OFFSETS_S + LATE_OFFSETS_S if one.mac in unlearnt else OFFSETS_S
+            offsets_s = OFFSETS_S + LATE_OFFSETS_S if one.mac in unconfirmed else OFFSETS_S
             progress.next_s = progress.since_s + _next_offset_s(one, now_s - progress.since_s, offsets_s)
         return ready
 
     @property
     def next_s(self) -> float:
-        """When something is due next; infinite when nothing is."""
+        """When the next announcement is due; infinite if there is none."""
         return min((progress.next_s for progress in self._progress.values()), default=math.inf)
 
 
 def _next_offset_s(one: Announcement, elapsed_s: float, offsets_s: tuple[float, ...]) -> float:
-    """Return when an announcement is sent after the time that has elapsed since its address was taken."""
-    later_s = elapsed_s + 1e-6  # of two moments whose difference was not exact
+    """Return the next send time of an announcement, relative to when its address was acquired."""
+    later_s = elapsed_s + 1e-6  # tolerate floating-point rounding
     for offset_s in offsets_s:
         if offset_s > later_s:
             return offset_s
-    # Those that were taken together are spread over the time, in steps of a second: not all at once, nor each alone.
+    # Spread addresses that were acquired together over the interval in one-second batches.
     first_s = OFFSETS_S[-1] + 1 + crc32(f"{one.mac} {one.address}".encode()) % int(REFRESH_S)
     return first_s + max(0, math.floor((later_s - first_s) / REFRESH_S) + 1) * REFRESH_S

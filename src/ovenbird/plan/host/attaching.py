@@ -1,4 +1,4 @@
-"""Which interfaces of a host may become a workload's port, as far as names and the cluster's description tell. Pure."""
+"""Checks by name and cluster configuration whether an interface may become a workload's port. Pure."""
 
 from __future__ import annotations
 
@@ -8,19 +8,20 @@ from ovenbird.model.cluster import Host
 from ovenbird.plan.host.switch import INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, provider_bridge, vlan_bridge
 
 _INTERFACE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:@+-]{0,14}")
-"""What Linux takes (at most 15 characters, no "/"), without what means something to a shell, `ip -batch` or nft."""
+"""Names that Linux accepts (at most 15 characters, no "/"), without characters special to a shell, `ip -batch` or nft.
+"""
 
 
 def why_not_interface(name: object, host: Host) -> str:
-    """Return why an interface of a host cannot be a workload's; "" when nothing speaks against it."""
+    """Return why an interface cannot be attached to a workload, or "" if it can."""
     if not isinstance(name, str) or not _INTERFACE.fullmatch(name):
-        return f"{name!r} is not the name of an interface"
+        return f"{name!r} is not a valid interface name"
     if name == host.underlay_interface:
-        return f"interface {name} carries {host.name}'s own address in the cluster"
+        return f"interface {name} has the cluster address of {host.name}"
     for physnet, uplink in host.uplinks.items():
         if name == uplink:
             return f"interface {name} is {host.name}'s uplink to {physnet}"
     provider_bridges = (*map(provider_bridge, host.physnets), *map(vlan_bridge, host.uplinks))
     if name in (INTEGRATION_BRIDGE, UNDERLAY_BRIDGE, *provider_bridges):
-        return f"{name} is a bridge of Ovenbird's own"
+        return f"{name} is one of Ovenbird's own bridges"
     return ""

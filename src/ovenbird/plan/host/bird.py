@@ -1,7 +1,7 @@
-"""What BIRD is told on a gateway that routes, and what its answers mean. Pure.
+"""Generates BIRD's configuration for a routed gateway, and parses its replies. Pure.
 
-BIRD learns from one table of the kernel what this gateway carries, tells it to the neighbors, and puts their default
-route into the same table. It must never learn or write a route of another table, nor tell one that is not ours.
+BIRD learns the gateway's routes from one kernel table, advertises them to its neighbors, and installs their default
+route in the same table. It never touches another table, and advertises only our routes.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from ovenbird.plan.host.routed import PROTOCOL, TABLE
 
 ESTABLISHED = "Established"
 _PROTOCOL_LINE, _DETAIL_LINE = "1002", "1006"
-"""Codes of BIRD's answers (its doc/reply_codes)."""
+"""BIRD's reply codes (doc/reply_codes in its source)."""
 _LOGGED = "{ info, warning, error, fatal, bug, auth }"
 
 
@@ -24,24 +24,24 @@ class Session:
     """One BGP session as BIRD sees it."""
 
     address: str
-    """Of the neighbor."""
+    """The neighbor's address."""
     state: str
-    """As RFC 4271, 8.2.2 calls it, or "Down" and the like when it is not tried."""
+    """The state name of RFC 4271, 8.2.2, or "Down" or similar if no connection is being attempted."""
     imported: int = 0
-    """Routes that were taken from the neighbor: default routes, nothing else is."""
+    """The number of routes imported from the neighbor. Only default routes are imported."""
     error: str = ""
-    """Why it is not there, if BIRD says."""
+    """Why the session is down, if BIRD reports a reason."""
 
     @property
     def is_up(self) -> bool:
-        """Whether the neighbor hears of our routes."""
+        """Whether the session is established."""
         return self.state == ESTABLISHED
 
 
 def configuration(bgp: Bgp, router_id: str, tunnels: Bfd, log: str, *, tells_syslog: bool = False) -> str:
-    """Return the configuration file; `tunnels` are the timers of BFD that hold where `bgp` has none of its own.
+    """Return the configuration file. The BFD timers of `tunnels` apply unless `bgp` has its own.
 
-    A session is tried again after a second or so instead of up to two minutes: a gateway without one carries nothing.
+    A session is retried after about a second instead of up to two minutes, because a gateway is useless without one.
     """
     bfd = bgp.bfd or tunnels
     timers = f"min rx interval {bfd.min_rx_ms} ms; min tx interval {bfd.min_tx_ms} ms; multiplier {bfd.mult};"
@@ -85,7 +85,7 @@ def configuration(bgp: Bgp, router_id: str, tunnels: Bfd, log: str, *, tells_sys
 
 
 def read_sessions(answer: Iterable[tuple[str, str]]) -> tuple[Session, ...]:
-    """Return the BGP sessions that `show protocols all` tells of: (code, text) for each line of the answer."""
+    """Parse the BGP sessions from the reply to `show protocols all`, given as (code, text) lines."""
     found: list[Session] = []
     name = state = address = error = ""
     imported = 0
@@ -100,7 +100,7 @@ def read_sessions(answer: Iterable[tuple[str, str]]) -> tuple[Session, ...]:
             close()
             name, address, error, imported = "", "", "", 0
             if len(words) > 3 and words[1] == "BGP":
-                # Name, protocol, table, state, since, and what BGP adds to it.
+                # The columns are name, protocol, table, state, since, and BGP's own state.
                 name, state = words[0], words[5] if len(words) > 5 else words[3].capitalize()
         elif code == _DETAIL_LINE and name:
             key, _, value = text.strip().partition(":")
@@ -116,15 +116,15 @@ def read_sessions(answer: Iterable[tuple[str, str]]) -> tuple[Session, ...]:
 
 
 def uplink_finding(sessions: Iterable[Session]) -> Finding:
-    """Return whether anybody upstream takes our routes and gives us one back."""
+    """Check that at least one neighbor has an established session and sends a default route."""
     sessions = tuple(sessions)
     if good := [each.address for each in sessions if each.is_up and each.imported]:
         return Finding(State.OK, f"BGP with {', '.join(good)}")
-    return Finding(State.BAD, "; ".join(_session_problem(each) for each in sessions) or "BIRD knows of no neighbor")
+    return Finding(State.BAD, "; ".join(_session_problem(each) for each in sessions) or "BIRD has no BGP neighbor")
 
 
 def _session_problem(session: Session) -> str:
     if session.is_up:
         return f"{session.address} sends no default route"
-    # Active, Connect and OpenSent follow each other while nobody answers: each would be news.
+    # Omit the state: it cycles through Active, Connect and OpenSent, and each change would cause a new report.
     return f"no BGP session with {session.address}" + (f" ({session.error})" if session.error else "")

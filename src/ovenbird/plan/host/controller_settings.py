@@ -7,16 +7,19 @@ from ovenbird.model.cluster import Cluster, Database, Host, Role
 from ovenbird.plan.declared.names import vlan_physnet
 
 SB_PROBE_MS = 5000
-"""ovn-controller finds a silent SB member after this and the same again, then asks the next member."""
+"""ovn-controller detects an unresponsive SB member after twice this time, and then tries the next one."""
 
 
 def chassis_mac(host: str, physnet: str) -> str:
-    """Return the MAC address of what routers send from a host into a physical network, as OVN calls that."""
+    """Return the chassis MAC address: the source of routed traffic that a host sends into a physical network."""
     return derived_mac("chassis", host, physnet)
 
 
 def controller_settings(cluster: Cluster, host: Host) -> dict[str, str | None]:
-    """Return the settings that do not depend on the host's bridges; None is a key that must be absent."""
+    """Return the settings that do not depend on the host's bridges.
+
+    A value of None means that the key must be absent.
+    """
     return {
         "system-id": host.name,
         "hostname": host.name,
@@ -25,17 +28,18 @@ def controller_settings(cluster: Cluster, host: Host) -> dict[str, str | None]:
         "ovn-encap-ip": host.address,
         "ovn-chassis-mac-mappings": _chassis_macs(host),
         "ovn-cms-options": _cms_options(host),
-        # A standby gateway already has what it needs when it takes over; other hosts only have what concerns them.
+        # A standby gateway monitors everything so that it is ready to take over. Other hosts monitor only their own
+        # data.
         "ovn-monitor-all": "true" if Role.GATEWAY in host.roles else "false",
         "ovn-remote-probe-interval": str(SB_PROBE_MS),
     }
 
 
 def _chassis_macs(host: Host) -> str | None:
-    """Return which address takes the place of routers' own, which every host has: switches would see it wander.
+    """Return the chassis MAC addresses that replace routers' own, which switches would see flapping between hosts.
 
-    That is for VLANs of Networks (ovn-architecture(7), "Multiple localnet logical switches"), and on hosts that never
-    carry a router also for what they hand its gateway over the external network.
+    They apply to VLAN Networks (ovn-architecture(7), "Multiple localnet logical switches"). On hosts that are not
+    gateways, they also apply to traffic that is redirected to the gateway over the external network.
     """
     also = () if Role.GATEWAY in host.roles else tuple(host.uplinks)
     macs = {name: chassis_mac(host.name, name) for name in (*map(vlan_physnet, host.uplinks), *also)}
@@ -43,7 +47,7 @@ def _chassis_macs(host: Host) -> str | None:
 
 
 def _cms_options(host: Host) -> str | None:
-    """Return what other managers of OVN read of a chassis' purpose: their conventions, not ovn-controller's."""
+    """Return the chassis options that other OVN managers read by convention. ovn-controller does not use them."""
     options = ["enable-chassis-as-gw"] if Role.GATEWAY in host.roles else []
     options += [f"availability-zones={host.zone}"] if host.zone else []
     return ",".join(options) or None

@@ -14,15 +14,15 @@ from ovenbird.plan.gateways.health import BRIDGE, OVN_CONTROLLER, OVS_VSWITCHD, 
 
 FLOWS = "flows"
 MOVE = "move of "
-"""Begins the name of the finding about an interface whose addresses belong on a bridge."""
-NOT_MEASURED = Finding(State.UNKNOWN, "it has not been measured")
+"""The name prefix of the finding about an interface whose addresses belong on a bridge."""
+NOT_MEASURED = Finding(State.UNKNOWN, "not measured yet")
 
 
 def missing_evidence(host: Host, facts: HostFacts) -> dict[str, str]:
-    """Return what is not known about a host, each with the reason."""
-    # The status has rules of its own for ovn-northd, which is silent for long while it computes a large network.
-    silent = (name for name, daemon in facts.daemons.items() if daemon.alive is None and name != NORTHD)
-    found = dict.fromkeys(silent, "it does not answer on its control socket")
+    """Return the measurements that are unknown for a host, each with the reason."""
+    # The status has separate rules for ovn-northd, which is unresponsive while it computes a large network.
+    unresponsive = (name for name, daemon in facts.daemons.items() if daemon.alive is None and name != NORTHD)
+    found = dict.fromkeys(unresponsive, "no response on its control socket")
     if host.is_chassis:
         found = dict(_of_chassis(host, facts)) | found
     return found
@@ -51,12 +51,12 @@ def uplink_name(physnet: str) -> str:
 
 @dataclass(slots=True)
 class Grace:
-    """Passes on only what has been missing without interruption for the grace period."""
+    """Reports only measurements that have been missing for the whole grace period."""
 
     period_s: float
     _since_s: dict[str, float] = field(default_factory=dict)
 
     def overdue(self, missing: Mapping[str, str], now_s: float) -> dict[str, str]:
-        """Take in what is missing now; return the part that has been missing for too long."""
+        """Process the currently missing measurements, and return those that have been missing for too long."""
         self._since_s = {what: self._since_s.get(what, now_s) for what in missing}
         return {what: why for what, why in missing.items() if now_s - self._since_s[what] >= self.period_s}

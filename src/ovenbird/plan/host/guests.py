@@ -1,4 +1,4 @@
-"""Which Port an interface of br-int asks for, and which of its `external_ids` bind it to that Port. Pure."""
+"""Determines which Port a br-int interface claims, and which `external_ids` bind it to that Port. Pure."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ REPLACED = "ovenbird-replaced-iface-id"
 
 
 def claimed_port(interface: str, kind: str, ids: Mapping[str, str]) -> str:
-    """Return the name that an interface waits to be bound to; "" if it is bound already or is not a guest's."""
+    """Return the port name that an interface is waiting to be bound to; "" if it is bound or is not a guest's."""
     if profile := ids.get("port-profile"):
         return profile if ids.get(IFACE_ID) != profile or REPLACED in ids else ""
     return interface if kind in ("", "system") and IFACE_ID not in ids else ""
 
 
 def port_of(interface: str, kind: str, ids: Mapping[str, str]) -> str:
-    """Return the port that an interface is bound to, or else the name that it claims: that may be a misspelt Port."""
+    """Return the port that an interface is bound to, or else the name that it claims, which may be misspelled."""
     bound = ids.get(IFACE_ID, "")
     return bound if bound and "ovn-installed" in ids else claimed_port(interface, kind, ids) or bound
 

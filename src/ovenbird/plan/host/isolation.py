@@ -1,16 +1,16 @@
-"""For which addresses must a gateway that is or was cut off say nothing? Pure.
+"""Decides for which addresses a gateway that is or was isolated must not send traffic. Pure.
 
-A gateway that sees nobody through its tunnels has been replaced by others, if there are any, and OVN takes its routers
-away from it: ovn-controller does, on that very host. One that hangs, does not run, or has no SB to work with does not,
-and the host goes on answering ARP for addresses that another one has by now: then it must say nothing at all.
+When all of a gateway's tunnels are down, other gateways take over, and its own ovn-controller releases its routers. An
+ovn-controller that is hung, stopped or without SB cannot do that, so the host would keep answering ARP for addresses
+that have moved. In that case all its traffic is blocked.
 
-When the tunnels are back, sessions come up one after the other, within a second or so. Whom ovn-controller does not see
-yet it takes for dead, and answers for what they carry; and what it knows of SB may be from before. So a gateway that
-was cut off says nothing for what it did not carry until it sees all other gateways and works with the members' SB, or
-that takes too long. Unknown silences nobody.
+When the tunnels recover, their sessions come up one at a time over about a second. ovn-controller considers the peers
+that it does not see yet dead and answers for their routers, and its SB data may be stale. A recovering gateway
+therefore mutes the addresses that it did not serve until it sees all other gateways and uses the SB members again, or
+until a timeout. Unknown state never mutes anything.
 
-And what an ovn-controller that died or hangs has left behind goes on answering too, for as long as none can be started
-in its place: for what another gateway has claimed meanwhile nothing is to be said.
+The flows of a dead or hung ovn-controller also keep answering until it is replaced. Addresses that another gateway has
+claimed in the meantime are muted.
 """
 
 from __future__ import annotations
@@ -20,46 +20,46 @@ from dataclasses import dataclass, replace
 from typing import TypeVar
 
 ALONE_S = 1.0
-"""All tunnels must have been dead for so long."""
+"""How long all tunnels must be down."""
 FAILS_S = 1.0
-"""ovn-controller must not have worked for so long: one that is merely being started again does by then."""
+"""How long ovn-controller must be failing. A normal restart is complete by then."""
 WORKS_S = 2.0
-"""ovn-controller must have been working for so long before what it left is trusted: its flows come after that."""
+"""How long ovn-controller must be working before its flows are trusted, because it needs time to install them."""
 SETTLED_S = 0.5
-"""All gateways must have been in sight for so long: ovn-controller computes after it has seen the last one."""
+"""How long all gateways must be visible. ovn-controller recomputes after it sees the last one."""
 MAX_RECOVERY_S = 3.0
-"""After the first tunnel is back nobody is waited for longer: if all were cut off at once, nobody else answers."""
+"""The maximum wait after the first tunnel recovers. If all gateways were isolated at once, no other one answers."""
 
 STALE_AFTER_S = 0.7
-"""Another gateway must have claimed it for so long: hosts that send have turned there by then."""
+"""How long another gateway must have claimed an address. The senders have switched to it by then."""
 
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Isolation:
-    """What is remembered from one look to the next; moments by a clock that only goes forward."""
+    """The state that is kept between checks. Times are from a monotonic clock."""
 
     blocked: bool = False
-    """Whether the host is to say nothing on its provider networks."""
+    """Whether all of OVN's traffic to the provider networks must be blocked."""
     restricted: bool = False
-    """Whether it is to say nothing for what it did not carry while it was cut off."""
+    """Whether the addresses that it did not serve while isolated must be muted."""
     alone_since_s: float | None = None
     works_since_s: float | None = None
     fails_since_s: float | None = None
     back_since_s: float | None = None
-    """Since when it sees somebody again."""
+    """Since when a tunnel has been up again."""
     settled_since_s: float | None = None
-    """Since when it sees all other gateways, and works with what the members say."""
+    """Since when it has seen all other gateways and used the SB members."""
 
     @property
     def recovering(self) -> bool:
-        """Whether it sees some again, and does not know yet who carries what."""
+        """Whether a tunnel is up again, but the active gateways are not reliably known yet."""
         return self.restricted and self.back_since_s is not None
 
 
 def is_isolated(sessions: Mapping[str, bool | None]) -> bool:
-    """Whether no tunnel with BFD works; `sessions`: its ends of them, by peer."""
+    """Return whether all BFD sessions are down. `sessions` has their states by peer."""
     return bool(sessions) and all(up is False for up in sessions.values())
 
 
@@ -72,25 +72,26 @@ def evaluate(
     *,
     fresh: bool = True,
 ) -> Isolation:
-    """Return what is to be done.
+    """Return the updated isolation state.
 
-    `works`: its ovn-controller, None: not known; `fresh`: it works with the members' SB, and no copy of before.
+    `works` is whether ovn-controller works, or None if unknown. `fresh` is whether it uses the SB members rather than
+    the local copy.
     """
-    alone = is_isolated(sessions)
-    alone_since_s = _since(before.alone_since_s, alone, now_s)
+    isolated = is_isolated(sessions)
+    alone_since_s = _since(before.alone_since_s, isolated, now_s)
     works_since_s = _since(before.works_since_s, bool(works), now_s)
     fails_since_s = _since(before.fails_since_s, works is False, now_s)
-    silent = before.blocked
+    blocked = before.blocked
     if alone_since_s is None or (works_since_s is not None and now_s - works_since_s >= WORKS_S):
-        silent = False
+        blocked = False
     elif fails_since_s is not None and now_s - alone_since_s >= ALONE_S and now_s - fails_since_s >= FAILS_S:
-        silent = True
+        blocked = True
     now = replace(
-        before, blocked=silent, alone_since_s=alone_since_s, works_since_s=works_since_s, fails_since_s=fails_since_s
+        before, blocked=blocked, alone_since_s=alone_since_s, works_since_s=works_since_s, fails_since_s=fails_since_s
     )
     if alone_since_s is not None:
-        wary = before.restricted or now_s - alone_since_s >= ALONE_S
-        return replace(now, restricted=wary, back_since_s=None, settled_since_s=None)
+        restricted = before.restricted or now_s - alone_since_s >= ALONE_S
+        return replace(now, restricted=restricted, back_since_s=None, settled_since_s=None)
     return (
         _evaluate_recovery(now, sessions, gateways, fresh and works is not False, now_s) if before.restricted else now
     )
@@ -99,7 +100,7 @@ def evaluate(
 def _evaluate_recovery(
     now: Isolation, sessions: Mapping[str, bool | None], gateways: Collection[str], fresh: bool, now_s: float
 ) -> Isolation:
-    """Judge one that was cut off and sees somebody: whether it may trust what it sees."""
+    """Decide whether a recovering gateway can trust its view of the other gateways again."""
     back_since_s = now_s if now.back_since_s is None else now.back_since_s
     settled = fresh and all(up for peer, up in sessions.items() if peer in gateways)
     settled_since_s = _since(now.settled_since_s, settled, now_s)
@@ -109,23 +110,24 @@ def _evaluate_recovery(
     return replace(now, back_since_s=back_since_s, settled_since_s=settled_since_s)
 
 
-def muted(known: frozenset[T], carried: frozenset[T], before: frozenset[T], judged: Isolation) -> frozenset[T]:
-    """Return for which of the known addresses nothing is to be said; `carried`: here, by the flows there are."""
-    if not judged.restricted:
+def muted(known: frozenset[T], served: frozenset[T], before: frozenset[T], state: Isolation) -> frozenset[T]:
+    """Return the known addresses to mute. `served` has those that the local flows answer for."""
+    if not state.restricted:
         return frozenset()
-    if judged.recovering:
+    if state.recovering:
         return before & known
-    return known if judged.blocked else known - carried
+    return known if state.blocked else known - served
 
 
 def stale_addresses(
-    carried: Collection[T], elsewhere: Collection[T], works: bool, before_s: Mapping[T, float], now_s: float
+    served: Collection[T], elsewhere: Collection[T], works: bool, before_s: Mapping[T, float], now_s: float
 ) -> dict[T, float]:
-    """Return what only the flows of an ovn-controller that does not work carry here, and since when others claim it.
+    """Return the addresses that only stale flows serve here, each with the time another gateway claimed it.
 
-    `carried`: by the flows; `elsewhere`: others claim it; `before_s`: the answer of the look before.
+    `served` comes from the flows, `elsewhere` has the addresses that others claim, and `before_s` is the previous
+    result.
     """
-    return {} if works else {one: before_s.get(one, now_s) for one in carried if one in elsewhere}
+    return {} if works else {one: before_s.get(one, now_s) for one in served if one in elsewhere}
 
 
 def _since(before_s: float | None, holds: bool, now_s: float) -> float | None:

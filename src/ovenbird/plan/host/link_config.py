@@ -1,7 +1,7 @@
-"""The IP configuration of one link, and the ip(8) commands that give it to another link.
+"""The IP configuration of one link, and the ip(8) commands that apply it to another link.
 
-Routes, nexthop objects, rules and neighbours are kept as ip(8) prints them, which is also how it reads them. So every
-attribute survives, including those that this module has never heard of; the JSON output omits some (`mtu lock`).
+Routes, nexthop objects, rules and neighbors are kept in ip(8)'s text format, which it can also read. That preserves
+every attribute, even ones unknown to this module; the JSON output omits some (`mtu lock`).
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from typing import Any
 
 ADDRESS, LINK_LOCAL, NEXTHOP, ROUTE, RULE, NEIGHBOUR = "address", "link-local", "nexthop", "route", "rule", "neighbour"
 LINK = "%LINK%"
-"""Stands for the link's name."""
+"""A placeholder for the link's name."""
 RA_METRIC = 1024
-"""Of the routes that the kernel learns from router advertisements."""
+"""The metric of routes that the kernel learns from router advertisements."""
 _FOREVER = 0xFFFFFFFF
 _ADDRESS_FLAGS = ("noprefixroute", "home", "mngtmpaddr", "autojoin", "nodad")
 _STATUS = re.compile(
@@ -30,18 +30,18 @@ Command = tuple[str, ...]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Item:
-    """One address, route, nexthop object, rule or neighbour."""
+    """One address, route, nexthop object, rule or neighbor."""
 
     kind: str
     family: int
     slot: str
-    """What identifies it: a newer item replaces those with the same slot."""
+    """Its identity: a newer item replaces those with the same slot."""
     words: str
     """Its arguments for ip(8)."""
     lifetime: str = field(default="", compare=False)
-    """More arguments, if it expires."""
+    """Additional arguments if it expires."""
     is_first: bool = field(default=True, compare=False)
-    """Of the IPv4 routes with one slot, the kernel uses the first."""
+    """Among IPv4 routes with the same slot, the kernel uses the first."""
 
     @property
     def key(self) -> tuple[str, int, str]:
@@ -58,7 +58,7 @@ Config = tuple[Item, ...]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KernelState:
-    """What ip(8) prints, as `process.links` reads it. The texts are by address family."""
+    """The output of ip(8), as read by `process.links`. The texts are keyed by address family."""
 
     links: Mapping[str, Mapping[str, Any]]
     routes: Mapping[int, str]
@@ -114,7 +114,7 @@ def _address(shown: Mapping[str, Any], link: str, *, has_route: bool) -> Item:
         words.append(f"label {LINK}{label.removeprefix(link)}" if label.startswith(link) else f"label {label}")
     flags = {flag for flag in _ADDRESS_FLAGS if shown.get(flag)}
     if not has_route and (family == 6 or length < 32 or "address" in shown):
-        flags.add("noprefixroute")  # somebody deleted or changed that route
+        flags.add("noprefixroute")  # the prefix route was deleted or changed
     valid, preferred = shown["valid_life_time"], 0 if shown.get("temporary") else shown["preferred_life_time"]
     lifetime = f"valid_lft {valid} preferred_lft {preferred}".replace(str(_FOREVER), "forever")
     return Item(
@@ -138,7 +138,7 @@ def _nexthops(state: KernelState, link: str) -> Iterator[Item]:
 
 
 def route_slot(words: str, family: int) -> str:
-    """Return what identifies a route, given its type, destination and attributes."""
+    """Return the identity of a route, given its type, destination and attributes."""
     return " ".join(
         [f"IPv{family}", words.split()[1], *(_after(words, key) for key in ("from", "tos", "table", "metric"))]
     )
@@ -153,12 +153,12 @@ def _routes(text: str, family: int, link: str, nexthop_ids: Collection[str]) -> 
         slot = route_slot(head, family)
         is_first = slot not in seen
         seen.add(slot)
-        if nexthop_id := _after(head, "nhid"):  # the next hops are the object's
+        if nexthop_id := _after(head, "nhid"):  # the next hops belong to the nexthop object
             bare = re.sub(r" (via (inet6? )?\S+|dev \S+|onlink)", "", head)
             variants = [bare] if nexthop_id in nexthop_ids else []
         elif " table local proto kernel" in head:
             variants = []
-        else:  # each next hop of an IPv6 route is a route of its own in the kernel
+        else:  # the kernel stores each next hop of an IPv6 route as a separate route
             parts = [[hop] for hop in hops] if family == 6 and hops else [hops]
             variants = [whole for part in parts if LINK in (whole := " nexthop ".join([head, *part]))]
         lifetime = f"expires {max(1, int(expires[1]))}" if expires else ""
@@ -185,17 +185,17 @@ def addresses_of(config: Config) -> tuple[str, ...]:
 
 
 def configured_addresses(config: Config) -> tuple[str, ...]:
-    """Return the same without those from router advertisements, which a link gets by merely being up."""
+    """Return the addresses, except those from router advertisements, which any link gets when it is up."""
     return addresses_of(tuple(one for one in config if not (one.lifetime and one.slot.endswith("/64"))))
 
 
 def has_address(config: Config, address: str) -> bool:
-    """Whether that address is among them."""
+    """Return whether the configuration has this address."""
     return any(one.partition("/")[0] == address for one in addresses_of(config))
 
 
 def uses_ra(config: Config) -> bool:
-    """Whether IPv6 router advertisements have contributed to it."""
+    """Return whether any item comes from an IPv6 router advertisement."""
     return any(item.value("proto") == "ra" for item in config)
 
 
@@ -206,12 +206,15 @@ def gateways_of(config: Config) -> tuple[str, ...]:
 
 
 def movable(config: Config) -> Config:
-    """Return what must leave a link when it becomes a port. Its link-local addresses are copied and stay."""
+    """Return the items that must leave a link when it becomes a port. Link-local addresses are copied and stay."""
     return tuple(item for item in config if item.kind != LINK_LOCAL)
 
 
 def merged(older: Config, newer: Config) -> Config:
-    """Return both. Newer items take the place of those with their slot: the first address of a subnet is primary."""
+    """Merge two configurations.
+
+    Newer items replace older ones in place, because a subnet's first address is primary.
+    """
     slots: dict[object, list[Item]] = {item.key: [] for item in (*older, *newer)}
     for item in (*missing(older, newer), *newer):
         slots[item.key].append(item)
@@ -225,7 +228,7 @@ def missing(wanted: Config, present: Config) -> Config:
 
 
 def is_slaac(item: Item, mac: str) -> bool:
-    """Whether it is an address that the kernel derives from a router advertisement and that MAC address (EUI-64)."""
+    """Return whether the item is a SLAAC address derived from this MAC address (EUI-64)."""
     if item.kind != ADDRESS or item.family != 6 or not item.lifetime:
         return False
     octets = bytes.fromhex(mac.replace(":", ""))
@@ -234,10 +237,10 @@ def is_slaac(item: Item, mac: str) -> bool:
 
 
 def on_bridge(config: Config, mac: str) -> Config:
-    """Return a configuration as a bridge with that MAC address gets it.
+    """Adapt a configuration for a bridge with this MAC address.
 
-    Leased addresses lose their lifetime: the network manager does not renew them there, and the host would drop off
-    the network when they expire. The kernel renews SLAAC addresses, and deprecated ones are meant to expire.
+    Leased addresses lose their lifetime: the network manager does not renew them there, and the host would drop off the
+    network when they expire. The kernel renews SLAAC addresses, and deprecated ones are meant to expire.
     """
 
     def is_lease(item: Item) -> bool:
@@ -247,10 +250,10 @@ def on_bridge(config: Config, mac: str) -> Config:
 
 
 def behind_ra(config: Config) -> Config:
-    """Return a configuration for a link on which the kernel accepts router advertisements.
+    """Adapt a configuration for a link on which the kernel accepts router advertisements.
 
-    A route that was learned from one serves until the next arrives. It needs another metric, because the kernel
-    discards an advertisement whose route is a duplicate of one that it has not made itself.
+    A copied route from an advertisement is used until the next one arrives. It needs a different metric, because the
+    kernel discards an advertised route that duplicates one that it did not create itself.
     """
 
     def behind(item: Item) -> Item:
@@ -263,7 +266,7 @@ def behind_ra(config: Config) -> Config:
 
 
 def _order(item: Item) -> int:
-    """Put an address before the routes with that source, and the route to a gateway before those through it."""
+    """Sort an address before the routes that use it as source, and the route to a gateway before routes via it."""
     if item.kind == ROUTE:
         return 3 if item.value("via") or item.value("nhid") else 1
     return {ADDRESS: 0, LINK_LOCAL: 0, NEXTHOP: 2}.get(item.kind, 4)
@@ -279,7 +282,7 @@ def _ip(item: Item, verb: str, link: str, *more: str) -> Command:
 
 
 def additions(config: Iterable[Item], link: str) -> Iterator[Command]:
-    """Yield the commands that give a link these items; repeating them adds nothing twice."""
+    """Yield the idempotent commands that add these items to a link."""
     for item in sorted(config, key=_order):
         if item.kind == ROUTE:  # `replace` could hit a route of another link
             yield _ip(item, "prepend" if item.family == 4 and item.is_first else "append", link, item.lifetime)
@@ -291,9 +294,9 @@ def additions(config: Iterable[Item], link: str) -> Iterator[Command]:
 
 
 def removals(config: Sequence[Item], link: str) -> Iterator[Command]:
-    """Yield the commands that take these items from a link, once another link has them.
+    """Yield the commands that remove these items from a link after another link has received them.
 
-    Nexthop objects and their routes exist only once: they have moved by then.
+    Nexthop objects and their routes exist only once, so they have already moved.
     """
     for item in sorted(reversed(movable(tuple(config))), key=_order, reverse=True):
         if item.kind != NEXTHOP and LINK in item.words:
@@ -301,5 +304,5 @@ def removals(config: Sequence[Item], link: str) -> Iterator[Command]:
 
 
 def describe(item: Item, link: str) -> str:
-    """Return an item for a message."""
+    """Describe an item for use in a message."""
     return f"{item.kind} {item.words.replace(LINK, link).removeprefix('unicast ')}"

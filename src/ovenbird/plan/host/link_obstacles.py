@@ -17,20 +17,20 @@ _SKIPPED = re.compile(r"netdev |inet firewalld |ufw6?-|\w+_ZONES ")
 def move_obstacles(
     state: KernelState, ruleset: str, interface: str, bridge: str, *, in_userspace: bool
 ) -> Iterator[Problem]:
-    """Yield what would stop working; `ruleset` is the output of `nft --stateless list ruleset`."""
+    """Yield what the move would break. `ruleset` is the output of `nft --stateless list ruleset`."""
     link = state.links[interface]
     because = f"the addresses of {interface} cannot move to {bridge}"
     if link["link_type"] != "ether":
-        yield Problem(message=f"{because}: it is no Ethernet interface", hint="choose another interface")
+        yield Problem(message=f"{because}: it is not an Ethernet interface", hint="choose another interface")
     if (master := link.get("master", "ovs-system")) != "ovs-system":
         yield Problem(message=f"{because}: it belongs to {master}", hint=f"choose another interface; {_SEE}")
     for name, other in state.links.items():
         kind = other.get("linkinfo", {}).get("info_kind", "")
         # The kernel gives tagged frames to a VLAN interface before its own datapath sees them.
         if _depends_on(other, interface) and kind != "veth" and (in_userspace or kind != "vlan"):
-            cure = "load the kernel module openvswitch" if kind == "vlan" else f"remove {name}"
+            remedy = "load the kernel module openvswitch" if kind == "vlan" else f"remove {name}"
             message = f"{because}: the {kind} interface {name} on top of it would be cut off"
-            yield Problem(message=message, hint=f"{cure}, or choose another interface; {_SEE}")
+            yield Problem(message=message, hint=f"{remedy}, or choose another interface; {_SEE}")
     for item in config_of(state, interface):
         if item.value("encap"):
             message = f"{because}: {describe(item, interface)} has an encapsulation"

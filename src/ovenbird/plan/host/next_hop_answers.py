@@ -1,11 +1,10 @@
-"""Has the outside learnt that this gateway carries an address? What is asked, and what follows from the answers.
+"""Tracks whether the upstream router has learned that this gateway serves an address. Pure.
 
-An announcement tells, and nobody answers it. So the upstream next hop is asked by ARP in the router's name (its address
-and MAC as the sender) until an answer arrives at *this* host: then the next hop knows the router's MAC address, and the
-switches between know that it is here. Every ARP implementation answers such a question, and learns from it (RFC 826).
+An announcement gets no reply. So an ARP request with the router's IP and MAC address as the sender is sent to the
+upstream router until a reply arrives at this host. That proves that the upstream router knows the MAC address, and that
+the switches in between forward it here. Every ARP implementation answers such a request and learns from it (RFC 826).
 
-Pure: times come in, nothing is sent. A next hop that answers nobody, or that never answered such a question, proves
-nothing by its silence.
+A missing reply proves nothing if the next hop is down or has never answered such a request.
 """
 
 from __future__ import annotations
@@ -18,11 +17,11 @@ from ovenbird.model.facts import AnnouncementsReport, ClaimReport, ClaimState
 from ovenbird.plan.host.announcing import Announcement
 
 REPLY_TIMEOUT_S = 5.0
-"""Without an answer for so long, all early announcements included, something is wrong."""
+"""No reply within this time, which covers all early announcements, indicates a problem."""
 REPORT_FOR_S = 120.0
-"""How long an answered question, or a MAC address that was let go, is told: who writes the history has read it then."""
+"""How long a confirmed or released MAC address stays in the report. The controller has read it by then."""
 LOST_S = 10.0
-"""A peer that was lost longer ago has nothing to do with a claim."""
+"""A peer failure that is older than this is unrelated to a claim."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,15 +30,15 @@ class Upstream:
 
     physnet: str
     vlan: int
-    """0: untagged."""
+    """0 if untagged."""
     address: str
     cidr: str
-    """Of the network: only an address of it is asked for, others are routed and might be refused."""
+    """The network's prefix. Requests are sent only from addresses in it; others are routed and might be ignored."""
     mac: str
-    """"" while it does not answer."""
+    """Its MAC address; "" while it does not respond."""
 
     def serves(self, one: Announcement) -> bool:
-        """Whether an address is on its network."""
+        """Return whether an address is in this next hop's network."""
         if (one.physnet, one.vlan) != (self.physnet, self.vlan) or "." not in one.address:
             return False
         return ip_address(one.address) in ip_network(self.cidr, strict=False)
@@ -47,37 +46,37 @@ class Upstream:
 
 @dataclass(slots=True)
 class Claim:
-    """One MAC address that this host has taken."""
+    """One MAC address that this host has acquired."""
 
     taken_s: float
     taken_ms: int
     """Unix milliseconds."""
     lost: Mapping[str, int]
-    """Peer whose BFD session went down just before -> how many milliseconds before."""
+    """Peer whose BFD session went down just before the claim -> how many milliseconds before."""
     address: str = ""
-    """That the next hop was asked for."""
+    """The sender address of the request."""
     upstream: Upstream | None = None
-    """Who was asked."""
+    """The next hop that the request was sent to."""
     asked_s: float | None = None
     answered_s: float | None = None
-    """The first time."""
+    """The time of the first reply."""
     reopened_s: float | None = None
-    """Since when it must be asked again: who carried it before has only then let go."""
+    """When a new confirmation became necessary, because the previous gateway released the address only then."""
     learnt: ClaimState = ClaimState.WAITING
 
     @property
     def is_open(self) -> bool:
-        """Whether an answer is wanted."""
+        """Whether a reply is still needed."""
         return self.answered_s is None or self.reopened_s is not None
 
     @property
     def open_since_s(self) -> float:
-        """Since when."""
+        """Since when a reply has been needed."""
         return self.taken_s if self.reopened_s is None else self.reopened_s
 
     def report(self) -> ClaimReport:
-        """Return it for the host's facts."""
-        # The wall clock, by which the kernel notes arrivals, may have been set meanwhile.
+        """Return the claim for the host report."""
+        # The kernel timestamps packets with the wall clock, which may have been adjusted in the meantime.
         answered_ms = None if self.answered_s is None else max(0, round(1000 * (self.answered_s - self.taken_s)))
         return ClaimReport(
             address=self.address,
@@ -91,17 +90,19 @@ class Claim:
 
 @dataclass(slots=True)
 class Claims:
-    """What this host carries, by MAC address. Moments are of one clock, in seconds; `*_ms` is unix time."""
+    """The MAC addresses that this host serves. Times are seconds of one clock, except `*_ms`, which is Unix time."""
 
     _claims: dict[str, Claim] = field(default_factory=dict)
     _released: dict[str, tuple[float, int]] = field(default_factory=dict)
-    """MAC address -> when it was let go: by the clock, and unix milliseconds."""
+    """MAC address -> when it was released, by the clock and in Unix milliseconds."""
     _proven: set[str] = field(default_factory=set)
-    """Next hops that have answered such a question."""
+    """The next hops that have answered such a request before."""
 
-    def set_served(self, held: Collection[Announcement], lost: Mapping[str, float], now_s: float, now_ms: int) -> bool:
-        """Note what is carried now; `lost`: peer -> when its session went down. Returns whether anything changed."""
-        macs = {one.mac for one in held}
+    def set_served(
+        self, served: Collection[Announcement], lost: Mapping[str, float], now_s: float, now_ms: int
+    ) -> bool:
+        """Update the served addresses, and return whether they changed. `lost` maps peers to their failure times."""
+        macs = {one.mac for one in served}
         gone, new = self._claims.keys() - macs, macs - self._claims.keys()
         for mac in gone:
             del self._claims[mac]
@@ -114,17 +115,17 @@ class Claims:
 
     @property
     def unconfirmed(self) -> frozenset[str]:
-        """MAC addresses of which nobody outside has been heard to know."""
+        """The MAC addresses that the upstream router has not confirmed yet."""
         return frozenset(mac for mac, claim in self._claims.items() if claim.is_open)
 
-    def reconfirm(self, now_s: float, lately_s: float) -> None:
-        """Ask again for what was taken lately: an answer of who carried it before may have turned a switch back."""
+    def reconfirm(self, now_s: float, recent_s: float) -> None:
+        """Reopen recent claims, because a reply from the previous gateway may have redirected a switch."""
         for claim in self._claims.values():
-            if now_s - claim.taken_s <= lately_s:
+            if now_s - claim.taken_s <= recent_s:
                 claim.reopened_s = now_s
 
     def awaited_physnets(self, now_s: float) -> frozenset[str]:
-        """Return the physical networks from which an answer may still come."""
+        """Return the physical networks from which a reply may still arrive."""
         return frozenset(
             claim.upstream.physnet
             for claim in self._claims.values()
@@ -135,9 +136,9 @@ class Claims:
         )
 
     def next_hop_to_probe(self, one: Announcement, upstreams: Iterable[Upstream], now_s: float) -> Upstream | None:
-        """Return who should be asked together with an announcement; None when nobody should.
+        """Return the next hop to send a request to along with an announcement, or None.
 
-        Each MAC address is asked for once in a moment, whatever the number of its addresses.
+        Each MAC address gets one request per round, however many IP addresses it has.
         """
         claim = self._claims.get(one.mac)
         if claim is None or not claim.is_open or claim.asked_s == now_s:
@@ -145,26 +146,26 @@ class Claims:
         return next((each for each in upstreams if each.mac and each.serves(one)), None)
 
     def note_request(self, one: Announcement, upstream: Upstream, now_s: float) -> None:
-        """Note that somebody is asked."""
+        """Record that a request was sent."""
         claim = self._claims[one.mac]
         claim.upstream, claim.address, claim.asked_s = upstream, one.address, now_s
 
     def handle_reply(self, mac: str, next_hop: str, vlan: int, now_s: float) -> bool:
-        """Note an answer to a MAC address of ours. Returns whether it was the one that was awaited."""
+        """Process a reply to one of our MAC addresses, and return whether it was the expected one."""
         claim = self._claims.get(mac)
         if claim is None or not claim.is_open or claim.upstream is None or claim.asked_s is None:
             return False
         if (claim.upstream.address, claim.upstream.vlan) != (next_hop, vlan):
             return False
         if claim.asked_s < claim.open_since_s:
-            return False  # the answer to a question of before
+            return False  # the reply to an earlier request
         claim.answered_s = now_s if claim.answered_s is None else claim.answered_s
         claim.reopened_s, claim.learnt = None, ClaimState.ANSWERED
         self._proven.add(next_hop)
         return True
 
     def expire(self, upstreams: Collection[Upstream], now_s: float) -> bool:
-        """Judge what was not answered, and forget what is old. Returns whether anything changed."""
+        """Time out unanswered claims and drop old entries. Return whether anything changed."""
         changed = False
         alive = {each.address for each in upstreams if each.mac}
         for claim in self._claims.values():
@@ -179,7 +180,7 @@ class Claims:
         return changed or bool(old)
 
     def report(self, now_s: float) -> AnnouncementsReport:
-        """Return it for the host's facts."""
+        """Return the claims for the host report."""
         claims = {
             mac: claim.report()
             for mac, claim in sorted(self._claims.items())

@@ -1,8 +1,9 @@
-"""What a gateway's kernel must route for the physical networks that it reaches by routing. Pure.
+"""Computes the kernel routes, rules and filter of a gateway on routed physical networks. Pure.
 
-The provider bridge of such a network has no uplink: what leaves it comes to the host's own stack at the bridge's port,
-which has the network's gateway address. All routes are in a table of their own: those of what is carried, and the
-default route from upstream. What OVN sends never takes another way, and the host's own traffic never this default.
+The provider bridge of such a network has no uplink. Its traffic enters the host's IP stack at the bridge's internal
+port, which has the network's gateway address. A dedicated table holds the routes to the served addresses and the
+default route from upstream. Traffic from OVN uses only this table, and the host's own traffic never uses its default
+route.
 """
 
 from __future__ import annotations
@@ -19,45 +20,47 @@ from ovenbird.plan.host.switch import provider_bridge
 TABLE = 111
 """Number of the kernel's routing table."""
 PROTOCOL = 111
-"""`proto` of routes that say what is carried; free for administrators (rtnetlink(7), RTPROT_STATIC and above)."""
+"""The `proto` of the advertised routes, from the range for administrators (rtnetlink(7), RTPROT_STATIC and above)."""
 RULES_FROM = 1110
-"""Preference of the first of our rules: after the host's own addresses, before the table `main`."""
+"""The preference of our first rule: after the table `local` and before the table `main`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
 class RoutedNetwork:
-    """An ExternalNetwork on a physical network that hosts route to."""
+    """An ExternalNetwork on a routed physical network."""
 
     name: str
     physnet: str
     cidr: str
     gateway: str
-    """Address that routers send to; the host has it."""
+    """The routers' next hop, which is an address of this host."""
     behind: tuple[tuple[str, str], ...] = ()
-    """(router's address, prefix of a network behind it) for each network that the router does not translate."""
+    """(router address, prefix) for each network behind a router without SNAT."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class AdvertisedRoute:
-    """One route of the table."""
+    """One route in the dedicated table."""
 
     prefix: str
     """"172.16.0.10" or "10.1.0.0/24", as ip-route(8) prints it."""
     bridge: str
     via: str = ""
-    """Router behind which it is; "" when it is asked for by ARP itself."""
+    """The router that leads to the prefix; "" for an address that is resolved directly by ARP."""
 
     def to_line(self) -> str:
-        """Return what is behind `route replace` and `route del` for `ip -batch`."""
+        """Return the arguments of `route replace` and `route del` for `ip -batch`."""
         via = f" via {self.via}" if self.via else ""
         onlink = " onlink" if self.via else ""
         return f"{self.prefix}{via} dev {self.bridge} proto {PROTOCOL} table {TABLE}{onlink}"
 
 
-def advertised_routes(held: Collection[Announcement], networks: Iterable[RoutedNetwork]) -> frozenset[AdvertisedRoute]:
-    """Return the routes to what a gateway carries."""
+def advertised_routes(
+    served: Collection[Announcement], networks: Iterable[RoutedNetwork]
+) -> frozenset[AdvertisedRoute]:
+    """Return the routes to the addresses and networks that a gateway serves."""
     by_physnet: dict[str, set[str]] = {}
-    for one in held:
+    for one in served:
         if "." in one.address and not one.vlan:
             by_physnet.setdefault(one.physnet, set()).add(one.address)
     found: dict[str, AdvertisedRoute] = {}
@@ -65,7 +68,7 @@ def advertised_routes(held: Collection[Announcement], networks: Iterable[RoutedN
         subnet, bridge = parse_subnet(network.cidr), provider_bridge(network.physnet)
         ours = {each for each in by_physnet.get(network.physnet, ()) if parse_address(each) in subnet}
         found |= {address: AdvertisedRoute(address, bridge) for address in ours}
-        # Of several legs of one router that are here together one leads to its networks.
+        # If several gateway ports of one router are active here, use one of them for its networks.
         for router, prefix in network.behind:
             if router in ours:
                 found.setdefault(prefix, AdvertisedRoute(prefix, bridge, router))
@@ -73,10 +76,10 @@ def advertised_routes(held: Collection[Announcement], networks: Iterable[RoutedN
 
 
 def rules(physnets: Iterable[str], networks: Iterable[RoutedNetwork]) -> tuple[str, ...]:
-    """Return the rules of ip-rule(8), in their order, each without its preference.
+    """Return the ip-rule(8) rules in order, without their preferences.
 
-    What OVN sends is routed by the table alone, and nowhere when that has no way: never by the host's own default. Nor
-    does that lead to anybody what comes for an address that was carried here until now: it goes back upstream.
+    Traffic from OVN is routed only by the dedicated table, and is rejected if that has no route. Traffic for an address
+    that has just left this gateway is sent back upstream. Neither ever uses the host's own default route.
     """
     bridges = [provider_bridge(physnet) for physnet in sorted(physnets)]
     if not bridges:
@@ -90,12 +93,12 @@ def rules(physnets: Iterable[str], networks: Iterable[RoutedNetwork]) -> tuple[s
 
 
 def filter_chains(physnets: Iterable[str], hosts: Iterable[str]) -> str:
-    """Return the chains of nft(8) that keep workloads from the services of this host and of the cluster's others.
+    """Return the nft(8) chains that keep workloads away from the services of the cluster's hosts.
 
-    What a workload sends leaves by way of this host, which may reach what upstream routers would not let through: the
-    databases above all. Answers to what those hosts have asked a workload pass, told by the packet alone: to track
-    connections would cost every packet of every workload. Whoever answers comes without a first SYN, or to a port of
-    the range from which Linux takes those of clients.
+    Workload traffic is routed by this host, which can reach services that upstream routers would block, especially the
+    databases. Replies to connections from those hosts are allowed. They are matched statelessly, because conntrack
+    would slow down every workload packet: a reply is a TCP segment other than an initial SYN, or a datagram to an
+    ephemeral port.
     """
     bridges = ", ".join(f'"{provider_bridge(physnet)}"' for physnet in sorted(physnets))
     addresses = ", ".join(sorted(address for address in set(hosts) if ":" not in address))
@@ -119,7 +122,7 @@ def filter_chains(physnets: Iterable[str], hosts: Iterable[str]) -> str:
 
 
 def changes(wanted: Collection[AdvertisedRoute], there: Collection[AdvertisedRoute]) -> tuple[str, ...]:
-    """Return lines for `ip -batch`: what is new first."""
+    """Return the `ip -batch` lines that reconcile the routes, with additions first."""
     new, gone = set(wanted) - set(there), set(there) - set(wanted)
     kept = {each.prefix for each in wanted}
     return (
@@ -129,7 +132,7 @@ def changes(wanted: Collection[AdvertisedRoute], there: Collection[AdvertisedRou
 
 
 def routed_networks(declared: Collection[Declared], physnets: Collection[str]) -> tuple[RoutedNetwork, ...]:
-    """Return the external networks on these physical networks, of all declared networks and routers."""
+    """Return the external networks on these physical networks, given all declared networks and routers."""
     behind: dict[str, list[tuple[str, str]]] = {}
     prefixes: dict[str, list[str]] = {}
     for each in declared:
@@ -138,10 +141,10 @@ def routed_networks(declared: Collection[Declared], physnets: Collection[str]) -
     for each in declared:
         if isinstance(each.spec, Router):
             plain = {external.network for external in each.spec.externals if not external.snat}
-            for leg in gateway_ports_of(each):
-                if leg.network in plain and leg.address:
-                    behind.setdefault(leg.network, []).extend(
-                        (leg.address, cidr) for cidr in prefixes.get(each.name, ())
+            for port in gateway_ports_of(each):
+                if port.network in plain and port.address:
+                    behind.setdefault(port.network, []).extend(
+                        (port.address, cidr) for cidr in prefixes.get(each.name, ())
                     )
     return tuple(
         RoutedNetwork(

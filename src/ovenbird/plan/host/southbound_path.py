@@ -1,8 +1,8 @@
-"""Where a gateway's ovn-controller gets SB from: the members, or a copy of its own while no member can be had.
+"""Decides whether a gateway's ovn-controller uses the SB members or, while none is reachable, a local copy. Pure.
 
-ovn-controller takes a router over only while it is connected to a SB. With the central tier away a gateway therefore
-serves itself a copy, made in the moment of the loss. Pure: what is seen comes in, one step comes out. It must never
-leave members that work, nor go to a copy that nobody could make.
+ovn-controller takes over a router only while it is connected to SB. When the central hosts become unreachable, a
+gateway therefore serves a local copy, taken at that moment. It never leaves working members, and never switches to a
+copy that could not be made.
 """
 
 from __future__ import annotations
@@ -11,47 +11,50 @@ from dataclasses import dataclass
 from enum import Enum
 
 LOST_S = 2.0
-"""No member for so long: the copy is made. A member that is lost alone is replaced sooner, and so is a leader."""
+"""The copy is made after this long without a member. Switching members or electing a leader takes less."""
 BACK_S = 0.5
-"""A member must have been there for so long before the copy is left. Not longer: priorities may have changed meanwhile,
-and a gateway that goes by the old ones takes back what is no longer its own."""
+"""How long a member must be reachable before the copy is left.
+
+It is short because priorities may have changed, and a gateway that uses the old ones would take back routers that have
+moved.
+"""
 
 
 class Path(Enum):
-    """Whom ovn-controller talks to."""
+    """The SB source that ovn-controller uses."""
 
     MEMBERS = "members"
     COPY = "copy"
 
 
 class Step(Enum):
-    """What to do now."""
+    """The next action."""
 
     STAY = "stay"
     TAKE_COPY = "take copy"
     """Make a copy from the relay, serve it, and point ovn-controller to it."""
     SERVE_OLD_COPY = "serve old copy"
-    """The same with the copy that is on disk: this host was restarted while the central tier was away."""
+    """Serve the copy that is on disk, because this host restarted while the central hosts were unreachable."""
     LEAVE_COPY = "leave copy"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SouthboundState:
-    """What a host sees of SB."""
+    """A host's view of SB."""
 
     path: Path
     members: bool
-    """Whether a member that is in contact with a majority of SB is connected to."""
+    """Whether it is connected to a member that has quorum."""
     for_s: float
-    """For how long `members` has been what it is."""
+    """How long `members` has had its current value."""
     relay_filled: bool = False
-    """Whether the local relay holds SB: it was connected to a member, and has run since."""
+    """Whether the local relay holds SB: it was connected to a member and has not restarted since."""
     copy_on_disk: bool = False
-    """Whether there is a copy of this very loss."""
+    """Whether a copy from the current outage is on disk."""
 
 
 def next_step(seen: SouthboundState) -> Step:
-    """Return what to do now."""
+    """Return the next action."""
     if seen.path is Path.COPY:
         return Step.LEAVE_COPY if seen.members and seen.for_s >= BACK_S else Step.STAY
     if seen.members or seen.for_s < LOST_S:
@@ -62,9 +65,9 @@ def next_step(seen: SouthboundState) -> Step:
 
 
 def works_alone(seen: SouthboundState, *, copy_served: bool) -> tuple[bool, str]:
-    """Return whether gateways would fail over here with the central tier away, and why not."""
+    """Return whether failover would work on this gateway without the central hosts and, if not, the reason."""
     if seen.path is Path.COPY:
-        return copy_served, "" if copy_served else "its copy of SB is not being served"
+        return copy_served, "" if copy_served else "the local copy of SB is not being served"
     if seen.relay_filled:
         return True, ""
-    return False, "its relay of SB holds nothing yet"
+    return False, "the local SB relay is still empty"

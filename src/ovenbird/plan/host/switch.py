@@ -1,9 +1,8 @@
-"""Decides what a chassis host's Open vSwitch must hold, and which changes bring it there.
+"""Computes a chassis host's desired Open vSwitch configuration, and the steps that reconcile it. Pure.
 
-Pure: the switch's present content comes in as a `SwitchView`, out come steps. Only what is wanted is compared:
-bridges, ports and keys of others (ovn-controller's tunnels and patch ports, an operator's own settings) are never
-touched. A workload's port goes only when its absence is asked for by name: not knowing of it (a restarted agent) is
-no reason to unplug it.
+Only our own bridges, ports and keys are compared. Others, such as ovn-controller's tunnels and patch ports or an
+operator's settings, are never touched. A workload's port is removed only on explicit request, because a restarted agent
+may not know about it yet.
 """
 
 from __future__ import annotations
@@ -19,18 +18,18 @@ from ovenbird.plan.declared.names import vlan_physnet
 from ovenbird.plan.host.controller_settings import controller_settings
 
 MARK = "ovenbird-port"
-"""external_ids key of a Port that we made; its value says for what."""
+"""The external_ids key that tags a Port as ours. Its value gives the port's purpose."""
 TO_VLANS, FROM_VLANS = "to-vlan-bridge", "to-provider-bridge"
-"""Marks of the patch ports that join a provider bridge and its VLAN bridge."""
+"""The tags of the patch ports that join a provider bridge and its VLAN bridge."""
 STATIC_MARKS = frozenset({"uplink", "underlay", TO_VLANS})
-"""Marks of ports that follow from the cluster description alone."""
+"""The tags of ports that depend only on the cluster configuration."""
 MAPPINGS = "ovn-bridge-mappings"
 INTEGRATION_BRIDGE = "br-int"
 UNDERLAY_BRIDGE = "br-phy"
 INTERFACE_NAME_LIMIT = 15
-"""Characters of a Linux interface's name (IFNAMSIZ - 1)."""
+"""The maximum length of a Linux interface name (IFNAMSIZ - 1)."""
 FLOWS_KEPT_MS = 500
-"""Without it packets were lost for 130 to 300 ms whenever a host's ovn-controller started."""
+"""`ovn-ofctrl-wait-before-clear`. Without it, packets were lost for 130 to 300 ms at each ovn-controller start."""
 
 
 class Datapath(Enum):
@@ -48,7 +47,7 @@ class WantedPort:
 
     name: str
     mark: str
-    """What it is for, e.g. `uplink` or `attachment:vm1`."""
+    """Its ownership tag, such as `uplink` or `attachment:vm1`."""
     interface_ids: Mapping[str, str] = field(default_factory=dict)
     """external_ids of the Interface."""
     peer: str = ""
@@ -57,32 +56,32 @@ class WantedPort:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WantedBridge:
-    """A bridge with the ports of ours."""
+    """A bridge with the ports that we manage."""
 
     name: str
     datapath: Datapath
     secure: bool = False
-    """Drop everything until a controller installed flows."""
+    """Drop all packets until a controller has installed flows."""
     mac: str = ""
-    """MAC of the bridge's own port; "" leaves the choice to Open vSwitch."""
+    """The MAC address of the bridge's internal port; "" lets Open vSwitch choose."""
     not_mac: str = ""
-    """One that it may have had, and another interface has by now."""
+    """A MAC address that the bridge must give up, because another interface now has it."""
     ports: tuple[WantedPort, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WantedSwitch:
-    """All that this host's Open vSwitch must hold for us. A key with None must be absent."""
+    """The desired Open vSwitch configuration of this host. A key with the value None must be absent."""
 
     external_ids: Mapping[str, str | None]
     bridges: tuple[WantedBridge, ...]
     absent: frozenset[str] = frozenset()
-    """Marks of ports that must go."""
+    """The tags of ports to remove."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PortView:
-    """A port that is there."""
+    """An existing port."""
 
     uuid: str
     mark: str
@@ -92,11 +91,11 @@ class PortView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BridgeView:
-    """A bridge that is there."""
+    """An existing bridge."""
 
     uuid: str
     datapath_type: str
-    """"system" and "" are the kernel alike (ovs-vswitchd.conf.db(5))."""
+    """Both "system" and "" mean the kernel datapath (ovs-vswitchd.conf.db(5))."""
     secure: bool
     mac: str
     ports: Mapping[str, PortView]
@@ -104,10 +103,10 @@ class BridgeView:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SwitchView:
-    """What Open vSwitch holds."""
+    """The current Open vSwitch configuration."""
 
     uuid: str
-    """Row of the table Open_vSwitch; "" when the database is new."""
+    """The UUID of the Open_vSwitch row; "" if the database is new."""
     external_ids: Mapping[str, str]
     bridges: Mapping[str, BridgeView]
 
@@ -122,14 +121,14 @@ class SetKeys:
 
 @dataclass(frozen=True, slots=True)
 class AddBridge:
-    """Make a bridge with all of its ports."""
+    """Create a bridge with all of its ports."""
 
     bridge: WantedBridge
 
 
 @dataclass(frozen=True, slots=True)
 class SetBridge:
-    """Correct what is ours of a bridge's own columns."""
+    """Correct the bridge columns that we manage."""
 
     uuid: str
     bridge: WantedBridge
@@ -137,7 +136,7 @@ class SetBridge:
 
 @dataclass(frozen=True, slots=True)
 class AddPort:
-    """Add a port to a bridge that is there."""
+    """Add a port to an existing bridge."""
 
     bridge_uuid: str
     port: WantedPort
@@ -153,7 +152,7 @@ class SetInterface:
 
 @dataclass(frozen=True, slots=True)
 class RemovePort:
-    """Remove a port of ours that is wanted no longer."""
+    """Remove one of our ports that is no longer wanted."""
 
     bridge_uuid: str
     port_uuid: str
@@ -172,7 +171,7 @@ class MovePort:
 
 @dataclass(frozen=True, slots=True)
 class RemoveBridge:
-    """Remove a bridge of ours that has no use any more."""
+    """Remove one of our bridges that is no longer needed."""
 
     uuid: str
 
@@ -181,9 +180,9 @@ SwitchStep = SetKeys | AddBridge | SetBridge | AddPort | SetInterface | RemovePo
 
 
 def routed_mac(physnet: str) -> str:
-    """Return the MAC address that gateways have in a physical network that they route to: the same on all of them.
+    """Return the gateways' MAC address on a routed physical network.
 
-    SB remembers it for all of them together, as that of the next hop.
+    It is the same on all gateways, because SB has only one MAC binding for the next hop.
     """
     return derived_mac("routed", physnet)
 
@@ -207,7 +206,7 @@ def localnet_patch(localnet: str) -> str:
 
 
 def sharing_a_bridge(mappings: str) -> list[str]:
-    """Return the physical networks whose VLAN Networks are mapped to the provider bridge, as by earlier versions."""
+    """Return the physical networks whose VLAN Networks an earlier version mapped to the provider bridge."""
     pairs = mappings.split(",")
     names = (pair.partition(":")[0] for pair in pairs)
     return [name for name in names if f"{vlan_physnet(name)}:{provider_bridge(name)}" in pairs]
@@ -220,7 +219,7 @@ def remapped(mappings: str, bridges: Mapping[str, str]) -> str:
 
 
 def interface_name(prefix: str, name: str) -> str:
-    """Return an interface name for a thing of that name; where it is too long, its end is replaced by a checksum."""
+    """Build an interface name from a prefix and a name. If it is too long, its end is replaced by a checksum."""
     whole = f"{prefix}{name}"
     if len(whole) <= INTERFACE_NAME_LIMIT:
         return whole
@@ -238,10 +237,10 @@ def wanted_switch(
     absent: frozenset[str] = frozenset(),
     southbound: str = "",
 ) -> WantedSwitch:
-    """Return what this host's Open vSwitch must hold; `attached` are the workloads' ports.
+    """Return the desired Open vSwitch configuration of this host. `attached` are the workloads' ports.
 
-    `underlay_bridge` has the host's own address, and so the MAC address of the interface that had it before.
-    `southbound` is the remote that ovn-controller gets SB from; "" is all members.
+    `underlay_bridge` has the host's cluster address, and therefore the MAC address of the original interface.
+    `southbound` is ovn-controller's SB remote; "" selects all members.
     """
     bridges = [
         WantedBridge(name=INTEGRATION_BRIDGE, datapath=datapath, secure=True, ports=attached),
@@ -281,10 +280,10 @@ def _patch(here: str, there: str, mark: str) -> WantedPort:
 
 
 def keeping_flows(wanted: WantedSwitch, host: Host, *, has_flows: bool | None) -> WantedSwitch:
-    """Return the same, with how long an ovn-controller that starts leaves the flows of before, if there are any.
+    """Add the setting that makes a starting ovn-controller keep the existing flows briefly, if there are any.
 
-    Who does not have all of SB learns by several questions what concerns it, and would first take all flows away.
-    While it is not known whether there are flows, that setting stays as it is.
+    With conditional monitoring, ovn-controller needs several rounds to fetch its data, and would delete all flows
+    first. The setting is left unchanged while it is unknown whether there are flows.
     """
     if has_flows is None:
         return wanted
@@ -304,7 +303,7 @@ def _external_ids(cluster: Cluster, host: Host, datapath: Datapath) -> dict[str,
 
 
 def plan_switch(wanted: WantedSwitch, view: SwitchView) -> tuple[SwitchStep, ...]:
-    """Return the steps of one transaction; empty when all is as wanted."""
+    """Return the steps of one transaction; empty if nothing needs to change."""
     steps: list[SwitchStep] = []
     keys = {key: value for key, value in wanted.external_ids.items() if value is not None}
     if MAPPINGS in keys:  # an old mapping changes only together with its patch ports (`plan.host.vlan_move`)
@@ -334,7 +333,7 @@ def plan_switch(wanted: WantedSwitch, view: SwitchView) -> tuple[SwitchStep, ...
 
 
 def describe_steps(steps: Iterable[SwitchStep], view: SwitchView) -> str:
-    """Return what steps put right."""
+    """Describe what the steps change."""
     bridges = {bridge.uuid: name for name, bridge in view.bridges.items()}
 
     def word(step: SwitchStep) -> str:
@@ -357,7 +356,7 @@ def describe_steps(steps: Iterable[SwitchStep], view: SwitchView) -> str:
 
 
 def _is_left_over(name: str, present: BridgeView, wanted: WantedSwitch) -> bool:
-    """Whether an unwanted bridge is ours to remove: a VLAN bridge, or br-phy once the kernel's datapath is used."""
+    """Return whether an unwanted bridge is ours to remove: a VLAN bridge, or br-phy with the kernel datapath."""
     if any(port.mark == FROM_VLANS for port in present.ports.values()):
         return True
     is_system = any(bridge.datapath is Datapath.SYSTEM for bridge in wanted.bridges)
@@ -368,7 +367,7 @@ def _is_left_over(name: str, present: BridgeView, wanted: WantedSwitch) -> bool:
 def _bridge_steps(bridge: WantedBridge, present: BridgeView) -> list[SwitchStep]:
     steps: list[SwitchStep] = []
     wrong_mac = (bridge.mac and present.mac != bridge.mac) or (bridge.not_mac and present.mac == bridge.not_mac)
-    # ovn-controller writes "system" where nothing is: to correct that would be a quarrel without an end.
+    # ovn-controller replaces an empty value with "system", so reverting that would cause an endless loop.
     wrong_datapath = (present.datapath_type or Datapath.SYSTEM.value) != bridge.datapath.value
     if wrong_datapath or present.secure != bridge.secure or wrong_mac:
         steps.append(SetBridge(present.uuid, bridge))

@@ -17,19 +17,19 @@ RETRIES_PER_ROUND = 10
 PERIOD_ROUNDS = 5
 """A working tunnel is probed at most this often."""
 SUSPECT_LOSSES = 3
-"""After so many losses in a row it is worth finding out whether OVN uses the tunnel."""
+"""After this many consecutive losses, look up whether OVN uses the tunnel."""
 FAILED_LOSSES = 10
 USE_VALID_ROUNDS = 10
 MAX_FAULTS = 16
 SMALL_BYTES = 100
 STEP_BYTES = 10
-"""Resolution of the path MTU. Many drivers take 4 bytes more than their MTU, for a VLAN tag."""
+"""The resolution of the path MTU. Many drivers accept 4 bytes more than their MTU, for a VLAN tag."""
 _NEVER = -(10**9)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tunnel:
-    """What probes have shown of one tunnel."""
+    """The probe results of one tunnel."""
 
     probed_round: int = _NEVER
     has_worked: bool = False
@@ -41,7 +41,7 @@ class Tunnel:
     drops_bytes: int = 0
     """The path MTU is at least `passes_bytes`, and less than this."""
     path_mtu: int = 0
-    """Set once those two have met."""
+    """Set once those two bounds have converged."""
     is_used: bool | None = None
     """Whether OVN sends through it; looked up only after losses."""
     looked_up_round: int = _NEVER
@@ -65,7 +65,7 @@ def due(tunnels: Mapping[str, Tunnel], this_round: int) -> list[str]:
 
 
 def sizes(tunnel: Tunnel, mtu: int) -> list[int]:
-    """Return the sizes to send: small and full, and while only small ones pass, those that narrow the limit down."""
+    """Return the probe sizes: small and full, plus intermediate ones to find the path MTU if only small ones pass."""
     found = {SMALL_BYTES, mtu}
     if low := tunnel.passes_bytes:
         high = tunnel.drops_bytes
@@ -94,7 +94,7 @@ def probed(tunnel: Tunnel, mtu: int, returned: Collection[int], this_round: int)
 
 
 def to_look_up(tunnels: Mapping[str, Tunnel], this_round: int) -> str | None:
-    """Return the peer whose use is to be looked up now: one a round, as Open vSwitch reads all flows for it."""
+    """Return the peer whose tunnel usage to look up now. Only one per round: Open vSwitch scans all flows for it."""
     stale = [
         (one.looked_up_round, not one.has_worked, peer)
         for peer, one in tunnels.items()
@@ -104,7 +104,10 @@ def to_look_up(tunnels: Mapping[str, Tunnel], this_round: int) -> str | None:
 
 
 def faults(tunnels: Mapping[str, Tunnel]) -> tuple[TunnelFault, ...]:
-    """Return the failed tunnels that are in use. Those that never answered come last: the peer may be older."""
+    """Return the failed tunnels that are in use.
+
+    Those that never replied come last: the peer may be an older version.
+    """
     failed = sorted(
         (not (one.has_worked or one.path_mtu), peer, one.path_mtu)
         for peer, one in tunnels.items()
