@@ -1,18 +1,18 @@
-"""Apply many networks with their ports: from the text of the declaration to NB's commit.
+"""Benchmark: apply many networks with their ports, from the manifest text to the commit in NB.
 
-Every contender has a NB of its own that is a RAFT cluster of three members on loopback; ours has an Ovenbird database
-of the same kind, too, because declaring means to store first.
+Each contender has its own NB, a three-member Raft cluster on loopback. Ovenbird also has an Ovenbird database of the
+same kind, because it stores the desired state before it writes NB.
 
-    ours      `parse_documents`, `Store.apply`, until the leader's NB transaction is confirmed; `ours_unpacked_s`
-              is how much later each object has a row of its own in the Ovenbird database
-    ovsdbapp  one transaction per object (a network with its DHCP options, a port), on the first networks only and
-              scaled up in proportion: its work per object does not shrink with their number
-    nbctl     one `ovn-nbctl` per object, in the same way
-    limit     the rows that ours made in NB, as one transaction, encoded beforehand, over a bare socket
+    ours      `parse_documents` and `Store.apply`, until the leader's NB transaction is confirmed. `ours_unpacked_s`
+              is the additional time until each object has its own row in the Ovenbird database.
+    ovsdbapp  One transaction per object (a network with its DHCP options, or a port). It is measured on the first
+              networks only and scaled linearly, since its cost per object does not fall as their number grows.
+    nbctl     One `ovn-nbctl` call per object, scaled in the same way.
+    limit     The rows that Ovenbird created in NB, as one pre-encoded transaction over a raw socket.
 
     .venv/bin/python -m bench.apply_many [--networks N] [--ports N] [--sample N] [--rounds N]
 
-Prints one JSON line: `peer` is ovsdbapp's time, `ratio` is peer / ours, all in seconds.
+Prints one JSON line with times in seconds: `peer` is the time of ovsdbapp, and `ratio` is peer / ours.
 """
 
 from __future__ import annotations
@@ -43,11 +43,11 @@ from ovenbird.plan.northbound.view import TABLES, WATCHED_COLUMNS
 NB = Database.NB.value
 TIMEOUT_S = 120.0
 ELECTION_TIMER_MS = 10_000
-"""So great that a busy machine brings no election about in the middle of a measurement."""
+"""Long enough that a busy machine does not trigger an election during a measurement."""
 
 
 def manifest(networks: int, ports: int) -> str:
-    """Return the text that declares them all."""
+    """Return a manifest that declares all networks and ports."""
     texts = []
     for number in range(networks):
         texts.append(network(f"n{number}", f"10.{number // 250}.{number % 250}.0/24"))
@@ -56,7 +56,7 @@ def manifest(networks: int, ports: int) -> str:
 
 
 async def measure_ours(text: str, directory: Path) -> tuple[dict[str, float], bytes]:
-    """Return the times of ours, and the transaction that makes the same rows, encoded."""
+    """Return Ovenbird's times, and an encoded transaction that creates the same rows."""
     with databases(directory, election_timer_ms=ELECTION_TIMER_MS) as dbs:
         async with dbs.candidate("c1") as service:
             await service.store.ready(TIMEOUT_S)
@@ -83,7 +83,7 @@ async def measure_ours(text: str, directory: Path) -> tuple[dict[str, float], by
 
 
 async def encode_nb_rows(remotes: Sequence[str]) -> bytes:
-    """Return the request that makes all rows of a NB again, in one transaction. Any of its members will do."""
+    """Return a request that recreates all rows of an NB in one transaction. Any member can be read."""
     async with Client(NB, remotes, leader_only=False) as client, Replica(client, WATCHED_COLUMNS) as replica:
         await replica.ready(timeout_s=TIMEOUT_S)
         txn = Transaction()
@@ -97,7 +97,7 @@ async def encode_nb_rows(remotes: Sequence[str]) -> bytes:
 
 
 def measure_limit(request: bytes, directory: Path) -> float:
-    """Return the time from the first byte sent to the server's answer."""
+    """Return the time from the first byte sent until the server's response."""
     with RaftDatabase(directory, NB, NB_SCHEMA, election_timer_ms=ELECTION_TIMER_MS) as nb:
         with socket.create_connection(("127.0.0.1", nb.leader().client_port), timeout=TIMEOUT_S) as connection:
             started_s = time.perf_counter()
@@ -106,7 +106,7 @@ def measure_limit(request: bytes, directory: Path) -> float:
             took_s = time.perf_counter() - started_s
         failed = [each for each in answer["result"] if not each or "error" in each]
         if failed:
-            raise RuntimeError(f"the limit's transaction failed: {failed[:3]}")
+            raise RuntimeError(f"the raw transaction failed: {failed[:3]}")
         return took_s
 
 
@@ -126,7 +126,7 @@ def read_reply(connection: socket.socket) -> Any:
 
 
 def sample_objects(objects: int, ports: int) -> Iterator[tuple[int, int | None]]:
-    """Yield the first so many objects as (network, None) and (network, port)."""
+    """Yield the first `objects` objects, each as (network, None) or (network, port)."""
     for number in range(objects):
         index = number % (ports + 1)
         yield number // (ports + 1), index - 1 if index else None
@@ -139,7 +139,7 @@ def measure_ovsdbapp(objects: int, ports: int, directory: Path) -> float:
 
     with RaftDatabase(directory, NB, NB_SCHEMA, election_timer_ms=ELECTION_TIMER_MS) as nb:
         idl = connection.OvsdbIdl.from_server(",".join(nb.remotes), NB)
-        # It keeps one connection per class, also a stopped one: each round has a class of its own.
+        # ovsdbapp caches one connection per class, even a stopped one, so each round uses a new class.
         api = type("Api", (impl_idl.OvnNbApiIdlImpl,), {})(connection.Connection(idl=idl, timeout=60))
         dhcp: dict[int, Any] = {}
         started_s = time.perf_counter()
@@ -190,30 +190,32 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--networks", type=int, default=1000)
     parser.add_argument("--ports", type=int, default=10)
-    parser.add_argument("--sample", type=int, default=440, help="objects that ovsdbapp makes; ovn-nbctl makes a tenth")
-    parser.add_argument("--rounds", type=int, default=5, help="the medians count")
-    asked = parser.parse_args()
-    objects = asked.networks * (asked.ports + 1)
-    sample, nbctl_sample = min(asked.sample, objects), min(max(1, asked.sample // 10), objects)
-    text, rounds = manifest(asked.networks, asked.ports), list[dict[str, float]]()
-    for _ in range(asked.rounds):  # all contenders in turn, so that a busy moment of the machine slows each
+    parser.add_argument(
+        "--sample", type=int, default=440, help="number of objects that ovsdbapp creates; ovn-nbctl creates a tenth"
+    )
+    parser.add_argument("--rounds", type=int, default=5, help="number of rounds; the medians are reported")
+    args = parser.parse_args()
+    objects = args.networks * (args.ports + 1)
+    sample, nbctl_sample = min(args.sample, objects), min(max(1, args.sample // 10), objects)
+    text, rounds = manifest(args.networks, args.ports), list[dict[str, float]]()
+    for _ in range(args.rounds):  # alternate the contenders, so that temporary load affects all of them
         with tempfile.TemporaryDirectory(prefix="apply-many-") as name:
             directory = Path(name)
             times, request = asyncio.run(measure_ours(text, directory / "ours"))
             times["limit"] = measure_limit(request, directory / "limit")
-            times["peer"] = objects * measure_ovsdbapp(sample, asked.ports, directory / "ovsdbapp")
-            times["peer_nbctl_s"] = objects * measure_nbctl(nbctl_sample, asked.ports, directory / "nbctl")
+            times["peer"] = objects * measure_ovsdbapp(sample, args.ports, directory / "ovsdbapp")
+            times["peer_nbctl_s"] = objects * measure_nbctl(nbctl_sample, args.ports, directory / "nbctl")
         rounds.append(times)
         gc.collect()
     figures = {key: statistics.median(times[key] for times in rounds) for key in rounds[0]}
     figures |= {"ratio": figures["peer"] / figures["ours"], "ours_to_limit": figures["ours"] / figures["limit"]}
     line = {
-        "name": f"apply {asked.networks} networks with {asked.ports} ports each, seconds",
+        "name": f"apply {args.networks} networks with {args.ports} ports each, seconds",
         **{key: round(value, 3) for key, value in figures.items()},
         "ours_rounds": [round(times["ours"], 3) for times in rounds],
         "limit_rounds": [round(times["limit"], 3) for times in rounds],
         "unit": "s",
-        "rounds": asked.rounds,
+        "rounds": args.rounds,
         "note": f"medians; ovsdbapp scaled from {sample} objects, ovn-nbctl from {nbctl_sample}, to {objects}",
     }
     print_line(line, Goal("ratio", ">=", 20.0), Goal("ours_to_limit", "<=", 3.0))

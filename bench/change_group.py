@@ -1,11 +1,13 @@
-"""Change one rule, or one guest, where thousands of ports are in 200 security groups: until its host has the new flow.
+"""Benchmark: change one rule or one guest among thousands of ports in 200 security groups.
 
-    ours   `POST /v1/apply`
-    peer   the same rows changed in NB by hand, in one transaction; on the same cluster, while Ovenbird is paused
+The time is measured until the guest's host has the new flow.
+
+    ours   `POST /v1/apply`.
+    peer   The same rows changed directly in NB, in one transaction, on the same cluster while Ovenbird is paused.
 
     .venv/bin/python -m bench.change_group [--sizes N,N...] [--rounds N] [--plot FILE]        (needs root)
 
-One lab grows from size to size. Prints a JSON line for each; `--plot` draws all as SVG.
+One lab is grown to each size in turn. Prints JSON lines for each size; `--plot` draws all sizes as SVG.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ GROUPS, SIZES = 200, (1000, 2500, 5000, 10_000)
 CENTRAL = ("c1", "c2", "c3")
 HOST, GUEST = "n1", "g0-p0"
 ATTACHED = 5
-"""Ports of each of the first groups, and of how many groups, that the host has guests for."""
+"""The host has guests on this many ports in each of this many groups."""
 TURNS, WARM_UP = 2, 1
 WAIT_S, REALISED_S = 60.0, 300.0
 GOAL_RATIO = 1.5
@@ -64,7 +66,7 @@ PORT = "\n{{kind: Port, name: g{group}-p{number}, spec: {{network: n{group}, add
 
 @dataclass(frozen=True)
 class UniqueChange:
-    """One change, so that no other is like it."""
+    """One change, with a TCP port and an address that no other change uses."""
 
     number: int
 
@@ -78,7 +80,7 @@ class UniqueChange:
 
 
 class FlowWatcher:
-    """Tells when the host's switch has a flow."""
+    """Detects when a flow appears on the host's integration bridge."""
 
     def __init__(self, bridge: Connection) -> None:
         self._bridge = bridge
@@ -93,7 +95,7 @@ class FlowWatcher:
                 self._there.set()
 
     async def timed(self, part_of_match: bytes, change: Awaitable[object]) -> float:
-        """Return the milliseconds from the begin of a change until the flow is there."""
+        """Return the milliseconds from the start of a change until the flow is installed."""
         self._wanted = part_of_match
         self._there.clear()
         began_s = time.perf_counter()
@@ -106,7 +108,7 @@ class FlowWatcher:
 
 
 class OvenbirdChanges:
-    """Changes by what people declare."""
+    """Makes the changes through Ovenbird's API."""
 
     def __init__(self, lab: Lab) -> None:
         self.api = LabApi(lab)
@@ -118,19 +120,19 @@ class OvenbirdChanges:
         await asyncio.to_thread(self.apply, PORT.format(group=0, number=0, address=turn.address))
 
     def apply(self, text: str) -> int:
-        """Declare something; return its revision."""
+        """Apply a manifest and return its revision."""
         return int(self.api.post("/v1/apply", {"documents": [{"file": "", "text": text}]}, timeout_s=120)["revision"])
 
     def realise(self, text: str) -> None:
-        """Declare something, and wait for every chassis."""
-        asked = {"revision": self.apply(text), "timeout_s": REALISED_S}
-        report = self.api.post("/v1/wait", asked, timeout_s=REALISED_S + 30)
+        """Apply a manifest and wait until every chassis has realised it."""
+        args = {"revision": self.apply(text), "timeout_s": REALISED_S}
+        report = self.api.post("/v1/wait", args, timeout_s=REALISED_S + 30)
         if report["state"] != "done":
             raise RuntimeError(f"not realised within {REALISED_S:.0f} s: {report['detail']}")
 
 
 class ManualChanges:
-    """The same changes of the same rows."""
+    """Makes the same changes directly in the NB rows."""
 
     def __init__(self, nb: Client, last: UniqueChange) -> None:
         self._nb = nb
@@ -158,7 +160,7 @@ class ManualChanges:
 
 
 def manifest(before: int, ports: int) -> str:
-    """Return what is declared beside so many ports, to make them more."""
+    """Return the manifest that grows the network from `before` ports to `ports` ports."""
     texts = [] if before else [GROUP.format(group=group, port=22) for group in range(GROUPS)]
     texts += [] if before else [NETWORK.format(group=group) for group in range(GROUPS)]
     for number in range(before // GROUPS, ports // GROUPS):
@@ -168,7 +170,7 @@ def manifest(before: int, ports: int) -> str:
 
 
 def attach_guests(lab: Lab) -> None:
-    """Have the host know guests."""
+    """Attach guest interfaces to the host's integration bridge."""
     words = ["ovs-vsctl"]
     for group in range(ATTACHED):
         for number in range(ATTACHED):
@@ -180,7 +182,7 @@ def attach_guests(lab: Lab) -> None:
 
 @contextmanager
 def lab() -> Iterator[Lab]:
-    """A lab of our own, healthy at the start, and taken away afterwards."""
+    """Create a lab, wait until it is healthy, and remove it afterwards."""
     name = f"bench-{os.getpid()}"
     try:
         made = Lab.create(replace(sized(name, central=len(CENTRAL), gateways=1, computes=1), encrypted=False))
@@ -191,7 +193,7 @@ def lab() -> Iterator[Lab]:
 
 
 class Bench:
-    """One lab that grows."""
+    """Measures one lab at increasing sizes."""
 
     def __init__(self, made: Lab, nb: Client, arrivals: FlowWatcher, rounds: int) -> None:
         self._ours = OvenbirdChanges(made)
@@ -201,7 +203,7 @@ class Bench:
         self._turn = UniqueChange(0)
 
     async def measure(self, before: int, ports: int) -> dict[str, float]:
-        """Make the network as great as that; return the medians of each side, whose turns alternate."""
+        """Grow the network to `ports` ports, measure both sides alternately, and return their medians."""
         await asyncio.to_thread(self._ours.realise, manifest(before, ports))
         times = defaultdict[str, list[float]](list)
         for _ in range(TURNS):
@@ -210,7 +212,7 @@ class Bench:
             await asyncio.to_thread(self._ours.api.post, "/v1/pause", {"reason": "measuring", "for_s": 600})
             await self._take_turn(ManualChanges(self._nb, self._turn), "_by_hand", times)
             await asyncio.to_thread(self._ours.api.delete, "/v1/pause")
-            # What was done by hand is put right now.
+            # Reconciliation now reverts the manual changes.
             await asyncio.to_thread(self._ours.realise, GROUP.format(group=0, port=22))
         return {name: statistics.median(some) for name, some in times.items()}
 
@@ -227,7 +229,7 @@ class Bench:
 
 
 async def run(made: Lab, sizes: list[int], rounds: int, plot: Path | None) -> None:
-    """Measure each size, and tell it at once."""
+    """Measure each size and print its result immediately."""
     found: dict[int, dict[str, float]] = {}
     members = [f"unix:{made.node(name).path('/run/ovn/ovnnb_db.sock')}" for name in CENTRAL]
     bridge = Connection(made.node(HOST).path("/run/openvswitch/br-int.mgmt"))
@@ -254,13 +256,15 @@ def print_lines(ports: int, figures: Mapping[str, float]) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
-    parser.add_argument("--sizes", default=",".join(map(str, SIZES)), help=f"ports, in steps of {GROUPS}")
-    parser.add_argument("--rounds", type=int, default=3, help=f"changes of each side in each of {TURNS} turns")
+    parser.add_argument(
+        "--sizes", default=",".join(map(str, SIZES)), help=f"numbers of ports, each a multiple of {GROUPS}"
+    )
+    parser.add_argument("--rounds", type=int, default=3, help=f"changes per side in each of the {TURNS} turns")
     parser.add_argument("--plot", type=Path, help="an SVG file to write")
-    asked = parser.parse_args()
+    args = parser.parse_args()
     with lab() as made:
         attach_guests(made)
-        asyncio.run(run(made, [int(size) for size in asked.sizes.split(",")], asked.rounds, asked.plot))
+        asyncio.run(run(made, [int(size) for size in args.sizes.split(",")], args.rounds, args.plot))
 
 
 if __name__ == "__main__":

@@ -1,14 +1,15 @@
-"""Change one port: from the text of the declaration to NB's commit, when few ports exist and when many do.
+"""Benchmark: change one port, from the manifest text to the commit in NB, with few and with many existing ports.
 
-NB and the Ovenbird database are RAFT clusters of three members each, on loopback.
+NB and the Ovenbird database are three-member Raft clusters on loopback.
 
-    ours      `parse_documents`, `Store.apply`, until the leader's NB transaction is confirmed
-    nbctl     the same change of the same port by one `ovn-nbctl`, on the same NB
-    limit     two commits one after the other by a bare client, one in each database: declaring means to store first
+    ours      `parse_documents` and `Store.apply`, until the leader's NB transaction is confirmed.
+    nbctl     The same change to the same port with one `ovn-nbctl` call, on the same NB.
+    limit     Two consecutive commits by a minimal client, one in each database, because Ovenbird stores the desired
+              state before it writes NB.
 
     .venv/bin/python -m bench.change_one [--ports N] [--rounds N]
 
-Prints one JSON line: medians in milliseconds; `ratio` is peer / ours with many ports.
+Prints one JSON line with medians in milliseconds. `ratio` is peer / ours with many ports.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ PORTS_PER_NETWORK = 100
 FEW = 100
 GOAL_MS = 25.0
 GOAL_GROWTH = 1.5
-"""How much slower it may be with many ports than with few."""
+"""Maximum ratio of the time with many ports to the time with few."""
 WARM_UP = 3
 
 
@@ -67,7 +68,7 @@ def manifest(ports: int) -> str:
 
 
 async def timed(rounds: int, change: Callable[[int], Awaitable[Any]]) -> list[float]:
-    """Return milliseconds of each round."""
+    """Return the duration of each round in milliseconds."""
     found = []
     for number in range(rounds + WARM_UP):
         started_s = time.perf_counter()
@@ -89,7 +90,7 @@ async def measure_ours(service: ControllerService, rounds: int) -> list[float]:
 
 
 async def measure_nbctl(service: ControllerService, dbs: Databases, rounds: int) -> list[float]:
-    """The same change by hand. The controller is stopped by then: it would repair it."""
+    """Make the same change with ovn-nbctl. The controller must be stopped, or it would revert the change."""
     ports = service.store.inventory.of_kind("Port")
     macs = [ports[port_name(number)].assigned.mac for number in range(FEW)]
 
@@ -140,13 +141,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--ports", type=int, default=10_000)
     parser.add_argument("--rounds", type=int, default=40)
-    asked = parser.parse_args()
+    args = parser.parse_args()
     expect_many_objects()
     with tempfile.TemporaryDirectory(prefix="change-one-") as name:
-        few = asyncio.run(measure(FEW, asked.rounds, Path(name) / "few"))
-        many = asyncio.run(measure(asked.ports, asked.rounds, Path(name) / "many"))
+        few = asyncio.run(measure(FEW, args.rounds, Path(name) / "few"))
+        many = asyncio.run(measure(args.ports, args.rounds, Path(name) / "many"))
     line = {
-        "name": f"change one port of {asked.ports}, milliseconds",
+        "name": f"change one port of {args.ports}, milliseconds",
         **{key: round(value, 2) for key, value in many.items()},
         "ratio": round(many["peer"] / many["ours"], 2),
         "ours_to_limit": round(many["ours"] / many["limit"], 2),

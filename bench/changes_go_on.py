@@ -1,21 +1,21 @@
-"""How long changes wait when the leader of Ovenbird's database is killed, moves on purpose, or restarts with its host.
+"""Benchmark: write outage when the leader of the Ovenbird database is killed, transferred or restarted.
 
-`nothing` shows how long they wait on this machine when nothing happens; `rolling` restarts all three in a row.
+The event `nothing` shows the gaps on this machine without any event; `rolling` restarts the databases of all three
+hosts in turn. Three central hosts run on loopback with all of their daemons.
 
-Three central hosts on loopback, with all that they run:
+    ours   The longest time between two acknowledged writes, applying one port after another through one host's API.
+           `ours_running` excludes the time that this host's agent spent waiting for a CPU.
+    peer   The same for python-ovs, with a small transaction on the same database every 10 ms. Not measured when the
+           leader is killed.
+    limit  The same for a minimal client. It keeps its server while that server commits, and otherwise polls all
+           members for the leader every 10 ms.
 
-    ours   the longest time between two acknowledged changes: `apply` of one port after the other at one host's API
-           `ours_running`: but for the time in which no processor of this machine was free for that host's agent
-    peer   the same of python-ovs, a small transaction on the same database every 10 ms; not when a leader is killed
-    limit  the same of a bare client that stays with its server while that one commits, and else asks all members every
-           10 ms who leads
-
-Chance decides how long an election takes: when a leader is killed, ours and the bare client write at the same time.
-Otherwise they take turns, as the writes of one delay the other's.
+The duration of an election is random, so when the leader is killed, Ovenbird and the minimal client write concurrently.
+For the other events they run one at a time, because the writes of one client delay those of another.
 
     .venv/bin/python -m bench.changes_go_on [--events kill move restart] [--rounds N]        (needs root)
 
-Prints one JSON line for each event: medians in milliseconds; `lost` counts acknowledged changes that are gone.
+Prints one JSON line per event with medians in milliseconds. `lost` counts acknowledged writes that are missing.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ HOSTS = ("c1", "c2", "c3")
 PACE_S = 0.01
 RUNNING = "ours_running"
 QUIET_S = 0.5
-"""Changes before an event, and after it."""
+"""How long the clients write before and after an event."""
 ELECTION_S = 3.0
 READY_S = 60.0
 PLANNED_MS = 300.0
@@ -63,7 +63,7 @@ GOALS: dict[str, tuple[Goal, ...]] = {
 
 
 class ApiWriter:
-    """Declares one port after the other at one host's API, and notes when each was acknowledged."""
+    """Declares one port after another through one host's API, and records when each was acknowledged."""
 
     numbers = count(1)
 
@@ -72,11 +72,11 @@ class ApiWriter:
         self._agent = site.agent_pid(host)
         self.acknowledged_s: list[float] = []
         self._waited_s: list[float] = []
-        """For how long the host's agent had waited for a processor by then, since it began."""
+        """Cumulative time that the host's agent had spent waiting for a CPU, at each acknowledgement."""
         self._names: set[str] = set()
 
     def once(self) -> None:
-        """Make one change."""
+        """Declare one port."""
         number = next(self.numbers)
         try:
             self._api.post("/v1/apply", {"documents": [{"file": "bench", "text": document(number)}], "dry_run": False})
@@ -87,13 +87,13 @@ class ApiWriter:
         self._names.add(object_name(number))
 
     def longest_running_ms(self) -> float:
-        """Return the longest gap but for the time in which this machine did not run the host's agent."""
+        """Return the longest gap, excluding the time that the host's agent spent waiting for a CPU."""
         gaps_s = (after - before for before, after in pairwise(self.acknowledged_s))
         waited_s = (after - before for before, after in pairwise(self._waited_s))
         return 1000 * max(gap_s - waited_s for gap_s, waited_s in zip(gaps_s, waited_s, strict=True))
 
     def lost(self) -> int:
-        """Count what was acknowledged and is not declared; take all of it back."""
+        """Count the acknowledged ports that are missing, and delete all ports."""
         there = {one["name"] for one in self._api.get("/v1/objects", query={"kind": "Port"})["objects"]}
         objects = [{"kind": "Port", "name": name} for name in sorted(there)]
         self._api.post("/v1/delete", {"objects": objects})
@@ -101,7 +101,7 @@ class ApiWriter:
 
 
 class Writer(Protocol):
-    """A client that writes."""
+    """A client that writes to the database."""
 
     acknowledged_s: list[float]
 
@@ -111,7 +111,7 @@ class Writer(Protocol):
 
 @contextmanager
 def writing(*writers: Writer) -> Iterator[None]:
-    """Have each of these write every 10 ms, from some time before what happens until some time after it."""
+    """Run each writer every 10 ms, from shortly before the `with` block until shortly after it."""
     over = threading.Event()
 
     def repeat(writer: Writer) -> None:
@@ -140,7 +140,7 @@ def writing(*writers: Writer) -> Iterator[None]:
 
 
 def waited_s(pid: int) -> float:
-    """Return for how long a process was ready to run and no processor was free for it."""
+    """Return the total time that a process was runnable but waiting for a CPU."""
     return int(Path(f"/proc/{pid}/schedstat").read_text(encoding="ascii").split()[1]) / 1e9
 
 
@@ -149,7 +149,7 @@ def longest_gap_ms(at_s: list[float]) -> float:
 
 
 def leader(site: Site) -> str:
-    """Return the host that leads Ovenbird's database, once all members of all databases take part."""
+    """Wait until all members of all databases are serving, and return the leader of the Ovenbird database."""
 
     async def found() -> str:
         await eventually(site.is_whole, within_s=READY_S)
@@ -160,7 +160,7 @@ def leader(site: Site) -> str:
 
 
 def trigger_event(event: str, site: Site, host: str) -> None:
-    """Break the leader's server, or do planned work on its host; return when that is over."""
+    """Kill the leader's server or run a planned operation on its host, and return when the event is over."""
     if event in ("nothing", "kill"):
         if event == "kill":
             site.kill_daemon(host, "run/ovenbird/db.pid")
@@ -178,7 +178,7 @@ def client(site: Site, *hosts: str) -> Client:
 
 
 def measure(site: Site, event: str) -> tuple[dict[str, float], int]:
-    """Return the longest gap in milliseconds of each client that is measured, and how many of our changes are lost."""
+    """Return the longest gap of each measured client in milliseconds, and the number of writes that Ovenbird lost."""
     sockets = [Path(f"{site.layout(each).database_run(Database.OVENBIRD)}.sock") for each in HOSTS]
     ours = ApiWriter(site, random.choice(HOSTS))
     if event == "nothing":
@@ -196,7 +196,7 @@ def measure(site: Site, event: str) -> tuple[dict[str, float], int]:
 
 
 def event_results(event: str, rounds: Sequence[tuple[dict[str, float], int]]) -> dict[str, Any]:
-    """Return the figures of an event."""
+    """Return the results of one event, aggregated over its rounds."""
     gaps_ms = {name: [gaps[name] for gaps, _ in rounds] for name in rounds[0][0]}
     median = {name: statistics.median(each) for name, each in gaps_ms.items()}
     ratios = {
@@ -220,7 +220,7 @@ def api_responds(api: Client) -> bool:
 
 
 def start(site: Site) -> None:
-    """Start all hosts, and declare the network of the ports."""
+    """Start all hosts and declare the network that the ports belong to."""
     site.start()
     leader(site)
     for host in HOSTS:
@@ -237,23 +237,23 @@ def start(site: Site) -> None:
 
 
 def exit_on_sigterm() -> None:
-    """Have SIGTERM end this process as an error does: what it has started ends, too."""
+    """Turn SIGTERM into an exception, so that cleanup handlers stop the child processes."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("ended"))
 
 
 def main() -> None:
-    """Measure each event as often as asked."""
+    """Measure each event for the requested number of rounds."""
     exit_on_sigterm()
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--events", nargs="+", choices=tuple(GOALS), default=tuple(GOALS))
     parser.add_argument("--rounds", type=int, default=10)
-    asked = parser.parse_args()
+    args = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="changes-") as root:
         site = Site(Path(root), cluster_of(len(HOSTS)))
         try:
             start(site)
-            for event in asked.events:
-                print_line(event_results(event, [measure(site, event) for _ in range(asked.rounds)]), *GOALS[event])
+            for event in args.events:
+                print_line(event_results(event, [measure(site, event) for _ in range(args.rounds)]), *GOALS[event])
         finally:
             site.power_cut()
 

@@ -1,7 +1,6 @@
-"""How soon `ovenbird --help` answers: the time a person waits before every command, and at every TAB.
+"""Benchmark: startup time of `ovenbird --help`, which users pay for every command and every tab completion.
 
-The limit is what no Python program can beat: an interpreter that starts and does nothing. There is no peer with this
-very command; the goal is 150 ms.
+The limit is a Python interpreter that starts and does nothing. There is no comparable peer; the goal is 150 ms.
 
     .venv/bin/python -m bench.cli_help [--rounds N]
 
@@ -23,20 +22,20 @@ GOAL_MS = 150.0
 
 
 def took_ms(command: list[str]) -> float:
-    """Run a command to its end; wall-clock time."""
+    """Run a command and return its wall-clock time in milliseconds."""
     began = time.perf_counter()
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL, timeout=30)
     return (time.perf_counter() - began) * 1000
 
 
 def main() -> None:
-    """Measure both, interleaved, so that a busy machine slows both."""
+    """Measure both commands alternately, so that machine load affects both."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--rounds", type=int, default=20)
     rounds = parser.parse_args().rounds
     ours = [str(Path(sys.executable).with_name("ovenbird")), "--help"]
     limit = [sys.executable, "-c", "pass"]
-    took_ms(ours)  # the first run compiles
+    took_ms(ours)  # the first run compiles the bytecode
     pairs = [(took_ms(ours), took_ms(limit)) for _ in range(rounds)]
     mine, least = sorted(pair[0] for pair in pairs), [pair[1] for pair in pairs]
     p50 = statistics.median(mine)

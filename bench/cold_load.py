@@ -1,18 +1,18 @@
-"""Cold load of a Northbound database with 60,000 ports into typed rows.
+"""Benchmark: cold load of a Northbound database with 60,000 ports into typed rows.
 
-Three readers of the same server, started as an agent starts it, each in a process of its own, in turn:
+The server is started as an agent starts it. Three readers load it in turn, each in its own process:
 
-    ours   ovenbird.ovsdb: Client + Replica; then every column of every row is read once, within the measured time
-    peer   the IDL of python `ovs`; every column of every row is read once, too
-    limit  a socket, the same request, and one `json.loads` of the whole reply: nothing typed, nothing kept up to date
+    ours   ovenbird.ovsdb (Client and Replica). The measured time includes reading every column of every row once.
+    peer   The IDL of python `ovs`, also reading every column of every row once.
+    limit  A socket, the same request and one `json.loads` of the whole reply, without types or later updates.
 
     .venv/bin/python -m bench.cold_load [--ports N] [--rounds N]
 
-Prints one JSON line per benchmark.
+Prints one JSON line.
 
-Where our time goes: the server composes its whole reply before it sends the first byte (`server_cpu_s`, two thirds of
-the whole; nobody can read meanwhile, and every reader pays it), sends it as fast as it is read, and what follows is
-ours: JSON, types and the memory for them a fifth, the reading of every column a twentieth.
+Two thirds of Ovenbird's time is spent in the server, which builds its whole reply before it sends the first byte
+(`server_cpu_s`); every reader pays this cost. The server then sends as fast as the client reads. The rest is client
+time: a fifth for JSON decoding, type conversion and allocation, and a twentieth for reading every column.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ ZERO = "00000000-0000-0000-0000-000000000000"
 TABLES = ("Logical_Switch", "Logical_Switch_Port", "NB_Global")
 STALL_SAMPLE_S = 0.002
 ORDER = ("limit", "ours", "peer", "ours", "limit", "ours")
-"""One round: in turn, so that a busy moment of the machine slows all; the quick ones more often, as they vary more."""
+"""One round. Readers alternate so that load affects all of them; the fast ones vary more and so run more often."""
 GOALS = (
     Goal("ratio", ">=", 12.0),
     Goal("ours_over_limit", "<=", 2.0),
@@ -58,7 +58,7 @@ GOALS = (
 
 @contextlib.contextmanager
 def filled_server(ports: int) -> Iterator[tuple[Path, int]]:
-    """Yield socket and pid of a private server that holds that many ports; the server is gone afterwards."""
+    """Start a private server with `ports` ports, yield its socket and pid, and stop it afterwards."""
     with tempfile.TemporaryDirectory(prefix="cold-load-") as name:
         directory = Path(name)
         database, sock = directory / "nb.db", directory / "nb.sock"
@@ -81,7 +81,7 @@ def filled_server(ports: int) -> Iterator[tuple[Path, int]]:
 
 
 def fill(sock: Path, ports: int) -> None:
-    """Write the rows, some switches per transaction."""
+    """Insert the rows, several switches per transaction."""
     switches = max(1, ports // PORTS_PER_SWITCH)
     for first in range(0, switches, SWITCHES_PER_TRANSACTION):
         operations: list[Any] = []
@@ -94,7 +94,7 @@ def fill(sock: Path, ports: int) -> None:
 
 
 def switch_operations(switch: int) -> list[Any]:
-    """One switch and its ports, looking like a cloud's."""
+    """Return the operations that insert one switch and its ports, with contents typical of a cloud."""
     operations: list[Any] = []
     names = []
     for number in range(PORTS_PER_SWITCH):
@@ -123,7 +123,7 @@ def switch_operations(switch: int) -> list[Any]:
 
 
 def request(sock: Path, method: str, params: list[Any]) -> Any:
-    """One raw call; also the benchmark's limit: read until the document is complete, decode it once."""
+    """Make one raw JSON-RPC call: read the complete reply and decode it once. Also used to measure the limit."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(120)
         connection.connect(str(sock))
@@ -137,7 +137,7 @@ def request(sock: Path, method: str, params: list[Any]) -> Any:
         return json.loads(b"".join(chunks))
 
 
-# --- the readers, each in a process of its own -----------------------------------------------------------------------
+# --- the readers, each in its own process ----------------------------------------------------------------------------
 
 
 def read_ours(sock: Path) -> dict[str, Any]:
@@ -153,7 +153,7 @@ async def _read_ours(sock: Path) -> dict[str, Any]:
     async with Client(DATABASE, [f"unix:{sock}"]) as client, Replica(client, dict.fromkeys(TABLES)) as replica:
         await replica.ready(timeout_s=300)
         loaded_s = time.perf_counter() - start_s
-        await asyncio.sleep(0.05)  # lets the watcher see the last step
+        await asyncio.sleep(0.05)  # lets the watcher record the last stall
         watcher.cancel()
         touch_start_s = time.perf_counter()
         rows = 0
@@ -167,7 +167,7 @@ async def _read_ours(sock: Path) -> dict[str, Any]:
 
 
 async def _watch_stalls(longest: list[float]) -> None:
-    """Note how late a short sleep returns at worst: that long the event loop served nobody."""
+    """Record the worst delay of a short sleep, which is the longest time that the event loop was blocked."""
     while True:
         before_s = time.perf_counter()
         await asyncio.sleep(STALL_SAMPLE_S)
@@ -220,7 +220,7 @@ READERS = {"ours": read_ours, "peer": read_peer, "limit": read_limit}
 
 
 def peak_rss_mb() -> float:
-    """Return this process's own peak (getrusage would start from its parent's)."""
+    """Return the peak RSS of this process (getrusage would include the parent's peak)."""
     for line in Path("/proc/self/status").read_text(encoding="ascii").splitlines():
         if line.startswith("VmHWM:"):
             return int(line.split()[1]) / 1024
@@ -239,7 +239,7 @@ def run_reader(name: str, sock: Path, server: int) -> dict[str, Any]:
 
 
 def cpu_s(pid: int) -> float:
-    """Return what a process has used so far (proc_pid_stat(5): utime and stime)."""
+    """Return the CPU time that a process has used (proc_pid_stat(5): utime and stime)."""
     fields = Path(f"/proc/{pid}/stat").read_text(encoding="ascii").rsplit(")", maxsplit=1)[1].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
@@ -283,15 +283,19 @@ def compare(ports: int, rounds: int) -> dict[str, Any]:
         "rows": ours[0]["rows"],
         "rounds": rounds,
         "load_average": round(os.getloadavg()[0], 2),
-        "note": "ours and peer include one read of every column of every row; cpu_s is the client process alone, "
-        "server_cpu_s what the server needs before its first byte, for any reader",
+        "note": (
+            "ours and peer include one read of every column of every row; cpu_s is the CPU time of the client "
+            "process, and server_cpu_s is the server's CPU time before it sends the first byte to any reader"
+        ),
     }
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.split("\n", maxsplit=1)[0] if __doc__ else None)
     parser.add_argument("--ports", type=int, default=60_000)
-    parser.add_argument("--rounds", type=int, default=3, help="each runs the peer once; the median counts")
+    parser.add_argument(
+        "--rounds", type=int, default=3, help="number of rounds, each with one run of the peer; the median is reported"
+    )
     parser.add_argument("--reader", choices=sorted(READERS), help=argparse.SUPPRESS)
     parser.add_argument("--socket", type=Path, help=argparse.SUPPRESS)
     arguments = parser.parse_args()

@@ -1,4 +1,4 @@
-"""Draws how long a change takes as a network grows: one line for each of its figures."""
+"""Plots the latency of a change against the size of the network, with one line per measurement."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from ovenbird_lab.drill.report.markup import Markup, join, tag
 WIDTH, HEIGHT, LEFT, RIGHT, TOP, BOTTOM = 720, 360, 60, 170, 24, 48
 LINES = {
     "rule": ("a rule, Ovenbird", "#1f77b4", None),
-    "rule_by_hand": ("a rule, by hand", "#1f77b4", "5 4"),
+    "rule_by_hand": ("a rule, directly in NB", "#1f77b4", "5 4"),
     "guest": ("a guest, Ovenbird", "#d95f02", None),
-    "guest_by_hand": ("a guest, by hand", "#d95f02", "5 4"),
+    "guest_by_hand": ("a guest, directly in NB", "#d95f02", "5 4"),
 }
-"""Figure -> its name, colour and dashes."""
+"""Measurement -> label, color and dash pattern."""
 STEPS = 4
 LABEL_SPACING = 15
-"""Least distance of two names."""
+"""Minimum vertical distance between two labels."""
 
 
 def growth_plot(found: Mapping[int, Mapping[str, float]]) -> str:
-    """Return the SVG; `found` has, by the number of ports, milliseconds of each of `LINES`."""
+    """Return the SVG. `found` maps each number of ports to the milliseconds of each measurement in `LINES`."""
     most, longest = max(found), max(max(figures.values()) for figures in found.values())
     top = _round_up(longest)
 
@@ -42,19 +42,19 @@ def growth_plot(found: Mapping[int, Mapping[str, float]]) -> str:
     parts.append(words("ms until the host has the new flow", 8, 14))
     parts.append(words("ports in 200 security groups", (LEFT + WIDTH - RIGHT) / 2, HEIGHT - 10, "middle"))
     named_y = -LABEL_SPACING * 1.0
-    for name, (label, colour, dashes) in sorted(LINES.items(), key=lambda one: -found[most][one[0]]):
+    for name, (label, color, dashes) in sorted(LINES.items(), key=lambda one: -found[most][one[0]]):
         places = [(x(ports), y(figures[name])) for ports, figures in found.items()]
         path = "M" + " L".join(f"{at_x:.1f} {at_y:.1f}" for at_x, at_y in places)
-        parts.append(tag("path", d=path, fill="none", stroke=colour, stroke_width=2, stroke_dasharray=dashes))
-        parts += [tag("circle", cx=at_x, cy=at_y, r=3, fill=colour) for at_x, at_y in places]
+        parts.append(tag("path", d=path, fill="none", stroke=color, stroke_width=2, stroke_dasharray=dashes))
+        parts += [tag("circle", cx=at_x, cy=at_y, r=3, fill=color) for at_x, at_y in places]
         named_y = max(named_y + LABEL_SPACING, places[-1][1] + 4)
-        parts.append(words(label, WIDTH - RIGHT + 10, named_y, fill=colour))
+        parts.append(words(label, WIDTH - RIGHT + 10, named_y, fill=color))
     shape = {"viewBox": f"0 0 {WIDTH} {HEIGHT}", "font_family": "sans-serif", "font_size": 12}
     return str(tag("svg", join(parts, "\n"), xmlns="http://www.w3.org/2000/svg", **shape)) + "\n"
 
 
 def _round_up(value: float) -> float:
-    """Return the next 1, 2, 3, 4, 6 or 8 times a power of ten."""
+    """Round up to 1, 2, 3, 4, 6 or 8 times a power of ten."""
     step = 1.0
     while step < value:
         step = next((factor * step for factor in (2, 3, 4, 6, 8) if factor * step >= value), 10 * step)

@@ -1,7 +1,8 @@
-"""How soon a lab of 3 central nodes, 2 gateways and 2 computes is ready for use.
+"""Benchmark: time until a lab of 3 central, 2 gateway and 2 compute nodes is ready.
 
-    ours   `ovenbird lab up`: until the cluster's own status is healthy; agents, controller, third database included
-    peer   bench/lab_up_peer.sh: a serial shell script with the stock daemons, until all chassis are registered
+    ours   `ovenbird lab up`, until the cluster reports healthy. Includes the agents, the controller and the
+           Ovenbird database.
+    peer   bench/lab_up_peer.sh, a serial shell script with the stock daemons, until all chassis are registered.
 
     .venv/bin/python -m bench.lab_up [--rounds N]        (needs root)
 
@@ -25,7 +26,7 @@ PEER = Path(__file__).with_name("lab_up_peer.sh")
 
 
 def ours_s(name: str) -> float:
-    """Bring a lab up, take it away; seconds until `lab up` returned."""
+    """Create and remove a lab, and return the seconds that `lab up` took."""
     ovenbird = str(Path(sys.executable).with_name("ovenbird"))
     quiet = {"stderr": subprocess.PIPE, "text": True}
     try:
@@ -40,7 +41,7 @@ def ours_s(name: str) -> float:
 
 
 def peer_s() -> float:
-    """Run the script as PID 1 of namespaces of its own: when it ends, so does all that it started."""
+    """Run the script as PID 1 of new namespaces, so that all of its children exit with it."""
     command = ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child", "sh", str(PEER)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     if done.returncode != 0:
@@ -49,7 +50,7 @@ def peer_s() -> float:
 
 
 def main() -> None:
-    """Measure both in turn, so that a busy machine slows both."""
+    """Measure both alternately, so that machine load affects both."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--rounds", type=int, default=3)
     rounds = parser.parse_args().rounds

@@ -1,7 +1,7 @@
-# A lab of 3 central nodes, 2 gateways and 2 computes the way people script it by hand: one step after the other, stock daemons,
-# until three members serve both databases and four chassis are registered. Prints the seconds that took.
-# With arguments, a command with the node c1's network, it runs that afterwards. ELECTION_TIMER_MS is the databases' own.
-# It must run as PID 1 of fresh network, mount and PID namespaces (bench/lab_up.py sees to it): its end takes everything along.
+# Builds a lab of 3 central, 2 gateway and 2 compute nodes as a typical hand-written script does: serially, with stock
+# daemons. Prints the seconds until three members serve both databases and four chassis are registered.
+# Any arguments are then run as a command in the network of node c1. ELECTION_TIMER_MS sets the election timer.
+# It must run as PID 1 of new network, mount and PID namespaces (see bench/lab_up.py), so that its exit cleans up.
 set -eu
 began=$(date +%s.%N)
 mount -t tmpfs peer /run
@@ -23,7 +23,7 @@ for node in c1 c2 c3 g1 g2 n1 n2; do
     mkdir -p /run/$node
 done
 
-# in NODE COMMAND...: with the node's network and run directory
+# in_node NODE COMMAND...: run a command with the node's network namespace and run directory
 in_node() {
     node=$1
     shift

@@ -1,4 +1,4 @@
-"""The line that a benchmark prints: its figures, its goals, and whether each of them is met."""
+"""The JSON line that a benchmark prints: its results, its goals, and whether the goals are met."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ from typing import Any
 
 @dataclass(frozen=True, slots=True)
 class Goal:
-    """What a figure of the line must be."""
+    """A bound on one result of a benchmark."""
 
     key: str
     relation: str
-    """"<=" or ">="."""
+    """Either "<=" or ">="."""
     bound: float
 
-    def is_met(self, figures: Mapping[str, Any]) -> bool:
-        """Whether the figure is so."""
-        return bool({"<=": operator.le, ">=": operator.ge}[self.relation](figures[self.key], self.bound))
+    def is_met(self, results: Mapping[str, Any]) -> bool:
+        """Return whether the result is within the bound."""
+        return bool({"<=": operator.le, ">=": operator.ge}[self.relation](results[self.key], self.bound))
 
     def __str__(self) -> str:
         return f"{self.key} {self.relation} {self.bound:g}"
 
 
-def print_line(figures: Mapping[str, Any], *goals: Goal) -> None:
-    """Print the figures as one JSON line, with `goal` in words, `met`, and the goals that are `unmet`."""
-    unmet = [str(goal) for goal in goals if not goal.is_met(figures)]
+def print_line(results: Mapping[str, Any], *goals: Goal) -> None:
+    """Print the results as one JSON line, adding `goal` (as text), `met`, and the list of `unmet` goals."""
+    unmet = [str(goal) for goal in goals if not goal.is_met(results)]
     verdict = {"goal": ", ".join(map(str, goals)), "met": not unmet} | ({"unmet": unmet} if unmet else {})
-    print(json.dumps({**figures, **verdict}), flush=True)
+    print(json.dumps({**results, **verdict}), flush=True)

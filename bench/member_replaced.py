@@ -1,17 +1,18 @@
-"""How soon a central host that lost its disk has its members again, where NB holds many ports.
+"""Benchmark: time until a central host that lost its disk has rejoined the databases, with many ports in NB.
 
-Three central hosts on loopback, with all that they run:
+Three central hosts run on loopback with all of their daemons.
 
-    ours     from the start of the host's agent until its members of all databases take part, and the dead are gone
-    certain  the part of it until the dead members are off the lists: to be sure of a death takes time on purpose
-    peer     members of all databases that OVN's own tools add by hand: `ovsdb-tool join-cluster`, and ovsdb-server
-             until they take part. They copy as much, and nothing else is done
+    ours     From the start of the host's agent until its members of all databases are serving and the dead members
+             are removed.
+    certain  The part of `ours` until the dead members are removed. This wait is deliberate: it confirms the failure.
+    peer     Members of all databases added manually with OVN's tools (`ovsdb-tool join-cluster` and ovsdb-server),
+             until they are serving. They copy the same amount of data and do nothing else.
 
-Changes go on all the while, by the API of another host: `pause` is the longest time between two.
+Writes continue throughout, through the API of another host; `pause` is the longest time between two of them.
 
     .venv/bin/python -m bench.member_replaced [--ports N]        (needs root)
 
-Prints one JSON line, in seconds.
+Prints one JSON line with times in seconds.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ LOST = "c3"
 
 
 async def fill(site: Site, ports: int) -> None:
-    """Put ports into NB that nobody has declared, a switch in each transaction."""
+    """Insert ports that Ovenbird does not manage into NB, one switch per transaction."""
     remotes = [f"unix:{site.layout(host).database_run(Database.NB)}.sock" for host in HOSTS]
     async with Client(Database.NB.value, remotes, probe_interval_ms=0) as nb:
         await nb.wait_connected(timeout_s=READY_S)
@@ -57,14 +58,14 @@ async def fill(site: Site, ports: int) -> None:
 
 
 def run_on_site(site: Site, *words: str) -> float:
-    """Run a command on the site; return how many seconds it took."""
+    """Run a command on the site and return its duration in seconds."""
     began_s = time.monotonic()
     subprocess.run(site.enter(*words), check=True, timeout=SETTLED_S, stdout=subprocess.DEVNULL)
     return time.monotonic() - began_s
 
 
 def join_manually(site: Site, directory: Path) -> float:
-    """Add members as an administrator would, take them away again, and return how many seconds they took to join."""
+    """Add members as an administrator would, remove them again, and return the seconds that they took to join."""
     there, here = site.cluster.hosts[0], Host(name="by-hand", address="127.8.0.9", roles=frozenset({Role.CENTRAL}))
     controls = {database: str(directory / f"by-hand-{database.short}.ctl") for database in Database}
     began_s = time.monotonic()
@@ -85,19 +86,19 @@ def join_manually(site: Site, directory: Path) -> float:
         for database, control in controls.items():
             leave = site.enter("ovs-appctl", "-t", control, "cluster/leave", database.value)
             eventually_sync(lambda: subprocess.run(leave, check=False).returncode == 0, within_s=READY_S, every_s=1)  # noqa: B023
-        # Who leaves may never hear that it is gone (OVS 3.1.0): the others' lists tell.
+        # A leaving member may never learn that it was removed (OVS 3.1.0), so check the other members' lists.
         asyncio.run(eventually(site.is_whole, within_s=SETTLED_S))
     return took_s
 
 
 def is_serving(site: Site, control: str, database: Database) -> bool:
-    """Whether a server's member takes part, by its own word: as is asked of the members of hosts."""
+    """Return whether a server reports that it is serving, by the same check as for the hosts' own members."""
     asked = site.enter("ovs-appctl", "-T", "2", "-t", control, "cluster/status", database.value)
     return parse_raft_status(subprocess.run(asked, capture_output=True, text=True, check=False).stdout).is_serving
 
 
 def destroy_host_disk(site: Site, host: str) -> None:
-    """End a host at once, and take its databases away."""
+    """Kill all processes of a host and delete its database files."""
     os.kill(site.agent_pid(host), signal.SIGKILL)
     site.agents.pop(host).wait(READY_S)
     for path in site.pids(host):
@@ -107,7 +108,7 @@ def destroy_host_disk(site: Site, host: str) -> None:
 
 
 def measure_replacement(site: Site) -> tuple[float, float]:
-    """Have a host lose its disk and come back; return how long it took, and how long until its death was certain."""
+    """Destroy a host's disk and restart it; return the time to rejoin and the time to remove its old members."""
     destroy_host_disk(site, LOST)
     began_s, began_at = time.monotonic(), datetime.now(UTC)
     site.start(LOST)
@@ -118,7 +119,7 @@ def measure_replacement(site: Site) -> tuple[float, float]:
 
 
 def main() -> None:
-    """Measure both once."""
+    """Measure Ovenbird and the manual procedure once each."""
     exit_on_sigterm()
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--ports", type=int, default=60_000)
@@ -140,7 +141,7 @@ def main() -> None:
             lost = eventually_sync(lambda: changes.lost() + 1, within_s=READY_S) - 1
         finally:
             site.power_cut()
-    figures = {
+    results = {
         "name": f"a member of {ports} ports replaced",
         "unit": "s",
         "ours": round(ours_s, 1),
@@ -152,7 +153,7 @@ def main() -> None:
         "pause_peer": round(longest_gap_ms(meanwhile.acknowledged_s) / 1000, 1),
         "lost": lost,
     }
-    print_line(figures, Goal("ours_to_peer", "<=", GOAL_TIMES), Goal("lost", "<=", 0))
+    print_line(results, Goal("ours_to_peer", "<=", GOAL_TIMES), Goal("lost", "<=", 0))
 
 
 if __name__ == "__main__":

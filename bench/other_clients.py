@@ -1,6 +1,6 @@
-"""Clients of the Ovenbird database that are not ours: python-ovs, and one without any care.
+"""Reference clients of the Ovenbird database: python-ovs, and a minimal client without error handling.
 
-Each writes one small transaction after the other, and notes when it was acknowledged.
+Each writes one small transaction after another and records when it was acknowledged.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ RESPONSE_TIMEOUT_S = 5.0
 
 
 class StockClient:
-    """What ovsdbapp and Neutron are made of. It follows the leader by itself."""
+    """The python-ovs IDL, which ovsdbapp and Neutron are built on. It follows the leader automatically."""
 
     def __init__(self, sockets: Sequence[Path]) -> None:
-        """Take the sockets of all members."""
+        """`sockets` are the sockets of all members."""
         helper = ovs.db.idl.SchemaHelper(str(OVENBIRD_SCHEMA))
         helper.register_columns("Cluster", ["marks"])
         self._idl = ovs.db.idl.Idl(",".join(f"unix:{path}" for path in sockets), helper, leader_only=True)
@@ -34,7 +34,7 @@ class StockClient:
         self.acknowledged_s: list[float] = []
 
     def once(self) -> None:
-        """Write once, if there is a server to write to."""
+        """Write once, if a server is available."""
         self._idl.run()
         txn = ovs.db.idl.Transaction(self._idl)
         for row in self._idl.tables["Cluster"].rows.values():
@@ -44,17 +44,17 @@ class StockClient:
 
 
 class BareClient:
-    """JSON over a socket, and every 10 ms another try. It stays with a server that commits, whoever leads."""
+    """Raw JSON over a socket, retried every 10 ms. It keeps its server while that server commits, leader or not."""
 
     def __init__(self, sockets: Sequence[Path]) -> None:
-        """Take the sockets of all members."""
+        """`sockets` are the sockets of all members."""
         self._sockets = sockets
         self._connection: socket.socket | None = None
         self._numbers = count(1)
         self.acknowledged_s: list[float] = []
 
     def once(self) -> None:
-        """Write once; look for the leader first if there is no server to write to."""
+        """Write once. If there is no connection, find the leader first."""
         try:
             self._connection = self._connection or self._leader()
             if self._connection is not None and self._write(self._connection):
@@ -70,8 +70,8 @@ class BareClient:
         forget = {"op": "mutate", "table": "Cluster", "where": [], "mutations": [["marks", "delete", ["set", [MARK]]]]}
         mark = ["map", [[MARK, str(next(self._numbers))]]]
         note = {"op": "mutate", "table": "Cluster", "where": [], "mutations": [["marks", "insert", mark]]}
-        answer = transact(connection, [DATABASE, forget, note])
-        return answer["error"] is None and not any("error" in (each or {}) for each in answer["result"])
+        response = transact(connection, [DATABASE, forget, note])
+        return response["error"] is None and not any("error" in (each or {}) for each in response["result"])
 
     def _leader(self) -> socket.socket | None:
         leads = {"op": "select", "table": "Database", "where": [["name", "==", DATABASE]], "columns": ["leader"]}
@@ -87,7 +87,7 @@ class BareClient:
 
 
 def transact(connection: socket.socket, params: list[Any]) -> dict[str, Any]:
-    """Run a transaction. Raises OSError when the server has gone, ValueError when it says something else."""
+    """Run a transaction. Raises OSError if the server disconnects, and ValueError on an unexpected response."""
     connection.sendall(json.dumps({"method": "transact", "params": params, "id": 0}).encode())
     text = b""
     while True:
@@ -96,5 +96,5 @@ def transact(connection: socket.socket, params: list[Any]) -> dict[str, Any]:
             raise ConnectionResetError
         text += part
         with suppress(ValueError):
-            answer: dict[str, Any] = json.loads(text)
-            return answer
+            response: dict[str, Any] = json.loads(text)
+            return response

@@ -1,12 +1,15 @@
-"""From the declaration of many ports to flows on every chassis: a lab of 3 central nodes, 2 gateways and 2 computes.
+"""Benchmark: time from declaring many ports until every chassis has their flows.
 
-    ours   `POST /v1/apply`, then `/v1/wait` until each chassis has confirmed the revision
-    peer   the same rows of NB in one raw transaction, then `ovn-nbctl --wait=hv sync`, in bench/lab_up_peer.sh: stock
-           daemons in as many namespaces, whose databases have an election timer of 32 s from the start
+It uses a lab of 3 central, 2 gateway and 2 compute nodes.
+
+    ours   `POST /v1/apply`, then `/v1/wait` until every chassis has confirmed the revision.
+    peer   The same NB rows in one raw transaction, then `ovn-nbctl --wait=hv sync`. It runs in bench/lab_up_peer.sh:
+           stock daemons in the same number of namespaces, with an election timer of 32 s from the start.
 
     .venv/bin/python -m bench.realise_many [--ports N] [--great N]        (needs root)
 
-Prints a JSON line for `--ports`, and one for `--great`, which has no peer: its goal is a cluster that is healthy then.
+Prints one JSON line for `--ports` and one for `--great`. The latter has no peer; its goal is that the cluster is
+healthy afterwards.
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ from ovenbird_lab.lab.spec import sized
 
 PORTS_PER_NETWORK = 10
 BATCH_PORTS = 10_000
-"""Ports of one apply."""
+"""Ports per apply request."""
 REALISED_S = 1200.0
 HEALTHY_S = 120.0
 PEER = Path(__file__).with_name("lab_up_peer.sh")
@@ -45,10 +48,10 @@ PEER_TIMER_MS = 32_000
 
 @contextmanager
 def lab() -> Iterator[Lab]:
-    """A lab of our own, healthy at the start, and taken away afterwards."""
+    """Create a lab, wait until it is healthy, and remove it afterwards."""
     name = f"bench-{os.getpid()}"
     try:
-        made = Lab.create(replace(sized(name), encrypted=False))  # as the peer's; bench/tls.py has what TLS costs
+        made = Lab.create(replace(sized(name), encrypted=False))  # no TLS, like the peer; see bench/tls.py
         wait_ready(made, timeout_s=HEALTHY_S, progress=quiet)
         yield made
     finally:
@@ -56,7 +59,7 @@ def lab() -> Iterator[Lab]:
 
 
 def realise(api: LabApi, ports: int) -> float:
-    """Declare so many ports, and wait for every chassis; the seconds that took."""
+    """Declare `ports` ports, wait until every chassis has realised them, and return the elapsed seconds."""
     text = manifest(ports // PORTS_PER_NETWORK, PORTS_PER_NETWORK).split("---")
     began = time.perf_counter()
     size = BATCH_PORTS // PORTS_PER_NETWORK * (PORTS_PER_NETWORK + 1)
@@ -70,13 +73,13 @@ def realise(api: LabApi, ports: int) -> float:
 
 
 def sum_of_terms(api: LabApi) -> int:
-    """Return the sum of the databases' RAFT terms: each election adds one."""
+    """Return the sum of the databases' Raft terms, which each election increases by one."""
     databases = api.get("/v1/status")["databases"].values()
     return sum(database["term"] or 0 for database in databases)
 
 
 def is_healthy(made: Lab) -> bool:
-    """Whether the cluster says so of itself, within a time."""
+    """Return whether the cluster reports healthy within `HEALTHY_S`."""
     try:
         wait_ready(made, timeout_s=HEALTHY_S, progress=quiet)
     except OvenbirdError as error:
@@ -86,11 +89,11 @@ def is_healthy(made: Lab) -> bool:
 
 
 def quiet(_line: str) -> None:
-    """Tell nobody how far it is."""
+    """Discard a progress message."""
 
 
 def measure_peer(request: bytes) -> float:
-    """Return the seconds of the stock daemons, from the first byte to the last chassis."""
+    """Return the seconds that the stock daemons take from the first byte sent until the last chassis is done."""
     with tempfile.NamedTemporaryFile(dir=Path(__file__).parent, suffix=".rows") as file:
         file.write(request)
         file.flush()
@@ -104,23 +107,23 @@ def measure_peer(request: bytes) -> float:
 
 
 def write_rows(file: Path) -> None:
-    """Be the peer's client, in its namespaces: write the rows, wait for all chassis, print the seconds."""
+    """Act as the peer's client in its namespaces: write the rows, wait for all chassis, and print the seconds."""
     remotes = ",".join(f"tcp:10.99.0.{number}:6641" for number in (1, 2, 3))
     subprocess.run(["ovn-nbctl", f"--db={remotes}", "init"], check=True, timeout=60)
     began = time.perf_counter()
-    # The script's first member made the databases, and leads them.
+    # The script's first member created the databases and is their leader.
     with socket.create_connection(("10.99.0.1", 6641), timeout=REALISED_S) as connection:
         connection.sendall(file.read_bytes())
         failed = [each for each in read_reply(connection)["result"] if not each or "error" in each]
     if failed:
-        raise RuntimeError(f"the rows were refused: {failed[:3]}")
+        raise RuntimeError(f"the transaction was rejected: {failed[:3]}")
     wait = ["ovn-nbctl", f"--db={remotes}", f"--timeout={REALISED_S:.0f}", "--wait=hv", "sync"]
     subprocess.run(wait, check=True, timeout=REALISED_S + 10)
     print(time.perf_counter() - began)
 
 
 def measure(ports: int) -> None:
-    """Print the line of ours beside the peer's."""
+    """Measure Ovenbird and the peer, and print the result."""
     with lab() as made:
         api = LabApi(made)
         before = sum_of_terms(api)
@@ -133,7 +136,7 @@ def measure(ports: int) -> None:
 
 
 def measure_large(ports: int) -> None:
-    """Print the line of as many ports as a large cluster has."""
+    """Measure Ovenbird alone with the number of ports of a large cluster, and print the result."""
     with lab() as made:
         api = LabApi(made)
         before = sum_of_terms(api)
@@ -145,16 +148,16 @@ def measure_large(ports: int) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--ports", type=int, default=10_000, help="0: leave this line out")
-    parser.add_argument("--great", type=int, default=60_000, help="0: leave this line out")
+    parser.add_argument("--ports", type=int, default=10_000, help="ports in the comparison with the peer; 0 skips it")
+    parser.add_argument("--great", type=int, default=60_000, help="ports in the large run without a peer; 0 skips it")
     parser.add_argument("--rows", type=Path, help=argparse.SUPPRESS)
-    asked = parser.parse_args()
-    if asked.rows:
-        return write_rows(asked.rows)
-    if asked.ports:
-        measure(asked.ports)
-    if asked.great:
-        measure_large(asked.great)
+    args = parser.parse_args()
+    if args.rows:
+        return write_rows(args.rows)
+    if args.ports:
+        measure(args.ports)
+    if args.great:
+        measure_large(args.great)
 
 
 if __name__ == "__main__":

@@ -1,15 +1,16 @@
-"""What one scrape costs a central host of 100 hosts and 1,000 routers.
+"""Benchmark: cost of one metrics scrape on a central host, with 100 hosts and 1,000 routers.
 
-Databases, controller and API are real. No machine here carries 100 switches: the rows of the hosts, with BFD between
-each of them and each of four gateways, and the routers' bindings in SB are written by this benchmark. Every host
-has workloads behind every router, which is what SB says of routers on one external network.
+The databases, the controller and the API are real. One machine cannot run 100 switches, so the benchmark itself writes
+the hosts' rows (with BFD sessions between each host and each of four gateways) and the routers' SB bindings. Every host
+has workloads behind every router, which is how SB represents routers that share an external network.
 
-    ours   `GET /metrics`, each with a look of its own
-    peer   what an exporter has to read for the same numbers, by `ovsdb-client dump`; it judges and formats nothing
+    ours   `GET /metrics`, each time with a fresh snapshot.
+    peer   `ovsdb-client dump` of the tables that an exporter needs for the same metrics, without evaluating or
+           formatting them.
 
     .venv/bin/python -m bench.scrape [--hosts N] [--routers N] [--rounds N]
 
-Prints one JSON line: medians in milliseconds; `share` is ours in parts of the 15 s between two scrapes.
+Prints one JSON line with medians in milliseconds. `share` is ours as a fraction of the 15 s scrape interval.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ READ = {
 
 
 def cluster_of(count: int) -> Cluster:
-    """Return three central hosts, the gateways, and hosts with workloads for the rest."""
+    """Return a cluster of `count` hosts: three central hosts, the gateways, and compute hosts for the rest."""
     cluster = describe(3)
     hosts = list(cluster.centrals)
     for number in range(1, count - len(hosts) + 1):
@@ -101,7 +102,7 @@ async def measure(tier: Central, count: int, rounds: int) -> dict[str, Any]:
             peer.append(1000 * (time.perf_counter() - between_s))
     samples = [line for line in text.splitlines() if not line.startswith("#")]
     carried = sum(line.startswith("ovenbird_router_gateway_active") and line.endswith(" 1.0") for line in samples)
-    assert carried == count, f"only {carried} routers are told as carried"
+    assert carried == count, f"only {carried} routers are reported with an active gateway"
     medians = {"ours": round(statistics.median(ours)), "peer": round(statistics.median(peer))}
     return medians | {"ours_worst": round(max(ours)), "samples": len(samples), "kilobytes": len(text) // 1000}
 
@@ -111,12 +112,12 @@ def main() -> None:
     parser.add_argument("--hosts", type=int, default=100)
     parser.add_argument("--routers", type=int, default=1000)
     parser.add_argument("--rounds", type=int, default=20)
-    asked = parser.parse_args()
+    args = parser.parse_args()
     expect_many_objects()
-    with tempfile.TemporaryDirectory(prefix="scrape-") as name, Central(Path(name), cluster_of(asked.hosts)) as tier:
+    with tempfile.TemporaryDirectory(prefix="scrape-") as name, Central(Path(name), cluster_of(args.hosts)) as tier:
         tier.start_api()
-        found = asyncio.run(measure(tier, asked.routers, asked.rounds))
-    line = {"name": f"scrape {asked.hosts} hosts and {asked.routers} routers", "unit": "ms", **found}
+        found = asyncio.run(measure(tier, args.routers, args.rounds))
+    line = {"name": f"scrape {args.hosts} hosts and {args.routers} routers", "unit": "ms", **found}
     ratios = {"ratio": round(found["peer"] / found["ours"], 2), "share": round(found["ours"] / INTERVAL_MS, 3)}
     print_line(line | ratios, Goal("share", "<=", 0.05))
 

@@ -1,11 +1,11 @@
-"""What encrypted databases cost: the same declarations on two labs, one whose databases speak TLS and one of plain TCP.
+"""Benchmark: cost of TLS on the databases, by applying the same manifests to a TLS lab and a plain TCP lab.
 
-Each lab has three central nodes and no others. In each round both apply the same objects, then change one port again
-and again; the medians count.
+Each lab has only three central nodes. In each round both labs apply the same objects and then change one port
+repeatedly. The medians are reported.
 
     .venv/bin/python -m bench.tls [--ports N] [--rounds N] [--changes N]        (needs root)
 
-Prints two JSON lines; `ours` is with TLS, `peer` without, `ratio` ours / peer.
+Prints two JSON lines: `ours` is with TLS, `peer` is without, and `ratio` is ours / peer.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ GOAL = 1.3
 
 
 def time_apply(api: LabApi, text: str) -> float:
-    """Apply a text; return the seconds until NB holds it."""
+    """Apply a manifest and return the seconds until it is in NB."""
     began = time.perf_counter()
-    answer = api.post("/v1/apply", {"documents": [{"file": "", "text": text}]}, timeout_s=TIMEOUT_S)
-    waited = {"revision": answer["revision"], "timeout_s": TIMEOUT_S}
+    response = api.post("/v1/apply", {"documents": [{"file": "", "text": text}]}, timeout_s=TIMEOUT_S)
+    waited = {"revision": response["revision"], "timeout_s": TIMEOUT_S}
     report = api.post("/v1/wait", waited, timeout_s=TIMEOUT_S)
     if report["state"] != "done":
         raise RuntimeError(f"not in NB within {TIMEOUT_S:.0f} s: {report['detail']}")
@@ -40,7 +40,7 @@ def time_apply(api: LabApi, text: str) -> float:
 
 
 def measure(ports: int, changes: int, *, encrypted: bool) -> tuple[float, float]:
-    """Return the seconds of applying all ports, and the median of changing one."""
+    """Return the seconds to apply all ports, and the median seconds to change one."""
     name = f"tls-{os.getpid()}"
     nodes = [{"name": f"c{number}", "roles": ["central"]} for number in (1, 2, 3)]
     try:
@@ -60,12 +60,12 @@ def main() -> None:
     parser.add_argument("--ports", type=int, default=10_000)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--changes", type=int, default=30)
-    asked = parser.parse_args()
+    args = parser.parse_args()
     rounds = [
-        (measure(asked.ports, asked.changes, encrypted=True), measure(asked.ports, asked.changes, encrypted=False))
-        for _ in range(asked.rounds)
+        (measure(args.ports, args.changes, encrypted=True), measure(args.ports, args.changes, encrypted=False))
+        for _ in range(args.rounds)
     ]
-    objects = asked.ports + asked.ports // PORTS_PER_NETWORK
+    objects = args.ports + args.ports // PORTS_PER_NETWORK
     for at, what in enumerate((f"apply {objects} objects", "change one port")):
         ours, peer = (statistics.median(each[side][at] for each in rounds) for side in (0, 1))
         line = {"name": f"{what}, databases with TLS beside plain TCP", "unit": "s", "limit": None}

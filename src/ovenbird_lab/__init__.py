@@ -1,1 +1,4 @@
-"""Labs and drills: whole clusters on one machine, broken on purpose and measured. Only commands import it."""
+"""Labs and drills: complete clusters on one machine, with fault injection and measurement.
+
+Only the CLI imports this.
+"""

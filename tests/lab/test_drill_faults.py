@@ -1,4 +1,4 @@
-"""Faults of drills by their results: each bites, each heals, and none outlives its time limit or its runner."""
+"""Each drill fault takes effect, can be healed, and is cleaned up after its time limit or a killed runner."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ pytestmark = pytest.mark.lab
 
 _ports = itertools.count(30000)
 _SO_RCVBUFFORCE = 33
-"""socket(7): beyond the host's limit, for root."""
+"""socket(7): allows root to exceed the host's limit."""
 BURST = 50
-"""Datagrams that are sent at once: the kernel drops what comes while a thousand wait, from all labs together."""
+"""Datagrams per burst. The kernel drops packets when its backlog, shared by all labs, reaches 1000."""
 
 
 def inject(fault: Fault) -> Fault:
@@ -44,7 +44,7 @@ def inject(fault: Fault) -> Fault:
 
 
 def received(source: Node, target: Node, count: int, *, size: int = 100, port: int = 0) -> int:
-    """How many of so many datagrams get from one node to another; fewer than do if the machine is busy, never more."""
+    """Return how many of `count` datagrams arrive. A busy machine may lower the result, but never raises it."""
     port = port or next(_ports)
     assert target.spec is not None
     with (
@@ -63,12 +63,12 @@ def received(source: Node, target: Node, count: int, *, size: int = 100, port: i
 
 
 def all_arrive(source: Node, target: Node, count: int, *, size: int = 100) -> bool:
-    """Whether every one of so many datagrams gets there, soon: a busy machine may hold up or drop some of a burst."""
+    """Retry until all `count` datagrams arrive, because a busy machine may delay or drop part of a burst."""
     return eventually_sync(lambda: received(source, target, count, size=size) == count, within_s=30)
 
 
 def reaches(source: Node, target: Node) -> bool:
-    """Whether packets get there, soon: a neighbour that could not be found is only asked for again after a second."""
+    """Retry until a packet arrives, because failed neighbor resolution is retried only after a second."""
     return eventually_sync(lambda: received(source, target, 1) == 1, within_s=20)
 
 
@@ -85,7 +85,7 @@ def keeper_of(lab: Lab) -> Process | None:
 
 @pytest.fixture
 def northd(lab: Lab) -> Iterator[Node]:
-    """Node c1 with a process that holds the pid file of ovn-northd as the real one does."""
+    """Node c1 with a fake ovn-northd that locks the pid file like the real one."""
     node = lab.nodes["c1"]
     hold_pid_file(node, "ovn-northd")
     yield node
@@ -101,7 +101,7 @@ def test_noop_is_a_fault_that_does_nothing(lab: Lab) -> None:
     fault.heal()
 
 
-def test_a_fault_heals_itself_at_its_limit(lab: Lab) -> None:
+def test_fault_heals_automatically_at_its_time_limit(lab: Lab) -> None:
     c1, g1, _ = lab.nodes.values()
     fault = inject(make_fault(lab, "partition", ["g1"], limit_s=3))
     assert reaches(c1, g1)
@@ -109,7 +109,7 @@ def test_a_fault_heals_itself_at_its_limit(lab: Lab) -> None:
     eventually_sync(lambda: keeper_of(lab) is None, within_s=20)
 
 
-def test_a_healed_fault_needs_no_keeper_any_more(lab: Lab) -> None:
+def test_keeper_exits_after_the_fault_is_healed(lab: Lab) -> None:
     fault = inject(make_fault(lab, "partition", ["g1"], limit_s=60))
     keeper = keeper_of(lab)
     assert keeper is not None
@@ -136,14 +136,14 @@ def killed_runner(lab: Lab, limit_s: float) -> None:
     assert subprocess.run(command, timeout=90, check=False).returncode == -signal.SIGKILL
 
 
-def test_the_next_command_heals_what_a_killed_runner_left(lab: Lab) -> None:
+def test_next_command_heals_the_fault_of_a_killed_runner(lab: Lab) -> None:
     killed_runner(lab, 60)
     assert not lab.nodes["g1"].is_up
     assert [fault.describe() for fault in heal(Lab.open(lab.name, root=lab.file.root))] == ["power off of g1"]
     assert lab.nodes["g1"].is_up
 
 
-def test_what_a_killed_runner_left_heals_itself_at_its_limit(lab: Lab) -> None:
+def test_fault_of_a_killed_runner_heals_at_its_time_limit(lab: Lab) -> None:
     killed_runner(lab, 1)
     eventually_sync(lambda: lab.nodes["g1"].is_up and active(lab) == [], within_s=45)
 
@@ -158,7 +158,7 @@ def test_heal_does_not_need_the_keeper(lab: Lab) -> None:
     assert reaches(c1, g1)
 
 
-def test_a_crash_loop_kills_a_daemon_whenever_it_is_back(lab: Lab, northd: Node) -> None:
+def test_crash_loop_kills_the_daemon_after_each_restart(lab: Lab, northd: Node) -> None:
     first = northd.daemon("northd")
     script = (
         "import fcntl,time; open('/run/ovn/starts','a').write('.'); f=open('/run/ovn/ovn-northd.pid','w');"
@@ -170,7 +170,7 @@ def test_a_crash_loop_kills_a_daemon_whenever_it_is_back(lab: Lab, northd: Node)
     eventually_sync(lambda: not fault.is_active, within_s=45)
     assert not first.is_alive
     last = eventually_sync(lambda: northd.pids().get("ovn-northd"), within_s=30)
-    assert northd.path("/run/ovn/starts").read_text() == "...", "the first and two of these were killed"
+    assert northd.path("/run/ovn/starts").read_text() == "...", "the original process and two restarts were killed"
     assert last is not None
     assert last.is_alive
 
@@ -185,7 +185,7 @@ def test_a_healed_crash_loop_leaves_the_daemon_alone(lab: Lab, northd: Node) -> 
     assert back.is_alive
 
 
-def test_a_flapping_link_comes_and_goes_and_stays(lab: Lab) -> None:
+def test_link_flaps_the_given_number_of_times_and_ends_up(lab: Lab) -> None:
     node = lab.nodes["g1"]
     losses = node.path("/sys/class/net/eth1/carrier_down_count")
     before = int(losses.read_text())
@@ -195,7 +195,7 @@ def test_a_flapping_link_comes_and_goes_and_stays(lab: Lab) -> None:
     assert node.path("/sys/class/net/eth1/carrier").read_text() == "1\n"
 
 
-def test_loss_drops_about_that_share(lab: Lab) -> None:
+def test_loss_drops_about_the_given_percentage(lab: Lab) -> None:
     c1, g1, n1 = lab.nodes.values()
     fault = inject(make_fault(lab, "loss", ["g1"], percent=30, direction="out"))
     assert 550 <= received(g1, c1, 1000) <= 850
@@ -205,7 +205,7 @@ def test_loss_drops_about_that_share(lab: Lab) -> None:
     assert all_arrive(g1, c1, 200)
 
 
-def test_a_rate_lets_no_more_through(lab: Lab) -> None:
+def test_rate_limits_throughput(lab: Lab) -> None:
     c1, g1, _ = lab.nodes.values()
     fault = inject(make_fault(lab, "rate", ["g1"], kbit_per_s=800))
     start = time.monotonic()
@@ -217,7 +217,7 @@ def test_a_rate_lets_no_more_through(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("plane", ["control", "data"])
-def test_loss_and_rate_of_one_plane_bite(lab: Lab, plane: str) -> None:
+def test_loss_and_rate_can_be_limited_to_one_plane(lab: Lab, plane: str) -> None:
     c1, g1, _ = lab.nodes.values()
     inject(make_fault(lab, "loss", ["g1"], percent=50, plane=plane))
     inject(make_fault(lab, "rate", ["g1"], kbit_per_s=100, plane=plane))
@@ -253,16 +253,16 @@ def test_faults_of_different_kinds_at_once(lab: Lab, northd: Node) -> None:
     assert reaches(c1, n1)
 
 
-def test_of_two_faults_neither_is_injected_if_one_cannot_be(lab: Lab) -> None:
+def test_no_fault_is_injected_if_one_is_unavailable(lab: Lab) -> None:
     lab.power_off("n1")
-    with pytest.raises(Refused, match="off already"):
+    with pytest.raises(Refused, match="already off"):
         make_fault(lab, "power-off", ["g1", "n1"]).inject()
     assert lab.nodes["g1"].is_up
     assert active(lab) == []
 
 
-def test_nonsense_is_said(lab: Lab) -> None:
-    with pytest.raises(UserError, match="no fault earthquake"):
+def test_invalid_faults_are_rejected(lab: Lab) -> None:
+    with pytest.raises(UserError, match="unsupported fault earthquake"):
         make_fault(lab, "earthquake", ["g1"])
     with pytest.raises(UserError, match="colour"):
         make_fault(lab, "kill", ["g1"], colour="red")
@@ -272,7 +272,7 @@ def test_nonsense_is_said(lab: Lab) -> None:
         make_fault(lab, "loss", ["g1"], percent=200).inject()
 
 
-def test_down_ends_the_keeper_and_gives_the_volumes_back(root: Path) -> None:
+def test_down_stops_the_keeper_and_detaches_the_volumes(root: Path) -> None:
     made = Lab.create(small(unique_name()), agents=False, root=root)
     inject(make_fault(made, "power-off", ["g1"], limit_s=60))
     keeper = keeper_of(made)
@@ -294,7 +294,7 @@ def round_trip_ms(source: Node, address: str) -> float:
     return float(answer.rpartition("= ")[2].split("/")[0])
 
 
-def test_a_delay_holds_packets_up_and_loses_none(lab: Lab) -> None:
+def test_delay_adds_latency_without_loss(lab: Lab) -> None:
     c1, g1, n1 = lab.nodes.values()
     fault = inject(make_fault(lab, "delay", ["g1"], delay_ms=40))
     assert 80 <= round_trip_ms(c1, "10.99.0.2") < 250
@@ -309,7 +309,7 @@ def test_a_delay_holds_packets_up_and_loses_none(lab: Lab) -> None:
     assert received(g1, n1, 1) == 0
 
 
-def test_a_delay_lasts_over_a_power_cycle_and_heals(lab: Lab) -> None:
+def test_delay_persists_across_a_power_cycle_and_heals(lab: Lab) -> None:
     c1 = lab.nodes["c1"]
     fault = inject(make_fault(lab, "delay", ["g1"], delay_ms=30))
     lab.power_off("g1")
@@ -319,7 +319,7 @@ def test_a_delay_lasts_over_a_power_cycle_and_heals(lab: Lab) -> None:
     assert round_trip_ms(c1, "10.99.0.2") < 30
 
 
-def test_a_killed_keeper_leaves_a_delay_that_heals(lab: Lab) -> None:
+def test_delay_can_be_healed_after_the_keeper_is_killed(lab: Lab) -> None:
     c1 = lab.nodes["c1"]
     inject(make_fault(lab, "delay", ["g1"], delay_ms=30))
     keeper = keeper_of(lab)
@@ -331,7 +331,7 @@ def test_a_killed_keeper_leaves_a_delay_that_heals(lab: Lab) -> None:
     assert round_trip_ms(c1, "10.99.0.2") < 30
 
 
-def test_the_relay_adds_only_the_delay_it_was_told() -> None:
+def test_relay_adds_only_the_configured_delay() -> None:
     near, one = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     far, other = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     over = threading.Event()
@@ -360,7 +360,7 @@ def write(node: Node, path: str) -> None:
     node.run(["dd", "if=/dev/zero", f"of={path}", "bs=4096", "count=1", "conv=fsync"]).checked()
 
 
-def test_a_full_disk_takes_nothing_until_the_space_is_back(lab: Lab) -> None:
+def test_full_disk_rejects_writes_until_healed(lab: Lab) -> None:
     c1 = lab.nodes["c1"]
     write(c1, "/var/lib/ovn/before")
     fault = inject(make_fault(lab, "disk-full", ["c1"]))
@@ -368,7 +368,7 @@ def test_a_full_disk_takes_nothing_until_the_space_is_back(lab: Lab) -> None:
         with pytest.raises(OvenbirdError) as raised:
             write(c1, f"{directory}/during")
         assert "No space left" in raised.value.evidence
-    assert c1.run(["cmp", "-n", "4096", "/var/lib/ovn/before", "/dev/zero"]).ok, "what was there is still there"
+    assert c1.run(["cmp", "-n", "4096", "/var/lib/ovn/before", "/dev/zero"]).ok, "existing data is intact"
     write(c1, "/var/log/ovn/during")
     fault.heal()
     write(c1, "/var/lib/ovn/after")
@@ -387,7 +387,7 @@ def test_a_central_node_keeps_its_volume_over_power_cycles(lab: Lab) -> None:
 def test_a_volume_that_is_still_in_use_is_not_mounted_twice(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(boot, "_BOOT_TIMEOUT_S", 0.5)
     c1 = lab.nodes["c1"]
-    held = os.open(c1.path("/var/lib/ovn"), os.O_RDONLY)  # as any process of the machine that looks into the node
+    held = os.open(c1.path("/var/lib/ovn"), os.O_RDONLY)  # like any host process with an open file in the node
     try:
         lab.power_off("c1")
         with pytest.raises(Timeout, match=r"volume\.img is still in use"):
@@ -398,6 +398,6 @@ def test_a_volume_that_is_still_in_use_is_not_mounted_twice(lab: Lab, monkeypatc
     assert lab.power_on("c1")
 
 
-def test_only_a_disk_of_its_own_can_be_full(lab: Lab) -> None:
+def test_disk_full_requires_a_dedicated_volume(lab: Lab) -> None:
     with pytest.raises(Refused, match="host's own file system"):
         make_fault(lab, "disk-full", ["g1"]).inject()

@@ -1,4 +1,4 @@
-"""Faults of real daemons: three central nodes with agents, and what their RAFT databases make of each fault."""
+"""Faults of real daemons: how the Raft databases of three central nodes with agents react to each fault."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ def central(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 
 
 @pytest.fixture
-def whole(central: Lab) -> Iterator[Lab]:
-    """The lab with every NB member in service, and a leader."""
+def healthy(central: Lab) -> Iterator[Lab]:
+    """The lab with every NB member serving, and with NB and SB leaders."""
     eventually_sync(lambda: all(serves(central, node) for node in central.nodes), within_s=120)
     eventually_sync(lambda: leader(central) and leader(central, "sb"), within_s=60)
     yield central
@@ -60,12 +60,12 @@ def follower(lab: Lab, daemon: str = "nb") -> str:
 
 
 def writes(lab: Lab, node: str, text: str = "x", *, daemon: str = "nb") -> bool:
-    """Whether a write through the member's own socket is done, soon: an election may be under way."""
+    """Retry a write through the member's local socket until it succeeds, since an election may be in progress."""
     return eventually_sync(lambda: write(lab, node, text, daemon=daemon), within_s=60)
 
 
 def write(lab: Lab, node: str, text: str = "x", *, daemon: str = "nb") -> bool:
-    """Whether a write through the member's own socket is done within two seconds."""
+    """Return whether a write through the member's local socket succeeds within two seconds."""
     words = [f"ovn-{daemon}ctl", "--no-leader-only", "--timeout=2", "set", f"{daemon.upper()}_Global", "."]
     return lab.node(node).run([*words, f"external_ids:drill={text}"], timeout_s=10).ok
 
@@ -76,128 +76,128 @@ def inject(fault: Fault) -> Fault:
     return fault
 
 
-def test_an_orderly_end_is_followed_by_a_new_start(whole: Lab) -> None:
-    node = follower(whole)
-    before = whole.node(node).daemon("nb")
-    inject(make_fault(whole, "exit", [node], daemon="nb"))
+def test_daemon_is_restarted_after_a_graceful_exit(healthy: Lab) -> None:
+    node = follower(healthy)
+    before = healthy.node(node).daemon("nb")
+    inject(make_fault(healthy, "exit", [node], daemon="nb"))
     assert not before.is_alive
-    eventually_sync(lambda: serves(whole, node), within_s=60)
-    assert active(whole) == [], "nothing to heal"
+    eventually_sync(lambda: serves(healthy, node), within_s=60)
+    assert active(healthy) == [], "nothing to heal"
 
 
-def test_a_killed_agent_is_started_by_heal(whole: Lab) -> None:
-    node = follower(whole)
-    fault = inject(make_fault(whole, "kill", [node], daemon="agent"))
-    assert "agent" not in whole.node(node).pids()
+def test_a_killed_agent_is_started_by_heal(healthy: Lab) -> None:
+    node = follower(healthy)
+    fault = inject(make_fault(healthy, "kill", [node], daemon="agent"))
+    assert "agent" not in healthy.node(node).pids()
     fault.heal()
-    eventually_sync(lambda: "agent" in whole.node(node).pids(), within_s=40)
+    eventually_sync(lambda: "agent" in healthy.node(node).pids(), within_s=40)
 
 
-def test_a_full_disk_stops_the_leader_from_writing(whole: Lab) -> None:
-    old = leader(whole)
-    fault = inject(make_fault(whole, "disk-full", [old]))
-    other = next(node for node in whole.nodes if node != old)
-    # The last block of the file may still have room for a record or two.
-    eventually_sync(lambda: write(whole, other, "y" * 5000) and not serves(whole, old), within_s=80)
-    eventually_sync(lambda: leader(whole) not in ("", old), within_s=60)
-    assert writes(whole, other)
+def test_a_full_disk_stops_the_leader_from_writing(healthy: Lab) -> None:
+    old = leader(healthy)
+    fault = inject(make_fault(healthy, "disk-full", [old]))
+    other = next(node for node in healthy.nodes if node != old)
+    # The file's last block may still have space for a record or two.
+    eventually_sync(lambda: write(healthy, other, "y" * 5000) and not serves(healthy, old), within_s=80)
+    eventually_sync(lambda: leader(healthy) not in ("", old), within_s=60)
+    assert writes(healthy, other)
     fault.heal()
-    eventually_sync(lambda: serves(whole, old), within_s=80)
+    eventually_sync(lambda: serves(healthy, old), within_s=80)
 
 
 @pytest.mark.parametrize("how", ["truncate", "bit-flip", "old-copy"])
-def test_a_member_recovers_from_a_damaged_log(whole: Lab, how: str) -> None:
-    node = follower(whole)
+def test_a_member_recovers_from_a_damaged_log(healthy: Lab, how: str) -> None:
+    node = follower(healthy)
     for number in range(12):
-        assert writes(whole, node, f"{how}-{number}")
-    before = whole.node(node).daemon("nb")
-    fault = inject(make_fault(whole, "db-damage", [node], daemon="nb", how=how))
+        assert writes(healthy, node, f"{how}-{number}")
+    before = healthy.node(node).daemon("nb")
+    fault = inject(make_fault(healthy, "db-damage", [node], daemon="nb", how=how))
     assert not before.is_alive
-    eventually_sync(lambda: serves(whole, node), within_s=80)
-    recovered = whole.node(node).daemon("nb")
+    eventually_sync(lambda: serves(healthy, node), within_s=80)
+    recovered = healthy.node(node).daemon("nb")
     fault.heal()
-    assert recovered.is_alive, "a member that has recovered keeps its newer file"
-    assert writes(whole, node)
+    assert recovered.is_alive, "a recovered member keeps its newer file"
+    assert writes(healthy, node)
 
 
-def test_an_empty_file_is_of_no_use_until_the_original_is_back(whole: Lab) -> None:
-    node = follower(whole)
-    known = status(whole, node)
+def test_member_with_an_emptied_file_is_down_until_the_original_is_restored(healthy: Lab) -> None:
+    node = follower(healthy)
+    known = status(healthy, node)
     assert known is not None
-    fault = inject(make_fault(whole, "db-damage", [node], daemon="nb", how="empty"))
-    file = whole.node(node).path("/var/lib/ovn/ovnnb_db.db")
+    fault = inject(make_fault(healthy, "db-damage", [node], daemon="nb", how="empty"))
+    file = healthy.node(node).path("/var/lib/ovn/ovnnb_db.db")
     assert file.stat().st_size == 0
-    assert not serves(whole, node)
+    assert not serves(healthy, node)
     fault.heal()
-    eventually_sync(lambda: serves(whole, node), within_s=80)
-    again = status(whole, node)
+    eventually_sync(lambda: serves(healthy, node), within_s=80)
+    again = status(healthy, node)
     assert again is not None
     assert again.sid == known.sid
     assert not list(file.parent.glob("*.whole"))
 
 
-def test_a_member_without_raft_messages_loses_its_place(whole: Lab) -> None:
-    old = leader(whole)
-    fault = inject(make_fault(whole, "raft-failpoint", [old], daemon="nb", scenario="stop-raft-rpc"))
-    # It goes on calling itself leader for a while: nobody can tell it otherwise.
-    eventually_sync(lambda: leader(whole) not in ("", old), within_s=80)
-    with pytest.raises(Refused, match="engaged in it already"):
-        make_fault(whole, "raft-failpoint", [old], daemon="nb", scenario="stop-raft-rpc").inject()
+def test_leader_that_stops_raft_rpcs_loses_leadership(healthy: Lab) -> None:
+    old = leader(healthy)
+    fault = inject(make_fault(healthy, "raft-failpoint", [old], daemon="nb", scenario="stop-raft-rpc"))
+    # It still reports itself as leader for a while, because it receives no messages.
+    eventually_sync(lambda: leader(healthy) not in ("", old), within_s=80)
+    with pytest.raises(Refused, match="already has a failpoint"):
+        make_fault(healthy, "raft-failpoint", [old], daemon="nb", scenario="stop-raft-rpc").inject()
     fault.heal()
-    eventually_sync(lambda: serves(whole, old), within_s=80)
+    eventually_sync(lambda: serves(healthy, old), within_s=80)
 
 
-def test_a_crash_failpoint_ends_the_server_at_its_step(whole: Lab) -> None:
-    node = follower(whole, "sb")
-    victim = whole.node(node).daemon("sb")
+def test_crash_failpoint_kills_the_server_at_its_step(healthy: Lab) -> None:
+    node = follower(healthy, "sb")
+    victim = healthy.node(node).daemon("sb")
     scenario = "crash-after-receiving-append-request-update"
-    fault = inject(make_fault(whole, "raft-failpoint", [node], daemon="sb", scenario=scenario))
-    assert writes(whole, next(other for other in whole.nodes if other != node), daemon="sb")
+    fault = inject(make_fault(healthy, "raft-failpoint", [node], daemon="sb", scenario=scenario))
+    assert writes(healthy, next(other for other in healthy.nodes if other != node), daemon="sb")
     assert victim.wait_gone(timeout_s=40)
     fault.heal()
-    eventually_sync(lambda: serves(whole, node, "sb"), within_s=100)
+    eventually_sync(lambda: serves(healthy, node, "sb"), within_s=100)
 
 
-def test_a_stopped_member_goes_on_at_the_limit(whole: Lab) -> None:
-    node = follower(whole)
-    fault = inject(make_fault(whole, "stop", [node], daemon="nb", limit_s=4))
-    victim = whole.node(node).daemon("nb")
+def test_stopped_member_resumes_at_the_time_limit(healthy: Lab) -> None:
+    node = follower(healthy)
+    fault = inject(make_fault(healthy, "stop", [node], daemon="nb", limit_s=4))
+    victim = healthy.node(node).daemon("nb")
     eventually_sync(lambda: victim.state not in ("", "T"), within_s=40)
     eventually_sync(lambda: not fault.is_active, within_s=20)
 
 
-def test_a_crash_loop_kills_what_the_agent_starts_again(whole: Lab) -> None:
-    log = whole.node("c1").logs()["agent"]
-    fault = inject(make_fault(whole, "crash-loop", ["c1"], daemon="northd", times=3))
+def test_crash_loop_kills_each_process_that_the_agent_restarts(healthy: Lab) -> None:
+    log = healthy.node("c1").logs()["agent"]
+    fault = inject(make_fault(healthy, "crash-loop", ["c1"], daemon="northd", times=3))
     eventually_sync(lambda: not fault.is_active, within_s=80)
-    eventually_sync(lambda: "ovn-northd" in whole.node("c1").pids(), within_s=80)
-    told = [json.loads(line) for line in log.read_text().splitlines() if '"ovn-northd"' in line]
-    # One that was killed before it had finished its start did not die as a daemon: its start failed. Both may be told.
-    ends = [one for one in told if one["event"] in (DAEMON_DIED, DAEMON_START_FAILED)]
+    eventually_sync(lambda: "ovn-northd" in healthy.node("c1").pids(), within_s=80)
+    events = [json.loads(line) for line in log.read_text().splitlines() if '"ovn-northd"' in line]
+    # A process that is killed during startup is logged as a failed start, not as a death. Either event may occur.
+    ends = [one for one in events if one["event"] in (DAEMON_DIED, DAEMON_START_FAILED)]
     assert 2 <= len(ends) <= 3
 
 
-def test_a_clock_jump_needs_its_library_and_changes_what_the_agent_sees(whole: Lab) -> None:
-    fault = make_fault(whole, "clock-jump", ["c3"], offset_s=-7200)
+def test_a_clock_jump_needs_its_library_and_changes_what_the_agent_sees(healthy: Lab) -> None:
+    fault = make_fault(healthy, "clock-jump", ["c3"], offset_s=-7200)
     if library() is None:
         with pytest.raises(Refused, match="libfaketime"):
             fault.inject()
         return
     inject(fault)
-    servers = whole.node("c3").daemon("nb")
+    servers = healthy.node("c3").daemon("nb")
     fault.heal()
-    sane = make_fault(whole, "clock-jump", ["c3"], offset_s=-7200)
-    eventually_sync(lambda: "agent" in whole.node("c3").pids(), within_s=40)
+    sane = make_fault(healthy, "clock-jump", ["c3"], offset_s=-7200)
+    eventually_sync(lambda: "agent" in healthy.node("c3").pids(), within_s=40)
     assert isinstance(sane, ClockJump)
     assert not sane.took_effect()
-    assert servers.is_alive, "daemons outlive the agent, and these never saw the other time"
+    assert servers.is_alive, "daemons outlive the agent, and these never had the shifted clock"
 
 
-def test_nonsense_is_said(whole: Lab) -> None:
-    with pytest.raises(UserError, match="northd serves no RAFT database"):
-        make_fault(whole, "db-damage", ["c1"], daemon="northd").inject()
-    with pytest.raises(UserError, match="no failpoint sneeze"):
-        make_fault(whole, "raft-failpoint", ["c1"], daemon="nb", scenario="sneeze").inject()
+def test_invalid_faults_are_rejected(healthy: Lab) -> None:
+    with pytest.raises(UserError, match="northd serves no Raft database"):
+        make_fault(healthy, "db-damage", ["c1"], daemon="northd").inject()
+    with pytest.raises(UserError, match="unknown failpoint sneeze"):
+        make_fault(healthy, "raft-failpoint", ["c1"], daemon="nb", scenario="sneeze").inject()
     with pytest.raises(Refused, match="has only"):
-        make_fault(whole, "db-damage", ["c1"], daemon="nb", how="old-copy", amount=100_000).inject()
-    assert whole.node("c1").daemon("nb").signal(signal.SIGCONT)
+        make_fault(healthy, "db-damage", ["c1"], daemon="nb", how="old-copy", amount=100_000).inject()
+    assert healthy.node("c1").daemon("nb").signal(signal.SIGCONT)

@@ -1,4 +1,4 @@
-"""Safe drills on a live cluster: a lab's node in the part of a real host, told nothing of being in a lab."""
+"""Safe drills on a live cluster, using a lab node that acts as a real host and is unaware of the lab."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ spec: {network: blue, address: 192.168.1.12}
 """
 REPORTS = "/tmp/reports"
 TRIES = 3
-"""A run on a machine that is too busy is invalid, or fails by its limits: it says so and is run again."""
+"""On a very busy machine a run can be invalid or exceed its limits, so it is retried."""
 
 
 @dataclass
@@ -63,25 +63,25 @@ class Live:
     api: Client
 
     def drill(self, *words: str) -> tuple[int, dict[str, Any], str]:
-        """Run `ovenbird drill` on the host; return exit code, what it printed as JSON, and stderr."""
+        """Run `ovenbird drill` on the host, and return its exit status, its parsed JSON output and its stderr."""
         done = self.host.run([*PROGRAM, "drill", *words], timeout_s=150)
         return done.status, json.loads(done.stdout or "{}"), done.stderr
 
     def measured(self, *words: str) -> dict[str, Any]:
-        """Run a drill until a run passes; return what it measured."""
+        """Run a drill until it passes, and return its result."""
         return self.run(*words, until=(0,))
 
     def run(self, *words: str, until: tuple[int, ...]) -> dict[str, Any]:
-        """Run a drill on a healthy cluster until it ends with one of these exit codes; return what it measured."""
+        """Run a drill on a healthy cluster until it exits with one of these statuses, and return its result."""
         for _attempt in range(TRIES):
             eventually_sync(lambda: self.api.get("/v1/status")["verdict"] == "healthy", within_s=120)
-            status, data, said = self.drill("run", *words, "--live", "--reports", REPORTS, "-o", "json")
+            status, data, stderr = self.drill("run", *words, "--live", "--reports", REPORTS, "-o", "json")
             if status in until:
                 return data
-        raise AssertionError((status, data, said))
+        raise AssertionError((status, data, stderr))
 
     def declared(self) -> Any:
-        """Everything that is declared or attached."""
+        """Return all declared objects and attachments."""
         return self.api.get("/v1/objects"), self.api.get("/v1/attachments")
 
     def gateway(self, name: str) -> dict[str, Any]:
@@ -101,8 +101,8 @@ def live() -> Iterator[Live]:
             api.post("/v1/attachments", {"port": port, "node": node, "spec": spec})
 
         def attached() -> bool:
-            told = api.get("/v1/attachments")["attachments"]
-            return [(one["status"] or {}).get("state") for one in told] == ["attached", "attached"]
+            attachments = api.get("/v1/attachments")["attachments"]
+            return [(one["status"] or {}).get("state") for one in attachments] == ["attached", "attached"]
 
         eventually_sync(attached, within_s=120)
         eventually_sync(lambda: api.get("/v1/status")["verdict"] == "healthy", within_s=120)
@@ -112,16 +112,16 @@ def live() -> Iterator[Live]:
         remove(name)
 
 
-def test_noop_measures_what_this_hosts_workloads_reach_and_changes_nothing(live: Live) -> None:
+def test_noop_measures_the_local_workloads_and_changes_nothing(live: Live) -> None:
     before = live.declared()
-    found = live.run("noop", until=(0, 1))  # a busy machine misses its limits
+    found = live.run("noop", until=(0, 1))  # a busy machine may exceed the limits
     assert found["streams"].keys() == {"vm1-outside", "vm1-vm2"}
     assert all(one["sent"] > 500 for one in found["streams"].values())
     assert found["outage_ms"] > 0
     assert live.declared() == before
 
 
-def test_ovn_controller_is_restarted_and_no_packet_waits_for_it(live: Live) -> None:
+def test_ovn_controller_restart_causes_no_outage(live: Live) -> None:
     before = live.host.daemon("ovn-controller")
     found = live.measured("ovn-controller-restart", "--stream", "vm1=192.168.1.12")
     assert found["streams"].keys() == {"vm1-192.168.1.12"}
@@ -129,47 +129,47 @@ def test_ovn_controller_is_restarted_and_no_packet_waits_for_it(live: Live) -> N
     assert live.host.daemon("ovn-controller") != before
 
 
-def test_a_gateway_is_drained_and_carries_again_what_it_carried(live: Live) -> None:
-    carrier = live.api.get("/v1/gateways")["routers"][0]["active"]
+def test_drained_gateway_gets_its_router_back(live: Live) -> None:
+    active_gateway = live.api.get("/v1/gateways")["routers"][0]["active"]
     found = live.run("gateway-drain", until=(0, 1))
     moved = [moment["what"] for moment in found["timeline"] if moment["kind"] == "gateway.claimed"]
-    assert moved[0] == moved[-1] == f"{carrier} carries r1"
+    assert moved[0] == moved[-1] == f"r1 is active on {active_gateway}"
     assert len(set(moved)) > 1
-    assert live.gateway(carrier)["carries"] == ["r1"]
-    assert not live.gateway(carrier)["drained"]
+    assert live.gateway(active_gateway)["carries"] == ["r1"]
+    assert not live.gateway(active_gateway)["drained"]
 
 
-def test_a_gateway_is_given_back_when_its_drill_is_killed(live: Live) -> None:
-    carrier = live.api.get("/v1/gateways")["routers"][0]["active"]
+def test_gateway_is_undrained_when_the_drill_is_killed(live: Live) -> None:
+    active_gateway = live.api.get("/v1/gateways")["routers"][0]["active"]
     words = [*PROGRAM, "drill", "run", "gateway-drain", "--live", "--reports", REPORTS]
     with live.host.popen(
         ["sh", "-c", 'echo $$; exec "$@"', "sh", *words], stdout=subprocess.PIPE, start_new_session=True
     ) as running:
         assert running.stdout is not None
         inner = int(running.stdout.readline())
-        eventually_sync(lambda: live.gateway(carrier)["drained"], within_s=120, every_s=0.02)
+        eventually_sync(lambda: live.gateway(active_gateway)["drained"], within_s=120, every_s=0.02)
         process = by_inner_pid(live.host.require_init(), inner)
         assert process is not None
         assert process.signal(signal.SIGKILL)
-        eventually_sync(lambda: not live.gateway(carrier)["drained"], within_s=180)
+        eventually_sync(lambda: not live.gateway(active_gateway)["drained"], within_s=180)
         os.killpg(running.pid, signal.SIGKILL)
-    eventually_sync(lambda: live.gateway(carrier)["carries"] == ["r1"], within_s=120)
+    eventually_sync(lambda: live.gateway(active_gateway)["carries"] == ["r1"], within_s=120)
     eventually_sync(lambda: live.api.get("/v1/status")["verdict"] == "healthy", within_s=120)
 
 
-def test_what_is_not_safe_is_refused_with_the_reason(live: Live) -> None:
+def test_unsafe_drills_are_refused_with_a_reason(live: Live) -> None:
     eventually_sync(lambda: live.api.get("/v1/status")["verdict"] == "healthy", within_s=120)
-    status, found, _said = live.drill("run", "gateway-crash", "--live", "-o", "json")
+    status, found, _stderr = live.drill("run", "gateway-crash", "--live", "-o", "json")
     assert (status, found["error"]["code"]) == (3, "not_safe_live")
     assert "kill -9" in found["error"]["message"]
-    status, found, _said = live.drill("run", "noop", "--live", "--stream", "vm1=10.9.9.9", "-o", "json")
+    status, found, _stderr = live.drill("run", "noop", "--live", "--stream", "vm1=10.9.9.9", "-o", "json")
     assert (status, found["error"]["code"]) == (3, "silent_streams")
-    status, found, _said = live.drill("run", "noop", "--live", "--stream", "vm9=10.9.9.9", "-o", "json")
+    status, found, _stderr = live.drill("run", "noop", "--live", "--stream", "vm9=10.9.9.9", "-o", "json")
     assert (status, found["error"]["subject"]) == (2, "vm9")
     live.api.post("/v1/gateways/drain", {"node": "a2"})
     try:
-        status, found, _said = live.drill("run", "gateway-drain", "--live", "--gateway", "a2", "-o", "json")
+        status, found, _stderr = live.drill("run", "gateway-drain", "--live", "--gateway", "a2", "-o", "json")
         assert (status, found["error"]["code"]) == (3, "unsafe_now")
-        assert "drained already" in found["error"]["message"]
+        assert "already drained" in found["error"]["message"]
     finally:
         live.api.post("/v1/gateways/undrain", {"node": "a2"})

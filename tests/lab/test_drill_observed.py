@@ -1,4 +1,4 @@
-"""A whole cluster under a drill's load and observers: what they see of a killed NB leader and a killed gateway."""
+"""A complete cluster under a drill's load and observers, with the NB leader and then the active gateway killed."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ STREAMS = ("east-west", "east-west-udp", "east-west-routed-tcp", "snat", "snat-t
 ALONE_NS = 2_000_000_000
 ANNOUNCED = ("ovsdb-server-nb: ", "ovs-vswitchd: ", *PEER_LOST)
 OVERLAP_MS = 6000.0
-"""How long two gateways may answer on a machine that is several times slower; a drill holds them to less."""
+"""How long two gateways may answer ARP on a machine that is several times slower. Real drills use a lower limit."""
 
 
 @dataclass
@@ -58,7 +58,7 @@ class Setup:
 
 @pytest.fixture(scope="module")
 def setup(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Setup]:
-    """Three central nodes, two gateways, two compute nodes, with the testbed set."""
+    """Three central, two gateway and two compute nodes, with a prepared testbed."""
     name, root = unique_name(), tmp_path_factory.mktemp("labs")
     try:
         lab = Lab.create(sized(name, central=3, gateways=2, computes=2), root=root)
@@ -84,13 +84,13 @@ def answers(events: list[Event], address: str) -> str:
 
 
 def answers_alone(events: list[Event], address: str) -> str:
-    """Who answers, and nobody else for a while."""
+    """Return the ARP responder for an address if it has been the only one for a while, otherwise ""."""
     found = of_kind(events, ARP_ANSWERED, address)
     return answers(events, address) if found and time.time_ns() - found[-1].at_ns > ALONE_NS else ""
 
 
-async def broken(setup: Setup) -> RunRecord:
-    """Kill the NB leader, then the active gateway's switch, under load; return all that was seen."""
+async def run_failures(setup: Setup) -> RunRecord:
+    """Under load, kill the NB leader and then the active gateway's ovs-vswitchd, and return the run record."""
     lab, address = setup.lab, setup.testbed.router_address
     started_ns = time.time_ns()
     streams = [stream for stream in testbeds.streams(setup.testbed) if stream.name in STREAMS]
@@ -105,14 +105,14 @@ async def broken(setup: Setup) -> RunRecord:
             killed_ns = time.time_ns()
             assert lab.node(first).daemon("nb").signal(signal.SIGKILL)
             await eventually(lambda: leader(observers.events, "nb")[1] > term, within_s=60)
-            # ovn-northd looks for the new leader for some seconds, and until it has found it a gateway that returns
-            # takes back at once what it had.
+            # ovn-northd needs a few seconds to find the new leader. Until then, a returning gateway would reclaim its
+            # router immediately.
             realised = {"revision": None, "timeout_s": 60}
             assert (await asyncio.to_thread(setup.api.post, "/v1/wait", realised, timeout_s=70))["state"] == "done"
             before = answers(observers.events, address)
             assert lab.node(before).daemon("vswitchd").signal(signal.SIGKILL)
             await eventually(lambda: answers(observers.events, address) not in ("", before), within_s=60)
-            # On its way home both gateways answer for a moment.
+            # During the failback, both gateways answer briefly.
             await eventually(lambda: answers_alone(observers.events, address) == before, within_s=40)
             await asyncio.to_thread(kill_probe, load, "n2", setup.testbed)
             ended_ns = time.time_ns()
@@ -136,7 +136,7 @@ async def broken(setup: Setup) -> RunRecord:
 
 
 def kill_probe(load: Load, node: str, testbed: Testbed) -> None:
-    """End the probe in a workload as the loss of its node would, and wait until another has taken over."""
+    """Kill a workload's probe as a node failure would, and wait until the restarted probe is working."""
     place = next(place for place in load.pids() if place.node == node and place.workload == testbeds.DISTRIBUTED_PORT)
     pid = load.pids()[place]
     os.killpg(pid, signal.SIGKILL)
@@ -147,26 +147,26 @@ def kill_probe(load: Load, node: str, testbed: Testbed) -> None:
     )
 
 
-def test_what_is_seen_of_a_lost_leader_and_a_lost_gateway(setup: Setup) -> None:
-    record = asyncio.run(broken(setup))
+def test_observers_record_a_leader_failure_and_a_gateway_failure(setup: Setup) -> None:
+    record = asyncio.run(run_failures(setup))
     events = list(record.timeline)
     first, gateway = record.meta.windows[0].targets
 
-    # RAFT: the killed member is seen to go, another to lead in a later term, and the agent's new process.
+    # Raft: the killed member disappears, another becomes leader in a later term, and the agent restarts the server.
     led = [event.data for event in of_kind(events, ROLE_CHANGED, "nb@") if event.data["role"] == "leader"]
     assert len({each["term"] for each in led}) == len({(each["node"], each["term"]) for each in led}) >= 2
     roles = [event.data["role"] for event in of_kind(events, ROLE_CHANGED, f"nb@{first}")]
-    # On a busy machine it may be seen to be away, to stand, or to be elected once more before the end.
+    # On a busy machine it may also appear as unknown or candidate, or be re-elected before the end.
     assert roles[0] == "leader"
     assert "follower" in roles[1:]
     assert len([event for event in of_kind(events, DAEMON_CHANGED, f"{first}/ovnnb_db") if event.data["pid"]]) == 2
 
-    # Gateways: who answered moved away and back, at the port of the switch where it is.
+    # Gateways: the ARP responder fails over and back, each seen on its own switch port.
     moves = of_kind(events, ARP_ANSWERED, setup.testbed.router_address)
     assert {event.data["port"] for event in moves} == {"x-g1", "x-g2"}
     assert moves[-1].data["node"] == gateway == record.final.answers[setup.testbed.router_address]
 
-    # Writes and reads: all acknowledged ones are there, and NB had each.
+    # Writes and reads: every acknowledged write is present and reached NB.
     acked = [write for write in record.writes if write.outcome == "acked"]
     assert len(acked) > 20
     assert record.final.objects is not None
@@ -176,7 +176,7 @@ def test_what_is_seen_of_a_lost_leader_and_a_lost_gateway(setup: Setup) -> None:
     assert streams.keys() == {*STREAMS, "read"}
     assert len(streams["read"].received) > 20
 
-    # Traffic: the probe that died left its record and its successor went on; what it answered was interrupted.
+    # Traffic: the killed probe's record is kept and its replacement continues; its connection was interrupted.
     generations = {seq // 10_000_000 for seq, _at in streams["east-west-routed-tcp"].sent}
     assert generations == {0}
     assert streams["east-west-routed-tcp"].breaks, "the other end of its connection was killed"
@@ -189,20 +189,20 @@ def test_what_is_seen_of_a_lost_leader_and_a_lost_gateway(setup: Setup) -> None:
 
 
 def queues(node: Node) -> list[int]:
-    """Return the size of every queue that a node's switch reads packets from, bytes as the kernel counts them."""
+    """Return the receive queue size of each packet socket of a node's switch, in bytes as the kernel counts them."""
     return [int(size) for size in re.findall(r"skmem:\(r\d+,rb(\d+)", node.run(queue_drops.COMMAND).stdout)]
 
 
-def test_switches_are_given_queues_that_take_a_burst(setup: Setup) -> None:
-    deepened = switch_queues.enlarge_queues(setup.lab)
-    assert deepened.keys() == {"g1", "g2", "n1", "n2"}
-    for name, count in deepened.items():
+def test_switch_queues_are_enlarged(setup: Setup) -> None:
+    enlarged = switch_queues.enlarge_queues(setup.lab)
+    assert enlarged.keys() == {"g1", "g2", "n1", "n2"}
+    for name, count in enlarged.items():
         large = [size for size in queues(setup.lab.node(name)) if size >= switch_queues.QUEUE_BYTES]
         assert len(large) == count >= 2, name
 
 
-def test_a_write_that_goes_missing_is_caught(setup: Setup) -> None:
-    """The planted bug: somebody takes away what was acknowledged, in the declared state itself."""
+def test_lost_write_is_detected(setup: Setup) -> None:
+    """Inject a bug: delete an acknowledged write from the desired state."""
     with Load(setup.lab, [], 20.0, reads_per_s=0) as load:
         eventually_sync(lambda: load.writer is not None and len(load.writer.writes()) >= 5, within_s=80)
         _records, writes = load.stop()
@@ -221,7 +221,7 @@ def test_a_write_that_goes_missing_is_caught(setup: Setup) -> None:
     )
     record = RunRecord(meta=meta, writes=writes, final=replace(final, members={}))
     found = [violation for violation in check(record) if violation.invariant == "no-lost-write"]
-    assert [violation.what for violation in found] == [f"write {victim.number} was acknowledged and is lost"]
+    assert [violation.what for violation in found] == [f"write {victim.number} was acknowledged but is lost"]
 
 
 def test_nothing_is_left_behind(setup: Setup) -> None:

@@ -1,7 +1,7 @@
-"""What drills of gateways measure, from real packets.
+"""Gateway drills measured with real packets.
 
-It has as few hosts as gateways' drills need: all share this machine, whose own host takes a processor away for a tenth
-of a second now and then while both are busy, and a run with such a gap proves nothing.
+The lab has the minimum number of hosts for these drills. All hosts share this machine, and when both CPUs are busy the
+hypervisor occasionally withholds one for 100 ms, which makes a run invalid.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ nodes:
 PUBLIC = DECLARED.partition("---")[0]
 
 TRIES = 3
-"""A run on a machine that is too busy is invalid: it says so and is run again."""
+"""On a very busy machine a run can be invalid, so it is retried."""
 
 
 @pytest.fixture(scope="module")
@@ -62,13 +62,13 @@ def breakable(few: Site) -> Iterator[Site]:
 
 
 SLOW = re.compile(r"an outage of \d+ ms, the limit is|both answered for \S+ for \d{1,4} ms")
-"""What a run on a slow machine may fail by: a limit of time. Drills, not tests, hold the figures."""
+"""Time limits that a run may exceed on a slow machine. Drills enforce these limits, not tests."""
 BUSY = re.compile(r"this machine is too busy|of requests were answered before the fault")
-"""What makes a run on a very busy one invalid: it has measured all the same."""
+"""Reasons that make a run invalid on a very busy machine. Such a run still has per-stream measurements."""
 
 
-def drilled(site: Site, name: str, reports: Path, *options: str) -> Done:
-    """Run a drill, again while it proves nothing; it must not fail but by a limit of time."""
+def run_drill(site: Site, name: str, reports: Path, *options: str) -> Done:
+    """Run a drill, retrying while it is invalid. The only tolerated failure is an exceeded time limit."""
     for _attempt in range(TRIES):
         words = ("drill", "run", name, "-o", "json", "--retries", "0", "--reports", str(reports), *options)
         done = site.cli(*words, timeout_s=240)
@@ -84,30 +84,30 @@ def drilled(site: Site, name: str, reports: Path, *options: str) -> Done:
     return done
 
 
-def felt_ms(found: dict, figure: str = "outage_ms") -> float:
-    """Return the longest gap of any workload's; a run that a busy machine made invalid has figures of streams alone."""
+def worst_gap_ms(found: dict, figure: str = "outage_ms") -> float:
+    """Return the largest gap of any stream. This uses per-stream values, which even an invalid run has."""
     print(found["outcome"], found["reasons"], found["noise_ms"])  # noqa: T201
     return max(one[figure] for name, one in found["streams"].items() if name not in BREAKING)
 
 
 def nothing_forbidden_passed(found: dict) -> bool:
-    """Whether all was dropped that security groups forbid, in each of the ways that are tried."""
-    told = [event["what"] for event in found["timeline"] if event["kind"] == "forbidden.tried"]
-    return len(told) == 3 and all(re.search(r" let 0 of \d{3,} packets pass", what) for what in told)
+    """Return whether security groups dropped every packet of all denied streams."""
+    summaries = [event["what"] for event in found["timeline"] if event["kind"] == "forbidden.tried"]
+    return len(summaries) == 3 and all(re.search(r" let 0 of \d{3,} denied packets pass", what) for what in summaries)
 
 
-def test_gateway_crash_gives_the_outage_that_workloads_saw(breakable: Site, tmp_path: Path) -> None:
+def test_gateway_crash_reports_the_outage_seen_by_workloads(breakable: Site, tmp_path: Path) -> None:
     breakable.apply(DUAL_PUBLIC)
     try:
-        found = drilled(breakable, "gateway-crash", tmp_path, "--security-groups").json
+        found = run_drill(breakable, "gateway-crash", tmp_path, "--security-groups").json
     finally:
         breakable.apply(PUBLIC)
     assert found["name"] == "gateway-crash"
-    assert found["detect_limit_ms"] >= 600, "three times 200 ms, and slower while a host is too busy for that"
-    assert 200 < felt_ms(found) < 20_000
-    assert 0 <= felt_ms(found, "return_outage_ms") < 20_000
-    for felt in ("snat", "snat-ipv6", "from-outside-ipv6"):
-        assert found["streams"]["distributed"]["outage_ms"] < found["streams"][felt]["outage_ms"]
+    assert found["detect_limit_ms"] >= 600, "3 x 200 ms, or longer while a host is under CPU pressure"
+    assert 200 < worst_gap_ms(found) < 20_000
+    assert 0 <= worst_gap_ms(found, "return_outage_ms") < 20_000
+    for affected in ("snat", "snat-ipv6", "from-outside-ipv6"):
+        assert found["streams"]["distributed"]["outage_ms"] < found["streams"][affected]["outage_ms"]
     kinds = [moment["kind"] for moment in found["timeline"]]
     assert {"fault.injected", "fault.verified", "gateway.claimed", "arp.answered"} <= set(kinds)
     assert nothing_forbidden_passed(found)
@@ -115,24 +115,24 @@ def test_gateway_crash_gives_the_outage_that_workloads_saw(breakable: Site, tmp_
     assert drill_objects(breakable) == []
 
 
-def test_long_connections_survive_a_gateway_on_every_way_that_is_stated(breakable: Site, tmp_path: Path) -> None:
-    found = drilled(breakable, "gateway-session", tmp_path).json
-    ways = ("snat", "floating-ip", "floating-ip-in", "stateless", "stateless-in", "distributed", "plain", "plain-in")
-    names = {f"{way}-{kind}" for way in ways for kind in ("tcp", "download")}
+def test_long_connections_survive_a_failover_on_every_documented_path(breakable: Site, tmp_path: Path) -> None:
+    found = run_drill(breakable, "gateway-session", tmp_path).json
+    paths = ("snat", "floating-ip", "floating-ip-in", "stateless", "stateless-in", "distributed", "plain", "plain-in")
+    names = {f"{path}-{kind}" for path in paths for kind in ("tcp", "download")}
     assert set(found["streams"]) == names | BREAKING
     assert {name: one["breaks"] for name, one in found["streams"].items() if name not in BREAKING} == dict.fromkeys(
         names - BREAKING, 0
     )
     print({name: (one["outage_ms"], one["breaks"]) for name, one in found["streams"].items()})  # noqa: T201
     stalled = found["streams"]["snat-download"]
-    # What comes from outside finds no translation, and the workload has nothing to say by itself.
-    assert max(stalled["outage_ms"], stalled["return_outage_ms"]) > felt_ms(found)
+    # Inbound packets match no NAT state on the new gateway, and the workload sends nothing that would create it.
+    assert max(stalled["outage_ms"], stalled["return_outage_ms"]) > worst_gap_ms(found)
     assert drill_objects(breakable) == []
     assert "10.213" not in breakable.outside.run(["ip", "route"]).stdout
 
 
 def test_gateway_drain_leaves_nothing_drained(breakable: Site, tmp_path: Path) -> None:
-    found = drilled(breakable, "gateway-drain", tmp_path).json
+    found = run_drill(breakable, "gateway-drain", tmp_path).json
     print({name: found[name] for name in ("outage_ms", "return_outage_ms", "noise_ms")})  # noqa: T201
     assert [event["what"] for event in found["timeline"] if event["kind"] == "fault.verified"]
     assert not [one for one in breakable.api.get("/v1/gateways")["gateways"] if one["drained"]]

@@ -1,4 +1,4 @@
-"""Faults by their results: packets stop and come back, processes stop and go on, power goes and returns."""
+"""Faults tested by their effects: packets are dropped, processes are frozen, nodes lose power, and all recover."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ def pings(source: Node, address: str) -> bool:
 
 
 def reaches(source: Node, address: str) -> bool:
-    """Wait until an address answers again: after a carrier returns, packets may wait for address resolution."""
+    """Retry until an address replies. After a link comes up, packets may wait for address resolution."""
     return bool(eventually_sync(lambda: pings(source, address), within_s=20))
 
 
 def passes(source: Node, target: Node, *, port: int = 0) -> bool:
-    """Whether one datagram gets from one node to another, in this direction alone; to prove that it can: `gets_to`."""
+    """Return whether one datagram arrives in this direction. To assert that it does, use `gets_to`."""
     port = port or next(_ports)
     assert target.spec is not None
     with (
@@ -50,17 +50,17 @@ def passes(source: Node, target: Node, *, port: int = 0) -> bool:
 
 
 def gets_to(source: Node, target: Node, *, port: int = 0) -> bool:
-    """Whether datagrams get from one node to another, soon: on a busy machine one of them may be late."""
+    """Retry until a datagram arrives, because one may be late on a busy machine."""
     return eventually_sync(lambda: passes(source, target, port=port), within_s=20)
 
 
 def opens(source: Node, target: Node, port: int) -> bool:
-    """Whether a TCP connection to this port can be made, soon."""
+    """Retry until a TCP connection to this port succeeds."""
     return eventually_sync(lambda: connects(source, target, port), within_s=20)
 
 
 def connects(source: Node, target: Node, port: int) -> bool:
-    """Whether a TCP connection to this port can be made at once; to prove that it can: `opens`."""
+    """Return whether one TCP connection attempt to this port succeeds. To assert that it does, use `opens`."""
     assert target.spec is not None
     with (
         socket_of(target.require_init(), socket.SOCK_STREAM) as server,
@@ -79,7 +79,7 @@ def connects(source: Node, target: Node, port: int) -> bool:
 
 @pytest.fixture
 def warm(lab: Lab) -> Lab:
-    """The shared lab with every neighbour known, so that a one-way cut is not hidden by address resolution."""
+    """The shared lab with all neighbors resolved, so that address resolution does not mask a one-way partition."""
     for source in lab.nodes.values():
         for target in lab.nodes.values():
             if source is not target and target.spec:
@@ -89,7 +89,7 @@ def warm(lab: Lab) -> Lab:
 
 @pytest.fixture
 def daemon(lab: Lab) -> Iterator[Node]:
-    """Node c1 with a process that holds the pid file of ovn-northd as the real one does."""
+    """Node c1 with a fake ovn-northd that locks the pid file like the real one."""
     node = lab.nodes["c1"]
     hold_pid_file(node, "ovn-northd")
     yield node
@@ -125,7 +125,7 @@ def test_partition_in_one_direction(warm: Lab, direction: partition.Direction) -
     assert not passes(*closed_way)
 
 
-def test_partition_of_a_pair_leaves_others(warm: Lab) -> None:
+def test_partition_of_a_pair_does_not_affect_other_nodes(warm: Lab) -> None:
     c1, g1, n1 = warm.nodes.values()
     inject(Partition(lab=warm, nodes=("g1",), peers=("n1",)))
     assert not passes(g1, n1)
@@ -134,7 +134,7 @@ def test_partition_of_a_pair_leaves_others(warm: Lab) -> None:
     assert gets_to(c1, n1)
 
 
-def test_partition_of_a_group_leaves_it_together(warm: Lab) -> None:
+def test_nodes_on_the_same_side_of_a_partition_stay_connected(warm: Lab) -> None:
     c1, g1, n1 = warm.nodes.values()
     inject(Partition(lab=warm, nodes=("g1", "n1")))
     assert gets_to(g1, n1)
@@ -186,7 +186,7 @@ def test_established_connections_are_cut_too(warm: Lab) -> None:
                 accepted.recv(16)
             fault.heal()
             accepted.settimeout(30)
-            assert accepted.recv(16) == b"during", "a partition delays, it does not lose what TCP sends again"
+            assert accepted.recv(16) == b"during", "TCP retransmits the data after the partition heals"
 
 
 def test_overlapping_partitions_are_healed_one_by_one(warm: Lab) -> None:
@@ -222,7 +222,7 @@ def test_heal_of_one_node_leaves_the_faults_of_others(warm: Lab) -> None:
 
 
 @pytest.mark.parametrize("interface", ["eth0", "eth1"])
-def test_link_down_takes_the_carrier(lab: Lab, interface: str) -> None:
+def test_link_down_removes_the_carrier(lab: Lab, interface: str) -> None:
     node = lab.nodes["g1"]
     node.run(["ip", "address", "replace", "172.16.0.9/24", "dev", "eth1"]).checked()
     there = {"eth0": "10.99.0.1", "eth1": "172.16.0.254"}
@@ -254,13 +254,13 @@ def test_a_partition_stays_over_a_power_cycle(lab: Lab) -> None:
 def test_power_off_and_heal(lab: Lab) -> None:
     fault = inject(PowerOff(lab=lab, node="g1"))
     assert not pings(lab.nodes["c1"], "10.99.0.2")
-    with pytest.raises(Refused, match="off already"):
+    with pytest.raises(Refused, match="already off"):
         PowerOff(lab=lab, node="g1").inject()
     fault.heal()
     assert reaches(lab.nodes["c1"], "10.99.0.2")
 
 
-def test_up_ends_a_power_off(lab: Lab) -> None:
+def test_up_clears_a_power_off_fault(lab: Lab) -> None:
     inject(PowerOff(lab=lab, node="g1"))
     lab.up()
     assert lab.nodes["g1"].is_up
@@ -268,7 +268,7 @@ def test_up_ends_a_power_off(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
-def test_kill_ends_the_daemon(lab: Lab, daemon: Node, number: signal.Signals) -> None:
+def test_kill_terminates_the_daemon(lab: Lab, daemon: Node, number: signal.Signals) -> None:
     inject(Kill(lab=lab, node="c1", daemon="northd", number_of_signal=number))
     assert daemon.pids() == {}
     assert active(lab) == [], "nothing to heal"
@@ -278,15 +278,15 @@ def test_stop_and_continue(lab: Lab, daemon: Node) -> None:
     victim = daemon.daemon("northd")
     fault = inject(Stop(lab=lab, node="c1", daemon="northd"))
     assert victim.state == "T"
-    with pytest.raises(Refused, match="stopped already"):
+    with pytest.raises(Refused, match="already stopped"):
         Stop(lab=lab, node="c1", daemon="northd").inject()
     fault.heal()
     assert eventually_sync(lambda: victim.state in ("R", "S"), within_s=10)
     assert active(lab) == []
 
 
-def test_what_is_not_there_cannot_be_broken(lab: Lab) -> None:
-    with pytest.raises(UserError, match="no daemon ovn-controller runs on c1"):
+def test_faults_with_invalid_targets_are_rejected(lab: Lab) -> None:
+    with pytest.raises(UserError, match="daemon ovn-controller is not running on c1"):
         Kill(lab=lab, node="c1", daemon="ovn-controller").inject()
     with pytest.raises(UserError, match="has no node g9"):
         PowerOff(lab=lab, node="g9").inject()
@@ -296,12 +296,12 @@ def test_what_is_not_there_cannot_be_broken(lab: Lab) -> None:
         Partition(lab=lab, nodes=("g1",), peers=("g1",)).inject()
     with pytest.raises(Refused, match="not on the underlay"):
         Partition(lab=lab, nodes=("outside",)).inject()
-    with pytest.raises(Refused, match="nobody is on the other side"):
+    with pytest.raises(Refused, match="no node on the other side"):
         Partition(lab=lab, nodes=tuple(lab.nodes)).inject()
     assert active(lab) == []
 
 
-def test_a_fault_that_does_not_bite_is_an_error(lab: Lab) -> None:
+def test_fault_without_effect_is_an_error(lab: Lab) -> None:
     fault = Partition(lab=lab, nodes=("g1",))
     fault.inject()
     wiring.in_network_of(lab.fabric.require_init(), ["nft", "flush", "chain", "bridge", partition.TABLE, "forward"])

@@ -1,4 +1,4 @@
-"""A lab's life: up, repair, down; and nothing left behind, whatever happened half-way."""
+"""The lifecycle of a lab: create, repair and remove, leaving nothing behind even after an interruption."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ pytestmark = pytest.mark.lab
 
 
 def machine() -> dict[str, list[str]]:
-    """What a lab could leave behind on the machine, apart from processes; labs do not use `ip netns`, others may."""
+    """Return the host's links, named namespaces and mounts. Labs do not use `ip netns`, but other programs may."""
     links = subprocess.run(["ip", "-o", "link"], capture_output=True, text=True, check=True, timeout=10).stdout
     spaces = subprocess.run(["ip", "netns", "list"], capture_output=True, text=True, check=True, timeout=10).stdout
     return {
@@ -40,7 +40,7 @@ def machine() -> dict[str, list[str]]:
 
 
 def processes_of(root: Path) -> list[str]:
-    """Command lines that name a path below `root`, and every process in a PID namespace of such a one."""
+    """Return the command lines of the processes that mention a path below `root`."""
     found = []
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
@@ -65,7 +65,7 @@ def test_down_leaves_the_machine_as_it_was(root: Path, before: dict[str, list[st
     daemon = "setsid sleep 777 > /dev/null 2>&1 < /dev/null & ip netns add vm1"
     lab.nodes["c1"].run(["sh", "-c", daemon]).checked()
     inside = [process for node in lab.nodes.values() for process in node.processes()]
-    assert machine() == before, "nothing of a lab may be visible on the machine while it runs"
+    assert machine() == before, "a running lab must be invisible in the host's namespaces"
     assert len(inside) > len(lab.nodes)
 
     assert remove(name, root=root)
@@ -80,22 +80,22 @@ def test_up_again_does_nothing(root: Path) -> None:
     name = unique_name()
     lab = Lab.create(small(name), agents=False, root=root)
     inits = {node.name: node.init for node in (*lab.nodes.values(), lab.outside, lab.fabric)}
-    said: list[str] = []
-    Lab.create(small(name), agents=False, root=root, progress=said.append)
-    assert said == []
+    messages: list[str] = []
+    Lab.create(small(name), agents=False, root=root, progress=messages.append)
+    assert messages == []
     assert {node.name: node.init for node in (*lab.nodes.values(), lab.outside, lab.fabric)} == inits
 
 
-def test_up_boots_what_is_off_and_leaves_the_rest(root: Path) -> None:
+def test_up_boots_only_the_nodes_that_are_off(root: Path) -> None:
     lab = Lab.create(small(unique_name()), agents=False, root=root)
     kept = lab.nodes["c1"].init
     for node in (lab.nodes["g1"], lab.outside):
         init = node.require_init()
         init.signal(signal.SIGKILL)
         assert init.wait_gone(timeout_s=5)
-    said: list[str] = []
-    lab.up(progress=said.append)
-    assert sorted(line.split()[0] for line in said) == ["g1", "outside"]
+    messages: list[str] = []
+    lab.up(progress=messages.append)
+    assert sorted(line.split()[0] for line in messages) == ["g1", "outside"]
     assert lab.nodes["c1"].init == kept
     assert lab.nodes["g1"].run(["ping", "-c1", "-W1", "10.99.0.1"], timeout_s=10).ok
 
@@ -109,13 +109,13 @@ def test_up_repairs_lost_switches(root: Path) -> None:
     assert lab.nodes["c1"].run(["ping", "-c1", "-W1", "10.99.0.3"], timeout_s=10).ok
 
 
-def test_two_labs_do_not_meet(root: Path) -> None:
+def test_two_labs_are_isolated(root: Path) -> None:
     one = Lab.create(small(unique_name()), agents=False, root=root)
     two = Lab.create(sized(unique_name(), central=1, gateways=2, computes=1), agents=False, root=root)
     assert one.nodes["c1"].run(["ping", "-c1", "-W1", "10.99.0.3"], timeout_s=10).ok
     assert two.nodes["c1"].run(["ping", "-c1", "-W1", "10.99.0.4"], timeout_s=10).ok
     assert not one.nodes["c1"].run(["ping", "-c1", "-W1", "10.99.0.4"], timeout_s=10).ok, (
-        "only the other lab has a fourth"
+        "only the other lab has a fourth node"
     )
     survivors = [node.require_init() for node in two.nodes.values()]
 
@@ -125,16 +125,16 @@ def test_two_labs_do_not_meet(root: Path) -> None:
     assert two.nodes["c1"].run(["ping", "-c1", "-W1", "10.99.0.4"], timeout_s=10).ok
 
 
-def test_another_shape_under_the_same_name_is_refused(root: Path) -> None:
+def test_different_topology_under_the_same_name_is_refused(root: Path) -> None:
     lab = Lab.create(small(unique_name()), agents=False, root=root)
     init = lab.nodes["c1"].init
-    with pytest.raises(Refused, match="has another shape") as refused:
+    with pytest.raises(Refused, match="different topology") as refused:
         Lab.create(sized(lab.name), agents=False, root=root)
     assert refused.value.code == "lab_differs"
     assert lab.nodes["c1"].init == init
 
 
-def test_an_unknown_lab(root: Path) -> None:
+def test_unknown_lab_cannot_be_opened_or_removed(root: Path) -> None:
     with pytest.raises(UserError, match="there is no lab nowhere"):
         Lab.open("nowhere", root=root)
     assert not remove("nowhere", root=root)
@@ -142,13 +142,13 @@ def test_an_unknown_lab(root: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["", "../etc", "a/b", "-x", "UP", "a" * 33])
-def test_a_bad_name_never_becomes_a_path(root: Path, name: str) -> None:
-    with pytest.raises(UserError, match="bad lab name"):
+def test_invalid_name_is_never_used_as_a_path(root: Path, name: str) -> None:
+    with pytest.raises(UserError, match="invalid lab name"):
         remove(name, root=root)
     assert not root.exists()
 
 
-def test_down_refuses_what_is_not_a_lab(root: Path) -> None:
+def test_down_refuses_a_directory_that_is_not_a_lab(root: Path) -> None:
     (root / "precious").mkdir(parents=True)
     (root / "precious" / "thesis.txt").write_text("years")
     with pytest.raises(Refused, match="has no state file"):
@@ -157,7 +157,7 @@ def test_down_refuses_what_is_not_a_lab(root: Path) -> None:
     shutil.rmtree(root / "precious")
 
 
-def test_down_never_kills_who_took_over_a_pid(root: Path) -> None:
+def test_down_does_not_kill_a_process_that_reused_a_pid(root: Path) -> None:
     lab = Lab.create(small(unique_name()), agents=False, root=root)
     with subprocess.Popen(["sleep", "60"]) as stranger:
         real = Process.find(stranger.pid)
@@ -170,7 +170,7 @@ def test_down_never_kills_who_took_over_a_pid(root: Path) -> None:
         stranger.kill()
 
 
-def test_after_a_reboot_no_process_of_the_state_file_is_ours(root: Path) -> None:
+def test_pids_from_an_earlier_boot_are_ignored(root: Path) -> None:
     lab = Lab.create(small(unique_name()), agents=False, root=root)
     old = [node.require_init() for node in (*lab.nodes.values(), lab.outside, lab.fabric)]
     with subprocess.Popen(["sleep", "60"]) as stranger:
@@ -208,10 +208,10 @@ def test_killed_in_the_middle_of_up(root: Path, before: dict[str, list[str]], in
         state = file.read()
         return state is not None and len(state.inits) >= inits
 
-    with subprocess.Popen([sys.executable, "-c", CREATE, name, str(root)]) as maker:
+    with subprocess.Popen([sys.executable, "-c", CREATE, name, str(root)]) as creator:
         eventually_sync(far_enough, within_s=20, every_s=0.001)
-        maker.kill()
-        maker.wait(timeout=10)
+        creator.kill()
+        creator.wait(timeout=10)
     remove(name, root=root)
     eventually_sync(lambda: processes_of(root) == [], within_s=10)
     assert machine() == before
@@ -221,10 +221,10 @@ def test_killed_in_the_middle_of_up(root: Path, before: dict[str, list[str]], in
 def test_killed_in_the_middle_of_up_and_up_again(root: Path) -> None:
     name = unique_name()
     file = StateFile(name, root=root)
-    with subprocess.Popen([sys.executable, "-c", CREATE, name, str(root)]) as maker:
+    with subprocess.Popen([sys.executable, "-c", CREATE, name, str(root)]) as creator:
         eventually_sync(lambda: (state := file.read()) and len(state.inits) >= 3, within_s=20, every_s=0.001)
-        maker.kill()
-        maker.wait(timeout=10)
+        creator.kill()
+        creator.wait(timeout=10)
     lab = Lab.create(sized(name), agents=False, root=root)
     for node in lab.nodes.values():
         assert node.spec is not None
@@ -232,13 +232,13 @@ def test_killed_in_the_middle_of_up_and_up_again(root: Path) -> None:
     assert lab.nodes["g1"].run(["ethtool", "eth1"]).stdout.count("Link detected: yes") == 1
 
 
-def test_an_init_whose_maker_died_before_recording_it_leaves(tmp_path: Path) -> None:
+def test_unrecorded_init_exits_when_its_parent_dies(tmp_path: Path) -> None:
     child = os.fork()
     if child == 0:
 
         def record(init: Process) -> None:
             (tmp_path / "pid").write_text(f"{init.pid} {init.start_ticks}")
-            os._exit(0)  # dies as by kill -9: no clean-up runs
+            os._exit(0)  # like kill -9: no cleanup runs
 
         try:
             start_init("orphan", tmp_path / "disk", record=record)

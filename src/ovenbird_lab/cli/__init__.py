@@ -1,1 +1,1 @@
-"""The commands `ovenbird lab` and `ovenbird drill`."""
+"""The `ovenbird lab` and `ovenbird drill` commands."""

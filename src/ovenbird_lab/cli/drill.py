@@ -1,4 +1,4 @@
-"""`ovenbird drill run|heal`, and where the other drill commands hang."""
+"""The `ovenbird drill` command group and its `run` and `heal` commands."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ REPORTS = Path("reports")
 
 @click.group()
 def drill() -> None:
-    """Break things on purpose and measure."""
+    """Inject faults and measure the outage."""
     require_pidfd()
 
 
@@ -40,43 +40,51 @@ Example: ovenbird --lab demo drill run gateway-crash --repeat 5 -o json
 """
 )
 @click.argument("names", metavar="NAME...", nargs=-1, required=True, type=WORD, shell_complete=complete_drills)
-@click.option("--seed", type=int, help="Repeat a run: the phase of the fault and every choice follow from the seed.")
-@click.option("--repeat", type=click.IntRange(1), default=1, show_default=True, help="Run each drill so many times.")
+@click.option("--seed", type=int, help="Random seed, which determines the timing of the fault and every random choice.")
+@click.option(
+    "--repeat", type=click.IntRange(1), default=1, show_default=True, help="Number of times to run each drill."
+)
 @click.option(
     "--retries",
     type=click.IntRange(0),
-    help="Run a drill again, at most so many times, when a run is invalid.  [default: 2, and one for each 5 repeats]",
+    help="Maximum number of times to rerun a drill after an invalid run.  [default: 2, plus 1 per 5 repeats]",
 )
 @click.option(
-    "--baseline", is_flag=True, help="Measure stock OVN: our agents and controllers stopped, BFD at its defaults."
+    "--baseline",
+    is_flag=True,
+    help="Measure stock OVN: stop Ovenbird's agents and controllers, and use default BFD timers.",
 )
 @click.option("--same-timers", is_flag=True, help="With --baseline: keep the BFD timers that Ovenbird uses.")
 @click.option(
     "--security-groups",
     "has_groups",
     is_flag=True,
-    help="Have security groups in force, and fail if a packet passes that they forbid.",
+    help="Enable security groups, and fail if a packet that they deny gets through.",
 )
-@click.option("--live", is_flag=True, help="Run safe drills on the cluster that this host belongs to, not on a lab.")
+@click.option("--live", is_flag=True, help="Run safe drills on this host's cluster instead of a lab.")
 @click.option(
     "--stream",
     "streams",
     multiple=True,
     metavar="WORKLOAD=ADDRESS",
-    help="With --live: ping it from a workload of this host, or from `host` itself.  [default: what there is]",
+    help="With --live: ping ADDRESS from a workload on this host, or from `host` itself.  [default: auto-detected]",
 )
-@click.option("--gateway", default="", help="With --live: the gateway that is drained.")
+@click.option("--gateway", default="", help="With --live: the gateway to drain.")
 @click.option(
     "--within",
     "within_s",
     type=click.FloatRange(min=0),
     metavar="SECONDS",
-    help="Begin no run that would probably end later than this.",
+    help="Time budget: skip runs that would probably finish after this many seconds.",
 )
 @click.option(
-    "--reports", type=click.Path(path_type=Path), default=REPORTS, show_default=True, help="Where run folders go."
+    "--reports",
+    type=click.Path(path_type=Path),
+    default=REPORTS,
+    show_default=True,
+    help="Directory for the run folders.",
 )
-@click.option("--junit", type=click.Path(path_type=Path), help="Write a JUnit file as well.")
+@click.option("--junit", type=click.Path(path_type=Path), help="Also write the results to this JUnit XML file.")
 @output_option
 def run(
     names: tuple[str, ...],
@@ -94,32 +102,32 @@ def run(
     junit: Path | None,
     output: str,
 ) -> None:
-    """Run drills on a lab and print what a workload saw; "all" is the whole catalogue.
+    """Run drills and report the outage seen by workloads.
 
-    A drill declares a network of its own (objects named drill-...), attaches workloads, and takes all of it away
-    afterwards. What an earlier run left broken is healed first.
+    The name "all" selects the whole catalogue. On a lab, a drill declares its own network (objects named drill-...),
+    attaches workloads, and removes all of it afterwards. Faults left over from an earlier run are healed first.
 
-    With --live it declares and attaches nothing: it pings what this host's workloads reach, and does only what
-    operators do daily. It is refused unless the cluster is healthy.
+    With --live, a drill declares and attaches nothing. It pings addresses that this host's workloads can reach, and
+    performs only routine operations. It runs only if the cluster is healthy.
     """
     if same_timers and not baseline:
-        raise UserError("--same-timers is for --baseline", hint="add --baseline to measure stock OVN")
+        raise UserError("--same-timers requires --baseline", hint="add --baseline to measure stock OVN")
     if live:
         done = run_live(names, streams=streams, gateway=gateway, seed=seed, repeat=repeat, reports=reports)
         _report(done, junit, output)
         click.get_current_context().exit(_exit_status(done))
     if streams or gateway:
-        raise UserError("--stream and --gateway are for --live", hint="on a lab a drill brings its own workloads")
+        raise UserError("--stream and --gateway require --live", hint="on a lab, a drill creates its own workloads")
     wanted = _selected_drills(names, baseline)
-    again = 2 + repeat // 5 if retries is None else retries
+    max_retries = 2 + repeat // 5 if retries is None else retries
     how = {"reports": reports, "seed": seed, "baseline": baseline, "has_groups": has_groups, "within_s": within_s}
-    done, suite = _run_suite(wanted, repeat=repeat, retries=again, same_timers=same_timers, **how)
+    done, suite = _run_suite(wanted, repeat=repeat, retries=max_retries, same_timers=same_timers, **how)
     _report(done, junit, output)
     click.get_current_context().exit(_exit_status(done, suite))
 
 
 def _selected_drills(names: Sequence[str], baseline: bool) -> list[Drill]:
-    """Return the drills that were named; those of the whole catalogue only as far as they have a baseline."""
+    """Return the named drills. For "all" with --baseline, return only the drills that support a baseline."""
     from ovenbird_lab.drill.catalogue.all import select_drills
     from ovenbird_lab.drill.run.runner import require
 
@@ -132,26 +140,26 @@ def _selected_drills(names: Sequence[str], baseline: bool) -> list[Drill]:
 
 
 def _run_suite(wanted: Sequence[Drill], *, repeat: int, retries: int, **how: Any) -> tuple[list[Finished], Suite]:
-    """Run drills on the lab that is meant, telling how it goes; return the runs."""
+    """Run drills on the selected lab with progress output, and return the finished runs and the suite."""
     from ovenbird_lab.cli.drill_progress import Progress
     from ovenbird_lab.drill.run.suite import Suite
 
     progress = Progress(wanted, repeat)
-    suite = Suite(lab=open_lab(None), audience=progress, repeat=repeat, retries=retries, **how)
+    suite = Suite(lab=open_lab(None), listener=progress, repeat=repeat, retries=retries, **how)
     with progress:
         asyncio.run(suite.run(wanted))
     done = suite.finished()
-    for thing in suite.left:
+    for thing in suite.leftovers:
         say(f"left behind: {thing}")
-    if suite.left_out:
-        say(f"no time for: {', '.join(drill.name for drill in suite.left_out)}")
-    if suite.broken and not done:
-        raise suite.broken[-1][1]
+    if suite.skipped:
+        say(f"skipped because of the time budget: {', '.join(drill.name for drill in suite.skipped)}")
+    if suite.errors and not done:
+        raise suite.errors[-1][1]
     return done, suite
 
 
 def _report(done: list[Finished], junit: Path | None, output: str) -> None:
-    """Print one run whole; several as JSON each, for people as one table of figures. Write JUnit if asked for."""
+    """Print a single run in detail, or several runs as a summary table or JSON list. Write JUnit if requested."""
     from ovenbird_lab.cli.drill_report import several, several_text
     from ovenbird_lab.drill.report.runs import Run
     from ovenbird_lab.drill.results.junit import junit as junit_text
@@ -169,15 +177,15 @@ def _report(done: list[Finished], junit: Path | None, output: str) -> None:
 
 
 def _exit_status(done: Sequence[Finished], suite: Suite | None = None) -> int:
-    """Return the exit code: what was proven wrong counts most, then what was left unproven."""
+    """Return the exit status. A failed run takes precedence over an invalid or skipped one."""
     counted = [run for run in done if not run.superseded]
     codes = {EXIT[run.judged.outcome.value] for run in counted if not run.judged.is_expected}
-    if (suite and suite.left) or EXIT["fail"] in codes:
+    if (suite and suite.leftovers) or EXIT["fail"] in codes:
         return EXIT["fail"]
-    if EXIT["invalid"] in codes or (suite and suite.left_out):
+    if EXIT["invalid"] in codes or (suite and suite.skipped):
         return EXIT["invalid"]
     proven = {run.drill.name for run in counted}
-    return next((error.exit_status for drill, error in (suite.broken if suite else ()) if drill.name not in proven), 0)
+    return next((error.exit_status for drill, error in (suite.errors if suite else ()) if drill.name not in proven), 0)
 
 
 def _run_to_json(run: Finished) -> dict[str, Any]:
@@ -202,12 +210,12 @@ def _run_to_json(run: Finished) -> dict[str, Any]:
 
 
 def _flow_spread_lines(data: dict[str, Any]) -> list[str]:
-    """Return the line on flows that are spread over gateways, if there were such flows."""
-    met = data.get("spreading")
-    if not met:
+    """Return the output line about flows that are spread over gateways, if the run had any."""
+    impact = data.get("spreading")
+    if not impact:
         return []
-    felt = f"{met['felt']} of {met['flows']} spread flows felt it"
-    return [f"  the other gateway's flows   {met['spared_outage_ms']:.0f} ms  ({felt})"]
+    affected = f"{impact['felt']} of {impact['flows']} flows were affected"
+    return [f"  flows via the other gateway {impact['spared_outage_ms']:.0f} ms  ({affected})"]
 
 
 def _render_run(data: dict[str, Any]) -> str:
@@ -220,26 +228,26 @@ def _render_run(data: dict[str, Any]) -> str:
     lines = [f"{data['name']}{' (stock OVN)' if data['baseline'] else ''}: {data['outcome'].upper()}{expected}"]
     lines += [f"  {reason}" for reason in data["reasons"]]
     detection = f"  (detection alone takes {ms(data['detect_limit_ms'])})" if data["detect_limit_ms"] else ""
-    figures = (
+    measurements = (
         ("outage_ms", "outage seen by a workload", detection),
-        ("path_outage_ms", "of ICMP and UDP", "  (for how long the path was gone)"),
-        ("lost_ms", "really lost", "  (ICMP and UDP that never came, in a row)"),
-        ("tcp_outage_ms", "of TCP", "  (until its next retransmission)"),
-        ("write_outage_ms", "without acknowledged write", ""),
-        ("nb_outage_ms", "without a write in NB", ""),
-        ("return_outage_ms", "outage when it came back", ""),
-        ("path_return_ms", "of ICMP and UDP", ""),
-        ("lost_return_ms", "really lost", ""),
+        ("path_outage_ms", "  ICMP and UDP", "  (how long the path was down)"),
+        ("lost_ms", "  packet loss", "  (consecutive ICMP and UDP packets that never arrived)"),
+        ("tcp_outage_ms", "  TCP", "  (until the next retransmission)"),
+        ("write_outage_ms", "API write outage", ""),
+        ("nb_outage_ms", "NB write outage", ""),
+        ("return_outage_ms", "outage on recovery", ""),
+        ("path_return_ms", "  ICMP and UDP", ""),
+        ("lost_return_ms", "  packet loss", ""),
         ("back_in_service_ms", "back in service", " after the fault"),
-        ("noise_ms", "noise before the fault", "  (largest gap with nothing broken)"),
+        ("noise_ms", "noise before the fault", "  (largest gap without a fault)"),
     )
-    lines += [f"  {noun:<27} {ms(data[key])}{note}" for key, noun, note in figures if data[key] is not None]
+    lines += [f"  {noun:<27} {ms(data[key])}{note}" for key, noun, note in measurements if data[key] is not None]
     lines += [
         *_flow_spread_lines(data),
         *(f"  {line}" for line in describe_bursts(data["computing"])),
         "",
         table(
-            ["stream", "outage", "on return", "sent", "lost"],
+            ["stream", "outage", "on recovery", "sent", "lost"],
             [
                 [name, ms(one["outage_ms"]), ms(one["return_outage_ms"]), int(one["sent"]), int(one["lost"])]
                 for name, one in (*data["streams"].items(), *data["calls"].items())
@@ -251,9 +259,9 @@ def _render_run(data: dict[str, Any]) -> str:
 
 
 @drill.command(epilog="Example: ovenbird drill heal")
-@click.option("--live", is_flag=True, help="On the cluster that this host belongs to, not on a lab.")
+@click.option("--live", is_flag=True, help="Heal this host's cluster instead of a lab.")
 def heal(live: bool) -> None:
-    """Heal what a run that was killed left broken, and take its testbed away."""
+    """Heal the faults of an interrupted run and remove its testbed."""
     if live:
         heal_live()
         return

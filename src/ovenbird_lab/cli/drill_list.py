@@ -1,4 +1,4 @@
-"""`ovenbird drill list|describe`: what there is to run, from the catalogue alone; no lab and no cluster is asked."""
+"""`ovenbird drill list|describe`: show the drill catalogue. Neither command needs a lab or a cluster."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ovenbird.cli.words import WORD
 @click.command("list", epilog="Example: ovenbird drill list -o json")
 @output_option
 def list_(output: str) -> None:
-    """List the drills, and the faults that this machine cannot inject."""
+    """List the drills and the unsupported faults."""
     from ovenbird_lab.drill.catalogue.all import DRILLS
     from ovenbird_lab.drill.report.drill_description import drill_to_json
     from ovenbird_lab.drill.run.fault import UNAVAILABLE
@@ -28,7 +28,7 @@ def list_(output: str) -> None:
 @click.argument("names", metavar="NAME...", nargs=-1, required=True, type=WORD, shell_complete=complete_drills)
 @output_option
 def describe(names: tuple[str, ...], output: str) -> None:
-    """Show drills: what each needs, its load with its floor, what it breaks, and what must hold."""
+    """Show a drill's requirements, load, faults and limits."""
     from ovenbird_lab.drill.catalogue.all import select_drills
     from ovenbird_lab.drill.report.drill_description import drill_to_json, drill_to_text
 
@@ -42,12 +42,12 @@ def _render_list(data: dict[str, Any]) -> str:
         [one["name"], "yes" if one["safe_live"] else "no", "yes" if one["baseline"] else "no", one["what"]]
         for one in data["drills"]
     ]
-    lines = [wrapped_table(["name", "safe live", "baseline", "what"], rows)]
+    lines = [wrapped_table(["name", "safe live", "baseline", "description"], rows)]
     lines += [
         f"  {one['name']} is expected to fail: {one['expected_failure']}"
         for one in data["drills"]
         if one["expected_failure"]
     ]
-    lines += ["", "Faults that this machine cannot inject:"]
+    lines += ["", "Faults that cannot be injected:"]
     lines += [f"  {kind}: {reason}" for kind, reason in data["unavailable_faults"].items()]
     return "\n".join(lines)

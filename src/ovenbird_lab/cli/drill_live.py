@@ -1,4 +1,4 @@
-"""`ovenbird drill run --live` and `drill heal --live`: safe drills on the cluster that this host belongs to."""
+"""`ovenbird drill run --live` and `drill heal --live`: safe drills on this host's cluster."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 def run_live(
     names: Sequence[str], *, streams: Sequence[str], gateway: str, seed: int | None, repeat: int, reports: Path
 ) -> list[Finished]:
-    """Run safe drills on this cluster and return the runs. Nothing is run unless all of them may be."""
+    """Run safe drills on this cluster and return the runs. Nothing runs unless every selected drill is safe."""
     from ovenbird_lab.drill.catalogue.all import DRILLS, select_drills
     from ovenbird_lab.drill.live import guard
     from ovenbird_lab.drill.live import streams as found
@@ -34,13 +34,15 @@ def run_live(
 
     servers = click.get_current_context().find_object(Servers) or Servers()
     if servers.lab:
-        raise UserError("--live is for the cluster that this host belongs to, --lab for a lab", hint="give one of them")
+        raise UserError(
+            "--live selects this host's cluster and cannot be combined with --lab", hint="use only one of them"
+        )
     client, host = servers.client(), LiveHost(servers.sockets())
     wanted = [drill for drill in DRILLS if drill.is_safe_live] if "all" in names else list(select_drills(names))
     for drill in wanted:
         make_fault(drill, host, client, gateway)
     for name in guard.undrain_recorded(host.sockets):
-        say(f"healed what an earlier run left: drain of {name}")
+        say(f"healed a fault left by an earlier run: drain of {name}")
     flows = [found.parse(text, host.name) for text in streams] or found.discover(client, host.name)
     say(f"from this host ({host.name}): {', '.join(f'{one.workload or found.HOST} to {one.target}' for one in flows)}")
     return [
@@ -72,9 +74,9 @@ def _run_once(
 
 
 def heal_live() -> None:
-    """Give back the gateways that a killed live drill left drained."""
+    """Undrain the gateways that an interrupted live drill left drained."""
     from ovenbird_lab.drill.live import guard
 
     servers = click.get_current_context().find_object(Servers) or Servers()
     healed = guard.undrain_recorded(servers.sockets())
-    say("\n".join(f"healed: drain of {name}" for name in healed) or "nothing was left broken")
+    say("\n".join(f"healed: drain of {name}" for name in healed) or "there is nothing to heal")

@@ -1,7 +1,7 @@
-"""Tells on stderr how a series of drills goes: plain lines into a pipe, and a live last line on a terminal.
+"""Progress output for a suite of drills on stderr: plain lines, plus a live status line on a terminal.
 
-The time left is a guess from what the catalogue says of each drill, put right by how long the runs so far took. This
-module must never write to stdout, which is for data.
+The remaining time is estimated from the catalogue and corrected by the duration of the runs so far. This module must
+not write to stdout, which is reserved for data.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ COLORS = {"pass": "green", "fail": "red", "invalid": "yellow", "not run": "yello
 
 
 class Progress:
-    """The audience of a suite. Use as a context manager: it owns the terminal's last line meanwhile."""
+    """The progress listener of a suite. Use it as a context manager; it owns the terminal's last line until exit."""
 
     def __init__(self, planned: Sequence[Drill], repeat: int) -> None:
         self._planned = [drill for drill in planned for _ in range(repeat)]
         self._began_s = time.monotonic()
         self._done_s = self._guessed_s = 0.0
-        """Seconds that finished runs took, and that had been guessed of them."""
+        """Actual and estimated total duration of the finished runs, in seconds."""
         self._now: tuple[Drill, float, str] | None = None
-        """The drill that runs, when it began, and its number."""
+        """The running drill, its start time and its number."""
         self._doing = ""
         self._is_terminal = sys.stderr.isatty()
         self._over = threading.Event()
@@ -42,7 +42,7 @@ class Progress:
         self._thread = threading.Thread(target=self._refresh, name="progress", daemon=True)
 
     def __enter__(self) -> Progress:
-        """Begin."""
+        """Start refreshing the status line, on a terminal."""
         if self._is_terminal:
             self._thread.start()
         return self
@@ -50,26 +50,26 @@ class Progress:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Give the last line back."""
+        """Stop refreshing and clear the status line."""
         self._over.set()
         if self._thread.is_alive():
             self._thread.join(timeout=2 * REFRESH_S)
         with self._mutex:
             self._clear()
 
-    def begins(self, drill: Drill, *, number: int, of: int) -> None:
-        """Tell that a run begins."""
+    def run_started(self, drill: Drill, *, number: int, of: int) -> None:
+        """Report the start of a run."""
         self._now, self._doing = (drill, time.monotonic(), f"[{number}/{of}]"), ""
         self._line(f"[{number}/{of}] {drill.name}: {drill.what}{self._time_summary()}")
 
-    def tell(self, what: str) -> None:
-        """Tell a line of the run."""
+    def step(self, what: str) -> None:
+        """Report a step of the current run."""
         self._doing = what
         began_s = self._now[1] if self._now else self._began_s
         self._line(f"  {time.monotonic() - began_s:5.1f} s  {what}")
 
-    def ended(self, drill: Drill, outcome: str, reasons: Sequence[str]) -> None:
-        """Tell what came of a run."""
+    def run_finished(self, drill: Drill, outcome: str, reasons: Sequence[str]) -> None:
+        """Report the outcome of a run."""
         if self._now is not None:
             self._done_s += time.monotonic() - self._now[1]
             self._guessed_s += drill.expected_s
@@ -83,14 +83,14 @@ class Progress:
                 self._line(f"    {reason}")
 
     def remaining_s(self) -> float:
-        """Return the guessed seconds until all is done."""
+        """Return the estimated seconds until the suite is finished."""
         pace = self._done_s / self._guessed_s if self._guessed_s else 1.0
         spent_s = time.monotonic() - self._now[1] if self._now else 0.0
         return max(0.0, sum(drill.expected_s for drill in self._planned) * pace - spent_s)
 
     def _time_summary(self) -> str:
         left_s = self.remaining_s()
-        return f" ({_duration(time.monotonic() - self._began_s)} so far, about {_duration(left_s)} left)"
+        return f" ({_duration(time.monotonic() - self._began_s)} elapsed, about {_duration(left_s)} left)"
 
     def _line(self, text: str) -> None:
         with self._mutex:

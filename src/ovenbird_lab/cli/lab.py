@@ -1,4 +1,4 @@
-"""`ovenbird lab`: run a whole cluster on this machine, look into its nodes, take it away."""
+"""`ovenbird lab`: create a complete cluster on this machine, inspect its nodes, and remove it."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from ovenbird_lab.lab.node import Node
     from ovenbird_lab.lab.topology import LabSpec
 
-NEWER = "made by a newer Ovenbird"
+NEWER = "created by a newer version of Ovenbird"
 
 
 @click.group(epilog="Example: ovenbird lab up && ovenbird status")
@@ -43,23 +43,28 @@ lab.add_command(fault)
 @lab.command(epilog="Example: ovenbird lab up --name big --gateways 3 --computes 4")
 @click.argument("lab_name", metavar="[NAME]", required=False, type=WORD, shell_complete=complete_labs)
 @click.option("--name", type=WORD, envvar="OVENBIRD_LAB", help="Name of the lab.  [default: demo]")
-@click.option("--central", type=click.IntRange(0, 5), default=None, help="Central nodes: 1, 3 or 5.  [default: 3]")
-@click.option("--gateways", type=click.IntRange(0, 50), default=None, help="Gateway nodes.  [default: 2]")
-@click.option("--computes", type=click.IntRange(0, 50), default=None, help="Compute nodes.  [default: 2]")
+@click.option(
+    "--central", type=click.IntRange(0, 5), default=None, help="Number of central nodes: 1, 3 or 5.  [default: 3]"
+)
+@click.option("--gateways", type=click.IntRange(0, 50), default=None, help="Number of gateway nodes.  [default: 2]")
+@click.option("--computes", type=click.IntRange(0, 50), default=None, help="Number of compute nodes.  [default: 2]")
 @click.option(
     "--timers",
     type=click.Choice(["conservative", "normal", "fast"]),
     default=None,
-    help="How soon the loss of a gateway is noticed.  [default: normal]",
+    help="How quickly a gateway failure is detected.  [default: normal]",
 )
 @click.option(
     "--databases",
     type=click.Choice(["raft", "active-backup"]),
     default=None,
-    help="active-backup: two central nodes under Pacemaker.  [default: raft]",
+    help="Database mode; active-backup uses two central nodes under Pacemaker.  [default: raft]",
 )
 @click.option(
-    "--file", "file", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="Lab file, for unusual shapes."
+    "--file",
+    "file",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Lab file that defines a custom topology.",
 )
 @click.option("--wait/--no-wait", default=True, show_default=True, help="Wait until the cluster is healthy.")
 @click.option("--timeout", "timeout_s", type=float, default=60.0, show_default=True, help="Seconds to wait.")
@@ -75,7 +80,10 @@ def up(
     wait: bool,
     timeout_s: float,
 ) -> None:
-    """Bring a lab up, or repair one that is there: do what is missing, and say what was done."""
+    """Create a lab, or repair an existing one.
+
+    On an existing lab, the command starts whatever is not running and reports what it did.
+    """
     from ovenbird_lab.lab.lab import Lab
     from ovenbird_lab.lab.readiness import wait_ready
 
@@ -91,17 +99,20 @@ def up(
     made = Lab.create(spec, progress=progress)
     if wait:
         wait_ready(made, timeout_s=timeout_s, progress=progress)
-    progress(f"lab {made.name} is {'ready' if wait else 'up, readiness not awaited'}")
+    progress(f"lab {made.name} is {'ready' if wait else 'started (not waiting until it is ready)'}")
 
 
 def _requested_spec(name: str, sizes: dict[str, Any], file: Path | None) -> LabSpec:
-    """Return the shape that the flags ask for; a lab that exists and no flags: the shape that it has."""
+    """Return the topology that the options request. Without options, an existing lab keeps its topology."""
     from ovenbird_lab.lab.spec import from_yaml, sized
     from ovenbird_lab.lab.state import StateFile
 
     if file is not None:
         if sizes:
-            raise UserError("give sizes and timers or a file, not both", hint="the file says how many nodes there are")
+            raise UserError(
+                "--file cannot be combined with the size, timer or database options",
+                hint="set these values in the lab file",
+            )
         return from_yaml(decoded(file.read_bytes(), str(file)), name=name, file=str(file))
     existing = None if sizes else StateFile(name).read()
     return existing.spec if existing is not None else sized(name, **sizes)
@@ -110,19 +121,22 @@ def _requested_spec(name: str, sizes: dict[str, Any], file: Path | None) -> LabS
 @lab.command(epilog="Examples: ovenbird lab down demo · ovenbird lab down --all")
 @click.argument("lab_names", metavar="[NAME]...", nargs=-1, type=WORD, shell_complete=complete_labs)
 @name_option
-@click.option("--all", "every", is_flag=True, help="Every lab of this machine.")
+@click.option("--all", "every", is_flag=True, help="Remove every lab on this machine.")
 def down(lab_names: tuple[str, ...], name: str | None, every: bool) -> None:
-    """Take a lab away: processes, namespaces, links, mounts, files. Safe to repeat."""
+    """Remove a lab.
+
+    This removes its processes, namespaces, links, mounts and files. The command is idempotent.
+    """
     from ovenbird_lab.lab.lab import remove
     from ovenbird_lab.lab.state import names
 
     if every and lab_names:
-        raise click.UsageError("give NAMEs or --all, not both")
+        raise click.UsageError("specify NAME or --all, not both")
     wanted = lab_names if len(lab_names) > 1 else ()
     one = None if every or wanted else _one_name(next(iter(lab_names), None), name)
     _require_root()
     for each in names() if every else wanted or [resolve_lab_name(one)]:
-        say(f"lab {each} is gone" if remove(each) else f"there is no lab {each}")
+        say(f"lab {each} was removed" if remove(each) else f"there is no lab {each}")
 
 
 _destroy = copy.copy(down)
@@ -131,17 +145,17 @@ lab.add_command(_destroy, "destroy")
 
 
 def _one_name(argument: str | None, option: str | None) -> str | None:
-    """Return the lab's name from where it was given; raises UsageError when it was given twice, and differs."""
+    """Return the lab name from the argument or the option. Raises `UsageError` if both are given and differ."""
     typed = click.get_current_context().get_parameter_source("name") is ParameterSource.COMMANDLINE
     if argument and typed and argument != option:
-        raise click.UsageError(f"two labs are named: {argument} and {option}")
+        raise click.UsageError(f"conflicting lab names: {argument} and {option}")
     return argument or option
 
 
-@lab.command("ls", epilog="Example: ovenbird lab ls")
+@lab.command("ls", epilog="Example: ovenbird lab list")
 @output_option
 def list_(output: str) -> None:
-    """List the labs of this machine."""
+    """List the labs on this machine."""
     found = _labs()
     data = [
         {"name": name, "nodes": len(one.nodes), "up": sum(node.is_up for node in one.nodes.values())}
@@ -150,14 +164,14 @@ def list_(output: str) -> None:
         for name, one in found.items()
     ]
     rows = [[one["name"], NEWER if one["nodes"] is None else f"{one['up']} of {one['nodes']} nodes"] for one in data]
-    emit({"labs": data}, output, lambda: table(["lab", "up"], rows) if rows else "there is no lab")
+    emit({"labs": data}, output, lambda: table(["lab", "up"], rows) if rows else "there are no labs")
 
 
 @lab.command(epilog="Example: ovenbird lab ps -o json")
 @name_option
 @output_option
 def ps(name: str | None, output: str) -> None:
-    """List the nodes of the lab, or of every lab when there are several."""
+    """List the nodes of one lab, or of all labs."""
     from ovenbird_lab.lab.lab import Lab
 
     one = explicit_lab_name(name)
@@ -174,7 +188,7 @@ def ps(name: str | None, output: str) -> None:
 
 
 def _cell(key: str, value: Any) -> Any:
-    """Return what a table shows: of several addresses the first one, -o json has them all."""
+    """Format a table cell. Only the first of several addresses is shown; `-o json` has all of them."""
     if key == "address":
         first, *others = str(value).split(",")
         return f"{first} +{len(others)}" if others else first
@@ -182,7 +196,7 @@ def _cell(key: str, value: Any) -> Any:
 
 
 def _labs() -> dict[str, Lab | None]:
-    """Return the labs of this machine; None for one that only a newer version knows."""
+    """Return the labs on this machine by name, with None for a lab that a newer version created."""
     from ovenbird_lab.lab.lab import Lab
     from ovenbird_lab.lab.state import StateFile, names
 
@@ -230,11 +244,11 @@ def _address(found: Lab, node: Node) -> str:
 @click.argument("node", type=WORD, shell_complete=complete_lab_nodes)
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 def execute(name: str | None, node: str, command: tuple[str, ...]) -> None:
-    """Run a command in a node; its exit status is ours."""
-    # click stops reading options at NODE, so the customary "--" is still there
+    """Run a command in a node and return its exit status."""
+    # click stops parsing options at NODE, so the customary "--" is still in the arguments.
     words = list(command[1:] if command[0] == "--" else command)
     if not words:
-        raise UserError("no command was given", hint="e.g. `ovenbird lab exec c1 -- ip address`")
+        raise UserError("no command was given", hint="for example: `ovenbird lab exec c1 -- ip address`")
     _exec_in_node(open_lab(name).node(node), words)
 
 
@@ -250,10 +264,13 @@ def shell(name: str | None, node: str) -> None:
 @name_option
 @click.argument("node", type=WORD, shell_complete=complete_lab_nodes)
 @click.argument("daemon", required=False)
-@click.option("-f", "--follow", is_flag=True, help="Go on with what is written.")
-@click.option("-n", "--lines", type=click.IntRange(1), default=50, show_default=True, help="Last lines to show.")
+@click.option("-f", "--follow", is_flag=True, help="Follow the log as it grows.")
+@click.option("-n", "--lines", type=click.IntRange(1), default=50, show_default=True, help="Number of lines to show.")
 def logs(name: str | None, node: str, daemon: str | None, follow: bool, lines: int) -> None:
-    """Show a daemon's log, also of a node that is off; without DAEMON, list the logs there are."""
+    """Show a daemon's log.
+
+    This also works for a node that is powered off. Without DAEMON, list the node's logs.
+    """
     from ovenbird_lab.lab.node import ALIASES
 
     found = open_lab(name).node(node).logs()
@@ -263,13 +280,15 @@ def logs(name: str | None, node: str, daemon: str | None, follow: bool, lines: i
         return
     key = ALIASES.get(daemon, daemon)
     if key not in found:
-        raise UserError(f"{node} has no log of {daemon}", subject=node, hint=f"it has {', '.join(found) or 'none'}")
+        raise UserError(
+            f"{node} has no log for {daemon}", subject=node, hint=f"available logs: {', '.join(found) or 'none'}"
+        )
     arguments = ["tail", "-n", str(lines), *(["-F"] if follow else []), str(found[key])]
-    raise SystemExit(subprocess.call(arguments))  # ends with the file, or when the reader has seen enough
+    raise SystemExit(subprocess.call(arguments))  # with --follow, runs until interrupted
 
 
 def _exec_in_node(node: Node, command: list[str]) -> None:
-    """Replace this process by a command in a node: signals, terminal and exit status are then its own."""
+    """Replace this process with a command in a node, which then owns the signals, the terminal and the exit status."""
     from ovenbird_lab.lab.node import environment
 
     argv = node.enter(command)
@@ -278,4 +297,4 @@ def _exec_in_node(node: Node, command: list[str]) -> None:
 
 def _require_root() -> None:
     if os.geteuid() != 0:
-        raise UserError("labs are made of namespaces, which needs root", hint="run this as root")
+        raise UserError("labs use namespaces and require root", hint="run the command as root")

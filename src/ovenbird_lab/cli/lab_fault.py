@@ -1,6 +1,6 @@
-"""`ovenbird lab fault`: break one thing in a lab on purpose, and heal it.
+"""`ovenbird lab fault`: inject faults into a lab and heal them.
 
-Each command injects one fault and proves that it took effect before it returns.
+Each command injects one fault and verifies that it took effect before it returns.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @click.group(epilog="Example: ovenbird lab fault partition g1 --plane control; ovenbird lab fault heal")
 def fault() -> None:
-    """Break one thing in a lab on purpose, and heal it."""
+    """Inject faults into a lab and heal them."""
 
 
 def _inject(wanted: Fault) -> None:
@@ -35,7 +35,7 @@ def _inject(wanted: Fault) -> None:
 @click.argument("daemon")
 @click.option("--signal", "number", type=click.Choice(["KILL", "TERM"]), default="KILL", show_default=True)
 def kill(name: str | None, node: str, daemon: str, number: str) -> None:
-    """End a daemon; the node's agent may start it again."""
+    """Kill a daemon; the node's agent may restart it."""
     import signal
 
     from ovenbird_lab.lab.faults import Kill
@@ -49,7 +49,7 @@ def kill(name: str | None, node: str, daemon: str, number: str) -> None:
 @click.argument("node", type=WORD, shell_complete=complete_lab_nodes)
 @click.argument("daemon")
 def stop(name: str | None, node: str, daemon: str) -> None:
-    """Stop a daemon without ending it: its sockets stay open."""
+    """Freeze a daemon with SIGSTOP; its sockets stay open."""
     from ovenbird_lab.lab.faults import Stop
 
     _inject(Stop(lab=open_lab(name), node=node, daemon=daemon))
@@ -59,7 +59,7 @@ def stop(name: str | None, node: str, daemon: str) -> None:
 @name_option
 @click.argument("node", type=WORD, shell_complete=complete_lab_nodes)
 def power_off(name: str | None, node: str) -> None:
-    """Take a node's power: all its processes end at once, its disk stays."""
+    """Power off a node: kill all its processes, keep its disk."""
     from ovenbird_lab.lab.faults import PowerOff
 
     _inject(PowerOff(lab=open_lab(name), node=node))
@@ -69,9 +69,9 @@ def power_off(name: str | None, node: str) -> None:
 @name_option
 @click.argument("node", type=WORD, shell_complete=complete_lab_nodes)
 def power_on(name: str | None, node: str) -> None:
-    """Boot a node that is off and start its agent."""
+    """Boot a powered-off node and start its agent."""
     done = open_lab(name).power_on(node)
-    say(f"{node} is on" if done else f"{node} was on")
+    say(f"{node} is powered on" if done else f"{node} was already powered on")
 
 
 @fault.command("link-down", epilog="Example: ovenbird lab fault link-down g1 eth1")
@@ -79,7 +79,10 @@ def power_on(name: str | None, node: str) -> None:
 @click.argument("node", type=WORD, shell_complete=complete_lab_nodes)
 @click.argument("interface")
 def link_down(name: str | None, node: str, interface: str) -> None:
-    """Take the carrier from an interface: eth0 is the underlay, eth1 the uplink to the outside."""
+    """Take an interface's link down (no carrier).
+
+    eth0 is the underlay, and eth1 is the uplink to the external network.
+    """
     from ovenbird_lab.lab.faults import LinkDown
 
     _inject(LinkDown(lab=open_lab(name), node=node, interface=interface))
@@ -90,7 +93,7 @@ def link_down(name: str | None, node: str, interface: str) -> None:
 @click.argument("node", type=WORD, shell_complete=complete_lab_nodes)
 @click.argument("interface")
 def link_up(name: str | None, node: str, interface: str) -> None:
-    """Give an interface its carrier back."""
+    """Bring an interface's link back up."""
     from ovenbird_lab.lab.faults import LinkDown, active
 
     found = open_lab(name)
@@ -99,7 +102,7 @@ def link_up(name: str | None, node: str, interface: str) -> None:
         LinkDown(lab=found, node=node, interface=interface)
     ]:
         each.heal()
-    say(f"{interface} of {node} has its carrier")
+    say(f"the link on {interface} of {node} is up")
 
 
 @fault.command("continue", epilog="Example: ovenbird lab fault continue c1 nb")
@@ -107,20 +110,20 @@ def link_up(name: str | None, node: str, interface: str) -> None:
 @click.argument("node", type=WORD, shell_complete=complete_lab_nodes)
 @click.argument("daemon", required=False, type=WORD)
 def proceed(name: str | None, node: str, daemon: str | None) -> None:
-    """Let stopped daemons of a node go on."""
+    """Resume the frozen daemons of a node."""
     from ovenbird_lab.lab.faults import Stop, active
 
     for each in active(open_lab(name)):
         if isinstance(each, Stop) and each.node == node and daemon in (None, each.daemon):
             each.heal()
-            say(f"{each.daemon} on {node} goes on")
+            say(f"resumed {each.daemon} on {node}")
 
 
 @fault.command(epilog="Example: ovenbird lab fault partition g1 --from g2 --direction in")
 @name_option
 @click.argument("nodes", nargs=-1, required=True, type=WORD, shell_complete=complete_lab_nodes)
 @click.option(
-    "--from", "peers", multiple=True, type=WORD, metavar="NODE", help="Cut off this node only; may be repeated."
+    "--from", "peers", multiple=True, type=WORD, metavar="NODE", help="Partition only from this node; repeatable."
 )
 @click.option("--direction", type=click.Choice(["in", "out", "both"]), default="both", show_default=True)
 @click.option(
@@ -131,7 +134,10 @@ def proceed(name: str | None, node: str, daemon: str | None) -> None:
     help="control: the databases' TCP ports; data: Geneve.",
 )
 def partition(name: str | None, nodes: tuple[str, ...], peers: tuple[str, ...], direction: str, plane: str) -> None:
-    """Cut nodes off the others on the underlay; several nodes stay together on one side."""
+    """Partition nodes from the others on the underlay.
+
+    The given NODES form one side of the partition and can still reach each other.
+    """
     from ovenbird_lab.lab.faults import Partition
 
     lab = open_lab(name)
@@ -142,12 +148,18 @@ def partition(name: str | None, nodes: tuple[str, ...], peers: tuple[str, ...], 
 @name_option
 @click.argument("kind")
 @click.argument("nodes", nargs=-1, type=WORD, shell_complete=complete_lab_nodes)
-@click.option("--set", "settings", multiple=True, metavar="PARAMETER=VALUE", help="As `lab fault kinds` lists them.")
-@click.option("--limit", "limit_s", type=float, metavar="SECONDS", help="Heal by itself after this time.")
+@click.option(
+    "--set",
+    "settings",
+    multiple=True,
+    metavar="PARAMETER=VALUE",
+    help="A parameter of the fault; see `lab fault kinds`.",
+)
+@click.option("--limit", "limit_s", type=float, metavar="SECONDS", help="Heal automatically after this time.")
 def inject(
     name: str | None, kind: str, nodes: tuple[str, ...], settings: tuple[str, ...], limit_s: float | None
 ) -> None:
-    """Inject any kind of fault, with or without a time limit."""
+    """Inject any kind of fault, with an optional time limit."""
     from ovenbird.model.errors import UserError
     from ovenbird.model.located_yaml import load
     from ovenbird_lab.drill.run.fault import make_fault
@@ -156,7 +168,7 @@ def inject(
     for item in settings:
         key, found, value = item.partition("=")
         if not found:
-            raise UserError(f"not PARAMETER=VALUE: {item}")
+            raise UserError(f"expected PARAMETER=VALUE, got: {item}")
         read, _ = load(value, item)
         values[key] = value.split(",") if key == "peers" else read[0].value if read else None
     wanted = make_fault(open_lab(name), kind, nodes, limit_s=limit_s, **values)
@@ -168,7 +180,10 @@ def inject(
 @fault.command(epilog="Example: ovenbird lab fault kinds -o json")
 @output_option
 def kinds(output: str) -> None:
-    """List every kind of fault, its parameters, and the faults that cannot be injected, with the reason."""
+    """List the kinds of fault and their parameters.
+
+    Faults that cannot be injected are listed with the reason.
+    """
     from ovenbird_lab.drill.run.fault import UNAVAILABLE, parameters
     from ovenbird_lab.lab.faults import KINDS
 
@@ -182,7 +197,9 @@ def kinds(output: str) -> None:
     ]
     rows += [[kind, "", f"not available: {reason}"] for kind, reason in UNAVAILABLE.items()]
     emit(
-        {"kinds": found, "unavailable": dict(UNAVAILABLE)}, output, lambda: table(("kind", "parameters", "what"), rows)
+        {"kinds": found, "unavailable": dict(UNAVAILABLE)},
+        output,
+        lambda: table(("kind", "parameters", "description"), rows),
     )
 
 

@@ -1,4 +1,4 @@
-"""Which lab a `lab` command means: --name, else --lab or OVENBIRD_LAB, else the only one there is, or "demo"."""
+"""Selects the lab of a `lab` command: --name, then --lab or OVENBIRD_LAB, then the only existing lab, then "demo"."""
 
 from __future__ import annotations
 
@@ -20,37 +20,41 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def name_option(function: F) -> F:
-    """Give a command the option `--name`, passed as `name` (None: not given)."""
+    """Add the `--name` option to a command. It is passed as `name`, which is None if the option is absent."""
     return click.option(
         "--name",
         type=WORD,
         envvar="OVENBIRD_LAB",
         shell_complete=complete_labs,
-        help="Name of the lab; by default the only one there is.  [env: OVENBIRD_LAB]",
+        help="Name of the lab; optional if there is only one.  [env: OVENBIRD_LAB]",
     )(function)
 
 
 def explicit_lab_name(name: str | None) -> str:
-    """Return the name that was given with the command or before it; "" when there is none."""
+    """Return the lab name from `--name` or the global `--lab` option, or "" if neither is set."""
     context = click.get_current_context(silent=True)
     servers = context.find_object(Servers) if context else None
     return name or (servers.lab if servers else "")
 
 
 def resolve_lab_name(name: str | None) -> str:
-    """Return the name of the lab that is meant; raises `UserError` when several could be."""
+    """Return the name of the selected lab. Raises `UserError` if there are several and none was named."""
     from ovenbird_lab.lab.state import names
 
     if name := explicit_lab_name(name):
         return name
     have = names()
     if len(have) > 1:
-        raise UserError("several labs are here and none was named", code="which_lab", hint=f"--name: {', '.join(have)}")
+        raise UserError(
+            "there are several labs and none was selected",
+            code="which_lab",
+            hint=f"use --name with one of: {', '.join(have)}",
+        )
     return have[0] if have else DEFAULT
 
 
 def open_lab(name: str | None) -> Lab:
-    """Return the lab that is meant; raises `UserError` when there is none."""
+    """Open the selected lab. Raises `UserError` if it does not exist."""
     from ovenbird_lab.lab.lab import Lab
 
     return Lab.open(resolve_lab_name(name))

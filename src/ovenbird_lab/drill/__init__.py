@@ -1,1 +1,1 @@
-"""Drills: break real daemons under checked load and publish the outage that a workload saw."""
+"""Drills: inject faults into real daemons under verified load, and report the outage seen by workloads."""

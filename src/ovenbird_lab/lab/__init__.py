@@ -1,4 +1,4 @@
-"""A lab: a whole cluster on one machine, a set of namespaces per host, running the production agent."""
+"""A lab is a complete cluster on one machine. Each host is a set of namespaces that runs the production agent."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from ovenbird_lab.lab.state import StateFile, names
 
 
 def labs_up() -> list[str]:
-    """Return the names of the labs of which a node is on."""
+    """Return the names of the labs that have at least one running node."""
     found = []
     for name in names():
         known = StateFile(name).processes()
@@ -19,5 +19,5 @@ def labs_up() -> list[str]:
 
 
 def central_sockets(name: str) -> list[Path]:
-    """Return where the API sockets of a lab's central nodes are reached; raises `UserError` if there is no such lab."""
+    """Return the API socket paths of a lab's central nodes. Raises `UserError` if the lab does not exist."""
     return Lab.open(name).central_sockets()

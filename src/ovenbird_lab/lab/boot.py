@@ -1,8 +1,8 @@
-"""Starts the namespaces of a node: network, mount, UTS, IPC and PID, with a tiny init of ours as PID 1.
+"""Boots a node: creates its network, mount, UTS, IPC and PID namespaces, with a minimal init as PID 1.
 
-The init stops at a gate right after the fork: it tells its pid and goes on only when it is told to. The caller writes
-that pid to the state file in between. If the caller dies first, the gate's pipe closes and the init leaves by itself.
-This module must never start a process that could outlive both its maker and the state file's knowledge of it.
+Right after the fork, the init prints its pid and waits for permission to continue. The caller first writes that pid to
+the state file. If the caller dies before that, the pipe closes and the init exits. This module must not start a process
+that could outlive its parent without being recorded in the state file.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from ovenbird_lab.lab.process import Process
 
 _INIT = Path(__file__).with_name("init.sh")
 _UNSHARE = ("unshare", "--net", "--mount", "--uts", "--ipc", "--pid")
-# The shell stays outside of the new PID namespace; its first child is PID 1 of it. The shell leaves at once,
-# so that no process of ours stands between the init and the host.
+# The shell stays outside the new PID namespace, and its first child becomes PID 1 there. The shell exits immediately,
+# so that the init has no parent process of ours.
 _HAND_OVER = 'exec 3<&0; sh "$@" <&3 3<&- &'
 _BOOT_TIMEOUT_S = 20.0
 
 PRIVATE_ETC = ("etc/ovenbird", "etc/openvswitch", "etc/ovn")
-"""Directories of which a node must not see the host's own: those may describe a real cluster."""
+"""Directories whose host contents must be hidden from a node, because they may configure a real cluster."""
 
 NODE_DIRECTORIES = (
     "stage",
@@ -44,20 +44,20 @@ NODE_DIRECTORIES = (
     "var/lib/ovenbird",
     "var/lib/misc",
 )
-"""Directories of a node's disk; the init mounts them over the host's."""
+"""Directories on a node's disk. The init mounts them over those of the host."""
 
 VOLUME = "volume.img"
-"""A file system of a node's own for its /var/lib, in a sparse file on its disk."""
+"""A sparse file on the node's disk that contains the file system for its /var/lib."""
 VOLUME_BYTES = 8 * 1024**3
-"""Room for the databases of some hundred thousand ports; only what is written takes space on the host."""
+"""Enough for databases with several hundred thousand ports. Only written blocks use disk space on the host."""
 _BYTES_PER_INODE = 1024**2
-"""Databases are few files, and the kernel writes all tables of inodes soon after the volume is mounted."""
+"""Few inodes are needed for databases, and the kernel writes all inode tables soon after the volume is mounted."""
 
 
 def start_init(name: str, directory: Path, *, record: Callable[[Process], None]) -> Process:
-    """Boot a node whose disk is `directory`; `record` is called with its init before that does anything.
+    """Boot a node whose disk is `directory`. `record` is called with the init process before that does anything.
 
-    Returns when the node's file system is built. Raises `Unavailable` with the init's own words if it fails.
+    Returns when the node's file systems are mounted. Raises `Unavailable` with the init's error output on failure.
     """
     _make_disk(directory)
     _await_detached(directory / VOLUME)
@@ -88,42 +88,42 @@ def start_init(name: str, directory: Path, *, record: Callable[[Process], None])
         process.stdin.flush()
         if _read_line(process.stdout, deadline) != "ready":
             if time.monotonic() >= deadline:
-                raise Timeout(f"node {name} did not boot in {_BOOT_TIMEOUT_S:g} s", subject=name, hint=f"see {log}")
+                raise Timeout(f"node {name} did not boot within {_BOOT_TIMEOUT_S:g} s", subject=name, hint=f"see {log}")
             raise _failed(name, log)
     return init
 
 
 def make_volume(directory: Path) -> bool:
-    """Give a node that never was on a /var/lib of its own, so that it can be full; False if that cannot be.
+    """Create a volume for a new node's /var/lib, so that its disk can be filled. Return whether the node has one.
 
-    No journal: a lab's power cut ends processes, not the kernel, so nothing is ever lost in the page cache; and the
-    databases' fsync costs what it costs on the host.
+    The file system has no journal. A lab's power-off kills processes but not the kernel, so the page cache is never
+    lost, and an fsync of the databases costs the same as on the host.
     """
     volume = directory / VOLUME
     used = any((directory / "var/lib").glob("*/*"))
     if volume.exists() or used or shutil.which("mkfs.ext4") is None:
         return volume.exists()
     directory.mkdir(parents=True, exist_ok=True)
-    half = volume.with_suffix(".new")
-    half.unlink(missing_ok=True)
-    half.touch(mode=0o600)  # it holds files that only root may read
-    os.truncate(half, VOLUME_BYTES)
+    temporary = volume.with_suffix(".new")
+    temporary.unlink(missing_ok=True)
+    temporary.touch(mode=0o600)  # it contains files that only root may read
+    os.truncate(temporary, VOLUME_BYTES)
     words = ["mkfs.ext4", "-q", "-F", "-O", "^has_journal", "-m", "0", "-i", str(_BYTES_PER_INODE)]
-    words += ["-E", "lazy_itable_init=1,nodiscard", str(half)]
+    words += ["-E", "lazy_itable_init=1,nodiscard", str(temporary)]
     run(words, timeout_s=_BOOT_TIMEOUT_S).checked(subject=directory.name)
-    # Whether loop devices work here is tried once, now: later on, a volume that cannot be mounted must stop the boot,
-    # or the node would come up without its databases.
-    # Nothing is attached: whoever is killed in between would leave the device taken for ever.
+    # Check once, now, whether loop devices work. Later, a volume that cannot be mounted must fail the boot, or the node
+    # would start without its databases. The check attaches nothing, because being killed in between would leak the
+    # device.
     free = run(["losetup", "--find"], timeout_s=_BOOT_TIMEOUT_S)
     if not (free.ok and _can_open(free.stdout.strip())):
-        half.unlink()
+        temporary.unlink()
         return False
-    half.rename(volume)
+    temporary.rename(volume)
     return True
 
 
 def _can_open(device: str) -> bool:
-    """Whether we may use a device: a container may show it and forbid it."""
+    """Return whether a device can be opened. A container may list a device but deny access to it."""
     try:
         os.close(os.open(device, os.O_RDWR))
     except OSError:
@@ -132,16 +132,16 @@ def _can_open(device: str) -> bool:
 
 
 def _await_detached(volume: Path) -> None:
-    """Wait until no loop device has the volume any more: the kernel unmounts a dead node's file systems a moment later.
+    """Wait until the volume is detached from all loop devices. The kernel unmounts a dead node with a short delay.
 
-    Mounted twice, it would be destroyed. Raises `Timeout` when something still holds it.
+    Mounting the volume twice would corrupt it. Raises `Timeout` if it is still in use.
     """
     if not volume.exists():
         return
-    volume.chmod(0o600)  # older versions made it readable by all
+    volume.chmod(0o600)  # older versions made it world-readable
     deadline = time.monotonic() + _BOOT_TIMEOUT_S
-    # losetup compares device and inode. Path names do not tell: once a dead node's mounts are gone, the kernel names
-    # the file as seen from the top of its own file system.
+    # losetup compares device and inode. Paths are unreliable: once a dead node's mounts are gone, the kernel reports
+    # the path relative to the root of the file's own file system.
     words = ["losetup", "--associated", str(volume)]
     while holders := run(words, timeout_s=_BOOT_TIMEOUT_S).checked(subject=volume.parent.name).stdout.strip():
         if time.monotonic() > deadline:
@@ -154,8 +154,8 @@ def _make_disk(directory: Path) -> None:
         (directory / part).mkdir(parents=True, exist_ok=True)
     for part in PRIVATE_ETC:
         (directory / part).mkdir(parents=True, exist_ok=True)
-        # Hides the host's directory of that name (overlayfs: "opaque"). A file system that cannot store the mark cannot
-        # be an overlay's upper layer either, and the init then copies what the node does not have.
+        # Hide the host's directory of the same name (overlayfs "opaque"). A file system that cannot store this
+        # attribute cannot be an overlay's upper layer either; the init then copies the files that the node lacks.
         with contextlib.suppress(OSError):
             os.setxattr(directory / part, "trusted.overlay.opaque", b"y")
 
@@ -163,16 +163,16 @@ def _make_disk(directory: Path) -> None:
 def _failed(name: str, log: Path) -> Unavailable:
     words = log.read_text(encoding="utf-8", errors="replace").strip()
     return Unavailable(
-        f"node {name} cannot boot",
+        f"node {name} failed to boot",
         code="boot_failed",
         subject=name,
         evidence=words,
-        hint="namespaces and mounts need root",
+        hint="namespaces and mounts require root",
     )
 
 
 def _read_line(pipe: IO[bytes], deadline: float) -> str:
-    """Read one line from a pipe; empty at its end or at the deadline."""
+    """Read one line from a pipe. Return "" at end of file or when the deadline passes."""
     line = b""
     while not line.endswith(b"\n"):
         ready, _, _ = select.select([pipe], [], [], max(0.0, deadline - time.monotonic()))
@@ -184,7 +184,7 @@ def _read_line(pipe: IO[bytes], deadline: float) -> str:
 
 
 def _visible_paths() -> list[str]:
-    """Return what the node must see even though it lies below a directory that is private to the node: our own code."""
+    """Return the paths of Ovenbird's code that must stay visible although they are below a node's private mounts."""
     code = {Path(sys.prefix), Path(sys.base_prefix), Path(ovenbird.__file__).resolve().parent.parent}
     hidden = (Path("/tmp"), Path("/run"), Path("/var/lib"))
     covered = [path for path in code if any(path.is_relative_to(top) and path != top for top in hidden)]

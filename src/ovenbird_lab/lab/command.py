@@ -1,8 +1,8 @@
-"""Runs short commands with a deadline, killing everything they started when it passes.
+"""Runs short commands with a timeout, and kills all of their child processes when it expires.
 
-`subprocess.run(timeout=...)` kills only the direct child; `nsenter` into a PID namespace has forked by then, so the
-real command would go on. Here each command is a process group of its own and the whole group dies at the deadline.
-This module must never run anything without a deadline, nor through a shell.
+`subprocess.run(timeout=...)` kills only the direct child. `nsenter` forks when it enters a PID namespace, so the real
+command would keep running. Here each command gets its own process group, and the whole group is killed. This module
+must not run anything without a timeout or through a shell.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from ovenbird.model.errors import OvenbirdError, Timeout, Unavailable
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Completed:
-    """A command that came to its end by itself."""
+    """The result of a command that finished before its timeout."""
 
     argv: tuple[str, ...]
     status: int
-    """Exit status; negative: the signal that ended it."""
+    """Exit status, or the negated number of the signal that killed the command."""
     stdout: str
     stderr: str
 
@@ -34,7 +34,7 @@ class Completed:
         return self.status == 0
 
     def checked(self, *, subject: str = "") -> Completed:
-        """Return self, or raise `OvenbirdError` with the command's own words as evidence."""
+        """Return self on success; otherwise raise `OvenbirdError` with the command's output as evidence."""
         if self.ok:
             return self
         raise OvenbirdError(
@@ -48,10 +48,10 @@ class Completed:
 def run(
     argv: Sequence[str], *, timeout_s: float, stdin: str = "", environment: Mapping[str, str] | None = None
 ) -> Completed:
-    """Run a command to its end, from `/` so that it pins no directory.
+    """Run a command to completion, with `/` as its working directory so that it keeps no directory busy.
 
-    Raises `Timeout` after `timeout_s` (the command and its children are dead by then), `Unavailable` if it cannot
-    start.
+    Raises `Timeout` after `timeout_s`, having killed the command and its children. Raises `Unavailable` if the command
+    cannot be started.
     """
     try:
         process = subprocess.Popen(
@@ -77,6 +77,7 @@ def run(
                 raise
             stdout, stderr = process.communicate()
             raise Timeout(
-                f"command not done in {timeout_s:g} s: {shlex.join(argv)[:300]}", evidence=(stderr or stdout)[-2000:]
+                f"command timed out after {timeout_s:g} s: {shlex.join(argv)[:300]}",
+                evidence=(stderr or stdout)[-2000:],
             ) from error
     return Completed(argv=tuple(argv), status=process.returncode, stdout=stdout, stderr=stderr)

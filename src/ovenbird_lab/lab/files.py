@@ -1,6 +1,6 @@
-"""What an administrator would write on a host before its first boot: names, cluster description, bootstrap permit.
+"""Provisions a node before its first boot: host names, the cluster file, certificates and the bootstrap file.
 
-Written to the node's disk from outside, before the node is powered on. This module must never write outside that disk.
+The files are written to the node's disk from the host while the node is off. This module must not write anywhere else.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ovenbird_lab.lab.topology import OUTSIDE, LabSpec
 
 
 def write(disk: Path, name: str, spec: LabSpec) -> None:
-    """Write the files of one node to its disk; the same content again changes nothing."""
+    """Write the configuration files of one node to its disk. Idempotent."""
     etc = disk / "etc"
     (etc / "ovenbird").mkdir(parents=True, exist_ok=True)
     hosts = "".join(f"{node.address}\t{node.name}\n" for node in spec.nodes)
@@ -28,23 +28,23 @@ def write(disk: Path, name: str, spec: LabSpec) -> None:
 
 
 def issue_certificates(disks: Mapping[str, Path], spec: LabSpec) -> None:
-    """Give every node its keys, before the first of them is on.
+    """Issue a key and a certificate to every node before the first node boots.
 
-    The authority of a lab is nobody's afterwards: the certificates last as long as it does.
+    The lab's CA key is discarded afterwards, so the certificates are valid for as long as the CA.
     """
     cluster = spec.cluster()
     directories = {host.name: disks[host.name] / cluster.tls.lstrip("/") for host in cluster.hosts}
     if all((directory / KEY_FILES[0]).exists() for directory in directories.values()):
         return
-    authority = CertificateAuthority.new(spec.name)
+    ca = CertificateAuthority.new(spec.name)
     for host in cluster.hosts:
         key = new_key()
-        certificate = authority.sign(request(key, host.name), host.name, host.address, life=CA_LIFETIME)
-        write_host(directories[host.name], key=key, certificate=certificate, trusted=authority.certificate)
+        certificate = ca.sign(request(key, host.name), host.name, host.address, life=CA_LIFETIME)
+        write_host(directories[host.name], key=key, certificate=certificate, trusted=ca.certificate)
 
 
 def permit_bootstrap(disk: Path) -> None:
-    """Allow the node to create the databases. Its agent renames the file after use."""
+    """Allow the node to create the databases. Its agent renames the file after using it."""
     _write(disk / "etc" / "ovenbird" / "bootstrap", "")
 
 

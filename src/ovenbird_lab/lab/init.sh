@@ -1,24 +1,24 @@
-# PID 1 of a lab node: builds the node's private file system, then reaps orphans for ever.
-# Kill it from outside and the kernel kills every process of the node at once: power off.
+# PID 1 of a lab node: mounts the node's private file systems, then reaps orphaned processes.
+# Killing it makes the kernel kill every process of the node at once, which is how a node is powered off.
 #
 # Usage: init.sh HOSTNAME DIRECTORY [VISIBLE...]    (started by ovenbird_lab.lab.boot inside fresh namespaces)
-#   DIRECTORY  keeps the node's disk: etc/ (what differs from the host's), var/lib/, var/log/
-#   VISIBLE    paths below /run or /tmp that must stay visible in the node (the code itself may lie there)
-# It prints its pid as the host sees it, waits for the line "go" (end of file: its maker died, so it leaves), and prints
-# "ready" when the node is built. It must never write anywhere but below DIRECTORY and into the node's own mounts.
+#   DIRECTORY  the node's disk: etc/ (the differences from the host's /etc), var/lib/, var/log/
+#   VISIBLE    paths below /run or /tmp that must stay visible in the node (Ovenbird's code may be there)
+# It prints its host-side pid, waits for the line "go", and prints "ready" when the mounts are done. On end of file its
+# parent has died, and it exits. It must only write below DIRECTORY and to the node's own mounts.
 set -eu
 umask 022
-read -r pid _ < /proc/self/stat # /proc is still the host's
+read -r pid _ < /proc/self/stat # this is still the host's /proc
 echo "$pid"
 read -r word || exit 1
 [ "$word" = go ] || exit 1
 
 hostname=$1 directory=$2
 shift 2
-mount='mount -n -c' # -n: /run, which holds mount's own table, is replaced; -c: paths are taken as they stand
-cd "$directory"     # relative paths reach the node's disk even when what lies above it has been covered
+mount='mount -n -c' # -n: /run, which holds the mount table, is replaced; -c: do not canonicalize paths
+cd "$directory"     # relative paths still reach the node's disk after its parent directories are mounted over
 
-# fresh TARGET MODE [VISIBLE...]: a new tmpfs on TARGET, staged aside so that what must stay visible can be carried over.
+# fresh TARGET MODE [VISIBLE...]: mount a new tmpfs on TARGET. It is staged first, to bind-mount the VISIBLE paths.
 fresh() {
     target=$1 mode=$2
     shift 2
@@ -40,18 +40,18 @@ $mount -t tmpfs -o mode=1777 labshm /dev/shm
 fresh /tmp 1777 "$@"
 fresh /run 755 "$@"
 mkdir -p /run/lock
-# Only the differences from the host's /etc are the node's own. Where the kernel refuses an overlay, copy once.
+# The node stores only its differences from the host's /etc. If overlayfs is unavailable, copy /etc once.
 if ! $mount -t overlay -o "lowerdir=/etc,upperdir=etc,workdir=etc.work" labetc /etc; then
     for path in /etc/* /etc/.[!.]*; do
         [ -e "etc/${path##*/}" ] || [ ! -e "$path" ] || cp -a "$path" etc/
     done
     $mount --bind etc /etc
 fi
-if [ -e volume.img ]; then # a file system of the node's own; without it the node must not come up empty
-    $mount -t ext4 -o loop,discard volume.img var/lib # discard: what is deleted takes no space on the host
+if [ -e volume.img ]; then # the node's own volume; if it cannot be mounted, the boot must fail
+    $mount -t ext4 -o loop,discard volume.img var/lib # discard: deleted files free disk space on the host
     mkdir -p var/lib/ovn var/lib/openvswitch var/lib/ovenbird var/lib/misc
 fi
-for path in "$@"; do # the code may also lie below /var/lib, which the node's own is about to cover
+for path in "$@"; do # the code may also be below /var/lib, which is about to be mounted over
     case $path in /var/lib/*)
         mkdir -p "var/lib${path#/var/lib}"
         $mount --bind "$path" "var/lib${path#/var/lib}"

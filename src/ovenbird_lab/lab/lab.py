@@ -1,7 +1,7 @@
-"""A lab: a whole cluster on one machine, every node a set of namespaces that runs the production agent.
+"""A lab is a complete cluster on one machine. Each node is a set of namespaces that runs the production agent.
 
-Making and repairing are one operation: `up` looks at what is there and does what is missing. This module must never
-touch anything that the lab's state file does not name (`ovenbird_lab.lab.state`).
+Creating and repairing a lab are the same operation: `up` inspects the current state and starts whatever is missing.
+This module must only affect resources that are listed in the lab's state file (`ovenbird_lab.lab.state`).
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def _no_progress(_line: str) -> None:
 
 
 class Lab:
-    """One lab of this host. Make it with `create`, find it with `open`."""
+    """One lab on this machine. Use `create` for a new lab and `open` for an existing one."""
 
     def __init__(self, file: StateFile, spec: LabSpec) -> None:
         self.name = spec.name
@@ -42,21 +42,21 @@ class Lab:
         self.nodes: dict[str, Node] = {node.name: Node(node.name, node, file) for node in spec.nodes}
         """The nodes that run agents, in the order of the spec."""
         self.outside = Node(OUTSIDE, None, file)
-        """The host outside of the cluster: the networks' upstream router."""
+        """The upstream host, which is outside the cluster and acts as the upstream router."""
         self.fabric = Node(FABRIC, None, file)
-        """The namespace of the switches."""
+        """The namespace that contains the switches."""
 
     @classmethod
     def open(cls, name: str, *, root: Path = ROOT) -> Lab:
-        """Return an existing lab; raises `UserError` if there is none of that name."""
+        """Return an existing lab. Raises `UserError` if there is no lab with that name."""
         file = StateFile(name, root=root)
         return cls(file, file.require().spec)
 
     @classmethod
     def create(cls, spec: LabSpec, *, agents: bool = True, root: Path = ROOT, progress: Progress = _no_progress) -> Lab:
-        """Bring up the lab that `spec` describes, or repair it if it is there already; see `up`.
+        """Create the lab that `spec` describes, or repair it if it exists; see `up`.
 
-        Without `agents` the nodes are bare hosts. Raises `Refused` if a lab of that name has another shape.
+        Without `agents`, the nodes are bare hosts. Raises `Refused` if a lab with that name has a different topology.
         """
         if spec.is_active_backup:
             pacemaker.require()
@@ -67,11 +67,11 @@ class Lab:
                 file.write(State(spec=spec, boot=boot_id(), agents=agents))
             elif state.spec != spec:
                 raise Refused(
-                    f"lab {spec.name} exists and has another shape",
+                    f"lab {spec.name} already exists with a different topology",
                     code="lab_differs",
                     subject=spec.name,
-                    evidence=f"it has {', '.join(node.name for node in state.spec.nodes)}",
-                    hint=f"take it away with `ovenbird lab down --name {spec.name}`, or choose another name",
+                    evidence=f"its nodes are {', '.join(node.name for node in state.spec.nodes)}",
+                    hint=f"remove it with `ovenbird lab down --name {spec.name}`, or choose another name",
                 )
             lab = cls(file, spec)
             lab._up(progress)
@@ -79,42 +79,46 @@ class Lab:
 
     @property
     def current(self) -> LabSpec:
-        """The spec, with the addresses that the nodes have now."""
+        """The spec with the nodes' current addresses."""
         now = tuple(replace(each, address=self.nodes[each.name].address) for each in self.spec.nodes)
         return replace(self.spec, nodes=now)
 
     def up(self, *, progress: Progress = _no_progress) -> None:
-        """Do what is missing: boot nodes that are off, lay cables, start agents. Active faults stay as they are."""
+        """Boot the nodes that are off, connect their links, and start missing agents. Link faults stay active."""
         with self.file.locked():
             self._up(progress)
 
     def power_on(self, name: str) -> bool:
-        """Boot one node and start its agent; False if it was on."""
+        """Boot one node and start its agent. Return False if it was already on."""
         with self.file.locked():
             node = self.node(name)
             if node.is_up:
                 return False
             if not self.fabric.is_up:
-                raise Refused("the switches are gone", subject=self.name, hint=f"ovenbird lab up --name {self.name}")
+                raise Refused(
+                    "the lab's switches are not running", subject=self.name, hint=f"ovenbird lab up --name {self.name}"
+                )
             self._boot([node], _no_progress)
             return True
 
     def power_off(self, name: str) -> bool:
-        """Take a node's power: all its processes end at once, its disk stays; False if it was off."""
+        """Power off a node: kill all its processes at once and keep its disk. Return False if it was already off."""
         with self.file.locked():
             return self._power_off(self.node(name))
 
     def replace_disk(self, name: str) -> None:
-        """Give a node that is off an empty disk: nothing is left below /var/lib; /etc, with its keys, and logs stay."""
+        """Erase /var/lib of a node that is off. Its /etc, including its keys, and its logs are kept."""
         with self.file.locked():
             node = self.node(name)
             if node.is_up:
-                raise Refused(f"{name} is on: its disk cannot be replaced", code="node_on", subject=name)
+                raise Refused(
+                    f"the disk of {name} cannot be replaced while the node is on", code="node_on", subject=name
+                )
             (node.directory / boot.VOLUME).unlink(missing_ok=True)
             shutil.rmtree(node.disk("/var/lib"))
 
     def node(self, name: str) -> Node:
-        """Return a node by name, the outside host included; raises `UserError`."""
+        """Return a node by name, including the upstream host. Raises `UserError`."""
         found = self.outside if name == OUTSIDE else self.nodes.get(name)
         if found is None:
             have = ", ".join([*self.nodes, OUTSIDE])
@@ -122,7 +126,7 @@ class Lab:
         return found
 
     def central_sockets(self) -> list[Path]:
-        """Return where the API sockets of the central nodes that are on are reached from the host."""
+        """Return the host-side paths of the API sockets of the running central nodes."""
         return [
             node.path("/run/ovenbird/api.sock")
             for node in self.nodes.values()
@@ -130,32 +134,32 @@ class Lab:
         ]
 
     def veth_pairs(self, node: Node) -> list[VethPair]:
-        """Return the legs of a node."""
+        """Return the veth pairs that connect a node to the switches."""
         if node.spec is None:
-            legs = [wiring.routed_link_veths(leg)[1] for leg in self.spec.routed_links]
-            return [VethPair(node=node.name, interface="eth0", switch=OUTSIDE_SWITCH), *legs]
-        cables = [
+            link_veths = [wiring.routed_link_veths(link)[1] for link in self.spec.routed_links]
+            return [VethPair(node=node.name, interface="eth0", switch=OUTSIDE_SWITCH), *link_veths]
+        veths = [
             VethPair(node=node.name, interface=UNDERLAY_INTERFACE, switch=UNDERLAY_SWITCH, mtu=self.spec.underlay_mtu)
         ]
         if node.spec.has_uplink and not self.spec.one_card:
-            cables.append(VethPair(node=node.name, interface=UPLINK_INTERFACE, switch=OUTSIDE_SWITCH))
-        leg = self.spec.routed_link(node.name)
-        if leg is not None:
-            cables.append(wiring.routed_link_veths(leg)[0])
-        return cables
+            veths.append(VethPair(node=node.name, interface=UPLINK_INTERFACE, switch=OUTSIDE_SWITCH))
+        link = self.spec.routed_link(node.name)
+        if link is not None:
+            veths.append(wiring.routed_link_veths(link)[0])
+        return veths
 
     def _up(self, progress: Progress) -> None:
         everyone = [self.outside, *self.nodes.values()]
-        whole = self.file.require().whole
+        booted = self.file.require().whole
         for node in (self.fabric, *everyone):
-            if node.is_up and node.name not in whole:
-                progress(f"{node.name} was left half-built; starting it afresh")
+            if node.is_up and node.name not in booted:
+                progress(f"{node.name} did not finish booting; restarting it")
                 self._power_off(node)
         if not self.fabric.is_up:
-            standing = [node for node in everyone if node.is_up]
-            if standing:  # their cables died with the switches; a host does not survive having its interfaces torn out
-                progress("the switches are gone; power-cycling every node")
-                for node in standing:
+            running = [node for node in everyone if node.is_up]
+            if running:  # their interfaces were destroyed with the switches, so they must reboot
+                progress("the switches are not running; power-cycling every node")
+                for node in running:
                     self._kill(node)
         if self.spec.encrypted:
             files.issue_certificates({name: node.directory for name, node in self.nodes.items()}, self.spec)
@@ -164,12 +168,12 @@ class Lab:
             started = [node.name for node in self.nodes.values() if node.is_up and nodes.start_agent(node)]
             if started:
                 self._forget_faults(("kill",), started)
-                progress(f"started the agent again on {', '.join(started)}")
+                progress(f"restarted the agent on {', '.join(started)}")
         if self.spec.routed and upstream.start(self.outside):
-            progress("started the outside host's bird again")
+            progress("restarted BIRD on the upstream host")
 
     def _boot(self, off: list[Node], progress: Progress) -> None:
-        """Boot nodes side by side; the fabric first if it is missing."""
+        """Boot nodes in parallel, together with the fabric if it is not running."""
         fresh_fabric = not self.fabric.is_up
         self._forget_faults(("power-off", "disk-replaced", "stop", "kill"), [node.name for node in off])
         with ThreadPoolExecutor(max_workers=4) as pool:
@@ -182,16 +186,16 @@ class Lab:
             else:
                 _for_each_node(pool, self._start, off)
                 fabric = self.fabric.require_init()
-                wiring.unplug(fabric, [cable for node in off for cable in self.veth_pairs(node)])
-            wiring.plug(fabric, [(cable, node.require_init()) for node in off for cable in self.veth_pairs(node)])
+                wiring.unplug(fabric, [veth for node in off for veth in self.veth_pairs(node)])
+            wiring.plug(fabric, [(veth, node.require_init()) for node in off for veth in self.veth_pairs(node)])
             cut = partition.cut_ports(self.file.require().faults)
-            for port in (cable.port for node in off for cable in self.veth_pairs(node) if cable.port in cut):
+            for port in (veth.port for node in off for veth in self.veth_pairs(node) if veth.port in cut):
                 wiring.set_port(fabric, port, up=False)
             for node in _for_each_node(pool, self._finish, off):
                 progress(f"{node.name} is on ({self._describe(node)})")
 
     def _forget_faults(self, kinds: Iterable[str], names: Iterable[str]) -> None:
-        """Take faults off the record that are over because the node was booted, or its agent started."""
+        """Remove the faults that have ended because the node was booted or its agent was started."""
         with self.file.change() as state:
             gone = {(kind, name) for kind in kinds for name in names}
             state.faults = [item for item in state.faults if (item["kind"], item.get("node")) not in gone]
@@ -209,7 +213,7 @@ class Lab:
             files.write(node.directory, node.name, self.current)
         first_central = self.spec.cluster().centrals[0].name
         if node.name == first_central and not state.bootstrapped:
-            # Recorded first: a crash between the two leaves a cluster that waits, never one that is created twice.
+            # Record this first: a crash in between then leaves a cluster that waits, not one that is created twice.
             with self.file.change() as changed:
                 changed.bootstrapped = True
             files.permit_bootstrap(node.directory)
@@ -221,7 +225,7 @@ class Lab:
         return node
 
     def _finish(self, node: Node) -> Node:
-        """Give a booted node its addresses and start its agent."""
+        """Configure the addresses of a booted node and start its agent."""
         init = node.require_init()
         if node.spec is None:
             outside.configure(node, self.spec.outside)
@@ -233,9 +237,9 @@ class Lab:
         interfaces: list[tuple[str, list[str]]] = [(UNDERLAY_INTERFACE, [address])]
         if node.spec.has_uplink and not self.spec.one_card:
             interfaces.append((UPLINK_INTERFACE, []))
-        leg = self.spec.routed_link(node.name)
-        if leg is not None:
-            interfaces.append((ROUTED_INTERFACE, [f"{leg.address}/{leg.prefix_length}"]))
+        link = self.spec.routed_link(node.name)
+        if link is not None:
+            interfaces.append((ROUTED_INTERFACE, [f"{link.address}/{link.prefix_length}"]))
         wiring.configure(init, interfaces)
         if self.spec.is_active_backup and Role.CENTRAL in node.spec.roles:
             pacemaker.start(node)
@@ -269,24 +273,24 @@ class Lab:
         init.signal(signal.SIGKILL)
         if not init.wait_gone(timeout_s=_DEATH_TIMEOUT_S):
             raise Timeout(
-                f"the processes of {node.name} do not die", subject=node.name, evidence=f"init pid {init.pid}"
+                f"the processes of {node.name} did not exit", subject=node.name, evidence=f"init pid {init.pid}"
             )
 
 
 def remove(name: str, *, root: Path = ROOT) -> bool:
-    """Take a lab away, whole or half-made; False if there was nothing of it. Safe to repeat."""
+    """Remove a complete or partly created lab. Return False if it did not exist. Idempotent."""
     file = StateFile(name, root=root)
     if not file.directory.exists():
         return False
     with file.locked():
         known = file.processes()
         keeper, inits = known or (None, {})
-        _kill_all([keeper] if keeper else [])  # first: it must not heal what is being taken away
+        _kill_all([keeper] if keeper else [])  # first, so that it does not heal faults during the removal
         _kill_all(inits.values())
         existed = known is not None
         _remove_directory(file, existed)
     with contextlib.suppress(OSError):
-        root.rmdir()  # only when no lab is left
+        root.rmdir()  # succeeds only if no lab is left
     return existed
 
 
@@ -294,7 +298,9 @@ def _kill_all(inits: Iterable[Process]) -> None:
     alive = [init for init in inits if init.signal(signal.SIGKILL)]
     for init in alive:
         if not init.wait_gone(timeout_s=_DEATH_TIMEOUT_S):
-            raise Timeout(f"processes do not die: {init.pid}", evidence=f"state {init.state!r}", hint="run this again")
+            raise Timeout(
+                f"process {init.pid} did not exit", evidence=f"state {init.state!r}", hint="run the command again"
+            )
 
 
 def _remove_directory(file: StateFile, known: bool) -> None:
@@ -305,32 +311,32 @@ def _remove_directory(file: StateFile, known: bool) -> None:
             f"{file.directory} is not a lab: it has no state file",
             code="not_a_lab",
             subject=file.name,
-            evidence=f"it holds {', '.join(sorted(contents))}",
-            hint="look at it, and remove it by hand if it is not needed",
+            evidence=f"it contains {', '.join(sorted(contents))}",
+            hint="inspect the directory and remove it manually if it is not needed",
         )
     mounted = [line for line in _mount_points() if Path(line).is_relative_to(file.directory)]
     if mounted or contents - ours:
         raise Refused(
-            f"{file.directory} holds what the lab did not put there",
+            f"{file.directory} contains files or mounts that do not belong to the lab",
             code="foreign_content",
             subject=file.name,
             evidence=", ".join([*mounted, *sorted(contents - ours)]),
-            hint="remove that first",
+            hint="remove them first",
         )
     for tree in sorted(contents & {"nodes", "faults"}):
         try:
             shutil.rmtree(file.directory / tree)
         except OSError as error:
             raise Degraded(
-                f"the processes of lab {file.name} are gone, its files are not",
+                f"the processes of lab {file.name} have exited, but its files could not be removed",
                 subject=file.name,
                 evidence=f"{error.filename}: {error.strerror}",
-                hint="run this again",
+                hint="run the command again",
             ) from error
-    # The state file last but for the lock: until here a repeated `down` still knows what to do.
+    # Remove the state file and the lock last, so that a repeated `down` can finish an interrupted removal.
     for last in ("keeper.log", "state.new", "state.json", "lock"):
         (file.directory / last).unlink(missing_ok=True)
-    with contextlib.suppress(OSError):  # another command may be waiting here for the lock; it will remove the directory
+    with contextlib.suppress(OSError):  # another command may be waiting for the lock; it will remove the directory
         file.directory.rmdir()
 
 
@@ -340,7 +346,7 @@ def _mount_points() -> list[str]:
 
 
 def _for_each_node(pool: ThreadPoolExecutor, act: Callable[[Node], Node], targets: Iterable[Node]) -> list[Node]:
-    """Act on nodes side by side; when some fail, all others are finished first, then the first error is raised."""
+    """Run an action on nodes in parallel. If some fail, wait for the rest and then raise the first error."""
     futures = [pool.submit(act, target) for target in targets]
     errors = [future.exception() for future in futures]
     for error in errors:

@@ -1,6 +1,6 @@
-"""One node of a lab as tests, drills and the CLI see it: run things in it, find its daemons, read its files.
+"""A lab node as used by tests, drills and the CLI: run commands in it, find its daemons, and read its files.
 
-This module must never change what a node is (that is `ovenbird_lab.lab.lab`) nor signal anything by name.
+This module must not change a node's lifecycle (see `ovenbird_lab.lab.lab`) or signal processes by name.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ from ovenbird_lab.lab.state import StateFile
 from ovenbird_lab.lab.topology import NodeSpec
 
 DAEMON_DIRECTORIES = ("ovn", "openvswitch", "ovenbird")
-"""Below /run and /var/log."""
+"""Subdirectories of /run and /var/log."""
 AGENT_EXIT_S = 10.0
 
 ALIASES = {"nb": "ovnnb_db", "sb": "ovnsb_db", "ovenbird": "db", "vswitchd": "ovs-vswitchd", "northd": "ovn-northd"}
-"""Short names of daemons -> names of their pid files and logs."""
+"""Short daemon name -> base name of its pid file and log."""
 
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """A workload's network namespace, which the node's agent made."""
+    """A workload's network namespace, created by the node's agent."""
 
     node: Node
     name: str
@@ -47,7 +47,7 @@ class Workload:
 
 
 class Node:
-    """A node. `spec` is None for the outside host and the fabric, which run no agent."""
+    """A lab node. `spec` is None for the upstream host and the fabric, which run no agent."""
 
     def __init__(self, name: str, spec: NodeSpec | None, file: StateFile) -> None:
         self.name = name
@@ -60,7 +60,7 @@ class Node:
 
     @property
     def init(self) -> Process | None:
-        """PID 1 of the node as the host sees it; None when the node is off."""
+        """PID 1 of the node as seen from the host, or None if the node is off."""
         state = self._file.read()
         init = state.inits.get(self.name) if state else None
         return init if init is not None and init.is_alive else None
@@ -72,11 +72,11 @@ class Node:
 
     @property
     def address(self) -> str:
-        """Its address on the underlay now; "" for the outside host and the fabric."""
+        """The current underlay address, or "" for the upstream host and the fabric."""
         return self._file.require().moved.get(self.name, self.spec.address) if self.spec else ""
 
     def require_init(self) -> Process:
-        """Return PID 1 of the node; raises `Refused` when the node is off."""
+        """Return PID 1 of the node. Raises `Refused` if the node is off."""
         init = self.init
         if init is None:
             raise Refused(
@@ -88,13 +88,13 @@ class Node:
         return init
 
     def path(self, inside: str) -> Path:
-        """Return where a file of the running node is reached from the host; /run/ovenbird/api.sock for example."""
+        """Return the host-side path of a file in the running node, for example /run/ovenbird/api.sock."""
         return Path(f"/proc/{self.require_init().pid}/root") / inside.lstrip("/")
 
     def disk(self, inside: str) -> Path:
-        """Return where a file below /etc or /var/log of the node lies on the host, even while it is off.
+        """Return the host-side path of a file below the node's /etc or /var/log, even while the node is off.
 
-        Also below /var/lib, but for central nodes: theirs is a volume that is mounted only while they are on.
+        This also works below /var/lib, except on central nodes, whose volume is mounted only while they are on.
         """
         return self.directory / inside.lstrip("/")
 
@@ -104,14 +104,14 @@ class Node:
         return ["nsenter", "-t", pid, "-m", "-u", "-i", "-n", "-p", "--", *argv]
 
     def run(self, argv: Sequence[str], *, timeout_s: float = 30.0, stdin: str = "") -> Completed:
-        """Run a command in the node to its end. Raises `Timeout` (all of it is dead then), `Refused` (node is off)."""
+        """Run a command in the node. Raises `Timeout` after killing the command, or `Refused` if the node is off."""
         return command.run(self.enter(argv), timeout_s=timeout_s, stdin=stdin, environment=environment())
 
     def popen(self, argv: Sequence[str], **options: Any) -> subprocess.Popen[Any]:
-        """Start a command in the node; options as `subprocess.Popen`. It dies with the node; the caller reaps it.
+        """Start a command in the node, with `options` as for `subprocess.Popen`.
 
-        The child of the caller is `nsenter`: to end the command itself, kill its process group
-        (`start_new_session=True`).
+        The command dies with the node, and the caller must reap it. The caller's child is `nsenter`, so to stop the
+        command itself, use `start_new_session=True` and kill the process group.
         """
         return subprocess.Popen(self.enter(argv), **{"cwd": "/", "env": environment(), **options})
 
@@ -120,7 +120,7 @@ class Node:
         return Workload(self, name)
 
     def processes(self) -> list[Process]:
-        """Return every living process of the node."""
+        """Return all running processes of the node."""
         init = self.init
         return list(process.members(init)) if init else []
 
@@ -137,17 +137,17 @@ class Node:
         return found
 
     def daemon(self, name: str) -> Process:
-        """Return one daemon; `name` as in `pids`, or nb, sb, ovenbird, vswitchd, northd. Raises `UserError`."""
+        """Return one daemon by its name in `pids`, or as nb, sb, ovenbird, vswitchd or northd. Raises `UserError`."""
         self.require_init()
         daemons = self.pids()
         found = daemons.get(ALIASES.get(name, name))
         if found is None:
             have = ", ".join(sorted(daemons)) or "none"
-            raise UserError(f"no daemon {name} runs on {self.name}", subject=self.name, hint=f"running: {have}")
+            raise UserError(f"daemon {name} is not running on {self.name}", subject=self.name, hint=f"running: {have}")
         return found
 
     def logs(self) -> dict[str, Path]:
-        """Return the node's log files by daemon, also while it is off."""
+        """Return the node's log files by daemon, even while the node is off."""
         return {
             path.stem: path
             for directory in DAEMON_DIRECTORIES
@@ -158,7 +158,7 @@ class Node:
         owner = process.lock_owner(pid_file)
         if owner is not None:
             return owner
-        try:  # a daemon that holds no lock on its pid file: trust the number only for a process of this node
+        try:  # the pid file is not locked, so trust its pid only if that is a daemon of this node
             inner = int(pid_file.read_text(encoding="ascii"))
         except (OSError, ValueError):
             return None
@@ -172,7 +172,7 @@ class Node:
 
 
 def environment() -> Mapping[str, str]:
-    """Return the environment of commands in a node: a login's, with our own commands on the PATH."""
+    """Return the environment for commands in a node: a minimal login environment with `ovenbird` on the PATH."""
     kept = {key: os.environ[key] for key in ("TERM", "LANG", "NO_COLOR", "COLUMNS", "LINES") if key in os.environ}
     path = f"{Path(sys.prefix) / 'bin'}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
     return {"LANG": "C.UTF-8", **kept, "PATH": path, "HOME": os.environ.get("HOME", "/root")}
@@ -185,9 +185,9 @@ def agent_command() -> list[str]:
 
 
 def start_agent(node: Node, *, variables: Mapping[str, str] | None = None) -> bool:
-    """Start the node's agent detached, as its init system would; False if it already runs.
+    """Start the node's agent as a detached process, as an init system would. Return False if it is already running.
 
-    `variables` are added to its environment, and so to that of every daemon that it starts.
+    `variables` are added to its environment and are inherited by every daemon that it starts.
     """
     if "agent" in node.pids():
         return False
@@ -197,16 +197,16 @@ def start_agent(node: Node, *, variables: Mapping[str, str] | None = None) -> bo
         f" setsid {shlex.join(command)} < /dev/null >> /var/log/ovenbird/agent.log 2>&1 &"
         " echo $! > /run/ovenbird/agent.pid"
     )
-    # Not through pipes: the agent must not keep any end of ours open.
+    # The agent's output goes to a file, because it must not keep our pipes open.
     node.run(["sh", "-c", script], timeout_s=20).checked(subject=node.name)
     return True
 
 
 def restart_agent(node: Node) -> None:
-    """End the node's agent in good order, and start it; its daemons run on. Raises `Timeout` if it does not end."""
+    """Gracefully restart the node's agent while its daemons keep running. Raises `Timeout` if it does not exit."""
     agent = node.pids().get("agent")
     if agent is not None:
         agent.signal(signal.SIGTERM)
         if not agent.wait_gone(timeout_s=AGENT_EXIT_S):
-            raise Timeout(f"the agent of {node.name} does not end", subject=node.name)
+            raise Timeout(f"the agent on {node.name} did not exit", subject=node.name)
     start_agent(node)

@@ -1,8 +1,8 @@
-"""The outside host: the upstream router of the physical network, where external traffic goes to and comes from.
+"""The upstream host, named `outside`: the router of the physical network and the peer of all external traffic.
 
-Untagged addresses lie on its interface. For tagged ones it runs an Open vSwitch of its own (userspace datapath, so
-that no 8021q module is needed): a trunk port on the wire and one access port per VLAN.
-This module must never do anything to a node that runs an agent.
+Untagged addresses are assigned to its interface. For tagged addresses it runs its own Open vSwitch, with a trunk port
+and one access port per VLAN; the userspace datapath avoids the need for the 8021q module. This module must not affect a
+node that runs an agent.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ ovs-vswitchd $options
 
 
 def configure(node: Node, addresses: Sequence[OutsideAddress]) -> None:
-    """Give the freshly booted outside host its addresses."""
+    """Configure the addresses of the freshly booted upstream host."""
     untagged = [item.address for item in addresses if item.vlan is None]
     wiring.configure(node.require_init(), [(INTERFACE, untagged)])
     tagged: dict[int, list[str]] = {}
@@ -39,7 +39,7 @@ def configure(node: Node, addresses: Sequence[OutsideAddress]) -> None:
     node.run(["sh", "-c", _START], timeout_s=30).checked(subject=node.name)
     node.run(["ovs-vsctl", "--timeout=20", *_bridge(tagged, untagged)], timeout_s=30).checked(subject=node.name)
     batch = []
-    if untagged:  # the wire now belongs to the switch; its untagged traffic arrives on the bridge's own port
+    if untagged:  # the interface is now a bridge port, so untagged traffic arrives on the bridge's own port
         batch.append(f"addr flush dev {INTERFACE}")
     for interface, values in [(_BRIDGE, untagged), *((f"vlan{tag}", values) for tag, values in tagged.items())]:
         batch.extend(wiring.address_line(address, interface) for address in values)

@@ -1,6 +1,6 @@
-"""Corosync and Pacemaker of a lab with active-backup databases, as people have them who set them up by themselves.
+"""Corosync and Pacemaker for a lab with active-backup databases, set up like a user-managed installation.
 
-The nodes' agents add the resources, as they do there. A loop stands in for systemd, which starts both again.
+As in such an installation, the agents add the resources. A shell loop replaces systemd in restarting both daemons.
 """
 
 from __future__ import annotations
@@ -47,18 +47,18 @@ setsid sh -c "$keep" sh pacemaker pacemakerd < /dev/null > /dev/null 2>&1 &
 
 
 def require() -> None:
-    """Raise `Refused` where this machine has no Pacemaker."""
+    """Raise `Refused` if Pacemaker is not installed on this machine."""
     if lacking := [name for name in NEEDED if shutil.which(name) is None]:
         raise Refused(
-            "a lab with active-backup databases needs Pacemaker on this machine",
+            "a lab with active-backup databases requires Pacemaker on this machine",
             code="no_pacemaker",
             evidence=f"not found: {', '.join(lacking)}",
-            hint=f"apt install {PACKAGES}; nothing of it needs to run outside of the lab",
+            hint=f"apt install {PACKAGES}; their services do not need to run outside the lab",
         )
 
 
 def write(disk: Path, spec: LabSpec) -> None:
-    """Write what a central node's Corosync and Pacemaker begin with."""
+    """Write the initial Corosync and Pacemaker configuration of a central node."""
     there = disk / "etc" / "corosync"
     there.mkdir(parents=True, exist_ok=True)
     to_file = "to_syslog: no\n    to_logfile: yes\n    logfile: /var/log/ovenbird/corosync.log"
@@ -70,5 +70,5 @@ def write(disk: Path, spec: LabSpec) -> None:
 
 
 def start(node: Node) -> None:
-    """Start both on a node that has its address, unless they run."""
+    """Start Corosync and Pacemaker on a node whose address is configured, unless they are running."""
     node.run(["sh", "-c", _START], timeout_s=_START_S).checked(subject=node.name)

@@ -1,8 +1,8 @@
-"""Cuts between nodes: nftables rules of the bridge family in the fabric, in one table that is replaced as a whole.
+"""Packet filters between nodes: nftables bridge rules in the fabric, in one table that is replaced atomically.
 
-The table is always rendered from all active faults, so healing one is rendering it without, and healing all is
-deleting it. Rules act on what a switch forwards, thus below anything that runs in a node. Each counts what it drops:
-that is the proof that a cut works. This module must never load rules outside of a fabric's network namespace.
+The table is always rendered from all active faults. Healing a fault renders it without that fault, and healing all
+deletes it. The rules apply to frames that a switch forwards, so they are independent of the nodes. Each rule counts its
+drops, which is how a fault is verified. This module must only load rules in a fabric's network namespace.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Plane = Literal["control", "data", "all"]
 
 TABLE = "ovenbird_lab"
 CUTS = ("partition", "loss", "rate", "next-hop-cut")
-"""Kinds of recorded faults that are cuts."""
+"""The fault kinds that are implemented as a `Cut`."""
 TUNNEL_PORT = 6081
 """UDP port of Geneve (RFC 8926)."""
 CONTROL_PORTS = tuple(sorted({port for item in Database for port in item.ports}))
@@ -29,22 +29,22 @@ CONTROL_PORTS = tuple(sorted({port for item in Database for port in item.ports})
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cut:
-    """What happens to packets of one plane between two groups of nodes on the underlay."""
+    """A filter that drops packets of one plane between two groups of nodes."""
 
     fault: int
-    """Number of the fault it belongs to."""
+    """Number of the fault that it belongs to."""
     nodes: tuple[str, ...]
     peers: tuple[str, ...] = ()
-    """Empty: everyone who is not in `nodes`."""
+    """If empty, all nodes that are not in `nodes`."""
     direction: Direction = "both"
-    """As `nodes` see it: `out` drops what they send, `in` what they would receive."""
+    """Relative to `nodes`: `out` drops packets from them, and `in` drops packets to them."""
     plane: Plane = "all"
     outside: bool = False
-    """On the outside switch instead of the underlay's."""
+    """Whether it applies to the external switch instead of the underlay switch."""
     percent: float = 100.0
-    """Share of the packets that is dropped, chosen at random."""
+    """Percentage of packets to drop at random."""
     kbit_per_s: int | None = None
-    """Drop only what exceeds this rate, each way."""
+    """If set, drop only the traffic that exceeds this rate, per direction."""
 
     @property
     def ways(self) -> tuple[str, ...]:
@@ -52,20 +52,20 @@ class Cut:
         return ("out", "in") if self.direction == "both" else (self.direction,)
 
     def rules(self) -> list[str]:
-        """Return the nftables rules, each with the comment `FAULT WAY`."""
+        """Return the nftables rules, each with the comment `FAULT DIRECTION`."""
         near = _port_set(self.nodes, outside=self.outside)
         far = _port_set(self.peers, outside=self.outside) if self.peers else f"!= {near}"
         # A switch forwards only among its own ports, so "not near" means the underlay's other ports.
         paths = {"out": f"iifname {near} oifname {far}", "in": f"iifname {far} oifname {near}"}
         return [
-            f'{paths[way]} {match}{self._which}counter drop comment "{self.fault} {way}"'
-            for way in self.ways
+            f'{paths[direction]} {match}{self._which}counter drop comment "{self.fault} {direction}"'
+            for direction in self.ways
             for match in _matches(self.plane)
         ]
 
     @property
     def burst_bytes(self) -> int:
-        """What may pass at once in spite of the rate: a tenth of a second's worth, but a few full packets at least."""
+        """Allowed burst size: 100 ms worth of the rate, but at least a few full packets."""
         return max(6000, (self.kbit_per_s or 0) * 125 // 10)
 
     @property
@@ -76,7 +76,7 @@ class Cut:
 
 
 def cuts(faults: Sequence[Mapping[str, Any]]) -> list[Cut]:
-    """Return the cuts among recorded faults."""
+    """Return the `Cut` of each recorded fault that has one."""
     return [
         Cut(
             fault=item["id"],
@@ -99,7 +99,7 @@ def cut_ports(faults: Sequence[Mapping[str, Any]]) -> set[str]:
 
 
 def apply(fabric: Process, faults: Sequence[Mapping[str, Any]]) -> None:
-    """Make the fabric's rules those of the recorded faults, in one atomic replacement."""
+    """Atomically replace the fabric's rules with those of the recorded faults."""
     rules = [rule for cut in cuts(faults) for rule in cut.rules()]
     script = [f"add table bridge {TABLE}", f"delete table bridge {TABLE}"]
     if rules:
@@ -109,18 +109,18 @@ def apply(fabric: Process, faults: Sequence[Mapping[str, Any]]) -> None:
 
 
 def dropped(fabric: Process) -> dict[tuple[int, str], int]:
-    """Return how many packets each (fault, way) has dropped since the rules were last applied."""
-    answer = wiring.in_network_of(fabric, ["nft", "-j", "list", "tables"]).checked(subject="fabric")
-    tables = [item["table"]["name"] for item in json.loads(answer.stdout)["nftables"] if "table" in item]
+    """Return the packets dropped per (fault, direction) since the rules were last applied."""
+    listed = wiring.in_network_of(fabric, ["nft", "-j", "list", "tables"]).checked(subject="fabric")
+    tables = [item["table"]["name"] for item in json.loads(listed.stdout)["nftables"] if "table" in item]
     if TABLE not in tables:
         return {}
     listing = wiring.in_network_of(fabric, ["nft", "-j", "list", "table", "bridge", TABLE]).checked(subject="fabric")
     result: dict[tuple[int, str], int] = {}
     for item in json.loads(listing.stdout)["nftables"]:
         if "rule" in item:
-            number, way = item["rule"]["comment"].split()
+            number, direction = item["rule"]["comment"].split()
             packets = sum(part["counter"]["packets"] for part in item["rule"]["expr"] if "counter" in part)
-            result[int(number), way] = result.get((int(number), way), 0) + packets
+            result[int(number), direction] = result.get((int(number), direction), 0) + packets
     return result
 
 
@@ -128,7 +128,7 @@ def _matches(plane: Plane) -> tuple[str, ...]:
     ports = ", ".join(map(str, CONTROL_PORTS))
     return {
         "all": ("",),
-        # Both kinds of connection: those that the far end opened, and those that the near end opened.
+        # Match both ports, to cover connections that either side has opened.
         "control": (f"tcp dport {{ {ports} }} ", f"tcp sport {{ {ports} }} "),
         "data": (f"udp dport {TUNNEL_PORT} ",),
     }[plane]

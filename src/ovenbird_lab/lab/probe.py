@@ -1,7 +1,7 @@
-"""Sends single packets from a node's network namespace, to see whether a cut drops them.
+"""Sends single packets from a node's network namespace to check whether a filter drops them.
 
-A thread enters the namespace, opens a socket there and ends: a socket stays in the namespace it was made in (setns(2)).
-This module must never wait for an answer: it does not matter to it who listens.
+A short-lived thread enters the namespace and opens the socket, which stays in that namespace (setns(2)). This module
+never waits for a reply, so no listener is needed.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from ovenbird_lab.lab.process import Process
 _CLONE_NEWNET = 0x40000000
 _DISCARD_PORT = 9
 _SEGMENT = struct.Struct("!HHIIBBHHH")
-"""TCP's header (RFC 9293): ports, sequence, acknowledgement, data offset, flags, window, checksum, urgent."""
+"""The TCP header (RFC 9293): ports, sequence, acknowledgement, data offset, flags, window, checksum, urgent."""
 
 
 def send(source: Process, addresses: Sequence[str], plane: Plane, *, count: int = 1, size: int = 1) -> None:
-    """Send packets of a plane to each address: datagrams, or segments that belong to no connection.
+    """Send packets of a plane to each address: UDP datagrams, or TCP segments that belong to no connection.
 
-    The segments have a wrong checksum: whoever gets one drops it without an answer.
+    The segments have an invalid checksum, so the receiver drops them without replying.
     """
     if plane == "control":
         with socket_of(source, socket.SOCK_RAW, socket.IPPROTO_TCP) as endpoint:
@@ -43,7 +43,7 @@ def _send(endpoint: socket.socket, packet: bytes, addresses: Sequence[str], port
     endpoint.setblocking(False)
     for address in addresses:
         for _ in range(count):
-            # Unreachable and refused are fine: what counts is what the switch saw.
+            # Ignore unreachable and refused errors; only the switch's counters matter.
             with contextlib.suppress(OSError):
                 endpoint.sendto(packet, (address, port))
 
@@ -51,7 +51,7 @@ def _send(endpoint: socket.socket, packet: bytes, addresses: Sequence[str], port
 def socket_of(
     process: Process, kind: socket.SocketKind, protocol: int = 0, *, family: socket.AddressFamily = socket.AF_INET
 ) -> socket.socket:
-    """Return a socket, of IPv4 by default, in the network namespace of a process; raises `OSError`."""
+    """Return a socket, IPv4 by default, in the network namespace of a process. Raises `OSError`."""
     made: list[socket.socket] = []
     errors: list[OSError] = []
 

@@ -1,8 +1,8 @@
-"""Identity of processes, so that none is ever signalled by mistake.
+"""Identifies processes reliably, so that the wrong process is never signalled.
 
-A pid alone may belong to somebody else by the time one acts on it. Here a process is a pid together with its start time
-(proc(5), /proc/PID/stat field 22), and signals go through a pidfd opened before that pair was checked (pidfd_open(2)).
-This module must never look for a process by its name or command line.
+A pid can be reused before it is acted on. A process is therefore identified by its pid and its start time (proc(5),
+/proc/PID/stat field 22), and signals are sent through a pidfd that is opened before this pair is checked
+(pidfd_open(2)). This module must not look up a process by name or command line.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ _FLOCK = struct.Struct("hhqqi4x")
 
 @functools.cache
 def boot_id() -> str:
-    """Return the id of the host's current boot: start times of another boot mean nothing."""
+    """Return the host's boot id. Start times are comparable only within one boot."""
     return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
 
 
 def _start_ticks(pid: int) -> int | None:
-    """Return when a process started, in ticks since boot; None if there is none, or only its remains."""
+    """Return the start time of a process in ticks since boot, or None if it does not exist or is a zombie."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8", errors="replace")
     except OSError:
@@ -39,20 +39,20 @@ def _start_ticks(pid: int) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """One process of this host, as the host's own PID namespace sees it."""
+    """A process on this machine, identified in the host's PID namespace."""
 
     pid: int
     start_ticks: int
 
     @classmethod
     def find(cls, pid: int) -> Process | None:
-        """Return the living process with this pid, or None."""
+        """Return the running process with this pid, or None."""
         ticks = _start_ticks(pid)
         return None if ticks is None else cls(pid, ticks)
 
     @property
     def is_alive(self) -> bool:
-        """Whether this very process still runs (a zombie does not)."""
+        """Whether this exact process is still running. A zombie does not count."""
         return _start_ticks(self.pid) == self.start_ticks
 
     @property
@@ -84,7 +84,7 @@ class Process:
             return ""
 
     def signal(self, number: signal.Signals) -> bool:
-        """Send a signal to this very process; return whether it was still there."""
+        """Send a signal to this exact process, and return whether it was still running."""
         try:
             descriptor = os.pidfd_open(self.pid)
         except OSError:
@@ -100,7 +100,7 @@ class Process:
         return True
 
     def wait_gone(self, *, timeout_s: float) -> bool:
-        """Wait until the process has ended (for the init of a PID namespace: all of its processes too)."""
+        """Wait until the process has exited. For the init of a PID namespace, this includes all its processes."""
         try:
             descriptor = os.pidfd_open(self.pid)
         except OSError:
@@ -120,7 +120,7 @@ def _pid_namespace(pid: int) -> int:
 
 
 def members(init: Process) -> Iterator[Process]:
-    """Yield the living processes of the PID namespace whose init is given, init included."""
+    """Yield the running processes in the PID namespace of `init`, including `init`."""
     try:
         namespace = _pid_namespace(init.pid)
     except OSError:
@@ -139,16 +139,17 @@ def members(init: Process) -> Iterator[Process]:
 
 
 def lock_owner(path: Path) -> Process | None:
-    """Return the process that holds a write lock on a pid file, as Open vSwitch's daemons do (fcntl(2) F_GETLK).
+    """Return the process that holds a write lock on a pid file, as Open vSwitch daemons do, or None.
 
-    The kernel translates the owner's pid into our own namespace, and no stale file can deceive it. None: nobody does.
+    This uses F_GETLK (fcntl(2)). The kernel translates the owner's pid into our namespace, and a stale file has no
+    lock.
     """
     try:
         with path.open("rb") as file:
-            answer = fcntl.fcntl(file, fcntl.F_GETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0))
+            result = fcntl.fcntl(file, fcntl.F_GETLK, _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0))
     except OSError:
         return None
-    kind, _, _, _, pid = _FLOCK.unpack(answer)
+    kind, _, _, _, pid = _FLOCK.unpack(result)
     return None if kind == fcntl.F_UNLCK or pid <= 0 else Process.find(pid)
 
 

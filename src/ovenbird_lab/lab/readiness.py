@@ -1,7 +1,7 @@
-"""Waits until a lab is really ready: until the cluster's own status says healthy (members, northd, chassis, BFD).
+"""Waits until a lab is ready, which is when the cluster reports healthy (members, northd, chassis and BFD).
 
-The lab has no opinion of its own about health; it asks the API as an operator would. This module must never turn
-"could not ask" into "ready".
+The lab has no health checks of its own; it queries the API as an operator would. A failed request must never count as
+ready.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ REQUEST_TIMEOUT_S = 5.0
 
 
 class _UnixConnection(http.client.HTTPConnection):
-    """HTTP over a unix socket."""
+    """HTTP over a Unix socket."""
 
     def __init__(self, path: Path, timeout_s: float) -> None:
         super().__init__("localhost", timeout=timeout_s)
@@ -35,7 +35,7 @@ class _UnixConnection(http.client.HTTPConnection):
 
 
 def get_status(path: Path, *, timeout_s: float = REQUEST_TIMEOUT_S) -> dict[str, Any] | None:
-    """Return what `GET /v1/status` answers on an API socket; None if it could not be asked or gave an error."""
+    """Return the response to `GET /v1/status` on an API socket, or None if the request failed."""
     connection = _UnixConnection(path, timeout_s)
     try:
         connection.request("GET", "/v1/status")
@@ -48,12 +48,13 @@ def get_status(path: Path, *, timeout_s: float = REQUEST_TIMEOUT_S) -> dict[str,
 
 
 def wait_ready(lab: Lab, *, timeout_s: float, progress: Progress) -> dict[str, Any]:
-    """Wait until a central node says that the cluster is healthy, and return that status.
+    """Wait until a central node reports that the cluster is healthy, and return that status.
 
-    Raises `Down` at once when an agent has ended (nothing would start it again), `Timeout` with what is not ready.
+    Raises `Down` immediately if an agent has exited, because nothing would restart it. Raises `Timeout` with the
+    reasons why the lab is not ready.
     """
     deadline = time.monotonic() + timeout_s
-    told: list[str] = []
+    reported: list[str] = []
     status: dict[str, Any] | None = None
     while True:
         _check_agents(lab)
@@ -64,9 +65,9 @@ def wait_ready(lab: Lab, *, timeout_s: float, progress: Progress) -> dict[str, A
         if status is not None and status["verdict"] == "healthy":
             return status
         waiting = _reasons(status)
-        if waiting != told:
+        if waiting != reported:
             _report_waiting(waiting, progress)
-            told = waiting
+            reported = waiting
         if time.monotonic() > deadline:
             raise _not_ready(lab, timeout_s, waiting)
         time.sleep(POLL_S)
@@ -74,9 +75,9 @@ def wait_ready(lab: Lab, *, timeout_s: float, progress: Progress) -> dict[str, A
 
 def _reasons(status: dict[str, Any] | None) -> list[str]:
     if status is None:
-        return ["no central node answers on its API yet"]
+        return ["no central node's API is responding yet"]
     reasons = [str(reason.get("message", reason)) for reason in status.get("reasons", ())]
-    return reasons or [f"status says {status['verdict']}"]
+    return reasons or [f"the status is {status['verdict']}"]
 
 
 def _report_waiting(waiting: list[str], progress: Progress) -> None:
@@ -90,11 +91,11 @@ def _check_agents(lab: Lab) -> None:
             log = node.disk("/var/log/ovenbird/agent.log")
             lines = log.read_text(encoding="utf-8", errors="replace").splitlines() if log.exists() else []
             raise Down(
-                f"the agent of {node.name} has ended",
+                f"the agent on {node.name} has exited",
                 code="agent_ended",
                 subject=node.name,
                 evidence="\n".join(lines[-8:]) or "its log is empty",
-                hint=f"see {log}; `ovenbird lab up --name {lab.name}` starts it again",
+                hint=f"see {log}; `ovenbird lab up --name {lab.name}` restarts it",
             )
 
 
@@ -107,5 +108,5 @@ def _not_ready(lab: Lab, timeout_s: float, waiting: list[str]) -> Timeout:
         subject=lab.name,
         evidence=f"nodes that are off: {', '.join(off)}" if off else "",
         problems=[Problem(message=reason) for reason in waiting],
-        hint=f"see `ovenbird lab logs {first} agent`; the lab is left as it is",
+        hint=f"see `ovenbird lab logs {first} agent`; the lab is left running",
     )

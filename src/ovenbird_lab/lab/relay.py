@@ -1,6 +1,6 @@
-"""Holds up the frames of one cable: a delay line between two interfaces of the fabric, for kernels without netem.
+"""Delays the frames of one link by relaying them between two fabric interfaces, for kernels without netem.
 
-Frames keep their order in each direction. This module must never change a frame.
+Frames keep their order in each direction and must not be modified.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ _LARGEST_FRAME = 65_536
 _BUFFER_BYTES = 4_000_000
 _SO_RCVBUFFORCE = 33
 _BATCH_SIZE = 64
-"""Frames read from one side before the other gets its turn."""
+"""Maximum number of frames read from one side before the other side is served."""
 
 
 class DelayLine:
-    """One direction: frames come in, and are due after the delay."""
+    """One direction of the relay: received frames are queued and sent after the delay."""
 
     def __init__(self, source: socket.socket, sink: socket.socket, delay_s: float, jitter_s: float) -> None:
         self.source = source
@@ -43,22 +43,22 @@ class DelayLine:
 
     @property
     def due(self) -> float | None:
-        """When the oldest frame must go on (monotonic seconds); None if none is held."""
+        """When the oldest frame is due (monotonic seconds), or None if the queue is empty."""
         return self._held[0][0] if self._held else None
 
     def receive(self) -> None:
-        """Read what has arrived."""
+        """Read the frames that have arrived."""
         for _ in range(_BATCH_SIZE):
             try:
                 frame = self.source.recv(_LARGEST_FRAME)
             except BlockingIOError:
                 return
             at = time.monotonic() + self._delay_s + random.uniform(0, self._jitter_s)
-            # Never before its predecessor: jitter varies the delay, it does not reorder.
+            # A frame is never due before its predecessor, so jitter does not reorder frames.
             self._held.append((max(at, self._held[-1][0]) if self._held else at, frame))
 
     def send_due(self, now: float) -> None:
-        """Send on what is due; a frame that the sink refuses is lost, as on a wire."""
+        """Send the frames that are due. A frame that the sink rejects is dropped, as on a real link."""
         while self._held and self._held[0][0] <= now:
             try:
                 self.sink.send(self._held.popleft()[1])
@@ -68,7 +68,7 @@ class DelayLine:
 
 
 def relay(one: socket.socket, other: socket.socket, over: threading.Event, *, delay_s: float, jitter_s: float) -> None:
-    """Copy packets between two sockets, each `delay_s` and up to `jitter_s` late, until `over`. Raises `OSError`."""
+    """Relay packets between two sockets with `delay_s` plus up to `jitter_s` until `over` is set. Raises `OSError`."""
     for end in (one, other):
         end.setblocking(False)
     lines = [DelayLine(one, other, delay_s, jitter_s), DelayLine(other, one, delay_s, jitter_s)]
@@ -83,13 +83,13 @@ def relay(one: socket.socket, other: socket.socket, over: threading.Event, *, de
 
 
 def packet_socket(namespace: Process, interface: str) -> socket.socket:
-    """Return a socket with every frame that arrives at an interface of a process's network (packet(7))."""
+    """Return a packet(7) socket that receives all frames on an interface in the network namespace of a process."""
     endpoint = socket_of(namespace, socket.SOCK_RAW, socket.htons(_ETH_P_ALL), family=socket.AF_PACKET)
     try:
         endpoint.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
         endpoint.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _BUFFER_BYTES)
         endpoint.bind((interface, _ETH_P_ALL))
-        # By ioctl(2): the socket knows the interfaces of its own namespace, if_nametoindex(3) those of this thread.
+        # Use ioctl(2), which resolves the name in the socket's namespace; if_nametoindex(3) uses this thread's.
         request = fcntl.ioctl(endpoint, _SIOCGIFINDEX, struct.pack("16sI20x", interface.encode(), 0))
         index = struct.unpack_from("I", request, 16)[0]
         membership = struct.pack("iHH8s", index, _PACKET_MR_PROMISC, 0, b"")

@@ -1,4 +1,4 @@
-"""Reads what a lab is to be, from the flags of `lab up` or a YAML file: every problem is reported at once. Pure."""
+"""Parses a lab specification from the options of `lab up` or a YAML file, reporting all problems at once. Pure."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from ovenbird_lab.lab.topology import ACTIVE_BACKUP, RAFT, RESERVED, LabSpec, No
 
 LAB_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")
 NODE_NAME = re.compile(r"[a-z]([a-z0-9-]{0,10}[a-z0-9])?")
-"""At most 12 characters: a switch port's name is a prefix and this, and an interface name has 15."""
+"""At most 12 characters, because a switch port is named prefix + node name, and interface names are limited to 15."""
 _FLAGS = {"yes": True, "on": True, "no": False, "off": False}
-"""What YAML 1.1 has beside true and false."""
+"""The YAML 1.1 booleans besides true and false."""
 
 
 def sized(
@@ -31,7 +31,7 @@ def sized(
     timers: str = Timers.NORMAL.value,
     databases: str = RAFT,
 ) -> LabSpec:
-    """Return a lab of so many nodes: c1.. (central), g1.. (gateway), n1.. (compute). Raises `UserError`."""
+    """Return a lab with the given node counts: c1.. (central), g1.. (gateway), n1.. (compute). Raises `UserError`."""
     centrals = central if central is not None else 2 if databases == ACTIVE_BACKUP else 3
     groups = (("c", Role.CENTRAL, centrals), ("g", Role.GATEWAY, gateways), ("n", Role.COMPUTE, computes))
     wanted = [
@@ -41,21 +41,21 @@ def sized(
 
 
 def from_yaml(text: str, *, name: str, file: str = "") -> LabSpec:
-    """Parse a lab file; `name` is the lab's name unless the file has one. Raises `UserError`."""
+    """Parse a lab file. `name` is used unless the file sets a name. Raises `UserError`."""
     documents, problems = load(text, file)
     if len(documents) != 1 or not isinstance(documents[0].value, dict):
-        message = "a lab file is one YAML mapping with at least `nodes`"
+        message = "a lab file must be a single YAML mapping that contains `nodes`"
         raise bad_input(file, [*problems, Problem(message=message, file=file, line=1)])
     return _Parser(file, documents[0], problems).lab({"name": name, **documents[0].value})
 
 
 def parse(data: Mapping[str, Any], *, file: str = "") -> LabSpec:
-    """Check plain data and return the lab it describes; raises one `UserError` with every problem."""
+    """Validate plain data and return the lab that it describes. Raises one `UserError` with all problems."""
     return _Parser(file).lab(data)
 
 
 def to_data(spec: LabSpec) -> dict[str, Any]:
-    """Return plain data that `parse` turns into the same lab."""
+    """Serialize a lab to plain data that `parse` accepts."""
     return {
         "name": spec.name,
         "nodes": [
@@ -84,10 +84,10 @@ def to_data(spec: LabSpec) -> dict[str, Any]:
 
 
 class _Parser:
-    """Collects every problem of one file before it complains.
+    """Collects all problems of one file before raising an error.
 
-    Without `written` the data is what a lab's state file holds: what an older version accepted still is, so that such
-    a lab can be taken away.
+    Without `written`, the data comes from a lab's state file. Values that an older version accepted are then still
+    accepted, so that such a lab can be removed.
     """
 
     def __init__(self, file: str, written: Located | None = None, problems: Iterable[Problem] = ()) -> None:
@@ -101,7 +101,7 @@ class _Parser:
         self.problems.append(Problem(message=message, file=self.file, line=line, kind=kind, name=name, hint=hint))
 
     def text(self, value: Any, *path: str | int) -> str:
-        """Return a value as it was written: 007 is no 7 where a name is wanted."""
+        """Return a value as written in the file, so that the name 007 does not become 7."""
         return self.written.texts.get(path, str(value)) if self.written else str(value)
 
     def lab(self, data: Mapping[str, Any]) -> LabSpec:
@@ -110,14 +110,16 @@ class _Parser:
             self.problem(f"unknown field `{key}`", key, hint=did_you_mean(key, known))
         name = self.text(data.get("name", ""), "name")
         if not LAB_NAME.fullmatch(name):
-            self.problem(f"bad lab name {name!r}", "name", hint="lower-case letters, digits and -, at most 32")
+            self.problem(
+                f"invalid lab name {name!r}", "name", hint="use at most 32 lowercase letters, digits and hyphens"
+            )
         underlay = self.network(data.get("underlay", "10.99.0.0/24"))
         databases = str(data.get("databases", RAFT))
         if databases not in (RAFT, ACTIVE_BACKUP):
             self.problem(f"`databases` must be {RAFT} or {ACTIVE_BACKUP}, not {databases!r}", "databases")
         spec = LabSpec(
             name=name,
-            nodes=self.nodes(data.get("nodes"), underlay, has_backups=databases == ACTIVE_BACKUP),
+            nodes=self.nodes(data.get("nodes"), underlay, active_backup=databases == ACTIVE_BACKUP),
             outside=self.outside(data.get("outside", [{"address": "172.16.0.254/24"}])),
             underlay=str(underlay),
             underlay_mtu=self.number(data, "underlay_mtu", 1500, 1280, 9216),
@@ -134,14 +136,14 @@ class _Parser:
             if self.written:
                 raise bad_input(self.file, self.problems)
             what = "; ".join(problem.render() for problem in self.problems)
-            raise UserError(f"the lab cannot be built: {what}", subject=name)
+            raise UserError(f"invalid lab specification: {what}", subject=name)
         return spec
 
     def network(self, value: Any) -> ipaddress.IPv4Network:
         try:
             return ipaddress.IPv4Network(str(value))
         except ValueError as error:
-            self.problem(f"bad underlay network: {error}", "underlay")
+            self.problem(f"invalid underlay network: {error}", "underlay")
             return ipaddress.IPv4Network("10.99.0.0/24")
 
     def number(self, data: Mapping[str, Any], key: str, default: int, least: int, most: int, *path: str | int) -> int:
@@ -169,7 +171,7 @@ class _Parser:
 
     def bfd(self, value: Any) -> Bfd:
         if not isinstance(value, dict) or set(value) - {"min_rx_ms", "min_tx_ms", "mult"}:
-            self.problem("`bfd` has the fields min_rx_ms, min_tx_ms and mult", "bfd")
+            self.problem("`bfd` must be a mapping with only min_rx_ms, min_tx_ms and mult", "bfd")
             return Bfd()
         return Bfd(
             min_rx_ms=self.number(value, "min_rx_ms", 200, 1, 60_000, "bfd"),
@@ -180,7 +182,7 @@ class _Parser:
     def gateways(self, value: Any) -> GatewayTimes:
         usual = asdict(GatewayTimes())
         if not isinstance(value, dict) or set(value) - usual.keys():
-            self.problem(f"`gateways` has the fields {', '.join(usual)}", "gateways")
+            self.problem(f"`gateways` must be a mapping with only {', '.join(usual)}", "gateways")
             return GatewayTimes()
         numbers = {
             name: self.number(value, name, usual[name], *GATEWAY_TIME_BOUNDS_S[name], "gateways") for name in usual
@@ -189,13 +191,13 @@ class _Parser:
             self.problem("`longest_hold_down_s` is less than `hold_down_s`", "gateways", "longest_hold_down_s")
         return GatewayTimes(**numbers)
 
-    def nodes(self, value: Any, underlay: ipaddress.IPv4Network, *, has_backups: bool) -> tuple[NodeSpec, ...]:
+    def nodes(self, value: Any, underlay: ipaddress.IPv4Network, *, active_backup: bool) -> tuple[NodeSpec, ...]:
         if not isinstance(value, list | tuple) or not value or not all(isinstance(item, dict) for item in value):
             self.problem("`nodes` must be a list of at least one mapping with name and roles", "nodes")
             return ()
         taken = {str(item["address"]) for item in value if item.get("address")}
-        if has_backups:
-            taken.add(str(underlay[-2]))  # LabSpec.address
+        if active_backup:
+            taken.add(str(underlay[-2]))  # reserved for the databases' virtual IP (LabSpec.address)
         free = (str(address) for address in underlay.hosts() if str(address) not in taken)
         nodes = tuple(
             self.node(at, item, underlay, str(item.get("address") or next(free, ""))) for at, item in enumerate(value)
@@ -206,11 +208,11 @@ class _Parser:
                 if first.setdefault(getattr(node, what), at) != at:
                     self.problem(f"{what} {getattr(node, what)} is used more than once", "nodes", at, what)
         centrals = sum(Role.CENTRAL in node.roles for node in nodes)
-        if has_backups and centrals not in (2, 3):
-            self.problem("active-backup databases have 2 or 3 central nodes", "nodes")
-        elif not has_backups and centrals not in (1, 3, 5):
-            hint = "an even number survives no more failures"
-            self.problem("a cluster has 1, 3 or 5 central nodes", "nodes", hint=hint)
+        if active_backup and centrals not in (2, 3):
+            self.problem("active-backup databases require 2 or 3 central nodes", "nodes")
+        elif not active_backup and centrals not in (1, 3, 5):
+            hint = "an even number adds no fault tolerance"
+            self.problem("a cluster requires 1, 3 or 5 central nodes", "nodes", hint=hint)
         return nodes
 
     def node(self, at: int, item: Mapping[str, Any], underlay: ipaddress.IPv4Network, address: str) -> NodeSpec:
@@ -220,8 +222,8 @@ class _Parser:
         for key in sorted(set(item) - known):
             self.problem(f"unknown field `{key}`", *path, key, name=name, hint=did_you_mean(key, known))
         if not NODE_NAME.fullmatch(name) or name in RESERVED:
-            hint = "lower-case letters, digits and -, at most 12; not outside, fabric"
-            self.problem(f"bad node name {name!r}", *path, "name", hint=hint)
+            hint = "use at most 12 lowercase letters, digits and hyphens; outside and fabric are reserved"
+            self.problem(f"invalid node name {name!r}", *path, "name", hint=hint)
         if wrong := self.address_problem(address, underlay):
             self.problem(wrong, *path, "address", name=name)
         roles = item.get("roles")
@@ -231,8 +233,8 @@ class _Parser:
             roles = []
         zone = self.text(item.get("zone", ""), *path, "zone")
         if zone and not NODE_NAME.fullmatch(zone):
-            hint = "lower-case letters, digits and -, at most 12"
-            self.problem(f"bad zone {zone!r}", *path, "zone", name=name, hint=hint)
+            hint = "use at most 12 lowercase letters, digits and hyphens"
+            self.problem(f"invalid zone {zone!r}", *path, "zone", name=name, hint=hint)
         return NodeSpec(
             name=name,
             roles=frozenset(Role(str(role)) for role in roles),
@@ -243,15 +245,17 @@ class _Parser:
         )
 
     def address_problem(self, address: str, underlay: ipaddress.IPv4Network) -> str:
-        """Return why a node cannot have an address; "" when it can."""
+        """Return why a node cannot use an address, or "" if it can."""
         try:
             number = ipaddress.IPv4Address(address)
         except ValueError as error:
-            return f"bad address: {error}" if address else f"the underlay {underlay} has no address left for it"
+            return (
+                f"invalid address: {error}" if address else f"the underlay {underlay} has no address left for this node"
+            )
         if number not in underlay:
             return f"address {address} is not in the underlay {underlay}"
         if self.written and underlay.prefixlen < 31 and number in (underlay[0], underlay[-1]):
-            return f"address {address} stands for the whole underlay {underlay}, no node can have it"
+            return f"address {address} is the network or broadcast address of the underlay {underlay}"
         return ""
 
     def outside(self, value: Any) -> tuple[OutsideAddress, ...]:
@@ -266,7 +270,7 @@ class _Parser:
             try:
                 address = str(ipaddress.ip_interface(given))
             except ValueError as error:
-                self.problem(f"outside: bad address: {error}", *path, "address")
+                self.problem(f"outside: invalid address: {error}", *path, "address")
                 continue
             if self.written and "/" not in given:
                 usual = 64 if ":" in given else 24

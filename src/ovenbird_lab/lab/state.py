@@ -1,9 +1,9 @@
-"""The state file of a lab: what was made, written before it is used, so that `lab down` can undo a half-made lab.
+"""The state file of a lab. Resources are recorded before use, so that `lab down` can remove a partly created lab.
 
-A lab is two things outside of itself: a directory, and the init processes of its nodes (everything else lives in their
-namespaces and dies with them). The directory exists before anything else. An init waits at its gate until its pid and
-start time are in this file; if its maker dies before, the init leaves by itself. So no crash can leave anything
-unrecorded. This module must never name a process by anything but pid and start time of the same boot.
+On the host, a lab consists only of a directory and the init processes of its nodes; everything else is inside their
+namespaces and disappears with them. The directory is created first. Each init waits until its pid and start time are in
+this file, and exits if its parent dies before that. A crash therefore cannot leave anything unrecorded. Processes must
+only be identified by pid and start time within the same boot.
 """
 
 from __future__ import annotations
@@ -29,35 +29,37 @@ ROOT = Path("/var/lib/ovenbird-lab")
 
 @dataclass(slots=True)
 class State:
-    """What is known about a lab. Changed only within `StateFile.change`."""
+    """The stored state of a lab. Modify it only within `StateFile.change`."""
 
     spec: LabSpec
     boot: str
-    """Boot id of the host that the processes belong to."""
+    """The host's boot id at the time that the processes were started."""
     agents: bool = True
     """Whether agents are started in the nodes."""
     bootstrapped: bool = False
-    """Whether the permission to create the databases has been handed out; it never is again."""
+    """Whether a node has been allowed to create the databases. This happens only once."""
     inits: dict[str, Process] = field(default_factory=dict)
     """Node name -> PID 1 of the node."""
     whole: set[str] = field(default_factory=set)
-    """Nodes whose boot was finished (cables, addresses); one that is not whole is booted again."""
+    """Nodes that finished booting, including links and addresses. Any other running node is rebooted."""
     faults: list[dict[str, Any]] = field(default_factory=list)
-    """Active faults, oldest first, in the form that `ovenbird_lab.lab.faults` reads."""
+    """Active faults, oldest first, in the format of `ovenbird_lab.lab.faults`."""
     moved: dict[str, str] = field(default_factory=dict)
-    """Node name -> the address that it has in place of its spec's."""
+    """Node name -> the address that currently overrides the one in its spec."""
     last_fault: int = 0
-    """Number of the last fault that was recorded; a number is never used twice."""
+    """Number of the most recently recorded fault. Numbers are never reused."""
     keeper: Process | None = None
     """The process that heals faults at their time limit (`ovenbird_lab.lab.faults.keeper`)."""
 
 
 class StateFile:
-    """The state file of one lab, and the lock that one command at a time holds."""
+    """The state file of one lab, and the lock that serializes commands on it."""
 
     def __init__(self, name: str, *, root: Path = ROOT) -> None:
         if not specs.LAB_NAME.fullmatch(name):
-            raise UserError(f"bad lab name {name!r}", subject=name, hint="lower-case letters, digits and -, at most 32")
+            raise UserError(
+                f"invalid lab name {name!r}", subject=name, hint="use at most 32 lowercase letters, digits and hyphens"
+            )
         self.name = name
         self.root = root
         self.directory = root / name
@@ -65,12 +67,12 @@ class StateFile:
         self._mutex = threading.RLock()
         self._holder: int | None = None
         self._parsed: tuple[Any, LabSpec] | None = None
-        """The lab's description as last read, and what it means: drills ask for nodes many times a second."""
+        """Cache of the raw and parsed spec, because drills look up nodes many times per second."""
 
     def read(self) -> State | None:
-        """Return the state, or None if there is no such lab; what an older version did not write gets safe values.
+        """Return the state, or None if the lab does not exist. Fields missing from older versions get safe defaults.
 
-        Raises `Refused` for a lab that only a newer version knows.
+        Raises `Refused` for a lab that was created by a newer version.
         """
         if (data := self._data()) is None:
             return None
@@ -90,7 +92,7 @@ class StateFile:
         )
 
     def processes(self) -> tuple[Process | None, dict[str, Process]] | None:
-        """Return the keeper and the nodes' inits, whichever version has made them; None if there is no such lab."""
+        """Return the keeper and the nodes' inits for a lab of any version, or None if the lab does not exist."""
         data = self._data()
         return None if data is None else _processes(data)
 
@@ -108,17 +110,17 @@ class StateFile:
             spec = specs.parse({"encrypted": False, **data})
         except UserError as error:
             raise Refused(
-                f"lab {self.name} was made by a newer Ovenbird",
+                f"lab {self.name} was created by a newer version of Ovenbird",
                 code="newer_lab",
                 subject=self.name,
                 evidence=error.message,
-                hint=f"work with it by that version, or take it away: `ovenbird lab down {self.name}`",
+                hint=f"use that version, or remove the lab with `ovenbird lab down {self.name}`",
             ) from None
         self._parsed = data, spec
         return spec
 
     def write(self, state: State) -> None:
-        """Replace the state file in one step."""
+        """Replace the state file atomically."""
         data: Mapping[str, Any] = {
             "spec": specs.to_data(state.spec),
             "boot": state.boot,
@@ -137,20 +139,20 @@ class StateFile:
             temporary.replace(self.path)
 
     def require(self) -> State:
-        """Return the state; raises `UserError` if there is no such lab."""
+        """Return the state. Raises `UserError` if the lab does not exist."""
         state = self.read()
         if state is None:
             have = ", ".join(names(root=self.root)) or "none"
             raise UserError(
                 f"there is no lab {self.name}",
                 subject=self.name,
-                hint=f"labs here: {have}; make one with `ovenbird lab up`",
+                hint=f"existing labs: {have}; create one with `ovenbird lab up`",
             )
         return state
 
     @contextlib.contextmanager
     def change(self) -> Iterator[State]:
-        """Read the state, let the caller change it, write it back. The caller's command holds `locked`."""
+        """Read the state, yield it for modification, and write it back. The calling command must hold `locked`."""
         with self._mutex:
             state = self.require()
             yield state
@@ -158,10 +160,10 @@ class StateFile:
 
     @contextlib.contextmanager
     def locked(self, *, timeout_s: float = 30.0) -> Iterator[None]:
-        """Hold the lab against other commands; the lock dies with its holder. Raises `Refused` after `timeout_s`.
+        """Lock the lab against other commands. Raises `Refused` after `timeout_s`.
 
-        Makes the lab's directory. The lock file is removed with it, so a lock on a removed file is taken again.
-        The thread that holds the lab may ask again.
+        The lock is released if its holder dies, and is reentrant within a thread. This creates the lab's directory. The
+        lock file is removed with the lab, so a lock on a removed file is acquired again.
         """
         if self._holder == threading.get_ident():
             yield
@@ -187,7 +189,7 @@ class StateFile:
                     f"another command is working on lab {self.name}",
                     code="lab_busy",
                     subject=self.name,
-                    hint="wait for it to end, or end it; then run this again",
+                    hint="wait for it to finish or stop it, then try again",
                 )
             time.sleep(0.05)
 
@@ -210,7 +212,7 @@ def _processes(data: Mapping[str, Any]) -> tuple[Process | None, dict[str, Proce
 
 
 def names(*, root: Path = ROOT) -> list[str]:
-    """Return the names of every lab on this host, half-made ones included."""
+    """Return the names of all labs on this machine, including partly created ones."""
     if not root.is_dir():
         return []
     return sorted(path.name for path in root.iterdir() if path.is_dir() and specs.LAB_NAME.fullmatch(path.name))

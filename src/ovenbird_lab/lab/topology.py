@@ -1,6 +1,7 @@
-"""What a lab consists of: its nodes, their roles and addresses, and the outside world. Pure.
+"""The topology of a lab: its nodes, their roles and addresses, and the external network. Pure.
 
-It does not change for the whole life of a lab. `spec` reads it. This module must never touch a file or the system.
+The topology is fixed for the lifetime of a lab and is parsed by `spec`. This module must not access files or the
+system.
 """
 
 from __future__ import annotations
@@ -34,48 +35,48 @@ class NodeSpec:
     address: str
     """Underlay address, without prefix length."""
     uplink: bool = True
-    """False: a chassis that has no leg to the outside switch."""
+    """If False, the chassis has no link to the external switch."""
     zone: str = ""
     """Availability zone, as in the cluster file."""
     weight: int = 1
-    """Of a gateway, as in the cluster file."""
+    """The gateway weight, as in the cluster file."""
 
     @property
     def has_uplink(self) -> bool:
-        """Whether the node has a leg to the outside switch (computes too: distributed floating IPs leave there)."""
+        """Whether the node has a link to the external switch. Compute nodes need one for distributed floating IPs."""
         return self.uplink and bool(self.roles & {Role.GATEWAY, Role.COMPUTE})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OutsideAddress:
-    """One address of the outside host, which plays the upstream router."""
+    """One address of the upstream host, which acts as the upstream router."""
 
     address: str
-    """With prefix length: 172.16.0.254/24."""
+    """Includes the prefix length, for example 172.16.0.254/24."""
     vlan: int | None = None
-    """Tag on the physical network; None: untagged."""
+    """VLAN tag on the physical network, or None for untagged."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoutedLink:
-    """A gateway's own wire to the outside host: a subnet of two, over which both speak BGP."""
+    """A point-to-point link between a gateway and the upstream host, which carries a BGP session."""
 
     node: str
     address: str
-    """The gateway's, without prefix length."""
+    """The gateway's address, without prefix length."""
     neighbor: str
-    """The outside host's."""
+    """The upstream host's address."""
     prefix_length: int = 30
 
     @property
     def interface(self) -> str:
-        """The outside host's interface; the gateway's is `LEG_INTERFACE`."""
+        """The upstream host's interface. The gateway's is `ROUTED_INTERFACE`."""
         return f"r-{self.node}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LabSpec:
-    """A whole lab."""
+    """The specification of a lab."""
 
     name: str
     nodes: tuple[NodeSpec, ...]
@@ -85,31 +86,31 @@ class LabSpec:
     election_timer_ms: int = 1000
     timers: Timers = Timers.NORMAL
     bfd: Bfd | None = None
-    """None: those of `timers`."""
+    """If None, the BFD timers follow from `timers`."""
     gateways: GatewayTimes = field(default_factory=GatewayTimes)
     """As in the cluster file."""
     encrypted: bool = True
-    """Whether the databases speak TLS, as clusters that `ovenbird init` has made do."""
+    """Whether the databases use TLS, as in clusters created by `ovenbird init`."""
     one_card: bool = False
-    """Whether the hosts' only interface leads to the outside, too: underlay and outside are one network then."""
+    """Whether hosts have a single NIC, so that the underlay and the external network are one segment."""
     routed: bool = False
-    """Whether gateways have legs of their own to the outside host, which learns by BGP what each of them carries."""
+    """Whether each gateway has a routed link to the upstream host and advertises its active routers over BGP."""
     databases: str = RAFT
     """As in the cluster file."""
 
     @property
     def is_active_backup(self) -> bool:
-        """Whether Pacemaker runs on the central nodes, and one of them has the active databases."""
+        """Whether the databases run in active-backup mode, with Pacemaker on the central nodes."""
         return self.databases == ACTIVE_BACKUP
 
     @property
     def address(self) -> str:
-        """The last one of the underlay, which goes with active databases."""
+        """The virtual IP of active-backup databases, which is the last host address of the underlay."""
         return str(ipaddress.ip_network(self.underlay)[-2]) if self.is_active_backup else ""
 
     @property
     def routed_links(self) -> tuple[RoutedLink, ...]:
-        """The gateways' routed legs, in the order of the nodes; 10.98.1.0/30 is the first one's."""
+        """The gateways' routed links, in node order. The first one is 10.98.1.0/30."""
         gateways = [node.name for node in self.nodes if Role.GATEWAY in node.roles] if self.routed else []
         return tuple(
             RoutedLink(node=name, address=f"10.98.{number}.2", neighbor=f"10.98.{number}.1")
@@ -117,12 +118,12 @@ class LabSpec:
         )
 
     def routed_link(self, node: str) -> RoutedLink | None:
-        """Return the routed leg of a node, or None."""
-        return next((leg for leg in self.routed_links if leg.node == node), None)
+        """Return the routed link of a node, or None."""
+        return next((link for link in self.routed_links if link.node == node), None)
 
     @property
     def uplink_interface(self) -> str:
-        """The interface of a node that leads to the outside switch."""
+        """The interface that connects a node to the external switch."""
         return UNDERLAY_INTERFACE if self.one_card else UPLINK_INTERFACE
 
     @property
@@ -131,7 +132,7 @@ class LabSpec:
         return ipaddress.ip_network(self.underlay).prefixlen
 
     def cluster(self) -> Cluster:
-        """Return the cluster description that every node's agent reads."""
+        """Return the cluster configuration that every node's agent reads."""
         hosts = tuple(
             Host(
                 name=node.name,
@@ -160,8 +161,8 @@ class LabSpec:
         )
 
 
-def _bgp(leg: RoutedLink | None) -> Bgp | None:
-    if leg is None:
+def _bgp(link: RoutedLink | None) -> Bgp | None:
+    if link is None:
         return None
-    neighbor = Neighbor(address=leg.neighbor, asn=OUTSIDE_ASN)
+    neighbor = Neighbor(address=link.neighbor, asn=OUTSIDE_ASN)
     return Bgp(asn=GATEWAY_ASN, physnets=(ROUTED_PHYSNET,), neighbors=(neighbor,))

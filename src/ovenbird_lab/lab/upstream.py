@@ -1,8 +1,9 @@
-"""The outside host as a router that speaks BGP: BIRD, with one session and BFD for each gateway's routed leg.
+"""Runs BIRD on the upstream host, with one BGP session and BFD for each gateway's routed link.
 
-It tells each gateway a default route (as a provider does), takes what gateways tell it into its kernel, and forwards.
-Sessions are passive: a gateway comes to it. `ovenbird lab exec outside -- birdc show route` shows what it has learnt.
-This module must never tell gateways anything but the default route: what they carry, they know best.
+Like a provider's router, it advertises a default route to each gateway, installs the gateways' routes in its kernel,
+and forwards traffic. Its sessions are passive, so the gateways connect to it. `ovenbird lab exec outside -- birdc show
+route` shows the learned routes. It must advertise only the default route, because the gateways are the authority for
+their own routes.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ mkdir -p /run/ovenbird /var/log/ovenbird
 echo 1 > /proc/sys/net/ipv4/ip_forward
 bird -c {CONFIGURATION} -P {_PID_FILE} || exit 1
 for _ in $(seq 100); do ! asks || {{ echo started; exit 0; }}; sleep 0.05; done
-echo "bird does not answer on its socket" >&2
+echo "bird is not responding on its control socket" >&2
 exit 1
 """
 _GENERAL = """\
@@ -49,35 +50,35 @@ template bgp leg {{
 """
 
 
-def configuration(legs: Sequence[RoutedLink], bfd: Bfd) -> str:
-    """Return BIRD's configuration (bird(8), BIRD 2.0 User's Guide); each session bears the name of its gateway."""
-    general = _GENERAL.format(first=legs[0].neighbor, bfd=bfd, own=OUTSIDE_ASN) if legs else ""
+def configuration(links: Sequence[RoutedLink], bfd: Bfd) -> str:
+    """Return the BIRD configuration (bird(8), BIRD 2.0 User's Guide). Each session is named after its gateway."""
+    general = _GENERAL.format(first=links[0].neighbor, bfd=bfd, own=OUTSIDE_ASN) if links else ""
     sessions = (
-        f"protocol bgp '{leg.node}' from leg {{ interface \"{leg.interface}\";"
-        f" neighbor {leg.address} as {GATEWAY_ASN}; }}\n"
-        for leg in legs
+        f"protocol bgp '{link.node}' from leg {{ interface \"{link.interface}\";"
+        f" neighbor {link.address} as {GATEWAY_ASN}; }}\n"
+        for link in links
     )
     return general + "".join(sessions)
 
 
-def configure(node: Node, legs: Sequence[RoutedLink], bfd: Bfd) -> None:
-    """Give the freshly booted outside host its ends of the legs, and start its BIRD; raises `Unavailable` without."""
+def configure(node: Node, links: Sequence[RoutedLink], bfd: Bfd) -> None:
+    """Configure the upstream host's routed links and start BIRD. Raises `Unavailable` if BIRD is not installed."""
     if shutil.which("bird", path="/usr/sbin:/usr/bin:/sbin:/bin") is None:
         raise Unavailable(
-            "bird is not installed, and a lab with `routed: true` needs it",
+            "a lab with `routed: true` requires bird, which is not installed",
             code="no_bird",
             subject=node.name,
             hint="run scripts/setup, or install the Debian package bird2",
         )
-    interfaces = [(leg.interface, [f"{leg.neighbor}/{leg.prefix_length}"]) for leg in legs]
+    interfaces = [(link.interface, [f"{link.neighbor}/{link.prefix_length}"]) for link in links]
     wiring.configure(node.require_init(), interfaces)
     script = f"mkdir -p /run/bird && cat > {shlex.quote(CONFIGURATION)}"
-    node.run(["sh", "-c", script], timeout_s=20, stdin=configuration(legs, bfd)).checked(subject=node.name)
+    node.run(["sh", "-c", script], timeout_s=20, stdin=configuration(links, bfd)).checked(subject=node.name)
     start(node)
 
 
 def start(node: Node) -> bool:
-    """Start the outside host's BIRD; False if it already runs, or the host is off."""
+    """Start BIRD on the upstream host. Return False if it is already running or the host is off."""
     if not node.is_up:
         return False
     return node.run(["sh", "-c", _START], timeout_s=30).checked(subject=node.name).stdout.strip() == "started"

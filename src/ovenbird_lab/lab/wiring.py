@@ -1,9 +1,9 @@
-"""The lab's cables and switches: Linux bridges in the fabric's network namespace, and a veth pair for every leg.
+"""The lab's links and switches: Linux bridges in the fabric's network namespace, and one veth pair per link.
 
-Pairs are created straight into the namespaces of both ends, so that nothing of a lab is ever visible in the host's own
-network namespace. A cable's switch end is named after the node: `u-NODE` on the underlay, `x-NODE` on the outside
-switch. A gateway's routed leg is a switch of two ports, `r-NODE` and the outside host's `o-NODE`.
-This module must never name a link in the host's network namespace.
+Each pair is created directly in the namespaces of its two ends, so nothing of a lab is ever visible in the host's
+network namespace. The switch end is named after the node: `u-NODE` on the underlay switch and `x-NODE` on the external
+switch. A gateway's routed link is a two-port switch, with `r-NODE` for the gateway and `o-NODE` for the upstream host.
+This module must not touch links in the host's network namespace.
 """
 
 from __future__ import annotations
@@ -25,62 +25,62 @@ _TIMEOUT_S = 20.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class VethPair:
-    """One leg of a node: an interface in the node and a port of a switch."""
+    """One link of a node: an interface in the node and a port on a switch."""
 
     node: str
     interface: str
     switch: str
     mtu: int = 1500
     end: str = ""
-    """Name of the switch's end, where it does not follow from the switch."""
+    """Name of the switch port, if it differs from the default for that switch."""
 
     @property
     def port(self) -> str:
-        """Name of the switch's end."""
+        """Name of the switch port."""
         return self.end or f"{'u' if self.switch == UNDERLAY_SWITCH else 'x'}-{self.node}"
 
     @property
     def mac(self) -> str:
-        """The node's hardware address: the same after each power cycle, as a network card's is."""
+        """The MAC address of the node's interface. Like that of a real NIC, it is stable across power cycles."""
         digest = hashlib.sha256(f"{self.node} {self.interface}".encode()).digest()
         return ":".join(f"{octet:02x}" for octet in (0x02, *digest[:5]))  # 02: locally administered, unicast
 
 
-def routed_link_veths(leg: RoutedLink) -> tuple[VethPair, VethPair]:
-    """Return the gateway's and the outside host's end of a routed leg.
+def routed_link_veths(link: RoutedLink) -> tuple[VethPair, VethPair]:
+    """Return the veth pairs of a routed link, for the gateway and for the upstream host.
 
-    A switch lies between them, as in most machine rooms: when one end loses its carrier, the other one does not see it.
+    As in most data centers, there is a switch in between, so one end does not notice when the other loses carrier.
     """
-    switch = routed_link_switch(leg)
+    switch = routed_link_switch(link)
     return (
-        VethPair(node=leg.node, interface=ROUTED_INTERFACE, switch=switch, end=f"r-{leg.node}"),
-        VethPair(node=OUTSIDE, interface=leg.interface, switch=switch, end=f"o-{leg.node}"),
+        VethPair(node=link.node, interface=ROUTED_INTERFACE, switch=switch, end=f"r-{link.node}"),
+        VethPair(node=OUTSIDE, interface=link.interface, switch=switch, end=f"o-{link.node}"),
     )
 
 
-def routed_link_switch(leg: RoutedLink) -> str:
-    """Return the name of the switch of a routed leg."""
-    return f"s-{leg.node}"
+def routed_link_switch(link: RoutedLink) -> str:
+    """Return the name of a routed link's switch."""
+    return f"s-{link.node}"
 
 
 def in_network_of(init: Process, argv: Sequence[str], *, stdin: str = "") -> command.Completed:
-    """Run a command of the host in a node's network namespace only."""
+    """Run a host command in a node's network namespace, without entering its other namespaces."""
     return command.run(["nsenter", "-t", str(init.pid), "-n", *argv], timeout_s=_TIMEOUT_S, stdin=stdin)
 
 
-def build_switches(fabric: Process, legs: Iterable[RoutedLink], *, joined: bool = False) -> None:
-    """Make the switches in a fresh fabric namespace: underlay, outside, and one for each routed leg.
+def build_switches(fabric: Process, links: Iterable[RoutedLink], *, joined: bool = False) -> None:
+    """Create the switches in a new fabric namespace: underlay, external, and one per routed link.
 
-    `joined`: a cable makes underlay and outside one network.
+    With `joined`, a veth pair bridges the underlay and external switches into one segment.
     """
     batch = ["link set lo up"]
-    for switch in (UNDERLAY_SWITCH, OUTSIDE_SWITCH, *map(routed_link_switch, legs)):
+    for switch in (UNDERLAY_SWITCH, OUTSIDE_SWITCH, *map(routed_link_switch, links)):
         batch.append(f"link add {switch} type bridge forward_delay 0 mcast_snooping 0 stp_state 0")
         batch.append(f"link set {switch} mtu 9216 up")
     if joined:
         batch.append(f"link add joint mtu 9216 type veth peer name {JOINT} mtu 9216")
         batch += [f"link set joint master {UNDERLAY_SWITCH} up", f"link set {JOINT} master {OUTSIDE_SWITCH} up"]
-    # A switch has no addresses of its own and filters nothing; the fabric's IPv6 would only add noise to the wire.
+    # The switches have no addresses and do no IP filtering. IPv6 in the fabric would only add background traffic.
     settings = (
         "for key in net/ipv6/conf/all/disable_ipv6 net/ipv6/conf/default/disable_ipv6; do"
         " [ ! -e /proc/sys/$key ] || echo 1 > /proc/sys/$key; done;"
@@ -90,23 +90,23 @@ def build_switches(fabric: Process, legs: Iterable[RoutedLink], *, joined: bool 
     in_network_of(fabric, ["sh", "-c", settings], stdin=_lines(batch)).checked(subject="fabric")
 
 
-def plug(fabric: Process, cables: Iterable[tuple[VethPair, Process]]) -> None:
-    """Lay cables from the fabric to the nodes' network namespaces; the nodes' ends stay down."""
-    ends = list(cables)
+def plug(fabric: Process, veths: Iterable[tuple[VethPair, Process]]) -> None:
+    """Create the veth pairs from the fabric to the nodes' network namespaces. The node ends stay down."""
+    ends = list(veths)
     batch = []
-    for cable, init in ends:
+    for veth, init in ends:
         batch.append(
-            f"link add {cable.port} mtu {cable.mtu} type veth"
-            f" peer name {cable.interface} mtu {cable.mtu} address {cable.mac} netns {init.pid}"
+            f"link add {veth.port} mtu {veth.mtu} type veth"
+            f" peer name {veth.interface} mtu {veth.mtu} address {veth.mac} netns {init.pid}"
         )
-        batch.append(f"link set {cable.port} master {cable.switch} up")
+        batch.append(f"link set {veth.port} master {veth.switch} up")
     if batch:
-        in_network_of(fabric, ["sh", "-c", _script([cable.port for cable, _ in ends])], stdin=_lines(batch)).checked()
+        in_network_of(fabric, ["sh", "-c", _script([veth.port for veth, _ in ends])], stdin=_lines(batch)).checked()
 
 
-def unplug(fabric: Process, cables: Iterable[VethPair]) -> None:
-    """Remove cables; one that is not there is no error (a dead node's namespace takes its ends along)."""
-    batch = [f"link del {cable.port}" for cable in cables]
+def unplug(fabric: Process, veths: Iterable[VethPair]) -> None:
+    """Delete veth pairs. Missing ones are ignored, because they disappear with a dead node's namespace."""
+    batch = [f"link del {veth.port}" for veth in veths]
     if batch:
         in_network_of(fabric, ["ip", "-force", "-batch", "-"], stdin=_lines(batch))
 
@@ -121,65 +121,65 @@ def configure(init: Process, interfaces: Sequence[tuple[str, Sequence[str]]]) ->
 
 
 def address_line(address: str, interface: str) -> str:
-    """Return the line for `ip -batch` that adds an address; an IPv6 one is used at once, nobody else has it."""
+    """Return the `ip -batch` line that adds an address. IPv6 addresses skip DAD, since they are known to be unique."""
     return f"addr add {address} dev {interface}" + (" nodad" if ":" in address else "")
 
 
 def set_port(fabric: Process, port: str, *, up: bool) -> None:
-    """Switch a port of the fabric on or off: the node's end loses or gets its carrier."""
+    """Enable or disable a fabric port, so that the node's end gains or loses carrier."""
     in_network_of(fabric, ["ip", "link", "set", port, "up" if up else "down"]).checked(subject=port)
 
 
 def ports(fabric: Process) -> dict[str, bool]:
     """Return the switches' ports and whether each is administratively up."""
-    answer = in_network_of(fabric, ["ip", "-o", "link", "show", "type", "veth"]).checked(subject="fabric")
+    listing = in_network_of(fabric, ["ip", "-o", "link", "show", "type", "veth"]).checked(subject="fabric")
     result = {}
-    for line in answer.stdout.splitlines():
+    for line in listing.stdout.splitlines():
         fields = line.split()
         if len(fields) < 3:
-            raise OvenbirdError("cannot read `ip -o link`", evidence=line)
+            raise OvenbirdError("cannot parse the output of `ip -o link`", evidence=line)
         result[fields[1].rstrip(":").partition("@")[0]] = "UP" in fields[2].strip("<>").split(",")
     return result
 
 
 def underlay_ports(node: str) -> tuple[str, str]:
-    """Return the underlay switch's port of a node, and the one that stands for it while its cable is held up."""
+    """Return a node's underlay switch port, and the port that replaces it while the link is delayed."""
     port = VethPair(node=node, interface="", switch=UNDERLAY_SWITCH).port
     return port, f"d{port}"
 
 
 def outside_ports(node: str) -> tuple[str]:
-    """Return the outside switch's port of a node."""
+    """Return a node's port on the external switch."""
     return (VethPair(node=node, interface="", switch=OUTSIDE_SWITCH).port,)
 
 
-def divert_port(fabric: Process, cable: VethPair) -> tuple[str, str]:
-    """Take a cable's port out of its switch and put another in its place; safe to repeat.
+def divert_port(fabric: Process, veth: VethPair) -> tuple[str, str]:
+    """Detach a port from its switch and attach a substitute in its place. Idempotent.
 
-    Returns two interfaces of the fabric: whoever copies frames between them joins the node to the switch again.
+    Returns two fabric interfaces. Relaying frames between them reconnects the node to the switch.
     """
-    port, (inner, outer) = cable.port, (f"d{cable.port}", f"r{cable.port}")
+    port, (inner, outer) = veth.port, (f"d{veth.port}", f"r{veth.port}")
     in_network_of(fabric, ["ip", "-force", "-batch", "-"], stdin=f"link del {inner}\n")
     batch = [
-        f"link add {inner} mtu {cable.mtu} type veth peer name {outer} mtu {cable.mtu}",
-        f"link set {inner} master {cable.switch} up",
+        f"link add {inner} mtu {veth.mtu} type veth peer name {outer} mtu {veth.mtu}",
+        f"link set {inner} master {veth.switch} up",
         f"link set {outer} up",
         f"link set {port} nomaster",
     ]
-    in_network_of(fabric, ["ip", "-batch", "-"], stdin=_lines(batch)).checked(subject=cable.node)
+    in_network_of(fabric, ["ip", "-batch", "-"], stdin=_lines(batch)).checked(subject=veth.node)
     return port, outer
 
 
-def restore_port(fabric: Process, cable: VethPair) -> None:
-    """Undo `hold_up`, however much of it was done."""
-    batch = [f"link set {cable.port} master {cable.switch}", f"link del d{cable.port}"]
+def restore_port(fabric: Process, veth: VethPair) -> None:
+    """Undo `divert_port`, even if it completed only partly."""
+    batch = [f"link set {veth.port} master {veth.switch}", f"link del d{veth.port}"]
     in_network_of(fabric, ["ip", "-force", "-batch", "-"], stdin=_lines(batch))
 
 
 def _script(interfaces: Sequence[str]) -> str:
-    """Return a shell script that feeds its stdin to `ip -batch` and then turns off checksum offload.
+    """Return a shell script that feeds its stdin to `ip -batch` and then disables checksum offload.
 
-    The userspace datapath reads packets from a raw socket: a checksum left to "hardware" would never be filled in.
+    The userspace datapath reads packets from a raw socket, so an offloaded checksum would never be filled in.
     """
     return " && ".join(["ip -batch -", *(f"ethtool -K {name} tx off >/dev/null" for name in interfaces)])
 

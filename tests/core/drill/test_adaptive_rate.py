@@ -1,4 +1,4 @@
-"""A drill's load leaves the machine time for the cluster under it."""
+"""A drill's load is throttled so that the cluster has enough CPU time."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ovenbird_lab.drill.load.adaptive_rate import MIN_IDLE, SLOWEST_MS, idle_sha
 
 
 class Started:
-    """A load of which only the spacing matters."""
+    """A fake load that only tracks its packet interval."""
 
     def __init__(self, spacing_ms):
         self.spacing_ms, self.is_on = spacing_ms, False
@@ -32,7 +32,7 @@ class Started:
 
 @pytest.fixture
 def busy() -> Iterator[None]:
-    """Every processor computes."""
+    """Keep every CPU busy."""
     endless = [sys.executable, "-c", "while True: pass"]
     spinning = [subprocess.Popen(endless) for _processor in range(os.cpu_count() or 1)]
     yield
@@ -41,7 +41,7 @@ def busy() -> Iterator[None]:
         process.wait()
 
 
-def test_a_load_that_leaves_no_time_starts_anew_with_fewer_packets(busy: None) -> None:
+def test_load_restarts_at_a_lower_rate_while_the_machine_is_saturated(busy: None) -> None:
     started = []
 
     def make(spacing_ms):

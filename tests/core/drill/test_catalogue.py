@@ -1,4 +1,4 @@
-"""The catalogue is sound: every drill names faults, parameters and targets that exist."""
+"""Every drill in the catalogue refers only to existing faults, parameters and targets."""
 
 import pytest
 
@@ -11,9 +11,11 @@ from ovenbird_lab.drill.run.targets import ACTIVE_GATEWAY_OF, IT, SEVERAL, SINGL
 
 
 @pytest.mark.parametrize("drill", DRILLS, ids=lambda drill: drill.name)
-def test_a_drill_can_be_carried_out(drill: Drill) -> None:
+def test_drill_uses_known_faults_targets_and_parameters(drill: Drill) -> None:
     assert drill.what
-    assert all("*" not in name[:-1] for name in drill.expect.streams), "only the end of a pattern is left open"
+    assert all("*" not in name[:-1] for name in drill.expect.streams), (
+        "a wildcard is allowed only at the end of a pattern"
+    )
     for inject in drill.faults:
         assert inject.kind == "noop" or inject.kind in fault.FAULTS
         assert inject.target in (*SINGLE, *SEVERAL, IT) or inject.target.startswith(ACTIVE_GATEWAY_OF)
@@ -24,7 +26,7 @@ def test_a_drill_can_be_carried_out(drill: Drill) -> None:
             assert not name.endswith(TARGET_SUFFIX) or value in (*SINGLE, *SEVERAL, IT)
 
 
-def test_names_are_unique_and_can_be_chosen() -> None:
+def test_names_are_unique_and_selectable() -> None:
     assert len(BY_NAME) == len(DRILLS)
     usual = tuple(drill for drill in DRILLS if drill.needs.gateways <= 2 and not drill.needs.active_backup)
     assert select_drills(("noop", "all")) == (BY_NAME["noop"], *usual)

@@ -1,4 +1,4 @@
-"""What damage does to the bytes of a database's log."""
+"""How each kind of damage changes the bytes of a database log."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ovenbird_lab.lab.faults.database_file import damaged
 
 
 def log(*records: bytes) -> bytes:
-    """A file as ovsdb(5) has it: each record has a header with its length and SHA-1."""
+    """Build a file in the ovsdb(5) format, where each record has a header with its length and SHA-1."""
     return b"".join(
         b"OVSDB CLUSTER %d %s\n" % (len(record), hashlib.sha1(record).hexdigest().encode()) + record
         for record in records
@@ -21,22 +21,22 @@ RECORDS = [b'{"header": 1}\n', b'{"snapshot": 2}\n', b'{"index": 3}\n', b'{"inde
 WHOLE = log(*RECORDS)
 
 
-def test_an_old_copy_is_the_log_without_its_last_records() -> None:
+def test_old_copy_drops_the_last_records() -> None:
     assert damaged(WHOLE, "old-copy", 2) == log(*RECORDS[:3])
 
 
-def test_an_old_copy_never_reaches_back_before_the_beginning() -> None:
+def test_old_copy_keeps_the_header_and_snapshot() -> None:
     assert damaged(WHOLE, "old-copy", 3) == log(*RECORDS[:2])
     with pytest.raises(ValueError, match="only 5 records"):
         damaged(WHOLE, "old-copy", 4)
 
 
-def test_records_are_told_by_their_length_not_by_their_text() -> None:
+def test_records_are_delimited_by_length_not_content() -> None:
     tricky = log(*RECORDS[:3], WHOLE, b"{}\n")
     assert damaged(tricky, "old-copy", 1) == log(*RECORDS[:3], WHOLE)
 
 
-def test_truncation_takes_bytes_off_the_end() -> None:
+def test_truncate_removes_trailing_bytes() -> None:
     assert damaged(WHOLE, "truncate", 0) == WHOLE[:-7]
     assert damaged(WHOLE, "truncate", 1) == WHOLE[:-1]
     with pytest.raises(ValueError, match="only"):

@@ -1,11 +1,11 @@
-"""What drills record, and the small decisions in it: outcomes of writes, bad log lines, commits in NB, round trips."""
+"""Small components of a drill: write outcomes, error log lines, NB commits, and saving and loading a record."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 import pytest
-from tests.core.drill.test_invariants import event, holds, run, write
+from tests.core.drill.test_invariants import event, final_with, run, write
 
 from ovenbird.client.client import Client
 from ovenbird.model.documents import parse_documents
@@ -29,25 +29,25 @@ MS = 1_000_000
     [
         (UserError("bad"), "refused"),
         (Refused("in use"), "refused"),
-        (Unavailable("nobody to ask"), "refused"),
-        (Timeout("others write", code="busy"), "refused"),
+        (Unavailable("no server available"), "refused"),
+        (Timeout("concurrent writes", code="busy"), "refused"),
         (Timeout("too many conflicts", code="conflict"), "refused"),
-        (Timeout("no answer", code="no_answer"), "unknown"),
-        (Timeout("may have been made", code="outcome_unknown"), "unknown"),
-        (Bug("who knows"), "unknown"),
+        (Timeout("no response", code="no_answer"), "unknown"),
+        (Timeout("may have been applied", code="outcome_unknown"), "unknown"),
+        (Bug("unexpected error"), "unknown"),
     ],
 )
-def test_only_what_certainly_did_not_happen_counts_as_refused(error: OvenbirdError, outcome: str) -> None:
+def test_write_is_refused_only_if_certainly_not_applied(error: OvenbirdError, outcome: str) -> None:
     assert outcome_of(error) == outcome
 
 
-def test_writers_go_on_while_no_central_host_is_there_to_ask() -> None:
+def test_client_without_servers_raises_unavailable() -> None:
     with pytest.raises(Unavailable, match="no server could answer"):
         Client([]).post("/v1/apply", {})
 
 
 @pytest.mark.parametrize("number", [1, 255, 256, 59_999])
-def test_a_write_carries_its_number_where_nb_shows_it(number: int) -> None:
+def test_write_number_can_be_recovered_from_nb(number: int) -> None:
     [declared] = parse_documents(document(number), "drill")
     assert declared.name == f"drill-w-{number}"
     assert number_of(mac_of(number)) == number
@@ -71,7 +71,7 @@ def test_a_write_carries_its_number_where_nb_shows_it(number: int) -> None:
         ("", None),
     ],
 )
-def test_bad_lines_are_those_of_level_err_or_worse(line: str, found: tuple[str, str] | None) -> None:
+def test_only_err_and_emer_lines_are_errors(line: str, found: tuple[str, str] | None) -> None:
     bad = parse_error_line(line)
     assert (bad and (bad.level, bad.text)) == found
     if bad and "2026" in line:
@@ -89,7 +89,7 @@ def acked(number: int, sent_ms: int, revision: int) -> Write:
     )
 
 
-def test_a_write_is_in_nb_when_a_revision_that_holds_it_is() -> None:
+def test_write_reaches_nb_with_the_first_revision_that_contains_it() -> None:
     writes = [acked(1, 100, 11), acked(2, 200, 12), acked(3, 300, 13), write(4, "unknown")]
     timeline = [event(at, EPOCH_CHANGED, epoch=1, holder="c1", revision=rev) for at, rev in ((110, 11), (900, 12))]
     stream = commits(writes, timeline)
@@ -98,7 +98,7 @@ def test_a_write_is_in_nb_when_a_revision_that_holds_it_is() -> None:
     assert stream.lost() == 1
 
 
-def test_a_run_is_the_same_after_a_round_trip_through_its_folder(tmp_path: Path) -> None:
+def test_record_is_unchanged_after_save_and_load(tmp_path: Path) -> None:
     stream = Record(name="snat-tcp", interval_ms=5.0, sent=[(1, 2)], received=[(1, 3)], kind="tcp", breaks=[(9, "x")])
     whole = run(event(1, EPOCH_CHANGED, epoch=1), writes=[acked(1, 100, 11)], streams=[stream], announced=["a"])
     save(whole, tmp_path)
@@ -109,9 +109,9 @@ def test_a_run_is_the_same_after_a_round_trip_through_its_folder(tmp_path: Path)
     assert tuple(again.timeline) == whole.timeline
 
 
-def test_a_report_that_drops_an_acknowledged_write_is_caught(tmp_path: Path) -> None:
-    """The planted bug: what was saved of the cluster's final state lacks one write that the run saw acknowledged."""
-    good = run(writes=[acked(n, 100 * n, 10 + n) for n in (1, 2, 3)], final=holds(1, 2, 3))
+def test_dropped_acknowledged_write_is_detected(tmp_path: Path) -> None:
+    """Inject a bug: the saved final state lacks one write that the run recorded as acknowledged."""
+    good = run(writes=[acked(n, 100 * n, 10 + n) for n in (1, 2, 3)], final=final_with(1, 2, 3))
     save(good, tmp_path)
     names = ["no-lost-write", "no-doubled-write", "no-invented-write"]
     assert check(load(tmp_path), names) == ()
@@ -123,11 +123,11 @@ def test_a_report_that_drops_an_acknowledged_write_is_caught(tmp_path: Path) -> 
     save(good, tmp_path)
     (tmp_path / "writes.jsonl").write_text("\n".join(acknowledgements[:-1]) + "\n")
     [violation, *_] = check(load(tmp_path), names)
-    assert violation.invariant == "no-invented-write", "a write that the report forgot shows as one that nobody sent"
+    assert violation.invariant == "no-invented-write", "a write missing from the record appears as never sent"
 
 
 @pytest.mark.parametrize("count", [1, 8, 50, 100])
-def test_routers_of_a_crowd_that_are_measured_are_on_every_gateway(count):
+def test_sampled_routers_cover_every_gateway(count):
     measured = sampled(count)
     assert len(set(measured)) == min(count, SAMPLED)
     assert set(measured) <= set(range(count))
@@ -135,8 +135,8 @@ def test_routers_of_a_crowd_that_are_measured_are_on_every_gateway(count):
         assert {number % gateways for number in measured} == set(range(min(gateways, count)))
 
 
-def looks(*steps: tuple[float, float, float]) -> list[Sample]:
-    """Looks after steps of (milliseconds, computed of them, waited of them)."""
+def samples(*steps: tuple[float, float, float]) -> list[Sample]:
+    """Return samples for steps of (elapsed, CPU time, CPU wait time), all in milliseconds."""
     made = [Sample(0, 0, 0)]
     for ms, computed_ms, waited_ms in steps:
         last = made[-1]
@@ -153,16 +153,16 @@ def looks(*steps: tuple[float, float, float]) -> list[Sample]:
 IDLE = (50.0, 1.0, 2.0)
 
 
-def test_a_burst_is_what_was_computed_without_a_pause_after_the_fault() -> None:
+def test_burst_is_the_longest_busy_period_after_the_fault() -> None:
     busy = (50.0, 10.0, 38.0)
-    assert burst(looks(IDLE, busy, busy, busy, IDLE), 0) == {"computed_ms": 30.0, "waited_ms": 114.0}
-    assert burst(looks(busy, busy, busy, busy, IDLE, IDLE), 150 * MS) == {}, "it computed before"
-    assert burst(looks(IDLE, (50.0, 48.0, 0.0), IDLE, (50.0, 20.0, 25.0), IDLE), 0)["computed_ms"] == 48.0
-    assert burst(looks(*[IDLE] * 110, busy, busy, busy), 0) == {}, "too late to have to do with the fault"
-    assert burst(looks(IDLE, IDLE), 0) == {} == burst([], 0)
+    assert burst(samples(IDLE, busy, busy, busy, IDLE), 0) == {"computed_ms": 30.0, "waited_ms": 114.0}
+    assert burst(samples(busy, busy, busy, busy, IDLE, IDLE), 150 * MS) == {}, "the burst was before the fault"
+    assert burst(samples(IDLE, (50.0, 48.0, 0.0), IDLE, (50.0, 20.0, 25.0), IDLE), 0)["computed_ms"] == 48.0
+    assert burst(samples(*[IDLE] * 110, busy, busy, busy), 0) == {}, "too late to be caused by the fault"
+    assert burst(samples(IDLE, IDLE), 0) == {} == burst([], 0)
 
 
-def test_a_busy_machine_is_told_from_slow_software() -> None:
+def test_burst_summary_separates_cpu_time_from_cpu_wait() -> None:
     assert describe_bursts({}) == []
     last, alone = describe_bursts(
         {"g2": {"computed_ms": 250.0, "waited_ms": 10.0}, "g3": {"computed_ms": 200.0, "waited_ms": 900.0}}
@@ -172,7 +172,7 @@ def test_a_busy_machine_is_told_from_slow_software() -> None:
     assert "250 ms at most (g2)" in alone
 
 
-async def test_a_fault_waits_until_bfd_is_as_fast_as_the_policy_says(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_drill_waits_until_bfd_has_its_configured_timers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runner, "BFD_POLL_S", 0.0)
     told_ms = [300.0, None, 200.0, 150.0]
 

@@ -1,4 +1,4 @@
-"""Every invariant fires on a record that breaks it, and stays quiet on the nearest one that does not."""
+"""Each invariant is violated by a bad record and final_with for a closely similar good one."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def counted(at_ms: int, **carries: int) -> Event:
 
 
 def forbidden(*passed_ms: int) -> Event:
-    """What comes of a stream that security groups forbid, of which a packet passes at these times."""
+    """Return the summary event of a denied stream whose packets got through at these times."""
     stream = Record(
         name="forbidden",
         interval_ms=5,
@@ -84,8 +84,8 @@ def write(number: int, outcome: str = "acked") -> Write:
     )
 
 
-def holds(*numbers: int, **changes: Any) -> Final:
-    """The final state in which exactly these writes are there."""
+def final_with(*numbers: int, **changes: Any) -> Final:
+    """Return a final state that contains exactly these writes."""
     return replace(
         Final(
             objects={f"drill-w-{number}": number for number in numbers},
@@ -119,7 +119,7 @@ def run(
         windows=[window],
         announced=announced,
     )
-    return RunRecord(meta=meta, timeline=timeline, writes=writes, final=final or holds(), streams=streams)
+    return RunRecord(meta=meta, timeline=timeline, writes=writes, final=final or final_with(), streams=streams)
 
 
 def violations(record: RunRecord, name: str) -> list[str]:
@@ -143,36 +143,42 @@ def dead_for_40_s(verdict: str) -> RunRecord:
     return run(event(40_000, STATUS_SAMPLED, verdict=verdict, answered_ns=40_100 * MS), streams=[dead])
 
 
-BROKEN = {
+BAD = {
     "a dead stream while HEALTHY": (HEALTHY_MEANS_TRAFFIC, dead_for_40_s("healthy")),
     "two leaders in one term": ("one-leader-per-term", run(leads(1000, "c1", 4), leads(1100, "c2", 4))),
-    "a member with other content": ("members-equal", run(final=holds(**member("c2", digest="other")))),
-    "a member that knows fewer": ("members-equal", run(final=holds(**member("c2", servers=["a", "b"])))),
-    "a member of another cluster": ("members-equal", run(final=holds(**member("c2", cid="y")))),
-    "a member that cannot be asked": ("members-equal", run(final=holds(**member("c2", error="refused")))),
-    "a write is older than the backup": ("no-lost-backup", run(writes=[write(1), write(60)], final=holds(60))),
-    "an acknowledged write is gone": ("no-lost-write", run(writes=[write(1), write(2)], final=holds(1))),
-    "it is declared but not in NB": (
-        "no-lost-write",
-        run(writes=[write(1)], final=holds(1, nb_objects={})),
+    "a member with different content": ("members-equal", run(final=final_with(**member("c2", digest="other")))),
+    "a member with an incomplete member list": (
+        "members-equal",
+        run(final=final_with(**member("c2", servers=["a", "b"]))),
     ),
-    "its value was overwritten": (
+    "a member of another cluster": ("members-equal", run(final=final_with(**member("c2", cid="y")))),
+    "a member that cannot be queried": ("members-equal", run(final=final_with(**member("c2", error="refused")))),
+    "a write from before the backup is lost": (
+        "no-lost-backup",
+        run(writes=[write(1), write(60)], final=final_with(60)),
+    ),
+    "an acknowledged write is lost": ("no-lost-write", run(writes=[write(1), write(2)], final=final_with(1))),
+    "a write is declared but not in NB": (
         "no-lost-write",
-        run(writes=[write(1)], final=holds(1, objects={"drill-w-1": 7})),
+        run(writes=[write(1)], final=final_with(1, nb_objects={})),
+    ),
+    "a write's value was overwritten": (
+        "no-lost-write",
+        run(writes=[write(1)], final=final_with(1, objects={"drill-w-1": 7})),
     ),
     "a write is declared twice": (
         "no-doubled-write",
-        run(writes=[write(1)], final=holds(1, objects={"drill-w-1": 1, "drill-w-2": 1})),
+        run(writes=[write(1)], final=final_with(1, objects={"drill-w-1": 1, "drill-w-2": 1})),
     ),
     "a write is in NB twice": (
         "no-doubled-write",
-        run(writes=[write(1)], final=holds(1, nb_objects={"drill-w-1": (1, 1)})),
+        run(writes=[write(1)], final=final_with(1, nb_objects={"drill-w-1": (1, 1)})),
     ),
-    "a write that nobody sent": ("no-invented-write", run(writes=[write(1)], final=holds(1, 2))),
-    "a refused write": ("no-invented-write", run(writes=[write(1, "refused")], final=holds(1))),
-    "the epoch goes back": ("one-controller", run(epoch(1000, 3, "c1"), epoch(2000, 4, "c2"), epoch(2100, 3, "c1"))),
+    "a write that was never sent": ("no-invented-write", run(writes=[write(1)], final=final_with(1, 2))),
+    "a refused write": ("no-invented-write", run(writes=[write(1, "refused")], final=final_with(1))),
+    "the epoch decreases": ("one-controller", run(epoch(1000, 3, "c1"), epoch(2000, 4, "c2"), epoch(2100, 3, "c1"))),
     "two holders of one epoch": ("one-controller", run(epoch(1000, 3, "c1"), epoch(2000, 3, "c2"))),
-    "two gateways answer in turn": (
+    "two gateways answer alternately": (
         "one-gateway-answers",
         run(
             *[
@@ -181,26 +187,26 @@ BROKEN = {
             ]
         ),
     ),
-    "a standby answers at the end": ("active-gateway-answers", run(final=holds(answers={"172.16.0.1": "g2"}))),
+    "a standby answers at the end": ("active-gateway-answers", run(final=final_with(answers={"172.16.0.1": "g2"}))),
     "packets between workloads are lost": ("east-west-lossless", run(streams=[stream("east-west", lost=[1500, 1501])])),
-    "a connection between workloads ends": (
+    "a connection between workloads breaks": (
         "east-west-lossless",
         run(streams=[stream("east-west-tcp", breaks=[(6000 * MS, "reset")])]),
     ),
-    "one packet passes that is forbidden": ("rules-in-force", run(forbidden(6000))),
-    "a chassis lags": ("realised", run(final=holds(realised="lagging"))),
-    "the audit finds something": ("plan-empty", run(final=holds(plan_changes=1))),
-    "an error that nobody announced": (
+    "a denied packet gets through": ("rules-in-force", run(forbidden(6000))),
+    "a chassis lags": ("realised", run(final=final_with(realised="lagging"))),
+    "the audit finds a change": ("plan-empty", run(final=final_with(plan_changes=1))),
+    "an unexpected error is logged": (
         "no-unannounced-error",
         run(log(6000, "assertion failed"), announced=["netdev"]),
     ),
-    "a gateway is idle": ("gateways-level", run(counted(6000, g1=2, g2=0))),
-    "a namespace is left": ("nothing-left", run(final=holds(residue=["Port/drill-snat"]))),
+    "a gateway has no routers": ("gateways-level", run(counted(6000, g1=2, g2=0))),
+    "a port is left behind": ("nothing-left", run(final=final_with(residue=["Port/drill-snat"]))),
 }
 
-WELL = {
+GOOD = {
     "a dead stream while DEGRADED": (HEALTHY_MEANS_TRAFFIC, dead_for_40_s("degraded")),
-    "leaders in turn, and one seen twice": (
+    "successive leaders, one observed twice": (
         "one-leader-per-term",
         run(leads(1000, "c1", 4), leads(1500, "c1", 4), leads(1600, "c2", 5), leads(1700, "c1", 5, role="follower")),
     ),
@@ -208,21 +214,27 @@ WELL = {
         "one-leader-per-term",
         run(leads(1000, "c1", 4), leads(1000, "c2", 4, database="sb")),
     ),
-    "the same term of the cluster that a recovery has made": (
+    "the same term in a recovered cluster": (
         "one-leader-per-term",
         run(leads(1000, "c1", 4), leads(1100, "c2", 4, cid="y")),
     ),
-    "a leader whose term could not be asked": ("one-leader-per-term", run(leads(1000, "c1", 0), leads(1100, "c2", 0))),
-    "servers told in another order": ("members-equal", run(final=holds(**member("c2", servers=["c", "a", "b"])))),
-    "a write is newer than the backup": ("no-lost-backup", run(writes=[write(1), write(60)], final=holds(1))),
-    "an unknown write is gone": ("no-lost-write", run(writes=[write(1, "unknown")])),
-    "an unknown write is there": ("no-invented-write", run(writes=[write(1, "unknown")], final=holds(1))),
-    "writes beside each other": ("no-doubled-write", run(writes=[write(1), write(2)], final=holds(1, 2))),
-    "a new epoch, seen again": (
+    "a leader with an unknown term": ("one-leader-per-term", run(leads(1000, "c1", 0), leads(1100, "c2", 0))),
+    "the member list in a different order": (
+        "members-equal",
+        run(final=final_with(**member("c2", servers=["c", "a", "b"]))),
+    ),
+    "a write from after the backup is lost": ("no-lost-backup", run(writes=[write(1), write(60)], final=final_with(1))),
+    "a write with unknown outcome is absent": ("no-lost-write", run(writes=[write(1, "unknown")])),
+    "a write with unknown outcome is present": (
+        "no-invented-write",
+        run(writes=[write(1, "unknown")], final=final_with(1)),
+    ),
+    "two distinct writes": ("no-doubled-write", run(writes=[write(1), write(2)], final=final_with(1, 2))),
+    "a new epoch observed twice": (
         "one-controller",
         run(epoch(1000, 3, "c1"), epoch(2000, 4, "c2"), epoch(2100, 4, "c2")),
     ),
-    "a gateway moves and moves back": (
+    "a failover and a failback": (
         "one-gateway-answers",
         run(
             arp(1000, "g1"),
@@ -230,7 +242,7 @@ WELL = {
             arp(7900, "g1", before="g2", last_ms=7890),
         ),
     ),
-    "both answer for a short moment": (
+    "both gateways answer briefly": (
         "one-gateway-answers",
         run(
             arp(1000, "g1"),
@@ -240,13 +252,13 @@ WELL = {
         ),
     ),
     "the active gateway answers": ("active-gateway-answers", run()),
-    "traffic to the outside is lost": ("east-west-lossless", run(streams=[stream("snat", lost=[1500])])),
-    "a lone packet is lost": ("east-west-lossless", run(streams=[stream("east-west", lost=[1500])])),
-    "the last packets are under way": ("east-west-lossless", run(streams=[stream("east-west", lost=[3999])])),
-    "all that is forbidden is dropped": ("rules-in-force", run(forbidden())),
+    "north-south packets are lost": ("east-west-lossless", run(streams=[stream("snat", lost=[1500])])),
+    "a single packet is lost": ("east-west-lossless", run(streams=[stream("east-west", lost=[1500])])),
+    "the last packets are in flight": ("east-west-lossless", run(streams=[stream("east-west", lost=[3999])])),
+    "all denied packets are dropped": ("rules-in-force", run(forbidden())),
     "realised": ("realised", run()),
-    "nothing to do": ("plan-empty", run()),
-    "an announced error": (
+    "the audit finds nothing": ("plan-empty", run()),
+    "an expected error is logged": (
         "no-unannounced-error",
         run(log(6000, "netdev: x-g1 is gone"), announced=["netdev: .*gone"]),
     ),
@@ -255,43 +267,43 @@ WELL = {
 }
 
 
-@pytest.mark.parametrize("case", BROKEN)
-def test_a_broken_invariant_is_found(case: str) -> None:
-    name, record = BROKEN[case]
+@pytest.mark.parametrize("case", BAD)
+def test_violation_is_detected(case: str) -> None:
+    name, record = BAD[case]
     assert violations(record, name), case
 
 
-@pytest.mark.parametrize("case", WELL)
-def test_the_nearest_good_record_is_not_accused(case: str) -> None:
-    name, record = WELL[case]
+@pytest.mark.parametrize("case", GOOD)
+def test_similar_good_record_has_no_violation(case: str) -> None:
+    name, record = GOOD[case]
     assert violations(record, name) == [], case
 
 
-def test_every_invariant_has_both_tests() -> None:
-    assert {name for name, _ in BROKEN.values()} == {name for name, _ in WELL.values()} == set(INVARIANTS)
+def test_every_invariant_has_a_bad_and_a_good_case() -> None:
+    assert {name for name, _ in BAD.values()} == {name for name, _ in GOOD.values()} == set(INVARIANTS)
 
 
-def test_a_good_run_breaks_nothing_and_each_broken_one_only_its_own() -> None:
-    assert check(run(writes=[write(1)], final=holds(1)), list(INVARIANTS)) == ()
-    for case, (name, record) in BROKEN.items():
+def test_each_bad_record_violates_only_its_own_invariant() -> None:
+    assert check(run(writes=[write(1)], final=final_with(1)), list(INVARIANTS)) == ()
+    for case, (name, record) in BAD.items():
         others = [other for other in INVARIANTS if other != name and not other.startswith("no-")]
         assert check(record, others) == (), case
 
 
-def test_violations_come_in_order_of_time() -> None:
+def test_violations_are_ordered_by_time() -> None:
     found = check(run(epoch(3000, 4, "c2"), epoch(3100, 3, "c1"), leads(1000, "c1", 4), leads(1100, "c2", 4)))
     assert [violation.at_ns // MS for violation in found] == [1100, 3100]
 
 
-def test_what_was_not_recorded_is_not_taken_for_well() -> None:
+def test_missing_evidence_is_reported_as_unproven() -> None:
     nothing = replace(run(), final=Final())
     assert set(unproven(nothing)) == set(ALWAYS) - {HEALTHY_MEANS_TRAFFIC, "no-unannounced-error", "nothing-left"}
     assert check(nothing) == ()
-    whole = run(leads(1, "c1", 1), epoch(1, 1, "c1"), arp(1, "g1"), writes=[write(1)], final=holds(1))
+    whole = run(leads(1, "c1", 1), epoch(1, 1, "c1"), arp(1, "g1"), writes=[write(1)], final=final_with(1))
     assert unproven(whole) == ()
 
 
-def test_security_groups_count_where_something_was_tried_that_they_forbid() -> None:
+def test_security_groups_are_checked_only_if_denied_traffic_was_sent() -> None:
     drill = BY_NAME["gateway-crash"]
     assert set(drill.for_record(run(forbidden())).expect.invariants) - set(
         drill.for_record(run()).expect.invariants

@@ -1,4 +1,4 @@
-"""Verdicts on runs, from records made by hand."""
+"""Verdicts for synthetic run records."""
 
 from dataclasses import replace
 
@@ -23,7 +23,7 @@ EXPECT = Expect(streams={"snat": 1500.0}, effect=Effect.STREAMS, return_outage_m
 
 
 def stream(*silences: tuple[int, int], name: str = "snat", kind: str = "icmp") -> Record:
-    """A stream at 5 ms spacing that delivers nothing during the silences (milliseconds, ends not included)."""
+    """Return a stream with a 5 ms interval that delivers nothing within `silences` (milliseconds, exclusive)."""
     times = range(0, END_MS + 5, 5)
     return Record(
         name=name,
@@ -36,9 +36,15 @@ def stream(*silences: tuple[int, int], name: str = "snat", kind: str = "icmp") -
     )
 
 
-def run(*streams: Record, back_ms: int | None = BACK_MS, bit: bool = True, writes: tuple[Write, ...] = ()) -> RunRecord:
+def run(
+    *streams: Record, back_ms: int | None = BACK_MS, verified: bool = True, writes: tuple[Write, ...] = ()
+) -> RunRecord:
     window = Window(
-        fault="kill", targets=("g1",), injected_ns=FAULT_MS * NS_PER_MS, healed_ns=HEAL_MS * NS_PER_MS, verified=bit
+        fault="kill",
+        targets=("g1",),
+        injected_ns=FAULT_MS * NS_PER_MS,
+        healed_ns=HEAL_MS * NS_PER_MS,
+        verified=verified,
     )
     return RunRecord(
         meta=Meta(
@@ -63,7 +69,7 @@ def write(number: int, at_ms: int, outcome: str = "acked") -> Write:
     return Write(number=number, object=f"w{number}", sent_ns=at_ns, answered_ns=at_ns, outcome=outcome)
 
 
-def test_outage_and_return_are_told_apart():
+def test_outage_and_recovery_are_measured_separately():
     verdict = judge(run(stream((2000, 2650), (8000, 8900))), EXPECT)
     assert verdict.outcome is Outcome.PASS
     assert verdict.measurements.outage_ms == 650
@@ -72,7 +78,7 @@ def test_outage_and_return_are_told_apart():
     assert verdict.measurements.noise_ms == 5
 
 
-def test_a_return_without_a_gap_is_not_charged_with_the_outage_before():
+def test_recovery_gap_excludes_the_preceding_outage():
     assert judge(run(stream((2000, 2650))), EXPECT).measurements.return_outage_ms == 5
 
 
@@ -83,45 +89,43 @@ def test_the_worst_stream_counts_and_each_has_its_own_limit():
     assert verdict.reasons == ("east-west: an outage of 600 ms, the limit is 150 ms",)
 
 
-def test_what_the_path_cost_is_told_apart_from_what_tcp_made_of_it():
+def test_path_outage_and_tcp_outage_are_measured_separately():
     path, tcp = stream((2000, 2650), (8000, 8030)), stream((2000, 3500), (8000, 8200), name="snat-tcp", kind="tcp")
     expect = replace(EXPECT, streams={"snat*": 4000.0})
-    figures = judge(run(path, tcp), expect).measurements
-    assert (figures.outage_ms, figures.path_outage_ms, figures.tcp_outage_ms) == (1500, 650, 1500)
-    assert (figures.return_outage_ms, figures.path_return_ms) == (200, 30)
-    assert (figures.lost_ms, figures.lost_return_ms) == (645, 25), (
-        "from the first that was lost to the next that was not"
+    measurements = judge(run(path, tcp), expect).measurements
+    assert (measurements.outage_ms, measurements.path_outage_ms, measurements.tcp_outage_ms) == (1500, 650, 1500)
+    assert (measurements.return_outage_ms, measurements.path_return_ms) == (200, 30)
+    assert (measurements.lost_ms, measurements.lost_return_ms) == (645, 25), (
+        "from the first lost packet to the next delivered one"
     )
     assert judge(run(stream()), replace(expect, effect=Effect.NOWHERE)).measurements.lost_ms == 0
-    assert judge(run(path), expect).measurements.tcp_outage_ms is None, "no connection, no figure"
-    proves_nothing = judge(run(path, tcp, bit=False), expect).measurements
-    assert (proves_nothing.path_outage_ms, proves_nothing.tcp_outage_ms) == (None, None)
+    assert judge(run(path), expect).measurements.tcp_outage_ms is None, "there is no TCP stream to measure"
+    invalid = judge(run(path, tcp, verified=False), expect).measurements
+    assert (invalid.path_outage_ms, invalid.tcp_outage_ms) == (None, None)
 
 
 def unsent(stream: Record, start_ms: int, end_ms: int) -> Record:
-    """The stream without what it sent in that time."""
+    """Return the stream without the packets that it sent in this period."""
     return replace(stream, sent=[one for one in stream.sent if not start_ms < one[1] / NS_PER_MS < end_ms])
 
 
-def test_a_run_in_which_the_machine_stood_still_proves_nothing():
+def test_machine_stall_invalidates_the_run():
     silent = (stream((2000, 2650), (9000, 9070)), stream((2000, 2650), (9000, 9070), name="snat-udp", kind="udp"))
     expect = replace(EXPECT, streams={"snat*": 1500.0})
-    assert judge(run(*silent), expect).measurements.return_outage_ms == 70, "it sent, and was not answered"
+    assert judge(run(*silent), expect).measurements.return_outage_ms == 70, "the probes kept sending but got no replies"
     one = judge(run(unsent(silent[0], 9000, 9070), silent[1]), expect)
-    assert one.outcome is Outcome.PASS, "that probe alone"
+    assert one.outcome is Outcome.PASS, "only one probe stalled"
     stopped = run(*(unsent(each, 9000, 9070) for each in silent))
     verdict = judge(stopped, expect)
     assert verdict.outcome is Outcome.INVALID
-    assert verdict.reasons == (
-        "no probe in any place sent anything for 70 ms, 7.0 s after the fault: the machine stood still",
-    )
+    assert verdict.reasons == ("the machine stalled: no probe sent anything for 70 ms, 7.0 s after the fault",)
     assert judge(replace(stopped, meta=replace(stopped.meta, live="n1")), expect).outcome is Outcome.PASS
     assert judge(run(*(unsent(each, 9000, 9025) for each in silent)), expect).outcome is Outcome.PASS
     seldom = run(*(replace(unsent(each, 9000, 9060), interval_ms=20) for each in silent))
-    assert judge(seldom, expect).outcome is Outcome.PASS, "it sends every 20 ms"
+    assert judge(seldom, expect).outcome is Outcome.PASS, "the probes send only every 20 ms"
 
 
-def test_a_run_whose_machine_lost_a_processor_to_its_own_host_proves_nothing():
+def test_cpu_steal_during_a_measured_gap_invalidates_the_run():
     def taken(at_ms: int, ms: float) -> Event:
         return Event(
             at_ns=at_ms * NS_PER_MS,
@@ -131,22 +135,22 @@ def test_a_run_whose_machine_lost_a_processor_to_its_own_host_proves_nothing():
             data={"ms": ms, "between_ms": 50.0},
         )
 
-    def verdict(*thefts: Event) -> Verdict:
-        return judge(replace(run(stream((2000, 2650), (9000, 9035))), timeline=thefts), EXPECT)
+    def verdict(*steals: Event) -> Verdict:
+        return judge(replace(run(stream((2000, 2650), (9000, 9035))), timeline=steals), EXPECT)
 
     during = verdict(taken(1500, 30), taken(2600, 400))
     assert during.outcome is Outcome.INVALID
     assert during.reasons == ("cpu1 for 400 ms, 0.6 s after the fault, in a gap of 650 ms",)
-    assert verdict(taken(9035, 30)).outcome is Outcome.INVALID, "the gap of the return"
-    assert verdict(taken(2600, 300)).outcome is Outcome.PASS, "less than half of the gap: the rest was not its fault"
-    assert verdict(taken(9035, 20)).outcome is Outcome.PASS, "steps of 10 ms: perhaps half of it"
-    assert verdict(taken(1900, 100), taken(6000, 100)).outcome is Outcome.PASS, "while packets flowed"
+    assert verdict(taken(9035, 30)).outcome is Outcome.INVALID, "during the recovery gap"
+    assert verdict(taken(2600, 300)).outcome is Outcome.PASS, "less than half of the gap"
+    assert verdict(taken(9035, 20)).outcome is Outcome.PASS, "within the counter's 10 ms resolution"
+    assert verdict(taken(1900, 100), taken(6000, 100)).outcome is Outcome.PASS, "while packets were flowing"
     late = taken(3100, 400)
     assert verdict(late).outcome is Outcome.PASS
-    assert verdict(replace(late, data={**late.data, "between_ms": 300.0})).outcome is Outcome.INVALID, "looked at late"
+    assert verdict(replace(late, data={**late.data, "between_ms": 300.0})).outcome is Outcome.INVALID, "late sample"
 
 
-def test_a_pattern_gives_the_limit_of_all_streams_that_begin_so():
+def test_wildcard_limit_matches_by_prefix():
     expect = Expect(streams={"snat*": 1000.0}, return_outage_ms=2500.0, invariants=())
     assert judge(run(stream((2000, 2900), name="snat-udp")), expect).outcome is Outcome.PASS
     assert judge(run(stream((2000, 3100), name="snat-udp")), expect).outcome is Outcome.FAIL
@@ -158,27 +162,27 @@ def test_an_outage_over_its_limit_fails():
     assert "1600 ms" in verdict.reasons[0]
 
 
-def test_what_stays_away_fails():
+def test_run_without_recovery_fails():
     verdict = judge(run(stream((2000, 2600)), back_ms=None), EXPECT)
     assert verdict.outcome is Outcome.FAIL
     assert verdict.measurements.return_outage_ms is None
 
 
-def test_a_fault_that_did_not_bite_proves_nothing():
+def test_fault_without_effect_invalidates_the_run():
     assert judge(run(stream()), EXPECT).outcome is Outcome.INVALID
-    unverified = judge(run(stream((2000, 2600)), bit=False), EXPECT)
+    unverified = judge(run(stream((2000, 2600)), verified=False), EXPECT)
     assert unverified.outcome is Outcome.INVALID
     assert unverified.measurements.outage_ms is None
 
 
-def test_a_load_below_its_floor_proves_nothing():
+def test_low_delivery_before_the_fault_invalidates_the_run():
     thin = Record(name="snat", interval_ms=5, sent=stream().sent, received=stream().received[::2])
     verdict = judge(run(thin), EXPECT)
     assert verdict.outcome is Outcome.INVALID
-    assert "floor" in verdict.reasons[0]
+    assert "the minimum is 99%" in verdict.reasons[0]
 
 
-def test_what_was_on_its_way_when_the_fault_came_is_not_held_against_the_load():
+def test_packets_in_flight_at_the_fault_do_not_invalidate_the_run():
     verdict = judge(run(stream((1900, 2600))), EXPECT)
     assert verdict.outcome is Outcome.PASS
     assert verdict.measurements.outage_ms == 700
@@ -186,7 +190,7 @@ def test_what_was_on_its_way_when_the_fault_came_is_not_held_against_the_load():
     assert before.outcome is Outcome.INVALID
 
 
-def test_a_machine_that_is_too_busy_proves_nothing():
+def test_high_noise_invalidates_the_run():
     late = [
         (seq, at + (300 * NS_PER_MS if 1000 * NS_PER_MS <= at < 1300 * NS_PER_MS else 0)) for seq, at in stream().sent
     ]
@@ -207,7 +211,7 @@ def test_reads_and_commits_are_not_packets():
     assert judge(run(stream((2000, 2600)), nb), limited).reasons == ("nb: an outage of 2000 ms, the limit is 1900 ms",)
 
 
-def test_time_without_an_acknowledged_write_is_a_figure_with_a_limit():
+def test_write_outage_is_measured_and_limited():
     writes = tuple(write(i, at) for i, at in enumerate((*range(0, 2001, 100), *range(4500, 12001, 100)), start=1))
     expect = Expect(write_outage_ms=2000.0, invariants=(), return_outage_ms=2500.0)
     verdict = judge(run(stream(), writes=writes), expect)
@@ -215,7 +219,7 @@ def test_time_without_an_acknowledged_write_is_a_figure_with_a_limit():
     assert verdict.reasons == ("writes: an outage of 2500 ms, the limit is 2000 ms",)
 
 
-def test_writes_that_were_not_acknowledged_before_the_fault_prove_nothing():
+def test_unacknowledged_writes_before_the_fault_invalidate_the_run():
     writes = tuple(write(i, i * 100, "unknown") for i in range(1, 20))
     assert judge(run(stream((2000, 2600)), writes=writes), EXPECT).outcome is Outcome.INVALID
 
@@ -231,7 +235,7 @@ def session(name: str, *silences: tuple[int, int], broke_ms: int | None = None, 
     return replace(stream(*silences, name=name, kind=kind), breaks=breaks)
 
 
-def test_a_connection_that_is_stated_to_survive_must():
+def test_broken_connection_fails_if_it_must_survive():
     assert judge(run(session("plain-tcp", (2000, 2900))), SESSIONS).outcome is Outcome.PASS
     broken = judge(run(session("plain-tcp", (2000, 2900), broke_ms=2900)), SESSIONS)
     assert broken.outcome is Outcome.FAIL
@@ -239,7 +243,7 @@ def test_a_connection_that_is_stated_to_survive_must():
     assert broken.measurements.streams["plain-tcp"]["breaks"] == 1
 
 
-def test_a_connection_that_is_stated_to_break_counts_for_no_limit_and_no_figure():
+def test_connection_known_to_break_is_excluded_from_limits_and_totals():
     stalled = session("snat-download", (2000, 12000), broke_ms=11000, kind="pull")
     verdict = judge(run(session("plain-tcp", (2000, 2900)), stalled), SESSIONS)
     assert (verdict.outcome, verdict.measurements.outage_ms) == (Outcome.PASS, 900)
@@ -247,11 +251,11 @@ def test_a_connection_that_is_stated_to_break_counts_for_no_limit_and_no_figure(
     assert verdict.measurements.streams["snat-download"]["outage_ms"] == 10000
 
 
-def test_survival_of_a_connection_that_felt_nothing_proves_nothing():
-    felt, spared = session("snat-tcp", (2000, 2900)), session("plain-tcp")
-    verdict = judge(run(felt, spared, session("distributed-tcp")), SESSIONS)
+def test_unaffected_connection_invalidates_the_run():
+    affected, unaffected = session("snat-tcp", (2000, 2900)), session("plain-tcp")
+    verdict = judge(run(affected, unaffected, session("distributed-tcp")), SESSIONS)
     assert verdict.outcome is Outcome.INVALID
-    assert verdict.reasons == ("the fault was not felt by plain-tcp",)
+    assert verdict.reasons == ("the fault did not affect plain-tcp",)
 
 
 def claims(*seen: tuple[int, str]) -> tuple[Event, ...]:
@@ -262,7 +266,7 @@ def claims(*seen: tuple[int, str]) -> tuple[Event, ...]:
 
 
 def late(noise_ms: int, outage_ms: int) -> Record:
-    """A stream that delivers all, some of it late: a pause before the fault, and one because of it."""
+    """Return a stream that delivers every packet, with one delay before the fault and one caused by it."""
     pauses = ((500, 500 + noise_ms), (2000, 2000 + outage_ms))
     ends = {at: next((end for start, end in pauses if start < at < end), at) for at in range(0, END_MS + 5, 5)}
     whole = stream()
@@ -270,30 +274,32 @@ def late(noise_ms: int, outage_ms: int) -> Record:
     return replace(whole, received=sorted(received, key=lambda pair: pair[1]))
 
 
-def test_a_fault_is_felt_only_above_the_noise_of_its_own_run():
+def test_impact_must_exceed_the_noise_of_the_run():
     verdict = judge(run(late(120, 150)), EXPECT)
     assert verdict.outcome is Outcome.INVALID
-    assert verdict.reasons == ("no stream waited longer than 150 ms, and 120 ms with nothing broken: it was not felt",)
+    assert verdict.reasons == (
+        "the fault had no measurable impact: the largest gap was 150 ms and the noise was 120 ms",
+    )
     assert judge(run(late(120, 200)), EXPECT).outcome is Outcome.PASS
     assert judge(run(late(20, 90)), EXPECT).outcome is Outcome.PASS
 
 
-def test_a_crash_must_hit_who_carries_the_router_and_move_it():
+def test_crash_must_hit_the_active_gateway_and_cause_a_failover():
     expect = replace(EXPECT, moves=True)
     made = run(stream((2000, 2650)))
     moved = replace(made, timeline=claims((100, "g1"), (2640, "g2"), (8000, "g1")))
     assert judge(moved, expect).outcome is Outcome.PASS
     stayed = judge(replace(made, timeline=claims((100, "g1"), (2300, ""), (2640, "g1"))), expect)
-    assert (stayed.outcome, stayed.reasons) == (Outcome.INVALID, ("cr-r never left g1",))
-    deaf = Event(at_ns=2700 * NS_PER_MS, kind=ARP_ANSWERED, subject="172.16.0.1", what="", data={"node": "g2"})
-    assert judge(replace(made, timeline=(*claims((100, "g1")), deaf)), expect).outcome is Outcome.PASS
+    assert (stayed.outcome, stayed.reasons) == (Outcome.INVALID, ("cr-r never failed over from g1",))
+    arp_reply = Event(at_ns=2700 * NS_PER_MS, kind=ARP_ANSWERED, subject="172.16.0.1", what="", data={"node": "g2"})
+    assert judge(replace(made, timeline=(*claims((100, "g1")), arp_reply)), expect).outcome is Outcome.PASS
     missed = judge(replace(made, timeline=claims((100, "g2"), (2640, "g1"))), expect)
-    assert (missed.outcome, missed.reasons) == (Outcome.INVALID, ("g1 was hit while g2 carried the router",))
+    assert (missed.outcome, missed.reasons) == (Outcome.INVALID, ("the fault hit g1, but the router was active on g2",))
     assert judge(made, expect).outcome is Outcome.INVALID
 
 
-def test_a_router_that_leaves_too_soon_for_any_stream_to_feel_it_is_no_invalid_run():
-    """Or only the slow ones of a quick failover would count."""
+def test_failover_too_fast_to_show_in_any_stream_is_valid():
+    """Otherwise only the slowest runs of a fast failover would count."""
     expect = replace(EXPECT, moves=True)
     quick = replace(run(late(20, 60)), timeline=claims((100, "g1"), (2050, "g2"), (8000, "g1")))
     verdict = judge(quick, expect)
@@ -304,48 +310,53 @@ def test_a_router_that_leaves_too_soon_for_any_stream_to_feel_it_is_no_invalid_r
     assert stock.outcome is Outcome.INVALID
 
 
-def test_a_record_without_the_last_acknowledged_write_proves_nothing():
-    """The planted bug: the newest write is dropped, which leaves no hole in the numbers."""
+def test_record_without_the_last_acknowledged_write_is_invalid():
+    """Inject a bug: drop the newest write, which leaves no gap in the write numbers."""
     writes = tuple(write(i, at) for i, at in enumerate(range(0, 12001, 100), start=1))
     whole = run(stream((2000, 2600)), writes=writes)
     counted = replace(whole, meta=replace(whole.meta, writes_sent=len(writes), writes_acked=len(writes)))
     assert judge(counted, EXPECT).outcome is Outcome.PASS
     dropped = judge(replace(counted, writes=writes[:-1]), EXPECT)
     assert dropped.outcome is Outcome.INVALID
-    assert "the writer had acknowledged 121 writes, the record has 120: it cannot show a lost write" in dropped.reasons
+    assert (
+        "the writer counted 121 acknowledged writes but the record has 120, so it cannot reveal a lost write"
+        in dropped.reasons
+    )
     forged = replace(counted, writes=(*writes[:-1], replace(writes[-1], outcome="unknown", answered_ns=None)))
     assert judge(forged, EXPECT).outcome is Outcome.INVALID
 
 
-def reigns(kind: str, key: str, *seen: tuple[int, int], **data: str) -> tuple[Event, ...]:
+def leadership_events(kind: str, key: str, *seen: tuple[int, int], **data: str) -> tuple[Event, ...]:
     return tuple(
         Event(at_ns=ms * NS_PER_MS, kind=kind, subject="x", what="", data={key: number, **data}) for ms, number in seen
     )
 
 
-def test_who_is_hit_must_be_succeeded():
+def test_targeted_controller_or_leader_must_fail_over():
     made = run(stream((2000, 2650)))
     controller, nb = replace(EXPECT, failovers=("controller",)), replace(EXPECT, failovers=("nb",))
-    taken = replace(made, timeline=reigns(EPOCH_CHANGED, "epoch", (100, 4), (2600, 5), holder="c2"))
+    taken = replace(made, timeline=leadership_events(EPOCH_CHANGED, "epoch", (100, 4), (2600, 5), holder="c2"))
     assert judge(taken, controller).outcome is Outcome.PASS
-    kept = judge(replace(made, timeline=reigns(EPOCH_CHANGED, "epoch", (100, 4), (2600, 4), holder="c1")), controller)
+    kept = judge(
+        replace(made, timeline=leadership_events(EPOCH_CHANGED, "epoch", (100, 4), (2600, 4), holder="c1")), controller
+    )
     assert kept.outcome is Outcome.INVALID
-    assert kept.reasons == ("the acting controller was not succeeded by another: the fault proves nothing",)
+    assert kept.reasons == ("the active controller did not fail over, so the run is inconclusive",)
     leader = {"database": "nb", "role": "leader", "node": "c1"}
-    elected = replace(made, timeline=reigns(ROLE_CHANGED, "term", (100, 2), (3600, 3), **leader))
+    elected = replace(made, timeline=leadership_events(ROLE_CHANGED, "term", (100, 2), (3600, 3), **leader))
     assert judge(elected, nb).outcome is Outcome.PASS
     other = {**leader, "database": "sb"}
-    wrong = replace(made, timeline=reigns(ROLE_CHANGED, "term", (100, 2), (3600, 3), **other))
+    wrong = replace(made, timeline=leadership_events(ROLE_CHANGED, "term", (100, 2), (3600, 3), **other))
     assert judge(wrong, nb).outcome is Outcome.INVALID
 
 
-def test_packets_that_the_labs_own_switches_dropped_prove_nothing():
+def test_loss_explained_by_queue_drops_invalidates_the_run():
     expect = Expect(streams={}, invariants=("east-west-lossless",))
     made = run(stream((4000, 4020), name="east-west"))
     assert judge(made, expect).reasons == ("east-west-lossless: east-west lost 3 packets",)
     dropped = judge(replace(made, meta=replace(made.meta, queue_drops={"n2": 3})), expect)
     assert dropped.outcome is Outcome.INVALID
-    assert dropped.reasons[0].startswith("switches of the lab dropped packets before they saw them (n2: 3)")
+    assert dropped.reasons[0].startswith("the lab's switches dropped packets from full receive queues (n2: 3)")
     few = judge(replace(made, meta=replace(made.meta, queue_drops={"n2": 2})), expect)
     assert few.outcome is Outcome.FAIL
     whole = judge(replace(run(stream(name="east-west")), meta=replace(made.meta, queue_drops={"n2": 9})), expect)
@@ -357,19 +368,19 @@ def spread_run(*gaps: tuple[int, int]) -> RunRecord:
     return run(*flows)
 
 
-def test_flows_over_several_gateways_are_felt_by_some_and_spared_the_others():
+def test_only_some_spread_flows_are_affected_and_the_rest_have_a_limit():
     expect = replace(EXPECT, streams={"spread-*": 1500.0}, unaffected_ms=200.0)
     verdict = judge(spread_run((2000, 2700), (2000, 2050), (2000, 2800), (2000, 2100)), expect)
     assert verdict.outcome is Outcome.PASS
     assert verdict.measurements.spreading == {"flows": 4, "felt": 2, "felt_share": 0.5, "spared_outage_ms": 100.0}
     assert verdict.to_json()["spreading"] == verdict.measurements.spreading
     disturbed = judge(spread_run((2000, 2700), (2000, 2250)), expect)
-    assert disturbed.reasons == ("flows through other gateways waited up to 250 ms, the limit is 200 ms",)
+    assert disturbed.reasons == ("flows through other gateways had gaps of up to 250 ms, the limit is 200 ms",)
 
 
-def test_flows_that_all_feel_it_were_not_spread():
+def test_run_fails_if_all_spread_flows_are_affected():
     expect = replace(EXPECT, streams={"spread-*": 1500.0}, unaffected_ms=200.0)
     assert judge(spread_run((2000, 2700), (2000, 2700)), expect).reasons == (
-        "all 2 flows felt it: they were not spread",
+        "all 2 flows were affected, so they were not spread over the gateways",
     )
     assert judge(run(stream((2000, 2600))), EXPECT).measurements.spreading is None

@@ -1,4 +1,4 @@
-"""A lab's shape: from sizes and files, with every problem at once."""
+"""Parsing a lab topology from node counts and lab files, with all problems reported at once."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ovenbird_lab.lab.spec import from_yaml, parse, sized, to_data
 from ovenbird_lab.lab.topology import OutsideAddress
 
 
-def test_gateways_of_a_routed_lab_have_legs_and_a_neighbor_on_each() -> None:
+def test_each_gateway_of_a_routed_lab_has_a_link_and_a_bgp_neighbor() -> None:
     text = """
     routed: true
     nodes:
@@ -20,7 +20,7 @@ def test_gateways_of_a_routed_lab_have_legs_and_a_neighbor_on_each() -> None:
       - {name: g2, roles: [gateway]}
     """
     spec = from_yaml(text, name="odd")
-    assert [(leg.node, leg.interface, leg.address, leg.neighbor) for leg in spec.routed_links] == [
+    assert [(link.node, link.interface, link.address, link.neighbor) for link in spec.routed_links] == [
         ("g1", "r-g1", "10.98.1.2", "10.98.1.1"),
         ("g2", "r-g2", "10.98.2.2", "10.98.2.1"),
     ]
@@ -36,7 +36,7 @@ def test_gateways_of_a_routed_lab_have_legs_and_a_neighbor_on_each() -> None:
     assert parse(to_data(spec)) == spec
 
 
-def test_a_lab_that_is_not_routed_knows_nothing_of_bgp() -> None:
+def test_unrouted_lab_has_no_bgp() -> None:
     spec = sized("demo")
     assert spec.routed_links == ()
     assert not spec.cluster().routed
@@ -44,7 +44,7 @@ def test_a_lab_that_is_not_routed_knows_nothing_of_bgp() -> None:
         parse({"name": "demo", "routed": "perhaps", "nodes": [{"name": "c1", "roles": ["central"]}]})
 
 
-def test_sizes_give_names_roles_and_addresses() -> None:
+def test_node_counts_determine_names_roles_and_addresses() -> None:
     spec = sized("demo")
     assert [(node.name, node.address) for node in spec.nodes] == [
         ("c1", "10.99.0.1"),
@@ -66,12 +66,12 @@ def test_sizes_give_names_roles_and_addresses() -> None:
 
 
 @pytest.mark.parametrize("sizes", [{}, {"central": 1, "gateways": 0, "computes": 1}, {"central": 5, "gateways": 3}])
-def test_what_is_written_is_read_back(sizes: dict[str, int]) -> None:
+def test_spec_survives_serialization(sizes: dict[str, int]) -> None:
     spec = sized("demo", **sizes)
     assert parse(to_data(spec)) == spec
 
 
-def test_a_file_may_mix_roles_choose_addresses_and_tag_the_outside() -> None:
+def test_file_can_combine_roles_and_set_addresses_and_vlans() -> None:
     text = """
     underlay: 10.50.0.0/28
     underlay_mtu: 9000
@@ -115,12 +115,12 @@ def test_every_problem_is_reported_at_once() -> None:
         "`underlay_mtu`",
         "`lost_after_s` must be a number from 10 to 86400",
         "`longest_hold_down_s` is less",
-        "outside: bad address",
+        "outside: invalid address",
         "`vlan`",
         "`roles`",
         "`uplink`",
-        "bad node name 'Fabric'",
-        "bad node name 'outside'",
+        "invalid node name 'Fabric'",
+        "invalid node name 'outside'",
         "192.0.2.1 is not in the underlay",
         "name c1 is used more than once",
         "1, 3 or 5 central",
@@ -140,17 +140,17 @@ nodes:
 @pytest.mark.parametrize(
     ("old", "new", "line", "message"),
     [
-        ("10.99.0.20", "10.99.0.0", 5, "stands for the whole underlay"),
-        ("10.99.0.20", "10.99.0.255", 5, "stands for the whole underlay"),
+        ("10.99.0.20", "10.99.0.0", 5, "network or broadcast address"),
+        ("10.99.0.20", "10.99.0.255", 5, "network or broadcast address"),
         ("10.99.0.20", "10.99.0.020", 5, "Leading zeros"),
         ("172.16.0.254/24", "172.16.0.254", 2, "no prefix length, e.g. 172.16.0.254/24"),
         ("vlan: 100", "vln: 100", 2, "unknown field `vln`"),
         ("- {name: n1", "nodes:\n- {name: n1", 5, "'nodes' is given twice; first on line 3"),
         ("- {name: n1", "- &n {name: n1", 5, "anchors (&n) are not supported"),
-        ("n1", "N1", 5, "bad node name 'N1'"),
+        ("n1", "N1", 5, "invalid node name 'N1'"),
     ],
 )
-def test_a_mistake_is_told_at_its_line(old: str, new: str, line: int, message: str) -> None:
+def test_problem_is_reported_with_its_line(old: str, new: str, line: int, message: str) -> None:
     assert from_yaml(GOOD, name="good").nodes[1].address == "10.99.0.20"
     with pytest.raises(UserError) as raised:
         from_yaml(GOOD.replace(old, new, 1), name="bad", file="lab.yaml")
@@ -159,21 +159,21 @@ def test_a_mistake_is_told_at_its_line(old: str, new: str, line: int, message: s
     assert message in problem.message
 
 
-def test_numbers_and_flags_are_those_of_all_other_files() -> None:
+def test_numbers_and_booleans_are_parsed_as_in_other_files() -> None:
     spec = from_yaml(GOOD.replace("vlan: 100", "vlan: 0100").replace("[compute]", "[compute], uplink: no"), name="007")
     assert spec.outside[0].vlan == 100
     assert not spec.nodes[1].uplink
     assert from_yaml("name: 007\n" + GOOD, name="other").name == "007"
 
 
-def test_what_an_older_version_accepted_can_still_be_opened() -> None:
-    """Else such a lab could not be taken away."""
+def test_spec_accepted_by_an_older_version_still_parses() -> None:
+    """Otherwise such a lab could not be removed."""
     node = {"name": "c1", "roles": ["central"], "address": "10.99.0.0"}
     old = parse({"name": "old", "nodes": [node], "outside": [{"address": "172.16.0.254/32"}]})
     assert old.nodes[0].address == "10.99.0.0"
 
 
-def test_a_text_that_grows_when_it_is_read_is_refused_at_once() -> None:
+def test_yaml_alias_expansion_and_deep_nesting_are_rejected() -> None:
     lines = ["x0: &a0 [a, a, a, a, a, a, a, a, a]"]
     lines += [f"x{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 9)}]" for n in range(1, 10)]
     with pytest.raises(UserError) as raised:
@@ -195,7 +195,7 @@ def test_an_even_number_of_central_nodes_is_refused(central: int) -> None:
         sized("demo", central=central)
 
 
-def test_a_full_underlay() -> None:
+def test_underlay_without_free_addresses_is_rejected() -> None:
     nodes = [
         {"name": "c1", "roles": ["central"]},
         {"name": "n1", "roles": ["compute"]},

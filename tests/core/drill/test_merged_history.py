@@ -1,9 +1,9 @@
-"""One history out of several members' tales: late ones invent nothing, lost ones hide nothing."""
+"""Merging observations of several members: a lagging member adds no false change, and a lost one hides none."""
 
 from ovenbird_lab.drill.record.merged_history import MergedHistory
 
 
-def test_what_a_late_member_shows_is_no_news() -> None:
+def test_states_from_a_lagging_member_are_not_new() -> None:
     history: MergedHistory[str] = MergedHistory(recurs=True)
     assert history.observe("a", "g1", first=True)
     assert not history.observe("b", "g1", first=True)
@@ -13,13 +13,13 @@ def test_what_a_late_member_shows_is_no_news() -> None:
     assert history.states == ["g1", "g2", "g1", "g2", "g1"]
 
 
-def test_the_same_state_again_is_no_news() -> None:
+def test_repeated_state_is_not_new() -> None:
     history: MergedHistory[str] = MergedHistory(recurs=True)
     assert history.observe("a", "g1", first=True)
     assert not history.observe("a", "g1")
 
 
-def test_a_member_that_was_cut_off_is_not_believed_against_one_that_was_not() -> None:
+def test_stale_state_of_a_reconnected_member_is_ignored() -> None:
     history: MergedHistory[str] = MergedHistory(recurs=True)
     for state in ("g1", "g2"):
         history.observe("a", state)
@@ -28,7 +28,7 @@ def test_a_member_that_was_cut_off_is_not_believed_against_one_that_was_not() ->
     assert history.states == ["g1", "g2"]
 
 
-def test_after_all_were_lost_a_state_may_have_recurred() -> None:
+def test_state_may_recur_after_all_members_disconnected() -> None:
     history: MergedHistory[str] = MergedHistory(recurs=True)
     for state in ("g1", "g2"):
         history.observe("a", state)
@@ -37,11 +37,11 @@ def test_after_all_were_lost_a_state_may_have_recurred() -> None:
     assert not history.observe("a", "g1", first=True)
 
 
-def test_what_only_grows_does_not_recur_even_then() -> None:
+def test_monotonic_value_does_not_recur_after_all_members_disconnected() -> None:
     history: MergedHistory[int] = MergedHistory(recurs=False)
     for epoch in (1, 2):
         history.observe("a", epoch)
     history.disconnected("a")
     assert not history.observe("b", 1, first=True)
     assert not history.observe("b", 2)
-    assert history.observe("b", 1), "seen to go back by one and the same member: no lag explains that"
+    assert history.observe("b", 1), "lag cannot explain a decrease on the same member"

@@ -1,4 +1,4 @@
-"""Outage arithmetic: what a stranger would compute by hand from the timestamps."""
+"""Outage calculation from packet timestamps."""
 
 import itertools
 
@@ -19,7 +19,7 @@ def record(arrivals_ms: list[float], sent_ms: list[float] | None = None) -> Reco
     )
 
 
-def test_largest_gap_is_between_the_packets_around_the_silence():
+def test_largest_gap_spans_the_packets_around_the_outage():
     steady = [i * 5.0 for i in range(100)]
     arrivals = [at for at in steady if not 200 < at < 400]
     gap = largest(record(arrivals), 0, 500 * NS_PER_MS)
@@ -27,11 +27,11 @@ def test_largest_gap_is_between_the_packets_around_the_silence():
     assert gap.start_ns == 200 * NS_PER_MS
 
 
-def test_a_gap_that_started_before_the_window_counts_whole():
+def test_gap_that_started_before_the_window_counts_in_full():
     assert largest(record([0, 5, 300, 305]), 100 * NS_PER_MS, 305 * NS_PER_MS).ms == 295.0
 
 
-def test_silence_to_the_end_is_a_gap():
+def test_no_packets_until_the_end_is_a_gap():
     assert largest(record([0, 5, 10]), 0, 1000 * NS_PER_MS).ms == 990.0
 
 
@@ -46,8 +46,8 @@ def test_delivered_ratio_counts_requests_of_the_window_only():
     assert r.lost() == 2
 
 
-def test_what_was_lost_is_told_apart_from_what_was_late():
-    answered = [0, 1, 4, 5, 6, 9]  # 2 and 3 never; 7 and 8 never; 4 and 5 late
+def test_late_packets_do_not_count_as_lost():
+    answered = [0, 1, 4, 5, 6, 9]  # 2, 3, 7 and 8 are lost; 4 and 5 are late
     r = Record(
         name="t",
         interval_ms=5,
@@ -56,13 +56,13 @@ def test_what_was_lost_is_told_apart_from_what_was_late():
     )
     assert loss(r, 0, 50 * NS_PER_MS).ms == 10.0
     assert loss(r, 0, 12 * NS_PER_MS).ms == 2.0, "the window ends"
-    assert loss(r, 16 * NS_PER_MS, 30 * NS_PER_MS).ms == 10.0, "a run that began before the window counts whole"
+    assert loss(r, 16 * NS_PER_MS, 30 * NS_PER_MS).ms == 10.0, "a loss that started before the window counts in full"
     assert loss(r, 20 * NS_PER_MS, 34 * NS_PER_MS).ms == 0.0
     assert loss(r, 20 * NS_PER_MS, 50 * NS_PER_MS).start_ns == 35 * NS_PER_MS
     assert largest(r, 0, 50 * NS_PER_MS).ms > 10.0
 
 
-def test_what_is_never_answered_any_more_is_lost_until_the_end():
+def test_loss_without_recovery_lasts_until_the_end_of_the_window():
     r = Record(name="t", interval_ms=5, sent=[(seq, (1 + seq) * NS_PER_MS) for seq in range(10)], received=[])
     assert loss(r, 0, 30 * NS_PER_MS).ms == 29.0
 
@@ -75,7 +75,7 @@ def test_gaps_cover_the_window_without_holes(arrivals):
 
 
 @given(st.integers(0, 0xFFFF), st.integers(0, 2**32 - 1))
-def test_an_answer_carries_its_request_home(identifier, sequence):
+def test_echo_reply_is_matched_to_its_request(identifier, sequence):
     request = echo_request(identifier, sequence)
     assert checksum(request) == 0
     ip_header = bytes([0x45]) + bytes(19)

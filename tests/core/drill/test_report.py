@@ -1,4 +1,4 @@
-"""The folder of a run: written whole, read back whole, and refused when anything of it was dropped."""
+"""A run folder is written and read back intact, and is rejected if any data is missing or modified."""
 
 import json
 import shutil
@@ -39,7 +39,7 @@ def lines_of(path):
     return path.read_text().splitlines(keepends=True)
 
 
-def test_what_was_recorded_is_read_back(folder):
+def test_record_is_read_back_unchanged(folder):
     assert plain(runs.open_record(folder)) == plain(record())
     [run] = runs.open_all(folder)
     assert [run] == runs.open_summaries(folder.parent)
@@ -47,32 +47,32 @@ def test_what_was_recorded_is_read_back(folder):
     assert run.judged.to_json() == json.loads((folder / "verdict.json").read_text())
 
 
-def test_a_report_can_be_made_again_from_its_folder(folder):
+def test_report_can_be_regenerated_from_its_folder(folder):
     page = (folder / "index.html").read_text()
     (folder / "index.html").unlink()
     report.render(folder)
     assert (folder / "index.html").read_text() == page
 
 
-def test_an_acknowledged_write_that_is_gone_from_the_folder_is_noticed(folder):
+def test_missing_acknowledged_write_is_detected(folder):
     path = folder / "writes.jsonl"
     path.write_text("".join(lines_of(path)[:-1]))
     with pytest.raises(Refused) as caught:
         runs.open_record(folder)
-    assert "200 writes were recorded, the folder holds 199" in caught.value.evidence
+    assert "200 writes were recorded, but the folder contains 199" in caught.value.evidence
     assert "acknowledged writes" in caught.value.evidence
     with pytest.raises(Refused):
         report.rejudge(folder, DRILL)
 
 
-def test_a_write_that_is_told_otherwise_is_noticed(folder):
+def test_modified_write_is_detected(folder):
     path = folder / "writes.jsonl"
     path.write_text(path.read_text().replace('"drill-w30"', '"drill-w31"'))
-    with pytest.raises(Refused, match="not whole"):
+    with pytest.raises(Refused, match="damaged"):
         runs.open_record(folder)
 
 
-def test_a_missing_stream_and_missing_packets_are_noticed(folder):
+def test_missing_stream_and_missing_packets_are_detected(folder):
     streams = folder / "streams"
     (streams / "east-west.json").unlink()
     data = json.loads((streams / "snat.json").read_text())
@@ -84,7 +84,7 @@ def test_a_missing_stream_and_missing_packets_are_noticed(folder):
     assert "packets of snat" in caught.value.evidence
 
 
-def test_an_event_and_a_packet_that_are_told_otherwise_are_noticed(folder):
+def test_modified_event_and_packet_are_detected(folder):
     timeline, stream_file = folder / "timeline.jsonl", folder / "streams" / "snat.json"
     timeline.write_text(timeline.read_text().replace("g2 carries", "g1 carries"))
     data = json.loads(stream_file.read_text())
@@ -96,7 +96,7 @@ def test_an_event_and_a_packet_that_are_told_otherwise_are_noticed(folder):
     assert "packets of snat differ" in caught.value.evidence
 
 
-def test_a_changed_end_and_a_missing_event_are_noticed(folder):
+def test_modified_final_state_and_missing_event_are_detected(folder):
     for name, old, new in (("final.json", '"done"', '"dead"'),):
         path = folder / name
         path.write_text(path.read_text().replace(old, new))
@@ -108,7 +108,7 @@ def test_a_changed_end_and_a_missing_event_are_noticed(folder):
     assert "events were recorded" in caught.value.evidence
 
 
-def test_a_report_that_drops_an_acknowledged_write_is_an_error(tmp_path, monkeypatch):
+def test_dropping_an_acknowledged_write_while_saving_is_an_error(tmp_path, monkeypatch):
     whole = records.save
 
     def forgetful(run, folder):
@@ -118,11 +118,11 @@ def test_a_report_that_drops_an_acknowledged_write_is_an_error(tmp_path, monkeyp
     run = record()
     with pytest.raises(Bug) as caught:
         report.write_report(tmp_path / "run", run, DRILL, judge(run, DRILL.expect))
-    assert "200 acknowledged writes were recorded, the folder holds 199" in caught.value.evidence
+    assert "200 acknowledged writes were recorded, but the folder contains 199" in caught.value.evidence
     assert not (tmp_path / "run" / "verdict.json").exists()
 
 
-def test_a_write_that_was_dropped_before_it_was_saved_makes_the_run_invalid():
+def test_write_dropped_before_saving_invalidates_the_run():
     written = [write for write in writes() if write.number != 40]
     run = record(written=written)
     verdict = judge(run, DRILL.expect)
@@ -133,7 +133,7 @@ def test_a_write_that_was_dropped_before_it_was_saved_makes_the_run_invalid():
     assert not inconsistencies(record())
 
 
-def test_old_runs_are_judged_by_todays_rules(folder):
+def test_rejudge_applies_the_current_rules(folder):
     stricter = replace(DRILL, expect=replace(DRILL.expect, streams={"*": 300.0}))
     before, after = report.rejudge(folder, stricter)
     assert (before.outcome, after.outcome) == (Outcome.PASS, Outcome.FAIL)
@@ -143,7 +143,7 @@ def test_old_runs_are_judged_by_todays_rules(folder):
     assert plain(runs.open_record(folder)) == plain(record())
 
 
-def test_a_run_whose_verdict_was_lost_can_be_judged_anew(folder):
+def test_rejudge_replaces_an_unreadable_verdict(folder):
     (folder / "verdict.json").write_text("{}")
     with pytest.raises(UserError, match="verdict cannot be read"):
         runs.open_all(folder)
@@ -156,7 +156,7 @@ def test_folders_without_a_run_and_broken_runs_are_user_errors(tmp_path, folder)
     assert runs.find(folder) == [folder]
     assert runs.find(folder.parent) == [folder]
     (tmp_path / "empty").mkdir()
-    with pytest.raises(UserError, match="holds no run"):
+    with pytest.raises(UserError, match="contains no drill run"):
         runs.find(tmp_path / "empty")
     (folder / "run.json").write_text("[]")
     with pytest.raises(UserError, match="cannot be read"):
@@ -182,7 +182,7 @@ def test_an_invalid_run_checks_no_invariant(tmp_path):
     assert {one.state for one in result.invariants} == {"not checked"}
 
 
-def test_an_invariant_without_evidence_is_not_called_held():
+def test_invariant_without_evidence_invalidates_the_run():
     run = replace(record(), timeline=())
     verdict = judge(run, DRILL.expect)
     assert verdict.outcome is Outcome.INVALID
@@ -207,7 +207,7 @@ def test_logs_are_cut_to_the_time_of_the_run():
     assert kept.splitlines() == LOG.splitlines()[1:4]
 
 
-def test_long_logs_say_what_was_left_out():
+def test_truncated_log_notes_the_omitted_length():
     text = "".join(f"line {number}\n" for number in range(1000))
     cut = capped(text, 400)
     assert len(cut) < 500
@@ -218,7 +218,7 @@ def test_long_logs_say_what_was_left_out():
     assert capped(text, len(text)) == text
 
 
-def test_logs_are_copied_beside_the_record(tmp_path):
+def test_logs_are_copied_into_the_run_folder(tmp_path):
     log = tmp_path / "ovs-vswitchd.log"
     log.write_text(LOG)
     run = record()
@@ -237,7 +237,7 @@ def test_the_order_of_streams_does_not_change_a_verdict(tmp_path):
     assert before.verdict.measurements.outage_ms == pytest.approx(2000, abs=50)
 
 
-def test_expectations_are_those_of_the_time(folder):
+def test_verdict_stores_the_limits_that_applied(folder):
     limits = runs.open_verdict(folder).stream_limits_ms
     assert limits == {"east-west": Expect().others_ms, "floating-ip": 1500.0, "snat": 1500.0}
     assert at(1) - at(0) == NS_PER_MS

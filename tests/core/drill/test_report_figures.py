@@ -1,4 +1,4 @@
-"""Figures over repeats, comparisons, published figures, JUnit."""
+"""Statistics over repeats, comparisons, JUnit export, and the benchmarks page."""
 
 import json
 from dataclasses import replace
@@ -25,7 +25,7 @@ def run(outage_ms=650, *, drill=DRILL, **meta):
 # Repeats.
 
 
-def test_a_percentile_is_a_run_that_was_measured():
+def test_percentile_is_a_measured_value():
     assert percentile([10, 20, 30, 40], 50) == 20
     assert percentile([10, 20, 30], 50) == 20
     assert percentile([7], 95) == 7
@@ -33,7 +33,7 @@ def test_a_percentile_is_a_run_that_was_measured():
 
 
 @given(st.lists(st.floats(0, 1e6), min_size=1, max_size=60))
-def test_percentiles_never_flatter(values):
+def test_percentiles_are_conservative(values):
     found = spread(values)
     assert found.p50 in values
     assert sum(value <= found.p50 for value in values) >= len(values) / 2
@@ -45,7 +45,7 @@ def test_percentiles_never_flatter(values):
         assert sum(value <= found.p95 for value in values) >= 0.95 * len(values)
 
 
-def test_invalid_runs_are_counted_and_give_no_figure():
+def test_invalid_runs_are_counted_but_not_measured():
     verdicts = [run(ms)[1].verdict for ms in (600, 700, 3000)] + [run(9000, verified=False)[1].verdict]
     found = repeats(verdicts)
     assert found.outcomes == {"pass": 2, "fail": 1, "invalid": 1}
@@ -59,7 +59,7 @@ def test_invalid_runs_are_counted_and_give_no_figure():
 # Comparing.
 
 
-def test_a_comparison_has_ratios_and_what_appeared():
+def test_comparison_has_ratios_and_new_failure_reasons():
     found = compare([run(600)[1]], [run(3000)[1]])
     outage = next(pair for pair in found.pairs if pair.figure == "outage_ms")
     assert outage.ratio == pytest.approx(5, abs=0.2)
@@ -70,12 +70,12 @@ def test_a_comparison_has_ratios_and_what_appeared():
     assert json.dumps(found.to_json())
 
 
-def test_the_same_reason_with_another_figure_is_no_difference():
+def test_same_reason_with_a_different_value_is_not_a_difference():
     found = compare([run(2000)[1]], [run(3000)[1]])
     assert (found.appeared, found.gone) == ((), ())
 
 
-def test_a_difference_within_the_noise_is_called_so():
+def test_difference_within_the_noise_is_flagged():
     found = compare([run(650)[1]], [run(652)[1]])
     assert next(pair for pair in found.pairs if pair.figure == "outage_ms").within_noise
 
@@ -87,14 +87,14 @@ def test_repeats_are_compared_by_their_percentiles():
     assert found.runs == (3, 2)
 
 
-def test_a_violation_that_appeared_is_named():
+def test_new_violation_is_listed():
     broken = with_log_line(record(), "internal error")
     whole = judged(record(), DRILL, judge(record(), DRILL.expect))
     found = compare([whole], [judged(broken, DRILL, judge(broken, DRILL.expect))])
     assert found.appeared == ("no-unannounced-error: violated",)
 
 
-def test_a_verdict_survives_its_file():
+def test_verdict_survives_a_json_round_trip():
     for _meta, each in (run(), run(3000), run(verified=False)):
         assert Judged.from_json(json.loads(json.dumps(each.to_json()))).to_json() == each.to_json()
 
@@ -102,7 +102,7 @@ def test_a_verdict_survives_its_file():
 # JUnit.
 
 
-def test_junit_tells_pass_fail_invalid_and_expected_apart():
+def test_junit_distinguishes_pass_fail_invalid_and_expected_failure():
     expected = replace(DRILL, expected_failure="not yet \x00 <watched>")
     runs = [run(), run(3000), run(verified=False), run(3000, drill=expected), run(3000, baseline=True)]
     text = junit([(*one, False) for one in runs])
@@ -122,7 +122,7 @@ def test_junit_tells_pass_fail_invalid_and_expected_apart():
     assert cases[4].get("classname") == "baseline.gateway-crash"
 
 
-def test_junit_skips_an_invalid_run_that_another_was_made_for():
+def test_junit_skips_an_invalid_run_that_was_retried():
     text = junit([(*run(verified=False), True), (*run(), False)])
     suite = ElementTree.fromstring(text.encode())
     assert {key: suite.get(key) for key in ("tests", "failures", "errors", "skipped")} == {
@@ -131,10 +131,10 @@ def test_junit_skips_an_invalid_run_that_another_was_made_for():
         "errors": "0",
         "skipped": "1",
     }
-    assert suite.find("testcase/skipped").get("message").startswith("run again, because it proved nothing: ")
+    assert suite.find("testcase/skipped").get("message").startswith("retried because the run was invalid: ")
 
 
-# Published figures.
+# The benchmarks page.
 
 
 def rows(text):
@@ -153,7 +153,7 @@ def both():
     return [run(600), run(650), run(700), run(1300, baseline=True), run(0, drill=NOOP)]
 
 
-def test_figures_lay_ours_beside_stock():
+def test_benchmarks_show_ovenbird_next_to_stock_ovn():
     text = figures.markdown(figures.measured(both()), order=["noop", "gateway-crash"])
     assert list(rows(text)) == ["noop", "gateway-crash"]
     assert column(text, "gateway-crash", "Verdict") == "pass"
@@ -171,7 +171,7 @@ def test_figures_lay_ours_beside_stock():
     assert all(len(row) == len(figures.HEADS) for row in rows(text).values())
 
 
-def test_figures_are_merged_one_side_of_one_drill_at_a_time():
+def test_merge_replaces_only_the_measured_side_of_a_drill():
     old = figures.measured(both())
     new = figures.measured([run(900, versions={"ovn": "24.03"})])
     merged = json.loads(json.dumps(figures.merge(old, new)))
@@ -184,7 +184,7 @@ def test_figures_are_merged_one_side_of_one_drill_at_a_time():
     assert old == figures.measured(both())
 
 
-def test_a_row_that_was_measured_before_a_figure_was_known_stays_without_it():
+def test_older_row_without_a_newer_measurement_shows_a_dash():
     old = json.loads(json.dumps(figures.measured(both())))
     del old["drills"]["gateway-crash"]["ours"]["path_outage_ms"]
     text = figures.markdown(old)
@@ -199,13 +199,13 @@ def test_one_failed_run_among_many_is_not_hidden():
     assert "the limit is 1500 ms" in text
 
 
-def test_expected_failures_say_why():
+def test_expected_failure_shows_its_reason():
     drill = replace(DRILL, expected_failure="no | watch")
     text = figures.markdown(figures.measured([run(3000, drill=drill)]))
     assert column(text, "gateway-crash", "Verdict") == "fail (expected)"
     assert "Expected today: no \\| watch." in text
 
 
-def test_the_page_is_the_same_for_the_same_figures():
+def test_benchmarks_page_is_deterministic():
     found = figures.measured(both())
     assert figures.markdown(found) == figures.markdown(json.loads(json.dumps(found)))

@@ -1,4 +1,4 @@
-"""The page of a run: complete, escaped, bounded, self-contained, the same for the same record."""
+"""The HTML report of a run is complete, escaped, bounded in size, self-contained and deterministic."""
 
 import re
 from collections import Counter
@@ -33,7 +33,7 @@ VOID = {"meta"}
 
 
 class Page(HTMLParser):
-    """Elements, ids, texts; fails on tags that do not match."""
+    """Collects elements, ids and text, and fails on mismatched tags."""
 
     def __init__(self, html: str) -> None:
         super().__init__()
@@ -73,7 +73,7 @@ def rendered(run, drill: Drill = DRILL) -> str:
     return page(run, judged(run, drill, judge(run, drill.expect), checker="0.2.0"))
 
 
-def test_the_page_says_what_it_must():
+def test_page_contains_the_key_facts():
     shown = Page(rendered(record()))
     for word in (
         "✓ PASS",
@@ -114,7 +114,7 @@ def test_the_page_needs_no_network_and_no_script():
     assert re.findall(r"url\(([^)]*)\)", html) == ["#hatch"]
 
 
-def test_nothing_of_a_record_becomes_markup():
+def test_record_data_is_escaped():
     evil = '<script>alert("x")</script>&amp;\x00\x1b[0m'
     run = with_log_line(record(drill=f"a{evil}", lab=evil, notes=[evil], versions={evil: evil}), evil)
     run = replace(
@@ -133,7 +133,7 @@ def test_nothing_of_a_record_becomes_markup():
         ElementTree.fromstring(each)
 
 
-def test_the_same_record_gives_the_same_bytes():
+def test_page_is_deterministic():
     assert rendered(record()) == rendered(record())
 
 
@@ -142,26 +142,26 @@ def test_a_violation_is_shown_with_its_evidence():
     objects = {name: value for name, value in run.final.objects.items() if value != 31}
     shown = Page(rendered(replace(run, final=replace(run.final, objects=objects))))
     assert "✗ FAIL" in shown.words
-    assert "write 31 was acknowledged and is lost" in shown.words
-    assert "drill-w31 not in the declared state" in shown.words
+    assert "write 31 was acknowledged but is lost" in shown.words
+    assert "drill-w31 is missing from the desired state" in shown.words
     assert shown.words.count("✗ violated") == 1
 
 
-def test_an_invalid_run_shows_no_outage_figure():
+def test_invalid_run_is_marked_as_invalid():
     shown = Page(rendered(record(verified=False)))
     assert "? INVALID" in shown.words
     assert "could not verify its effect" in shown.words
-    assert "proves nothing" in shown.words
+    assert "measurements do not count" in shown.words
 
 
-def test_an_expected_failure_is_called_so():
+def test_expected_failure_and_unexpected_pass_are_labeled():
     drill = replace(DRILL, expected_failure="nothing watches the uplink yet")
     late = record(stream("snat", (FAULT_MS, FAULT_MS + 3000)))
-    assert "expected today: nothing watches the uplink yet" in Page(rendered(late, drill)).words
-    assert "A surprise" in Page(rendered(record(), drill)).words
+    assert "failure is expected: nothing watches the uplink yet" in Page(rendered(late, drill)).words
+    assert "Unexpected pass" in Page(rendered(record(), drill)).words
 
 
-def test_a_baseline_is_named_and_repeated_as_one():
+def test_baseline_is_labeled_and_its_command_has_the_flag():
     shown = Page(rendered(record(baseline=True)))
     assert "stock OVN" in shown.words
     assert "--seed 7 --baseline" in shown.words
@@ -178,7 +178,7 @@ def test_the_size_is_bounded_by_columns_not_packets(end_ms):
     assert "later events are in timeline.jsonl" in html
 
 
-def test_an_empty_record_has_a_page_too():
+def test_empty_record_can_be_rendered():
     bare = replace(record(windows=[], back_ns=None), timeline=(), streams=(), writes=())
     Page(rendered(bare))
 
@@ -209,7 +209,7 @@ def lane(run, title):
     return next(each for each in lanes(run) if each.title == title)
 
 
-def test_the_leaders_lane_has_the_time_without_leader():
+def test_leader_lane_has_a_gap_while_there_is_no_leader():
     first, second = lane(record(), "sb leader").segments
     assert (first.label, first.end_ns) == ("c1 (term 3)", at(FAULT_MS + 1500))
     assert (second.label, second.start_ns, second.end_ns) == ("c3 (term 5)", at(FAULT_MS + 2600), at(END_MS))
@@ -223,18 +223,18 @@ def test_two_leaders_at_once_are_a_clash():
     assert segments[1].label == "c1 (term 3) + c2 (term 4)"
 
 
-def test_a_new_revision_is_no_new_controller():
+def test_new_revision_does_not_start_a_controller_segment():
     assert [each.label for each in lane(record(), "controller").segments] == ["c1 (epoch 4)"]
 
 
-def test_answers_last_as_long_as_they_were_seen():
+def test_arp_segments_span_the_observed_replies():
     (old,) = lane(record(), "ARP 172.16.0.201 by g1").segments
     (new,) = lane(record(), "ARP 172.16.0.201 by g2").segments
     assert old.end_ns == at(3980)
     assert (new.start_ns, new.end_ns) == (at(FAULT_MS + 655), at(END_MS))
 
 
-def test_close_ups_hold_the_whole_outage_and_quiet_runs_have_none():
+def test_close_ups_cover_the_outage_and_are_omitted_without_one():
     whole, outage, back = views(record())
     assert (whole.start_ns, whole.end_ns) == (at(0), at(END_MS))
     assert outage.start_ns < at(FAULT_MS)

@@ -1,4 +1,4 @@
-"""Targets of drills: whom a name means, by what the status says at that moment."""
+"""Resolving drill targets to nodes from the current cluster status."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from ovenbird_lab.lab.spec import sized
 ROUTERS = [{"name": "wide_1", "active": "g1"}, {"name": "wide_2", "active": "g2"}, {"name": "lone", "active": None}]
 
 
-def test_the_carrier_of_a_leg():
+def test_active_gateway_of_a_gateway_port():
     assert resolve("carrier-of:wide_2", (), {"routers": ROUTERS}, active_gateway="g1", random=Random(1)) == ("g2",)
 
 
 @pytest.mark.parametrize("status", [{}, {"routers": None}, {"routers": ROUTERS}])
-def test_nothing_is_broken_when_nobody_is_known_to_carry_it(status: dict[str, object]):
+def test_target_is_refused_if_the_active_gateway_is_unknown(status: dict[str, object]):
     with pytest.raises(Refused):
         resolve("carrier-of:lone", (), status, active_gateway="g1", random=Random(1))
 
 
-def test_the_majority_that_burns_down_leaves_who_has_every_change() -> None:
+def test_majority_target_spares_the_leader() -> None:
     hosts = sized("test").cluster().hosts
     status = {"databases": {"ovenbird": {"leader": "c2"}}}
     gone = resolve("majority-centrals", hosts, status, active_gateway="", random=Random(1))

@@ -1,4 +1,4 @@
-"""Figures of whole machines on the page of figures."""
+"""Results from test machines on the benchmarks page."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from ovenbird_lab.drill.report import failover
 from ovenbird_lab.drill.report.upgrade import FILE, GAPS, STEPS
 
 
-def test_it_is_published_and_is_there_once(tmp_path: Path) -> None:
+def test_upgrade_results_are_published_exactly_once(tmp_path: Path) -> None:
     host = {"host": "h3", "note": "", "at_s": dict.fromkeys(STEPS, 61.0), "gaps_s": dict.fromkeys(GAPS, 0.125)}
-    told = {"date": "2026-12-24", "machine": {"processors": "2"}, "versions": {}, "hosts": [host]}
-    (tmp_path / FILE).write_text(json.dumps(told), encoding="utf-8")
+    result = {"date": "2026-12-24", "machine": {"processors": "2"}, "versions": {}, "hosts": [host]}
+    (tmp_path / FILE).write_text(json.dumps(result), encoding="utf-8")
     for _ in range(2):
         done = CliRunner().invoke(figures, [str(tmp_path), "--into", str(tmp_path)], catch_exceptions=False)
         assert done.exit_code == 0
@@ -24,11 +24,11 @@ def test_it_is_published_and_is_there_once(tmp_path: Path) -> None:
     assert page.count("host by host") == 1
 
 
-def test_failovers_are_published_beside_their_goal(tmp_path: Path) -> None:
-    told = {"date": "2026-12-24", "machine": {"processors": "2"}, "versions": {}, "token_s": 1.5}
+def test_failover_results_are_published_with_their_goal(tmp_path: Path) -> None:
+    result = {"date": "2026-12-24", "machine": {"processors": "2"}, "versions": {}, "token_s": 1.5}
     rows = {
-        "fences": told | {"sure_s": 4.0, "ours_s": [7.0, 8.5, 6.0], "stock_s": [14.0, 28.0]},
-        "a witness": told | {"sure_s": 7.0, "ours_s": [11.6], "stock_s": []},
+        "fences": result | {"sure_s": 4.0, "ours_s": [7.0, 8.5, 6.0], "stock_s": [14.0, 28.0]},
+        "a witness": result | {"sure_s": 7.0, "ours_s": [11.6], "stock_s": []},
     }
     (tmp_path / failover.FILE).write_text(json.dumps(rows), encoding="utf-8")
     done = CliRunner().invoke(figures, [str(tmp_path), "--into", str(tmp_path)], catch_exceptions=False)

@@ -1,1 +1,1 @@
-"""Which drills there are."""
+"""The definitions of all drills."""

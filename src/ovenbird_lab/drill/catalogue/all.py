@@ -1,7 +1,7 @@
-"""The catalogue of drills. Data only: what each breaks, what must hold meanwhile, and how soon it must be over.
+"""The drill catalogue. Data only: each drill's faults, invariants and time limits.
 
-Limits are for the timers of a lab (BFD 200 ms x 3, election timer 1 s) on a small machine: they are bounds that a run
-must keep, not the figures; the figures are what was measured (docs/figures.md).
+The limits assume a lab's default timers (BFD 200 ms x 3, election timer 1 s) on a small machine. They are upper bounds
+for a passing run, not benchmark results; for those, see docs/figures.md.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from ovenbird_lab.drill.judge.expect import Expect
 DRILLS: tuple[Drill, ...] = (
     Drill(
         name="noop",
-        what="break nothing: shows what this machine does to packets by itself",
+        what="no fault: measures the packet delays that this machine causes on its own",
         steps=once("noop", "everything", hold_s=5.0),
         expect=Expect(write_outage_ms=1000.0),
         returns=Return.NONE,
@@ -39,9 +39,9 @@ BY_NAME: dict[str, Drill] = {drill.name: drill for drill in DRILLS}
 
 
 def select_drills(names: Sequence[str]) -> tuple[Drill, ...]:
-    """Return the drills of these names, in the order given; "all" is every one that a lab of the usual size carries.
+    """Return the named drills in the given order. "all" selects every drill that a default lab can run.
 
-    Raises `UserError` for a wrong name.
+    Raises `UserError` for an unknown name.
     """
     found: list[Drill] = []
     for name in names:
@@ -53,6 +53,6 @@ def select_drills(names: Sequence[str]) -> tuple[Drill, ...]:
             found.append(BY_NAME[name])
         else:
             near = difflib.get_close_matches(name, BY_NAME, n=1)
-            hint = f'did you mean "{near[0]}"?' if near else "`ovenbird drill list` names them"
+            hint = f'did you mean "{near[0]}"?' if near else "`ovenbird drill list` shows the available drills"
             raise UserError(f"there is no drill {name}", subject=name, hint=hint)
     return tuple(found)

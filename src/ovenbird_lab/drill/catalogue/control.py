@@ -1,4 +1,4 @@
-"""The drills of databases, northd, controllers and whole hosts: data only (`ovenbird_lab.drill.catalogue.all`)."""
+"""Drills for the databases, northd, controllers and whole hosts. Data only; see `ovenbird_lab.drill.catalogue.all`."""
 
 from __future__ import annotations
 
@@ -11,24 +11,27 @@ from ovenbird_lab.drill.judge.expect import Expect
 from ovenbird_lab.drill.judge.invariants import ALWAYS
 
 ELECTION_MS = 6000.0
-"""Longest time without an acknowledged write over one election of each database, one after the other."""
+"""Maximum write outage, allowing for one election in each database, one after another."""
 ONE_WAY_PARTITION_MS = 8000.0
-"""Until all have left a leader that speaks but hears nothing: what it still had to say may take 2 s to arrive; then 1 s
-without a word, 1 s for a sign of life and a second until another says that it leads; and the controller that gets the
-lock then may find out only now that its own connection to NB leads there, too."""
+"""Maximum time until all clients have left a leader that can send but not receive.
+
+Its pending messages may take 2 s to arrive. Then come 1 s of inactivity, 1 s for the inactivity probe, and 1 s until
+another member reports that it is the leader. The controller that then gets the lock may only now find that its own NB
+connection goes to the same member.
+"""
 RESTART_MS = 5000.0
-"""What a workload may wait while the switch of its own host starts again, with TCP's doubled time-outs."""
+"""Maximum outage of a workload while ovs-vswitchd restarts on its host, including TCP's exponential backoff."""
 CONTROL_PLANE = (*ALWAYS, "east-west-lossless")
-"""What must hold when only the control plane is hurt."""
+"""Invariants for faults that affect only the control plane."""
 UNRESPONSIVE_CONTROLLER_MS = 7000.0
-"""A controller that falls silent is robbed 3 s after its last heartbeat; twice that, and a second to take over."""
+"""An unresponsive controller loses its lock 3 s after its last heartbeat. Allow twice that, plus 1 s to take over."""
 DISK_FULL = (
     r"No space left on device",
     r"raft: (internal error: deferred append_reply|Dropped)",
     r"database\.failed",
     r"daemon\.start_failed",
 )
-"""What a database server and the agent beside it say while nothing can be written."""
+"""Errors that a database server and its agent log while the disk is full."""
 _CONTROL = Expect(write_outage_ms=ELECTION_MS, streams={"nb": ELECTION_MS}, invariants=CONTROL_PLANE)
 _NB, _SB, _CONTROLLER = (replace(_CONTROL, failovers=(name,)) for name in ("nb", "sb", "controller"))
 _database = partial(
@@ -57,19 +60,19 @@ CONTROL: tuple[Drill, ...] = (
     _database(
         name="nb-leader-stop",
         expect=_NB,
-        what="the NB leader is stopped for 10 s and then goes on",
+        what="the NB leader is frozen for 10 s and then resumes",
         steps=once("stop", "nb-leader", hold_s=10, daemon="nb"),
     ),
     _database(
         name="nb-leader-partition",
         expect=_NB,
-        what="the NB leader's host is cut off for 10 s",
+        what="the NB leader's host is partitioned for 10 s",
         steps=once("partition", "nb-leader", hold_s=10),
     ),
     _database(
         name="nb-leader-send-only-partition",
         expect=replace(_NB, streams={"nb": ONE_WAY_PARTITION_MS}),
-        what="the NB leader's host can send but hears nothing for 10 s",
+        what="the NB leader's host can send but not receive for 10 s",
         steps=once("partition", "nb-leader", hold_s=10, direction="in"),
     ),
     _database(
@@ -81,17 +84,17 @@ CONTROL: tuple[Drill, ...] = (
     _database(
         name="central-minority-off",
         expect=_NB,
-        what="a minority of the central hosts, the NB leader among them, loses power for 10 s",
+        what="a minority of the central hosts, including the NB leader, loses power for 10 s",
         steps=once("power-off", "minority-centrals", hold_s=10),
     ),
     _control_plane_gone(
         name="central-all-off-10s",
-        what="all central hosts are off for 10 s: east-west traffic loses nothing",
+        what="all central hosts are off for 10 s; east-west traffic must see no loss",
         steps=once("power-off", "centrals", hold_s=10),
     ),
     _control_plane_gone(
         name="central-all-off-60s",
-        what="all central hosts are off for 60 s: east-west traffic loses nothing",
+        what="all central hosts are off for 60 s; east-west traffic must see no loss",
         steps=once("power-off", "centrals", hold_s=60),
     ),
     _database(
@@ -109,20 +112,20 @@ CONTROL: tuple[Drill, ...] = (
     _database(
         name="controller-kill",
         expect=_CONTROLLER,
-        what="kill -9 of the agent that holds the controller's leadership",
+        what="kill -9 of the agent that runs the active controller",
         steps=once("kill", "controller-leader", hold_s=5, daemon="agent"),
         detector=Detector.NONE,
     ),
     _database(
         name="controller-stop",
-        what="the acting controller hangs for 15 s and then goes on",
+        what="the active controller hangs for 15 s and then resumes",
         steps=once("stop", "controller-leader", hold_s=15, daemon="agent"),
         detector=Detector.NONE,
         expect=replace(_CONTROLLER, streams={"nb": UNRESPONSIVE_CONTROLLER_MS}),
     ),
     _database(
         name="controller-partition",
-        what="the acting controller's host is cut off for 15 s",
+        what="the active controller's host is partitioned for 15 s",
         steps=once("partition", "controller-leader", hold_s=15),
         expect=replace(_CONTROLLER, streams={"nb": UNRESPONSIVE_CONTROLLER_MS}),
     ),
@@ -135,7 +138,7 @@ CONTROL: tuple[Drill, ...] = (
     ),
     Drill(
         name="ovn-controller-restart",
-        what="SIGTERM to ovn-controller on every compute host; the agent starts it again",
+        what="SIGTERM to ovn-controller on every compute host; the agent restarts it",
         steps=once("kill", "computes", daemon=CONTROLLER, signal="TERM"),
         expect=Expect(),
         needs=HA,
@@ -143,7 +146,7 @@ CONTROL: tuple[Drill, ...] = (
     ),
     Drill(
         name="vswitchd-restart",
-        what="ovs-vswitchd of one compute host is ended and starts again",
+        what="ovs-vswitchd on one compute host is terminated and restarts",
         steps=once("kill", "one-compute", daemon=VSWITCHD, signal="TERM"),
         expect=Expect(others_ms=RESTART_MS),
         needs=HA,
@@ -157,12 +160,12 @@ CONTROL: tuple[Drill, ...] = (
     ),
     _database(
         name="rolling-restart",
-        what="every central host is power-cycled, one after the other",
+        what="every central host is power-cycled, one at a time",
         steps=(Each("centrals", (Inject("power-off", "it"), Hold(2.0), Heal(), Ready(60.0))),),
     ),
     Drill(
         name="everything-off-and-on",
-        what="all hosts lose power and come back in random order",
+        what="all hosts lose power and boot in random order",
         steps=(Inject("power-off", "everything"), Hold(3.0), Heal()),
         expect=Expect(others_ms=None),
         needs=HA,

@@ -1,4 +1,4 @@
-"""The drills of gateways: data only, as all of the catalogue (`ovenbird_lab.drill.catalogue.all`)."""
+"""Drills for gateways. Data only; see `ovenbird_lab.drill.catalogue.all`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ovenbird_lab.drill.load.sessions import BREAKING, UNAFFECTED
 PAIR = Needs(centrals=1, gateways=2, computes=2)
 FAILOVER_MS = 1500.0
 TCP_MS = 4000.0
-"""A TCP connection goes on with its next retransmission, whose time-out doubles while nothing comes back."""
+"""A TCP connection resumes with its next retransmission, and the retransmission timeout doubles on each attempt."""
 NORTH_SOUTH = {
     "snat-tcp": TCP_MS,
     "from-outside-tcp": TCP_MS,
@@ -21,7 +21,7 @@ NORTH_SOUTH = {
     "from-outside*": FAILOVER_MS,
 }
 UNHEALTHY_MS = 3000.0
-"""Until a gateway that BFD finds well has been found unfit, and its routers have moved."""
+"""Time to detect an unhealthy gateway whose BFD sessions are still up, and to move its routers."""
 UNHEALTHY = {**NORTH_SOUTH, "snat*": UNHEALTHY_MS, "floating-ip*": UNHEALTHY_MS, "from-outside*": UNHEALTHY_MS}
 FLAPPING = {
     "snat-tcp": 6000.0,
@@ -30,23 +30,27 @@ FLAPPING = {
     "floating-ip*": 3000.0,
     "from-outside*": 3000.0,
 }
-"""A gateway that is cut off from all others draws the traffic all the same while its uplink works: for each second that
-the link is down, until somebody else answers, and again when it is up."""
+"""A gateway that is isolated from all other hosts still attracts traffic while its uplink works.
+
+This happens each second that the link is down, until another gateway responds, and again when the link comes up.
+"""
 PLANNED_MS = 250.0
-"""What a planned move may cost: two gateways' flows change one after the other, on a machine that is busy."""
+"""Maximum outage of a planned move: two gateways update their flows one after the other, on a busy machine."""
 RESCHEDULED_MS = 3000.0
-"""Until a majority has seen a gateway dead, and the controller has moved the gateway routers that were there."""
+"""Time until a majority sees a gateway as dead and the controller has moved its gateway routers."""
 UNAFFECTED_MS = 250.0
-"""What a flow through another gateway may wait, on a machine that is busy with the fault."""
+"""Maximum outage of a flow through another gateway, on a machine that is busy handling the fault."""
 PARTITIONED_MS = 1500.0
-"""Until one of two gateways that don't see each other has been silenced."""
+"""Time until one of two gateways that cannot reach each other stops answering for the router."""
 SELF_FENCED_MS = 4000.0
-"""Until a gateway that nothing reaches any more has silenced itself: SB must have been silent for 2 s, and 1 s more."""
+"""Time until a fully isolated gateway stops answering: SB must be unreachable for 2 s, plus 1 s."""
 IDLE_MS = 12_000.0
-"""Until a dead gateway is replaced that only the controller can replace: its agent must have missed a sign."""
+"""Time until the controller replaces a dead gateway that OVN cannot replace; its agent must first miss a heartbeat."""
 ISOLATED_MS = 3000.0
-"""A gateway whose underlay is down, with its uplink up, hears neither BFD nor SB: it answers on until the link is back,
-a second later, and it has been told."""
+"""A gateway with its underlay down and its uplink up receives neither BFD nor SB updates.
+
+It keeps answering until the link returns a second later and it learns of the failover.
+"""
 RESCHEDULED = {**NORTH_SOUTH, "spread-*": RESCHEDULED_MS, "mode-*": RESCHEDULED_MS}
 _gateway = partial(
     Drill,
@@ -87,18 +91,18 @@ GATEWAYS: tuple[Drill, ...] = (
     ),
     _gateway(
         name="gateway-tunnel-cut",
-        what="the active gateway's tunnels are cut for 10 s, its uplink stays",
+        what="the active gateway's tunnels are cut for 10 s while its uplink stays up",
         steps=once("partition", "gateway-active", hold_s=10, plane="data"),
     ),
     _gateway(
         name="gateway-isolated",
-        what="the active gateway's underlay is cut for 15 s, central tier included; its uplink stays",
+        what=("the active gateway loses the underlay, including the central hosts, for 15 s while its uplink stays up"),
         steps=once("partition", "gateway-active", hold_s=15),
         overlap_ms=SELF_FENCED_MS,
     ),
     _gateway(
         name="gateway-partition",
-        what="the two gateways don't see each other for 10 s; all others see both",
+        what="the two gateways are partitioned from each other for 10 s; all other hosts reach both",
         steps=once("partition", "gateway-active", hold_s=10, plane="data", peers_target="gateway-standby"),
         expect=Expect(others_ms=PLANNED_MS, return_outage_ms=PLANNED_MS),
         returns=Return.HEALTHY,
@@ -116,14 +120,14 @@ GATEWAYS: tuple[Drill, ...] = (
             Heal(),
         ),
         expect=Expect(streams=NORTH_SOUTH, effect=Effect.STREAMS, moves=True, return_outage_ms=PLANNED_MS),
-        # SB is off with the rest and never hears of the move: only ARP shows it, and nobody knows of a way home.
+        # SB is off too and never records the failover, so only ARP shows it and no failback can be observed.
         returns=Return.HEALTHY,
         return_timeout_s=120.0,
         has_baseline=False,
     ),
     _gateway(
         name="gateway-pair-idle",
-        what="the gateway of a router without workloads loses power for 20 s: OVN alone does not replace it",
+        what="the gateway of a router without workloads loses power for 20 s; OVN alone does not fail it over",
         steps=once("power-off", "gateway-active", hold_s=20),
         is_idle=True,
         expect=Expect(streams={"from-outside": IDLE_MS}, effect=Effect.STREAMS, return_outage_ms=2500.0),
@@ -137,17 +141,17 @@ GATEWAYS: tuple[Drill, ...] = (
     ),
     _unhealthy(
         name="gateway-nexthop-cut",
-        what="the active gateway does not reach the upstream router for 10 s, with every link up",
+        what="the active gateway cannot reach the upstream router for 10 s while all links stay up",
         steps=once("next-hop-cut", "gateway-active", hold_s=10),
     ),
     _hung(
         name="gateway-controller-kill",
-        what=f"kill -9 of {CONTROLLER} on the active gateway, while the network changes",
+        what=f"kill -9 of {CONTROLLER} on the active gateway during network changes",
         steps=once("kill", "gateway-active", daemon=CONTROLLER),
     ),
     _hung(
         name="gateway-controller-stop",
-        what=f"{CONTROLLER} on the active gateway hangs, while the network changes",
+        what=f"{CONTROLLER} on the active gateway hangs during network changes",
         steps=once("stop", "gateway-active", hold_s=10, daemon=CONTROLLER),
     ),
     _gateway(
@@ -156,29 +160,29 @@ GATEWAYS: tuple[Drill, ...] = (
         steps=once("link-flap", "gateway-active", hold_s=10.5, interface="eth0", times=5, down_s=1.0, up_s=1.0),
         expect=Expect(streams=FLAPPING, effect=Effect.STREAMS, moves=True, return_outage_ms=ISOLATED_MS),
         returns=Return.HEALTHY,
-        # Gateways that saw each other again and again for a second are held apart for longer each time.
+        # The hold-down of gateways whose connectivity flaps grows with each flap.
         return_timeout_s=90.0,
         overlap_ms=ISOLATED_MS,
     ),
     _gateway(
         name="gateway-return",
-        what=f"kill -9 of the active gateway's {VSWITCHD}; what counts is its way back",
+        what=f"kill -9 of the active gateway's {VSWITCHD}; measures the outage of the failback",
         steps=once("kill", "gateway-active", daemon=VSWITCHD),
         expect=Expect(streams=NORTH_SOUTH, effect=Effect.STREAMS, moves=True, return_outage_ms=PLANNED_MS),
         has_baseline=False,
     ),
     _gateway(
         name="gateway-restart-fast",
-        what=f"the active gateway's {VSWITCHD} crashes and its own monitor starts it again, sooner than BFD notices",
+        what=f"the active gateway's {VSWITCHD} crashes and its monitor restarts it before BFD detects the failure",
         steps=once("kill", "gateway-active", daemon=VSWITCHD, signal="SEGV"),
         announced=(*PEER_LOST, r"died, killed \(Segmentation fault\)"),
         returns=Return.HEALTHY,
-        # The router may well stay where it is: that is the point.
+        # A failover is not required: the restart is meant to be fast enough to avoid one.
         expect=Expect(streams=NORTH_SOUTH, effect=Effect.STREAMS, return_outage_ms=2500.0),
     ),
     _gateway(
         name="gateway-drain",
-        what="the active gateway is drained for 5 s, and then takes its routers back",
+        what="the active gateway is drained for 5 s, and then its routers fail back",
         steps=once("drain", "gateway-active", hold_s=5),
         expect=Expect(others_ms=PLANNED_MS, return_outage_ms=PLANNED_MS, moves=True),
         detector=Detector.NONE,
@@ -195,14 +199,14 @@ GATEWAYS: tuple[Drill, ...] = (
     ),
     _gateway_router(
         name="gateway-active-active",
-        what=f"kill -9 of {VSWITCHD} on one of two gateways that carry one router's flows at the same time",
+        what=f"kill -9 of {VSWITCHD} on one of the two gateways of an active-active router",
         steps=once("kill", "carrier-of:drill-mode_2", daemon=VSWITCHD),
         mode="active-active",
         expect=Expect(streams=RESCHEDULED, effect=Effect.STREAMS, unaffected_ms=UNAFFECTED_MS, return_outage_ms=2500.0),
     ),
     _gateway(
         name="gateway-session",
-        what=f"kill -9 of the active gateway's {VSWITCHD} under one long TCP connection over each way through it",
+        what=(f"kill -9 of the active gateway's {VSWITCHD} with one long-lived TCP connection on each path through it"),
         steps=once("kill", "gateway-active", daemon=VSWITCHD),
         expect=Expect(
             streams={"distributed-*": 500.0},

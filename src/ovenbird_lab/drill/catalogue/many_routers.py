@@ -1,4 +1,4 @@
-"""The drills of many routers, and of busy gateways; data only, as all of the catalogue (`drill.catalogue.all`)."""
+"""Drills with many routers or busy gateways. Data only; see `drill.catalogue.all`."""
 
 from __future__ import annotations
 
@@ -10,17 +10,22 @@ from ovenbird_lab.drill.judge.expect import Effect, Expect
 from ovenbird_lab.drill.judge.invariants import ALWAYS
 
 FAILOVER_MS = 2500.0
-"""Five hosts compute flows of 100 routers at the same time: 0.1 s of a processor each. On two that they share that took
-0.6 to 1.2 s (`drill.watch.flow_recompute` tells both). What is aimed at, 300 ms on hosts of their own, is with the other
-goals of gateways (`ovenbird_lab.drill.report.goals`)."""
+"""Five hosts recompute the flows of 100 routers at the same time, which takes 0.1 s of CPU time each.
+
+On two shared CPUs this took 0.6 to 1.2 s (`drill.watch.flow_recompute` reports both times). The goal of 300 ms on
+dedicated hosts is listed with the other gateway goals in `ovenbird_lab.drill.report.goals`.
+"""
 AT_ONCE_MS = 1500.0
-"""One gateway and one host of workloads compute, each on a processor of its own if there are two: 300 to 443 ms."""
+"""One gateway and one compute host recompute flows. With one CPU for each, this took 300 to 443 ms."""
 RETURN_MS = 2000.0
-"""A gateway that comes back takes nothing from the living: it did so for 2.3 s and more, seeing them one by one."""
+"""A returning gateway must not take over routers from healthy gateways.
+
+Without protection it did so for 2.3 s or more, because its BFD sessions come up one by one.
+"""
 TCP_MS = 4000.0
-"""A TCP connection goes on with its next retransmission, whose time-out doubles while nothing comes back."""
+"""A TCP connection resumes with its next retransmission, and the retransmission timeout doubles on each attempt."""
 PLANNED_MS = 250.0
-"""What a planned move may cost on a machine that is busy."""
+"""Maximum outage of a planned move on a busy machine."""
 BALANCED = (*ALWAYS, "gateways-level")
 _gateways = partial(
     Drill, needs=Needs(centrals=3, gateways=2, computes=2), returns=Return.HEALTHY, writes_per_s=LOW_WRITE_RATE
@@ -28,7 +33,7 @@ _gateways = partial(
 
 
 def _stream_limits(limit_ms: float) -> dict[str, float]:
-    """Return what may be lost of the streams that a failover of many routers moves."""
+    """Return the outage limits of the streams that a failover of many routers affects."""
     tcp = dict.fromkeys(("snat-tcp", "from-outside-tcp"), TCP_MS)
     return tcp | dict.fromkeys(("snat*", "floating-ip*", "from-outside*", "router-*"), limit_ms)
 
@@ -55,12 +60,12 @@ _failover = partial(
 MANY: tuple[Drill, ...] = (
     _gateways(
         name="gateway-rebalance",
-        what="one of two gateways is emptied of 50 routers, which are then spread over both again",
+        what="one of two gateways with 50 routers is drained, and the routers are then rebalanced over both",
         steps=(
             Inject("drain", "gateway-active"),
             Hold(4.0),
             Heal(),
-            Hold(3.0),  # until everybody has heard that it is drained no more
+            Hold(3.0),  # until all hosts know that it is no longer drained
             Inject("rebalance", "gateway-standby"),
             Hold(3.0),
             Count(),
@@ -70,20 +75,25 @@ MANY: tuple[Drill, ...] = (
     ),
     _failover(
         name="gateway-many-routers",
-        what="one of four gateways that carry 100 routers loses power: all move, and the others carry as many each",
+        what=(
+            "one of four gateways with 100 routers in total loses power; its routers must fail over evenly to "
+            "the others"
+        ),
         expect=_expect(FAILOVER_MS),
         needs=Needs(centrals=1, gateways=4, computes=2),
     ),
     _failover(
         name="gateway-many-at-once",
-        what="one of two gateways that carry 100 routers loses power: the other one takes over 50 at once",
+        what="one of two gateways with 100 routers in total loses power; the other takes over 50 routers at once",
         expect=_expect(AT_ONCE_MS),
         needs=Needs(centrals=1, gateways=2, computes=1),
     ),
     _gateways(
         name="gateway-heal",
-        what="the tunnels of one of four gateways that carry 36 routers are cut for 10 s; when they are back, one by "
-        "one, it must take nothing from the living",
+        what=(
+            "the tunnels of one of four gateways with 36 routers in total are cut for 10 s; as they recover one "
+            "by one, it must not take over routers from the healthy gateways"
+        ),
         steps=once("partition", "gateway-active", hold_s=10, plane="data"),
         expect=Expect(
             streams=_stream_limits(FAILOVER_MS), return_outage_ms=PLANNED_MS, effect=Effect.STREAMS, moves=True
@@ -96,7 +106,7 @@ MANY: tuple[Drill, ...] = (
     ),
     _gateways(
         name="bfd-soak",
-        what="every gateway's processors are busy for 20 s: BFD must not take that for a failure",
+        what="every gateway is under CPU load for 20 s; BFD must not report a failure",
         steps=once("cpu-load", "gateways", hold_s=20, processes=2),
         expect=Expect(others_ms=PLANNED_MS, return_outage_ms=PLANNED_MS),
     ),

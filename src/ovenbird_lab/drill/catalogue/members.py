@@ -1,7 +1,7 @@
-"""The drills of the databases' members: disks, files and whole hosts that are lost. Data only, as all of the catalogue.
+"""Drills for database members that lose a disk, a file or a whole host. Data only.
 
-In each, workloads feel nothing, no acknowledged write is lost, and at the end every database has as many members as
-there are central hosts, with no dead one on a list (`members-equal`).
+In each drill, workloads see no outage and no acknowledged write is lost. At the end, every database has one member per
+central host and no dead member (`members-equal`).
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from ovenbird_lab.drill.judge.expect import Expect
 from ovenbird_lab.drill.judge.invariants import ALWAYS, BACKED_UP
 
 WRITABLE = Expect(write_outage_ms=ELECTION_MS, streams={"nb": ELECTION_MS}, invariants=CONTROL_PLANE)
-"""A majority lives all the time."""
+"""A majority of the members stays up throughout."""
 RESTORED = (*(name for name in ALWAYS if name not in ("no-lost-write", "one-controller")), BACKED_UP)
-"""What is newer than a backup is lost with the hosts, and controllers are counted anew."""
+"""Writes made after the backup are lost with the hosts, and the controller epoch restarts."""
 REBUILT_MS = 10_000.0
-"""Hosts turn to the new SB one after the other, and its tunnel keys are others; TCP's time-outs double meanwhile."""
+"""Hosts connect to the new SB one by one, and its tunnel keys are different. TCP backs off in the meantime."""
 _member = partial(
     Drill,
     expect=WRITABLE,
@@ -32,12 +32,12 @@ _member = partial(
 MEMBERS: tuple[Drill, ...] = (
     _member(
         name="member-disk-replaced",
-        what="the NB leader's host loses its disk, and is back after 5 s with an empty one",
+        what="the NB leader's host loses its disk and boots with an empty one after 5 s",
         steps=once("disk-replaced", "nb-leader", hold_s=5),
     ),
     _member(
         name="member-disk-replaced-twice",
-        what="a central host gets an empty disk, and another one while it joins",
+        what="a central host gets an empty disk, and gets another one while it is rejoining",
         steps=(
             Each(
                 "one-central",
@@ -55,7 +55,7 @@ MEMBERS: tuple[Drill, ...] = (
     ),
     _member(
         name="member-file-corrupt",
-        what="a bit flips in the NB leader's file, which no server can read any more: the host joins anew by itself",
+        what="a bit flip makes the NB leader's database file unreadable; the host must rejoin automatically",
         steps=(
             Inject("db-damage", "nb-leader", {"daemon": "nb", "how": "bit-flip", "amount": 100}),
             Hold(10.0),
@@ -65,18 +65,18 @@ MEMBERS: tuple[Drill, ...] = (
     ),
     _member(
         name="host-new-address",
-        what="the NB leader's host comes back with another address, and moves back 5 s after it has joined anew",
+        what="the NB leader's host boots with a new address, and returns to the old one 5 s after it has rejoined",
         steps=once("new-address", "nb-leader", hold_s=5),
-        announced=(*PEER_LOST, r"part\.failed"),  # it refuses its old files until the others have let them go
+        announced=(*PEER_LOST, r"part\.failed"),  # it rejects its old files until the others remove its members
     ),
     _member(
         name="grow-and-shrink",
-        what="two more hosts keep the databases for 5 s: from three members to five, and back",
+        what=("two more hosts become central for 5 s: the databases grow from three members to five and shrink again"),
         steps=once("central-role", "two-others", hold_s=5),
     ),
     _member(
         name="member-added-during-partition",
-        what="two more hosts join the databases while one of the three is cut off",
+        what="two more hosts join the databases while one of the three members is partitioned",
         steps=(
             Inject("partition", "one-central"),
             Hold(3.0),
@@ -88,7 +88,10 @@ MEMBERS: tuple[Drill, ...] = (
     ),
     _member(
         name="quorum-lost-for-good",
-        what="most central hosts burn down; `ovenbird recover` on the last one, then new ones take their places",
+        what=(
+            "a majority of the central hosts is permanently lost; `ovenbird db recover` runs on the survivor, "
+            "and new hosts replace the others"
+        ),
         steps=(
             Inject("disk-replaced", "majority-centrals"),
             Hold(3.0),
@@ -100,7 +103,7 @@ MEMBERS: tuple[Drill, ...] = (
     ),
     _member(
         name="wrong-file-deleted",
-        what="somebody deletes Ovenbird's database on every central host; 5 s later these lose power",
+        what="the Ovenbird database file is deleted on every central host; 5 s later these hosts lose power",
         steps=(
             Inject("db-damage", "centrals", {"daemon": "ovenbird", "how": "delete"}),
             Hold(5.0),
@@ -112,7 +115,7 @@ MEMBERS: tuple[Drill, ...] = (
     ),
     _member(
         name="cold-boot-random",
-        what="the central hosts lose power one by one amid writes, and are switched on 2 s apart, both in random order",
+        what="the central hosts lose power one by one during writes and boot 2 s apart, both in random order",
         steps=(
             Each("centrals", (Inject("power-off", "it"), Hold(0.5))),
             Each("centrals", (Hold(2.0), Heal(target="it"))),
@@ -121,7 +124,7 @@ MEMBERS: tuple[Drill, ...] = (
     ),
     _member(
         name="all-lost-restore",
-        what="all central hosts lose everything; new databases get what a backup holds",
+        what="all central hosts lose their disks; a backup is restored into new databases",
         steps=(
             Inject("backup", "one-central"),
             Hold(1.0),
@@ -131,6 +134,6 @@ MEMBERS: tuple[Drill, ...] = (
             Inject("restore", "one-central"),
         ),
         expect=Expect(invariants=RESTORED, return_outage_ms=REBUILT_MS),
-        announced=(*PEER_LOST, r"part\.failed"),  # agents say that the new databases lack what is attached to them
+        announced=(*PEER_LOST, r"part\.failed"),  # agents report attachments that the new databases lack
     ),
 )

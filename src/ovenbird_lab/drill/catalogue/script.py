@@ -1,4 +1,4 @@
-"""What a drill is, as data: what it needs, what it does in which order, and what must hold. Pure values only."""
+"""The data types that define a drill: its requirements, its steps and its expectations. Pure values only."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from ovenbird_lab.drill.record.record import RunRecord
 
 LIVE_INVARIANTS = (HEALTHY_MEANS_TRAFFIC, "realised", "no-unannounced-error")
 OVERHEAD_S, FAILBACK_S, RESTART_S = 11.0, 14.0, 6.0
-"""About what a run takes besides its holds; a gateway's way home; a host's restart."""
+"""Approximate durations: the fixed overhead of a run, a gateway failback, and a host restart."""
 SETTLE_S = 30.0
-"""About how long hosts take to calm down after many routers have come, where that counts."""
+"""Approximate time until BFD is back at its normal timers after many routers were added."""
 
 
 @dataclass(frozen=True, slots=True)
 class Inject:
-    """Inject one fault on the nodes that a target names at that moment (see `targets.py`)."""
+    """Inject one fault on the nodes that the target resolves to at that moment (see `targets.py`)."""
 
     kind: str
     target: str
@@ -30,36 +30,36 @@ class Inject:
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """Leave things as they are for a while."""
+    """Wait without changing anything."""
 
     seconds: float
 
 
 @dataclass(frozen=True, slots=True)
 class Heal:
-    """Heal every fault that is in force, newest first."""
+    """Heal all active faults, newest first."""
 
     kind: str = ""
     """Heal only faults of this kind."""
     target: str = ""
-    """Heal only faults on the nodes that it names."""
+    """Heal only faults on the nodes of this target."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """Wait until the cluster calls itself healthy again."""
+    """Wait until the cluster reports healthy."""
 
     timeout_s: float = 60.0
 
 
 @dataclass(frozen=True, slots=True)
 class Count:
-    """Put on record how many routers each gateway carries."""
+    """Record the number of routers that are active on each gateway."""
 
 
 @dataclass(frozen=True, slots=True)
 class Each:
-    """Do the steps once for each node of a target, in an order that follows from the seed; inside, it is "it"."""
+    """Run the steps for each node of a target, in an order set by the seed. The target "it" is the current node."""
 
     target: str
     steps: tuple[Inject | Hold | Heal | Ready | Count, ...]
@@ -69,17 +69,17 @@ Step = Inject | Hold | Heal | Ready | Count | Each
 
 
 class Return(Enum):
-    """What it means that the broken thing is back in service."""
+    """The condition under which the cluster counts as recovered."""
 
     NONE = "none"
     HEALTHY = "healthy"
-    """The cluster calls itself healthy."""
+    """The cluster reports healthy."""
     GATEWAY = "gateway"
-    """The gateway has the router again that it carried before."""
+    """The router has failed back to its original gateway."""
 
 
 class Detector(Enum):
-    """Whose timers bound how fast anything can be noticed."""
+    """The mechanism whose timers set the minimum detection time."""
 
     NONE = "none"
     BFD = "bfd"
@@ -88,13 +88,13 @@ class Detector(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Needs:
-    """The least lab that a drill can run on."""
+    """The minimum lab that a drill requires."""
 
     centrals: int = 1
     gateways: int = 1
     computes: int = 1
     active_backup: bool = False
-    """Whether the databases must be active-backup ones."""
+    """Whether the databases must be in active-backup mode."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,7 +103,7 @@ class Drill:
 
     name: str
     what: str
-    """One line for people."""
+    """A one-line description."""
     steps: tuple[Step, ...]
     expect: Expect
     needs: Needs = Needs()
@@ -111,45 +111,46 @@ class Drill:
     returns: Return = Return.HEALTHY
     return_timeout_s: float = 60.0
     settle_s: float = 1.0
-    """Load goes on for this long after the return, so that its cost is seen."""
+    """How long the load continues after recovery, so that any outage caused by the recovery is measured."""
     writes_per_s: float = 10.0
     spacing_ms: float = SPACING_MS
-    """Between two packets of a stream: the load must leave a small machine's processors to what is measured."""
+    """Packet interval of each stream. On a small machine, the load must leave CPU time for the cluster."""
     has_sessions: bool = False
-    """Whether its load is one long TCP connection over each way through the gateway, instead of the usual streams."""
+    """Whether the load is one long-lived TCP connection per path through the gateway instead of the usual streams."""
     mode: str = ""
-    """Mode of a second router with many flows through it (`ovenbird_lab.drill.load.modes`); "": there is none."""
+    """Gateway mode of a second router with many flows (`ovenbird_lab.drill.load.modes`), or "" for none."""
     announced: tuple[str, ...] = ()
-    """Regular expressions of ERR/EMER log lines that this drill causes on purpose."""
+    """Regular expressions for the ERR and EMER log lines that this drill is expected to cause."""
     more_routers: int = 0
-    """Routers beside the testbed's own; some of them are measured."""
+    """Number of routers in addition to the testbed's router. A sample of them is measured."""
     overlap_ms: float | None = None
-    """How long two gateways may answer for one address, if longer than in every move."""
+    """How long two gateways may answer ARP for the same address, if that is longer than the default."""
     is_idle: bool = False
-    """Whether its testbed is a router without networks and workloads, pinged from outside."""
+    """Whether the testbed is only a router without networks or workloads, pinged from the upstream host."""
     is_safe_live: bool = False
     """Whether an operator may run it on a live cluster."""
     has_baseline: bool = False
-    """Whether stock OVN, with our agents and controllers stopped, can show another figure of it."""
+    """Whether the drill can be compared with stock OVN, with Ovenbird's agents and controllers stopped."""
     expected_failure: str = ""
-    """Why it fails today; a run that fails then counts as expected, one that passes as a surprise."""
+    """Why the drill is known to fail. If set, a failure counts as expected and a pass as unexpected."""
 
     def for_record(self, record: RunRecord) -> Drill:
-        """Return the drill as it is held against a run: on a live cluster only what could be seen from one host.
+        """Return the drill with the expectations that apply to a recorded run.
 
-        Security groups count where something was tried that they forbid.
+        On a live cluster, only what one host can observe is checked. Security groups are checked only if the run sent
+        traffic that they deny.
         """
         if not record.meta.live:
             invariants = (*self.expect.invariants, *((RULES,) if record.has_groups else ()))
             return replace(self, expect=replace(self.expect, invariants=invariants))
-        # Only the acting controller's host can audit.
+        # Only the active controller's host can run an audit.
         audited = () if record.final.plan_changes is None else ("plan-empty",)
         expect = replace(self.expect, streams={}, write_outage_ms=None, invariants=(*LIVE_INVARIANTS, *audited))
         return replace(self, expect=expect)
 
     @property
     def expected_s(self) -> float:
-        """Roughly how long a run takes, for guessing how long many of them will."""
+        """Approximate duration of a run, used to estimate the duration of a suite."""
         more_s = (FAILBACK_S if self.returns is Return.GATEWAY else 0.0) + (
             SETTLE_S if self.waits_for_normal_bfd else 0.0
         )
@@ -157,12 +158,12 @@ class Drill:
 
     @property
     def waits_for_normal_bfd(self) -> bool:
-        """Whether BFD, which is slower on busy hosts, must be as fast as the policy says before the fault."""
+        """Whether to wait before the fault until BFD, which is slowed on busy hosts, has its configured timers."""
         return self.more_routers > 0 and self.detector is Detector.BFD
 
     @property
     def faults(self) -> tuple[Inject, ...]:
-        """Every injection of the script, in order."""
+        """All `Inject` steps of the script, in order."""
         found: list[Inject] = []
         for step in self.steps:
             inner = step.steps if isinstance(step, Each) else (step,)
@@ -171,7 +172,7 @@ class Drill:
 
 
 def _total_hold_s(steps: Sequence[Step]) -> float:
-    """Return how long a script holds; restarts of each of several nodes count for three."""
+    """Return the total hold time of a script. An `Each` step is counted as three nodes with a restart each."""
     return sum(
         step.seconds
         if isinstance(step, Hold)

@@ -1,1 +1,1 @@
-"""What a record proves: limits and invariants."""
+"""Evaluates a run record against limits and invariants."""

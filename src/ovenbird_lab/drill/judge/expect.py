@@ -1,4 +1,4 @@
-"""What must hold in a drill, as the catalogue states it."""
+"""The expectations of a drill, as defined in the catalogue."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from enum import Enum
 from ovenbird_lab.drill.judge.invariants import ALWAYS
 
 QUIET_MS = 150.0
-"""What a stream that must lose nothing may wait all the same: scheduling on a small, busy machine."""
+"""Maximum gap in a stream that should be unaffected, allowing for scheduling delays on a small, busy machine."""
 
 
 class Effect(Enum):
-    """Where a fault must be felt for the run to prove anything; that it took effect is verified by its injector."""
+    """Where a fault must have a visible impact for the run to be valid. The injector verifies the fault itself."""
 
     NOWHERE = "nowhere"
     STREAMS = "streams"
@@ -22,35 +22,37 @@ class Effect(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Expect:
-    """What must hold in a drill."""
+    """The limits and invariants of a drill."""
 
     streams: Mapping[str, float] = field(default_factory=dict)
-    """Stream -> largest outage allowed, milliseconds. A name ending in * stands for all that begin so."""
+    """Stream name -> maximum outage in milliseconds. A name that ends in * matches by prefix."""
     others_ms: float | None = QUIET_MS
-    """Limit of every other stream of packets; None: not limited."""
+    """Limit for all other packet streams, or None for no limit."""
     write_outage_ms: float | None = None
-    """Longest time without an acknowledged write; None: not limited."""
+    """Maximum time without an acknowledged write, or None for no limit."""
     return_outage_ms: float | None = None
     unaffected_ms: float | None = None
-    """Limit of the flows that are spread over gateways and were not on the one that was hit; some must have been there,
-    and some not. None: no such flows."""
+    """Limit for the flows that did not use the failed gateway, or None if no flows are spread over gateways.
+
+    At least one flow must have used the failed gateway, and at least one must not.
+    """
     effect: Effect = Effect.NOWHERE
     sessions_survive: bool = False
-    """Whether every TCP connection must live through the run, but those that are in `breaking`."""
+    """Whether every TCP connection, except those in `breaking`, must survive the run."""
     unaffected: frozenset[str] | None = None
-    """Streams that need not feel the fault, while every other must for the run to prove anything; None: any may."""
+    """Streams that the fault need not affect. All others must be affected for a valid run. None disables this check."""
     breaking: frozenset[str] = frozenset()
-    """TCP connections that are stated not to survive: no limit holds for them, and no figure of the run is theirs."""
+    """TCP connections that are known to break. They have no limit and are excluded from the run's totals."""
     moves: bool = False
-    """Whether the fault must hit the gateway that carries the router, and the router leave it."""
+    """Whether the fault must hit the router's active gateway and cause a failover."""
     failovers: tuple[str, ...] = ()
-    """Who must be seen to be succeeded: "controller", or the leader of a database ("nb", "sb", "ovenbird")."""
+    """Roles that must fail over: "controller", or the leader of a database ("nb", "sb", "ovenbird")."""
     must_return: bool = True
     invariants: tuple[str, ...] = ALWAYS
 
 
 def stream_limit_ms(expect: Expect, name: str) -> float | None:
-    """Return the limit of a stream: by its name, by a pattern, or that of all others; None if it has none."""
+    """Return a stream's limit, by exact name, prefix pattern or default, or None if it has no limit."""
     if name in expect.breaking:
         return None
     if name in expect.streams:

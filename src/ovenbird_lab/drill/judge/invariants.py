@@ -1,7 +1,7 @@
-"""What must hold in every run, whatever was broken: one small pure function of the run's record per invariant.
+"""The invariants of a run. Each is a small pure function of the run record.
 
-Missing evidence is not a pass: `unproven` names the invariants on which a record says nothing, and a run that should
-have proved them is invalid. This module must never read a clock or a file, nor know which drill ran.
+Missing evidence is not a pass: `unproven` returns the invariants for which a record has no data, and such a run is
+invalid. This module must not read a clock or a file, or depend on which drill ran.
 """
 
 from __future__ import annotations
@@ -31,12 +31,18 @@ from ovenbird_lab.drill.record.record import (
 from ovenbird_lab.drill.record.unobserved import evidence_check
 
 ARP_OVERLAP_MS = 3500.0
-"""Two gateways may answer for one address this long. In a planned move the old one does until the new one has taken
-over and hosts that send have turned: half a second usually, never longer than agents wait on a machine that is busy
-(`ovenbird.host.gateway.move_pause`). More means two gateways that both believe to be active."""
+"""How long two gateways may answer ARP for the same address.
+
+In a planned move, the old gateway answers until the new one has taken over and the sending hosts have switched. This
+usually takes half a second, and at most the agents' timeout on a busy machine (`ovenbird.host.gateway.move_pause`). A
+longer overlap means that both gateways consider themselves active.
+"""
 ISOLATED_LOSS_RATIO = 0.001
-"""Single packets, with their neighbours delivered, may be lost this often: the drill that breaks nothing shows as many
-on a busy machine (a socket's queue overflows while its process waits for a processor). Two in a row are an outage."""
+"""Tolerated ratio of isolated lost packets. Two consecutive losses count as an outage.
+
+The noop drill shows this much loss on a busy machine, where a socket's queue overflows while its process waits for a
+CPU.
+"""
 EAST_WEST = "east-west-lossless"
 BACKED_UP = "no-lost-backup"
 RULES = "rules-in-force"
@@ -45,30 +51,30 @@ HEALTHY_MEANS_TRAFFIC = "healthy-means-traffic"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Violation:
-    """An invariant did not hold."""
+    """A violation of an invariant."""
 
     invariant: str
     at_ns: int
-    """When it was first seen not to hold; unix nanoseconds."""
+    """When the violation was first observed, in Unix nanoseconds."""
     what: str
     evidence: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Invariant:
-    """One promise."""
+    """One invariant and its check."""
 
     name: str
     what: str
     check: Callable[[RunRecord], Violations]
     has_evidence: Callable[[RunRecord], bool]
-    """Whether the record can show a violation at all."""
+    """Whether the record contains the data needed to detect a violation."""
     always: bool = True
-    """False: only for drills that ask for it."""
+    """If False, the invariant is checked only in drills that list it."""
 
 
 def check(record: RunRecord, names: Sequence[str] | None = None) -> tuple[Violation, ...]:
-    """Return every violation of the named invariants (None: `ALWAYS`), the earliest first."""
+    """Return all violations of the named invariants (default: `ALWAYS`), earliest first."""
     found = [
         Violation(invariant=name, at_ns=at_ns, what=what, evidence=evidence)
         for name in (ALWAYS if names is None else names)
@@ -78,7 +84,7 @@ def check(record: RunRecord, names: Sequence[str] | None = None) -> tuple[Violat
 
 
 def unproven(record: RunRecord, names: Sequence[str] | None = None) -> tuple[str, ...]:
-    """Return the named invariants (None: `ALWAYS`) for which the record holds no evidence either way."""
+    """Return the named invariants (default: `ALWAYS`) for which the record has no evidence."""
     chosen = ALWAYS if names is None else names
     return tuple(name for name in chosen if not INVARIANTS[name].has_evidence(record))
 
@@ -87,11 +93,11 @@ def _events(record: RunRecord, kind: str) -> list[Event]:
     return sorted((event for event in record.timeline if event.kind == kind), key=lambda event: event.at_ns)
 
 
-# RAFT.
+# Raft.
 
 
 def _one_leader_per_term(record: RunRecord) -> Violations:
-    # A recovery makes a new cluster, whose terms begin anew.
+    # A recovery creates a new cluster, whose terms restart.
     leaders: dict[tuple[str, str, int], tuple[str, str]] = {}
     for event in _events(record, ROLE_CHANGED):
         data = event.data
@@ -102,7 +108,7 @@ def _one_leader_per_term(record: RunRecord) -> Violations:
         if known != (str(data.get("sid", "")), str(data["node"])):
             yield (
                 event.at_ns,
-                f"{term[0]}: {known[1]} and {data['node']} both lead in term {term[2]}",
+                f"{term[0]}: {known[1]} and {data['node']} were both leader in term {term[2]}",
                 f"server ids {known[0]} and {data.get('sid', '')}",
             )
 
@@ -111,18 +117,22 @@ def _members_equal(record: RunRecord) -> Violations:
     for database, members in record.final.members.items():
         for node, member in members.items():
             if member.get("error"):
-                yield record.meta.ended_ns, f"{database}@{node} could not be asked after the heal", str(member["error"])
-        told = {node: member for node, member in members.items() if not member.get("error")}
-        for key, noun in (("digest", "content"), ("servers", "membership"), ("cid", "cluster id")):
-            values = {node: _normalize(member.get(key)) for node, member in told.items()}
-            if len(set(values.values())) > 1:
-                yield record.meta.ended_ns, f"{database}: the members differ in {noun}", _format_groups(values)
-        for node, member in told.items():
-            count = len(member.get("servers", ()))
-            if member.get("cid") and count != len(members):  # others than RAFT's have no list
                 yield (
                     record.meta.ended_ns,
-                    f"{database}@{node} knows {count} members, the cluster has {len(members)}",
+                    f"{database}@{node} could not be queried after healing",
+                    str(member["error"]),
+                )
+        reachable = {node: member for node, member in members.items() if not member.get("error")}
+        for key, noun in (("digest", "content"), ("servers", "membership"), ("cid", "cluster id")):
+            values = {node: _normalize(member.get(key)) for node, member in reachable.items()}
+            if len(set(values.values())) > 1:
+                yield record.meta.ended_ns, f"{database}: the members differ in {noun}", _format_groups(values)
+        for node, member in reachable.items():
+            count = len(member.get("servers", ()))
+            if member.get("cid") and count != len(members):  # only Raft has a member list
+                yield (
+                    record.meta.ended_ns,
+                    f"{database}@{node} lists {count} members, but the cluster has {len(members)}",
                     str(member.get("servers")),
                 )
 
@@ -137,7 +147,7 @@ def _one_controller(record: RunRecord) -> Violations:
         epoch, holder = int(event.data["epoch"]), str(event.data["holder"])
         seen = f"seen at {event.data.get('member', 'a member')}"
         if epoch < newest:
-            yield event.at_ns, f"{holder} wrote to NB under epoch {epoch} after epoch {newest} had begun", seen
+            yield event.at_ns, f"{holder} wrote to NB under epoch {epoch} after epoch {newest} had started", seen
         known = holders.setdefault(epoch, holder)
         if known != holder:
             yield event.at_ns, f"{known} and {holder} both wrote to NB under epoch {epoch}", seen
@@ -148,13 +158,13 @@ def _one_controller(record: RunRecord) -> Violations:
 
 
 def _one_gateway_answers(record: RunRecord) -> Violations:
-    most_ms = ARP_OVERLAP_MS if record.meta.overlap_ms is None else record.meta.overlap_ms
+    limit_ms = ARP_OVERLAP_MS if record.meta.overlap_ms is None else record.meta.overlap_ms
     for overlap in overlaps(record.timeline):
-        if overlap.ms > most_ms:
+        if overlap.ms > limit_ms:
             yield (
                 overlap.start_ns,
                 f"{' and '.join(overlap.nodes)} both answered for {overlap.address} for {overlap.ms:.0f} ms",
-                f"seen on the outside switch; at most {most_ms:.0f} ms are tolerated while a gateway moves",
+                f"seen on the external switch; the limit during a failover is {limit_ms:.0f} ms",
             )
 
 
@@ -164,7 +174,7 @@ def _active_gateway_answers(record: RunRecord) -> Violations:
         if node not in active:
             yield (
                 record.meta.ended_ns,
-                f"{node} answers for {address}, which is active on {', '.join(sorted(active)) or 'none'}",
+                f"{node} answers ARP for {address}, but the active gateway is {', '.join(sorted(active)) or 'none'}",
                 _format_groups(record.final.active),
             )
 
@@ -178,10 +188,10 @@ def _east_west(record: RunRecord) -> Violations:
         in_a_row = any(not one and not other for (_, one), (_, other) in pairwise(window))
         if in_a_row or len(lost) > ISOLATED_LOSS_RATIO * len(window):
             after_ms = (lost[0] - record.fault_ns) / NS_PER_MS
-            yield lost[0], f"{stream.name} lost {len(lost)} packets", f"the first {after_ms:.0f} ms after the fault"
+            yield lost[0], f"{stream.name} lost {len(lost)} packets", f"first loss {after_ms:.0f} ms after the fault"
         for at_ns, why in stream.breaks:
-            if at_ns < record.meta.ended_ns:  # later, the probes ended one after the other
-                yield at_ns, f"{stream.name}: the connection ended", why
+            if at_ns < record.meta.ended_ns:  # later breaks are caused by stopping the probes
+                yield at_ns, f"{stream.name}: the connection broke", why
 
 
 def _rules(record: RunRecord) -> Violations:
@@ -190,31 +200,35 @@ def _rules(record: RunRecord) -> Violations:
             yield (
                 event.at_ns,
                 event.what,
-                f"the first {(event.at_ns - record.fault_ns) / NS_PER_MS:.0f} ms after the fault",
+                f"first packet {(event.at_ns - record.fault_ns) / NS_PER_MS:.0f} ms after the fault",
             )
 
 
 def lost_in_queues(record: RunRecord) -> str:
-    """Return what the lab's own switches dropped, if that explains all that was lost between workloads; else ""."""
+    """Describe the lab's receive queue drops if they explain all east-west loss; otherwise return ""."""
     streams = between_workloads(record)
     lost = sum(len(lost_packets(stream, record)[0]) for stream in streams)
     broken = any(at_ns < record.meta.ended_ns for stream in streams for at_ns, _why in stream.breaks)
     if broken or lost > sum(record.meta.queue_drops.values()) or not any(_east_west(record)):
         return ""
-    return f"switches of the lab dropped packets before they saw them ({_format_groups(record.meta.queue_drops)})"
+    return f"the lab's switches dropped packets from full receive queues ({_format_groups(record.meta.queue_drops)})"
 
 
-# After the heal.
+# After healing.
 
 
 def _realised(record: RunRecord) -> Violations:
     if record.final.realised not in ("done", "unknown"):
-        yield record.meta.ended_ns, f"the declared state is {record.final.realised}, not realised on every chassis", ""
+        yield (
+            record.meta.ended_ns,
+            f"the desired state is not realised on every chassis (state: {record.final.realised})",
+            "",
+        )
 
 
 def _plan_empty(record: RunRecord) -> Violations:
     if record.final.plan_changes:
-        yield record.meta.ended_ns, f"a full audit still wants {record.final.plan_changes} changes in NB", ""
+        yield record.meta.ended_ns, f"a full audit still finds {record.final.plan_changes} changes to make in NB", ""
 
 
 def _unexpected_errors(record: RunRecord) -> Violations:
@@ -263,7 +277,7 @@ def _gateways_balanced(record: RunRecord) -> Violations:
         if not counts or counts[-1] - counts[0] > 1:
             yield (
                 event.at_ns,
-                "the gateways that live do not carry as many routers each",
+                "the routers are not evenly distributed over the healthy gateways",
                 _format_groups(event.data["carries"]),
             )
 
@@ -271,41 +285,41 @@ def _gateways_balanced(record: RunRecord) -> Violations:
 _ALL = (
     Invariant(
         name="one-leader-per-term",
-        what="at most one RAFT leader per term of each database",
+        what="each database has at most one Raft leader per term",
         check=_one_leader_per_term,
         has_evidence=evidence_check(ROLE_CHANGED, "nb", "sb", "ovenbird"),
     ),
     Invariant(
         name="members-equal",
-        what="after the heal all members of a database have the same content, membership and cluster id",
+        what="after healing, all members of a database have the same content, membership and cluster id",
         check=_members_equal,
         has_evidence=lambda record: bool(record.final.members),
     ),
     Invariant(
         name="no-lost-write",
-        what="no acknowledged write is lost, neither from the declared state nor from NB",
+        what="no acknowledged write is missing from the desired state or from NB",
         check=writes.lost,
         has_evidence=_has_written,
     ),
     Invariant(
         name=BACKED_UP,
-        what="no write is lost that was acknowledged before the first step, a backup",
+        what="no write that was acknowledged before the backup is lost",
         check=writes.lost_from_backup,
         has_evidence=_has_written,
         always=False,
     ),
     Invariant(
-        name="no-doubled-write", what="no write is there twice", check=writes.duplicated, has_evidence=_has_objects
+        name="no-doubled-write", what="no write is applied twice", check=writes.duplicated, has_evidence=_has_objects
     ),
     Invariant(
         name="no-invented-write",
-        what="nothing is there that was not sent, or was refused",
+        what="no write is present that was never sent or was refused",
         check=writes.phantom,
         has_evidence=_has_objects,
     ),
     Invariant(
         name="one-controller",
-        what="at most one controller writes to NB: its epoch never goes back, and has one holder",
+        what="at most one controller writes to NB: the epoch never decreases, and each epoch has one holder",
         check=_one_controller,
         has_evidence=evidence_check(EPOCH_CHANGED, "nb"),
     ),
@@ -317,45 +331,45 @@ _ALL = (
     ),
     Invariant(
         name="active-gateway-answers",
-        what="after the heal it is the active gateway that answers ARP",
+        what="after healing, the active gateway is the one that answers ARP",
         check=_active_gateway_answers,
         has_evidence=lambda record: bool(record.final.answers),
     ),
     Invariant(
         name=EAST_WEST,
-        what="traffic between workloads loses nothing (when only the control plane is hurt)",
+        what="east-west traffic loses no packets when only the control plane fails",
         check=_east_west,
         has_evidence=lambda record: any(stream.name.startswith("east-west") for stream in record.streams),
         always=False,
     ),
     Invariant(
         name=RULES,
-        what="nothing passes that security groups forbid",
+        what="no packet that security groups deny gets through",
         check=_rules,
         has_evidence=lambda record: all(event.data["sent"] for event in _events(record, FORBIDDEN_TRIED)),
         always=False,
     ),
     Invariant(
         name=HEALTHY_MEANS_TRAFFIC,
-        what=f"no stream is dead for over {healthy_traffic.DEAD_S} s while status is HEALTHY",
+        what=f"no stream is dead for more than {healthy_traffic.DEAD_S} s while the status is HEALTHY",
         check=healthy_traffic.healthy_while_dead,
         has_evidence=healthy_traffic.was_sampled,
     ),
     Invariant(
         name="realised",
-        what="after the heal the declared state is realised on every chassis",
+        what="after healing, the desired state is realised on every chassis",
         check=_realised,
         has_evidence=lambda record: record.final.realised != "unknown",
     ),
     Invariant(
         name="plan-empty",
-        what="after the heal a full audit finds nothing to change",
+        what="after healing, a full audit finds nothing to change",
         check=_plan_empty,
         has_evidence=lambda record: record.final.plan_changes is not None,
     ),
     Invariant(
         name="no-unannounced-error",
-        what="no daemon logs an error that the drill did not announce",
+        what="no daemon logs an error that the drill does not expect",
         check=_unexpected_errors,
         has_evidence=lambda record: (
             not any(event.kind == OBSERVER_FAILED and event.subject == "hosts" for event in record.timeline)
@@ -363,7 +377,7 @@ _ALL = (
     ),
     Invariant(
         name="gateways-level",
-        what="gateways that live carry as many routers each, give or take one",
+        what="the router counts of the healthy gateways differ by at most one",
         check=_gateways_balanced,
         has_evidence=lambda record: bool(_events(record, ROUTERS_COUNTED)),
         always=False,
@@ -378,4 +392,4 @@ _ALL = (
 
 INVARIANTS: Mapping[str, Invariant] = {invariant.name: invariant for invariant in _ALL}
 ALWAYS: tuple[str, ...] = tuple(invariant.name for invariant in _ALL if invariant.always)
-"""Names of the invariants that hold in every drill."""
+"""Names of the invariants that every drill checks."""

@@ -1,7 +1,7 @@
-"""Judges one run from its record: pure, so that an old run can be judged again by a newer rule.
+"""Computes the verdict of a run from its record. Pure, so that an old run can be re-evaluated with newer rules.
 
-Validity comes first (`drill.judge.validity`): an invalid run proves nothing and gives no figure. Then the limits, then
-the invariants. This module must never read a clock or a file.
+Validity is checked first (`drill.judge.validity`); an invalid run yields no measurements. Then the limits and the
+invariants are checked. This module must not read a clock or a file.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ MEASUREMENTS = (
     "back_in_service_ms",
     "noise_ms",
 )
-"""The figures of a run, by their field of `Figures`."""
+"""The fields of `Measurements` that summarize a run."""
 
 
 class Outcome(Enum):
-    """The verdict of one run."""
+    """The outcome of one run."""
 
     PASS = "pass"
     FAIL = "fail"
@@ -45,39 +45,39 @@ class Outcome(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Measurements:
-    """The figures of one run; None: not measured, or worth nothing because the run is invalid."""
+    """The measurements of one run. A value is None if it was not measured or the run is invalid."""
 
     outage_ms: float | None
-    """Largest gap in any stream of packets."""
+    """Largest gap in any packet stream."""
     write_outage_ms: float | None
     """Longest time without an acknowledged write."""
     return_outage_ms: float | None
     back_in_service_ms: float | None
     noise_ms: float
-    """Largest gap in any stream of packets before the fault: what this machine does when nothing is broken."""
+    """Largest gap in any packet stream before the fault, which is the background noise of this machine."""
     nb_outage_ms: float | None = None
     """Longest time in which no write reached NB."""
     path_outage_ms: float | None = None
-    """Largest gap in any stream of ICMP or UDP: for how long the path was gone."""
+    """Largest gap in any ICMP or UDP stream, which is how long the path was down."""
     tcp_outage_ms: float | None = None
-    """Largest gap in any TCP connection: it goes on with its next retransmission after the path is back."""
+    """Largest gap in any TCP connection, which resumes with its next retransmission after the path is restored."""
     path_return_ms: float | None = None
-    """As `return_outage_ms`, of ICMP and UDP alone."""
+    """Like `return_outage_ms`, for ICMP and UDP only."""
     lost_ms: float | None = None
-    """For how long all requests of an ICMP or UDP stream were lost, of the worst one: what was late was not."""
+    """Longest period of consecutive lost requests in any ICMP or UDP stream. Late packets do not count as lost."""
     lost_return_ms: float | None = None
-    """The same, after the outage was over."""
+    """Like `lost_ms`, after the outage ended."""
     streams: Mapping[str, Mapping[str, float]] = field(default_factory=dict)
-    """Each stream of packets by itself."""
+    """Measurements per packet stream."""
     calls: Mapping[str, Mapping[str, float]] = field(default_factory=dict)
-    """Reads of the API and commits in NB, in the same form."""
+    """Measurements for API reads and NB commits, in the same format."""
     spreading: Mapping[str, float] | None = None
-    """How the fault met flows that are spread over gateways (`drill.record.flow_spread`)."""
+    """Impact of the fault on flows that are spread over gateways (`drill.record.flow_spread`)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
-    """What a run proves."""
+    """The outcome of a run, with its reasons, measurements and violations."""
 
     outcome: Outcome
     reasons: tuple[str, ...]
@@ -85,25 +85,25 @@ class Verdict:
     violations: tuple[Violation, ...] = ()
 
     def to_json(self) -> dict[str, Any]:
-        """Return the verdict as `verdict.json` holds it; milliseconds have one decimal."""
-        figures = self.measurements
+        """Return the verdict in the format of `verdict.json`, with milliseconds rounded to one decimal."""
+        measurements = self.measurements
         return {
             "outcome": self.outcome.value,
             "reasons": list(self.reasons),
-            "outage_ms": rounded(figures.outage_ms),
-            "path_outage_ms": rounded(figures.path_outage_ms),
-            "tcp_outage_ms": rounded(figures.tcp_outage_ms),
-            "write_outage_ms": rounded(figures.write_outage_ms),
-            "nb_outage_ms": rounded(figures.nb_outage_ms),
-            "return_outage_ms": rounded(figures.return_outage_ms),
-            "path_return_ms": rounded(figures.path_return_ms),
-            "lost_ms": rounded(figures.lost_ms),
-            "lost_return_ms": rounded(figures.lost_return_ms),
-            "back_in_service_ms": rounded(figures.back_in_service_ms),
-            "noise_ms": rounded(figures.noise_ms),
-            "spreading": dict(figures.spreading) if figures.spreading else None,
-            "streams": _rounded(figures.streams),
-            "calls": _rounded(figures.calls),
+            "outage_ms": rounded(measurements.outage_ms),
+            "path_outage_ms": rounded(measurements.path_outage_ms),
+            "tcp_outage_ms": rounded(measurements.tcp_outage_ms),
+            "write_outage_ms": rounded(measurements.write_outage_ms),
+            "nb_outage_ms": rounded(measurements.nb_outage_ms),
+            "return_outage_ms": rounded(measurements.return_outage_ms),
+            "path_return_ms": rounded(measurements.path_return_ms),
+            "lost_ms": rounded(measurements.lost_ms),
+            "lost_return_ms": rounded(measurements.lost_return_ms),
+            "back_in_service_ms": rounded(measurements.back_in_service_ms),
+            "noise_ms": rounded(measurements.noise_ms),
+            "spreading": dict(measurements.spreading) if measurements.spreading else None,
+            "streams": _rounded(measurements.streams),
+            "calls": _rounded(measurements.calls),
             "violations": [
                 {"invariant": one.invariant, "at_ns": one.at_ns, "what": one.what, "evidence": one.evidence}
                 for one in self.violations
@@ -116,32 +116,39 @@ def _rounded(streams: Mapping[str, Mapping[str, float]]) -> dict[str, dict[str, 
 
 
 def rounded(value: float | None) -> float | None:
-    """Return milliseconds with one decimal."""
+    """Round milliseconds to one decimal."""
     return None if value is None else round(value, 1)
 
 
 def judge(record: RunRecord, expect: Expect) -> Verdict:
-    """Return the verdict and the figures of one run."""
+    """Return the verdict of one run."""
     counted = [stream for stream in packet_streams(record) if stream.name not in expect.breaking]
     outages = {stream.name: outage_gap(stream, record) for stream in counted}
     if reasons := invalid_reasons(record, expect, outages):
         return Verdict(outcome=Outcome.INVALID, reasons=tuple(reasons), measurements=_per_stream_measurements(record))
-    met = flow_impact({name: gap.ms for name, gap in outages.items()}, record.meta.detect_limit_ms)
-    figures = replace(_all_measurements(record, counted), spreading=met.to_json() if met is not None else None)
+    impact = flow_impact({name: gap.ms for name, gap in outages.items()}, record.meta.detect_limit_ms)
+    measurements = replace(
+        _all_measurements(record, counted), spreading=impact.to_json() if impact is not None else None
+    )
     violations = () if record.meta.baseline else check(record, expect.invariants)
     over: tuple[str, ...] = ()
-    if not record.meta.baseline:  # stock OVN is measured, not judged
-        unspared = met.failures(expect.unaffected_ms) if met is not None and expect.unaffected_ms is not None else ()
-        over = (*unspared, *_over_limits(record, expect, figures), *_broken_sessions(record, expect))
+    if not record.meta.baseline:  # limits do not apply to stock OVN
+        flow_failures = (
+            impact.failures(expect.unaffected_ms) if impact is not None and expect.unaffected_ms is not None else ()
+        )
+        over = (*flow_failures, *_over_limits(record, expect, measurements), *_broken_sessions(record, expect))
     failed = [*over, *(f"{one.invariant}: {one.what}" for one in violations)]
     outcome = Outcome.FAIL if failed else Outcome.PASS
     return Verdict(
-        outcome=outcome, reasons=(*failed, *unobserved_nb_outage(record)), measurements=figures, violations=violations
+        outcome=outcome,
+        reasons=(*failed, *unobserved_nb_outage(record)),
+        measurements=measurements,
+        violations=violations,
     )
 
 
 def _per_stream_measurements(record: RunRecord) -> Measurements:
-    """Return each stream's own figures, and what is known of a run that proves nothing."""
+    """Return the per-stream measurements and the values that are meaningful even for an invalid run."""
     return Measurements(
         outage_ms=None,
         write_outage_ms=None,
@@ -154,33 +161,33 @@ def _per_stream_measurements(record: RunRecord) -> Measurements:
 
 
 def _all_measurements(record: RunRecord, counted: Sequence[Record]) -> Measurements:
-    """Return the figures of a valid run; those of all streams together are of the `counted` ones."""
-    figures = _per_stream_measurements(record)
+    """Return all measurements of a valid run. The totals cover only the `counted` streams."""
+    measurements = _per_stream_measurements(record)
     sessions = {stream.name for stream in counted if stream.kind in SESSIONS}
     datagrams = {stream.name for stream in counted} - sessions
-    came_back = record.meta.back_ns is not None
+    recovered = record.meta.back_ns is not None
     nb = next((stream for stream in record.streams if stream.kind == "nb" and not unobserved_nb_outage(record)), None)
 
     def worst(names: Set[str], figure: str = "outage_ms") -> float | None:
-        return max((figures.streams[name][figure] for name in names), default=None)
+        return max((measurements.streams[name][figure] for name in names), default=None)
 
     return replace(
-        figures,
-        calls={name: one for name, one in figures.calls.items() if name != "nb" or nb is not None},
+        measurements,
+        calls={name: one for name, one in measurements.calls.items() if name != "nb" or nb is not None},
         outage_ms=worst(sessions | datagrams),
         path_outage_ms=worst(datagrams),
         tcp_outage_ms=worst(sessions),
         write_outage_ms=_write_outage_ms(record),
         nb_outage_ms=None if nb is None else largest(nb, record.fault_ns, record.meta.ended_ns).ms,
-        return_outage_ms=worst(sessions | datagrams, "return_outage_ms") if came_back else None,
-        path_return_ms=worst(datagrams, "return_outage_ms") if came_back else None,
+        return_outage_ms=worst(sessions | datagrams, "return_outage_ms") if recovered else None,
+        path_return_ms=worst(datagrams, "return_outage_ms") if recovered else None,
         lost_ms=worst(datagrams, "lost_ms"),
-        lost_return_ms=worst(datagrams, "lost_return_ms") if came_back else None,
+        lost_return_ms=worst(datagrams, "lost_return_ms") if recovered else None,
     )
 
 
 def _broken_sessions(record: RunRecord, expect: Expect) -> list[str]:
-    """Return the sessions that ended although they were stated to survive."""
+    """Return a failure reason for each TCP connection that should have survived but broke."""
     if not expect.sessions_survive:
         return []
     sessions = [one for one in record.streams if one.kind in SESSIONS and one.name not in expect.breaking]
@@ -210,22 +217,22 @@ def _write_outage_ms(record: RunRecord) -> float | None:
     return None if gap is None else gap.ms
 
 
-def _over_limits(record: RunRecord, expect: Expect, figures: Measurements) -> list[str]:
+def _over_limits(record: RunRecord, expect: Expect, measurements: Measurements) -> list[str]:
     reasons = []
-    limits_ms = {name: stream_limit_ms(expect, name) for name in figures.streams}
-    limits_ms |= {name: expect.streams.get(name) for name in figures.calls}
-    for name, one in (*figures.streams.items(), *figures.calls.items()):
+    limits_ms = {name: stream_limit_ms(expect, name) for name in measurements.streams}
+    limits_ms |= {name: expect.streams.get(name) for name in measurements.calls}
+    for name, one in (*measurements.streams.items(), *measurements.calls.items()):
         limit_ms = limits_ms[name]
         worst_ms = max(one["outage_ms"], 0.0 if expect.return_outage_ms is not None else one["return_outage_ms"])
         if limit_ms is not None and worst_ms > limit_ms:
             reasons.append(f"{name}: an outage of {worst_ms:.0f} ms, the limit is {limit_ms:.0f} ms")
     pairs = (
-        ("writes", figures.write_outage_ms, expect.write_outage_ms),
-        ("return", figures.return_outage_ms, expect.return_outage_ms),
+        ("writes", measurements.write_outage_ms, expect.write_outage_ms),
+        ("return", measurements.return_outage_ms, expect.return_outage_ms),
     )
     for what, value_ms, limit_ms in pairs:
         if value_ms is not None and limit_ms is not None and value_ms > limit_ms:
             reasons.append(f"{what}: an outage of {value_ms:.0f} ms, the limit is {limit_ms:.0f} ms")
     if expect.must_return and record.meta.back_ns is None and not record.meta.baseline:
-        reasons.append("what was broken did not come back into service in time")
+        reasons.append("the cluster did not recover from the fault in time")
     return reasons

@@ -1,15 +1,15 @@
-"""Whether a run proves anything: what a busy machine did to it, and whether the fault hit what it was meant for.
+"""Decides whether a run is valid: the machine did not distort it, and the fault hit the intended target.
 
-- The load must have been there, and packets quick, before anything was broken.
-- The machine must not have stood still. A virtual machine is stopped by its own host now and then, for tens to hundreds
-  of milliseconds: as a whole, or one of its processors. Probes run in several places, as processes that come before all
-  others: when none of them *sent* anything, nothing ran. A single processor's loss is told by the kernel, as stolen
-  time. Only of labs: on a live cluster a drill has one probe, and its host may be what is slow.
-- That a fault took effect on its target is verified by its injector; that the target was the right one, and that
-  somebody took over, only the cluster's own words show.
-- What must hold must have been seen.
+- Before the fault, the load must have been running and packet delays must have been low.
+- The machine must not have stalled. A hypervisor occasionally pauses a virtual machine, or one of its CPUs, for tens to
+  hundreds of milliseconds. Probes run in several places at the highest priority, so if none of them *sent* anything,
+  nothing ran. The kernel reports the loss of a single CPU as steal time. This applies only to labs: a live drill has
+  one probe, and its host may itself be slow.
+- The injector verifies that the fault took effect. The recorded cluster state must show that the target was the right
+  one and that another host took over.
+- The record must contain evidence for every invariant.
 
-Pure, from the record alone.
+Pure functions of the record.
 """
 
 from __future__ import annotations
@@ -33,34 +33,34 @@ from ovenbird_lab.drill.record.record import (
 from ovenbird_lab.drill.record.unobserved import is_unobserved, unobserved_ms
 
 DELIVERY_FLOOR = 0.99
-"""Share of requests that must be answered before the fault."""
+"""Minimum fraction of requests that must get a reply before the fault."""
 IN_FLIGHT_MS = 150.0
-"""Requests of the last moment before the fault may be lost to it: they, or their answers, were on their way."""
+"""Requests sent this shortly before the fault may be lost to it, because they or their replies were in flight."""
 WRITE_FLOOR = 0.5
-"""Share of the wanted writes that must be acknowledged before the fault."""
+"""Minimum fraction of writes that must be acknowledged before the fault."""
 EFFECT_MS = 50.0
-"""A fault that makes nothing wait this much longer than the machine's noise was not felt."""
+"""A fault has a measurable impact only if it causes a gap this much longer than the noise."""
 WRITE_SPACINGS = 2
-"""A gap between writes that is not longer than this many of their usual spacings was not felt, either."""
+"""A write gap of at most this many normal write intervals is not a measurable impact either."""
 NOISE_MS = 250.0
-"""A machine that delays packets this long with nothing broken is too busy for figures."""
+"""A machine that delays packets this long without a fault is too busy for measurements."""
 MAX_STALL_MS = 25.0
-"""On a quiet machine no probe sent for 5 to 9 ms, seldom for 16, and once for 67."""
+"""On an idle machine, the longest time without any probe sending was 5 to 9 ms, rarely 16 ms, and once 67 ms."""
 STOLEN_MS = 30.0
-"""The kernel counts in steps of 10 ms: it may have been 20. What is shorter is everyday, and part of the figures."""
+"""The kernel counts in steps of 10 ms, so the real value may be 20 ms. Shorter steal times are normal and tolerated."""
 DEFAULT_SAMPLE_INTERVAL_MS = 500.0
-"""Between two looks, where a record of an earlier version does not tell: who looks gives way on a busy machine."""
+"""Sampling interval assumed for records of earlier versions. The sampler has low priority and can be this late."""
 STOLEN_SHARE = 0.5
-"""A processor's absence for less than this part of a gap is not what the gap comes from: the rest is the network's."""
+"""Steal time below this fraction of a gap is not considered the cause of the gap."""
 STREAM_SPACINGS = 3.0
-"""As many of the streams' own intervals are allowed, where these are greater."""
+"""The stall limit is raised to this many packet intervals if that is longer than `MAX_STALL_MS`."""
 CONTROLLER = "controller"
 PACKETS = DATAGRAMS | SESSIONS
-"""Kinds of stream that carry a workload's packets; reads of the API and commits in NB have figures of their own."""
+"""Stream kinds that carry workload packets. API reads and NB commits are measured separately."""
 
 
 def invalid_reasons(record: RunRecord, expect: Expect, outages: Mapping[str, Gap]) -> list[str]:
-    """Return why a run proves nothing; `outages`: of the streams that count."""
+    """Return the reasons why a run is invalid. `outages` has the largest gap of each counted stream."""
     reasons = [
         f"{window.fault} on {', '.join(window.targets)}: the injector could not verify its effect"
         for window in record.meta.windows
@@ -68,13 +68,13 @@ def invalid_reasons(record: RunRecord, expect: Expect, outages: Mapping[str, Gap
     ]
     reasons += [*inconsistencies(record), *_machine_stall(record), *_insufficient_load(record)]
     reasons += _missing_impact(record, expect, outages)
-    if not record.meta.baseline:  # of stock OVN nothing but packets is looked at
+    if not record.meta.baseline:  # for stock OVN, only packets are evaluated
         reasons += _missing_gateway_failover(record) if expect.moves else []
         reasons += _missing_leader_failover(record, expect.failovers)
-        reasons += [f"the record holds no evidence for {name}" for name in unproven(record, expect.invariants)]
+        reasons += [f"the record has no evidence for {name}" for name in unproven(record, expect.invariants)]
     reasons += unobserved_nb_outage(record, expect.streams["nb"]) if "nb" in expect.streams else []
     if EAST_WEST in expect.invariants and (dropped := lost_in_queues(record)):
-        reasons.append(f"{dropped}: this machine is too busy to tell what the fault cost")
+        reasons.append(f"{dropped}: this machine is too busy to measure the impact of the fault")
     return [
         *reasons,
         *_cpu_steal(record, decisive_gaps(record, [one for one in packet_streams(record) if one.name in outages])),
@@ -82,16 +82,16 @@ def invalid_reasons(record: RunRecord, expect: Expect, outages: Mapping[str, Gap
 
 
 def _insufficient_load(record: RunRecord) -> list[str]:
-    """Return what was wrong with the load, or the machine, before anything was broken."""
+    """Return the problems with the load or the machine before the fault."""
     reasons = []
     if (waited_ms := noise_ms(record)) > NOISE_MS:
-        reasons.append(f"packets waited up to {waited_ms:.0f} ms with nothing broken: this machine is too busy")
+        reasons.append(f"packets were delayed by up to {waited_ms:.0f} ms before the fault: this machine is too busy")
     for stream in record.streams:
         if stream.kind not in PACKETS:
             continue
         ratio = stream.delivered_ratio(record.meta.load_started_ns, record.fault_ns - int(IN_FLIGHT_MS * NS_PER_MS))
         if ratio < DELIVERY_FLOOR:
-            floor = f"the floor is {DELIVERY_FLOOR:.0%}"
+            floor = f"the minimum is {DELIVERY_FLOOR:.0%}"
             reasons.append(f"{stream.name}: {ratio:.1%} of requests were answered before the fault, {floor}")
     early = _writes_before_fault(record)
     if record.writes and _acked(early) < WRITE_FLOOR * max(1, len(early)):
@@ -100,20 +100,20 @@ def _insufficient_load(record: RunRecord) -> list[str]:
 
 
 def _missing_impact(record: RunRecord, expect: Expect, outages: Mapping[str, Gap]) -> list[str]:
-    """Return where a fault that should have been felt was not."""
+    """Return a reason if the fault did not have the impact that the drill expects."""
     worst_ms, quiet_ms = max((gap.ms for gap in outages.values()), default=0.0), noise_ms(record)
-    spared = {name for name, gap in outages.items() if gap.ms < quiet_ms + EFFECT_MS}
-    if expect.unaffected is not None and (safe := sorted(spared - expect.unaffected)):
-        return [f"the fault was not felt by {', '.join(safe)}"]
-    # A router that was seen to leave who was hit is proof enough: it may have left too soon for any stream to feel it.
+    unaffected = {name for name, gap in outages.items() if gap.ms < quiet_ms + EFFECT_MS}
+    if expect.unaffected is not None and (safe := sorted(unaffected - expect.unaffected)):
+        return [f"the fault did not affect {', '.join(safe)}"]
+    # An observed failover is sufficient evidence: it may have been too fast to show in any stream.
     seen = expect.moves and not record.meta.baseline
     if expect.effect is Effect.STREAMS and not seen and worst_ms < quiet_ms + EFFECT_MS:
-        noise = f"{quiet_ms:.0f} ms with nothing broken"
-        return [f"no stream waited longer than {worst_ms:.0f} ms, and {noise}: it was not felt"]
+        noise = f"the noise was {quiet_ms:.0f} ms"
+        return [f"the fault had no measurable impact: the largest gap was {worst_ms:.0f} ms and {noise}"]
     least_ms = EFFECT_MS + WRITE_SPACINGS * _spacing_ms(_writes_before_fault(record))
     write_ms = gap.ms if (gap := write_gap(record)) is not None else 0.0
     if expect.effect is Effect.WRITES and write_ms < least_ms:
-        return [f"no write waited longer than {write_ms:.0f} ms: the fault was not felt"]
+        return [f"the fault had no measurable impact: the largest write gap was {write_ms:.0f} ms"]
     return []
 
 
@@ -130,27 +130,27 @@ def _acked(writes: Sequence[Write]) -> int:
 
 
 def unobserved_nb_outage(record: RunRecord, limit_ms: float = 0.0) -> list[str]:
-    """Return why it is not known for how long NB took no writes, if that may have been longer than a limit."""
+    """Return a reason if the NB write outage was not observed and may have exceeded `limit_ms`."""
     nb = next((stream for stream in record.streams if stream.kind == "nb"), None)
     gap = largest(nb, record.fault_ns, record.meta.ended_ns) if nb is not None else None
     if gap is None or gap.ms <= limit_ms or not is_unobserved(record, "nb", gap):
         return []
     hidden_s, gap_s = unobserved_ms(record, "nb", gap) / 1000, gap.ms / 1000
-    return [f"how long NB took no writes is not known: nobody saw it for {hidden_s:.1f} of {gap_s:.1f} s"]
+    return [f"the NB write outage is unknown: NB could not be observed for {hidden_s:.1f} of {gap_s:.1f} s"]
 
 
 def noise_ms(record: RunRecord) -> float:
-    """Return the largest gap between packets with nothing broken."""
+    """Return the largest gap between packets before the fault."""
     return max((gap.ms for stream in packet_streams(record) for gap in before_fault(stream, record)), default=0.0)
 
 
 def packet_streams(record: RunRecord) -> list[Record]:
-    """Return the streams that carry a workload's packets."""
+    """Return the streams that carry workload packets."""
     return [stream for stream in record.streams if stream.kind in PACKETS]
 
 
 def _machine_stall(record: RunRecord) -> list[str]:
-    """Return the longest moment in which no probe of a lab sent anything, if it was too long to be by chance."""
+    """Return a reason if all probes of a lab stopped sending for too long at the same time."""
     streams = [stream for stream in record.streams if stream.kind in DATAGRAMS]
     begin_ns, end_ns = record.meta.load_started_ns, record.meta.ended_ns
     sent = sorted(at_ns for stream in streams for _, at_ns in stream.sent if begin_ns <= at_ns <= end_ns)
@@ -158,15 +158,15 @@ def _machine_stall(record: RunRecord) -> list[str]:
         return []
     limit_ms = max(MAX_STALL_MS, STREAM_SPACINGS * min(stream.interval_ms for stream in streams))
     times = Record(name="sent", interval_ms=0, sent=(), received=list(enumerate(sent)))
-    still = largest(times, sent[0], sent[-1])
-    if still.ms <= limit_ms:
+    stall = largest(times, sent[0], sent[-1])
+    if stall.ms <= limit_ms:
         return []
-    when = _relative_time(record, still.start_ns)
-    return [f"no probe in any place sent anything for {still.ms:.0f} ms, {when}: the machine stood still"]
+    when = _relative_time(record, stall.start_ns)
+    return [f"the machine stalled: no probe sent anything for {stall.ms:.0f} ms, {when}"]
 
 
 def _cpu_steal(record: RunRecord, decisive: Iterable[Gap]) -> list[str]:
-    """Return the first of the gaps that give a run its figures in which a processor was taken away for long."""
+    """Return a reason for the first measured gap that overlaps significant CPU steal time."""
     taken = [event for event in record.timeline if event.kind == PROCESSOR_STOLEN and event.data["ms"] >= STOLEN_MS]
     for gap in decisive:
         for event in taken:
@@ -183,38 +183,38 @@ def _relative_time(record: RunRecord, at_ns: int) -> str:
 
 
 def _missing_gateway_failover(record: RunRecord) -> list[str]:
-    """Return why the run shows no router that was moved away from who was hit."""
+    """Return a reason if the record shows no failover away from the targeted gateway."""
     claims = sorted((one for one in record.timeline if one.kind == GATEWAY_CLAIMED), key=lambda one: one.at_ns)
     before = {one.subject: str(one.data["chassis"]) for one in claims if one.at_ns < record.fault_ns}
     targets = {node for window in record.meta.windows for node in window.targets}
     hit = {port for port, chassis in before.items() if chassis in targets}
     if not hit:
-        carriers = ", ".join(sorted(set(before.values()))) or "nobody that was seen"
-        return [f"{', '.join(sorted(targets))} was hit while {carriers} carried the router"]
+        active_gateways = ", ".join(sorted(set(before.values()))) or "no observed gateway"
+        return [f"the fault hit {', '.join(sorted(targets))}, but the router was active on {active_gateways}"]
     later = [one for one in claims if one.at_ns >= record.fault_ns and one.subject in hit]
     if any(one.data["chassis"] not in ("", before[one.subject]) for one in later):
         return []
-    # SB may have been off, and so deaf to claims: then the outside saw who answered.
+    # SB may have been off and so recorded no claims. In that case the ARP replies show the failover.
     answers = [one for one in record.timeline if one.kind == ARP_ANSWERED and one.at_ns >= record.fault_ns]
     if any(one.data["node"] not in targets for one in answers):
         return []
-    return [f"{', '.join(sorted(hit))} never left {', '.join(sorted({before[port] for port in hit}))}"]
+    return [f"{', '.join(sorted(hit))} never failed over from {', '.join(sorted({before[port] for port in hit}))}"]
 
 
 def _missing_leader_failover(record: RunRecord, names: Sequence[str]) -> list[str]:
-    """Return who was not succeeded after the fault: the controller in a later epoch, a leader in a later term."""
+    """Return a reason for each role that did not fail over: no new controller epoch, or no new leader term."""
     return [
-        f"the {_role_label(name)} was not succeeded by another: the fault proves nothing"
+        f"the {_role_label(name)} did not fail over, so the run is inconclusive"
         for name in names
         if not _has_new_leader(record, name)
     ]
 
 
 def _has_new_leader(record: RunRecord, name: str) -> bool:
-    """Whether a later epoch or term began after the fault than any that was seen before it."""
-    reigns = [(at_ns, number) for at_ns, number in _leadership_terms(record, name) if number]
-    before = max((number for at_ns, number in reigns if at_ns < record.fault_ns), default=0)
-    return any(number > before for at_ns, number in reigns if at_ns >= record.fault_ns) and before > 0
+    """Return whether an epoch or term newer than any before the fault started after the fault."""
+    terms = [(at_ns, number) for at_ns, number in _leadership_terms(record, name) if number]
+    before = max((number for at_ns, number in terms if at_ns < record.fault_ns), default=0)
+    return any(number > before for at_ns, number in terms if at_ns >= record.fault_ns) and before > 0
 
 
 def _leadership_terms(record: RunRecord, name: str) -> list[tuple[int, int]]:
@@ -228,4 +228,4 @@ def _leadership_terms(record: RunRecord, name: str) -> list[tuple[int, int]]:
 
 
 def _role_label(name: str) -> str:
-    return "acting controller" if name == CONTROLLER else f"{name} leader"
+    return "active controller" if name == CONTROLLER else f"{name} leader"

@@ -1,4 +1,4 @@
-"""Safe drills on a live cluster: probes from workloads of this host, and faults that every cluster bears in daily work.
+"""Safe drills on a live cluster: probes from this host's workloads, and faults that are routine operations.
 
-This package must never declare, change or attach anything, nor break what a drill of it did not name beforehand.
+This package must not declare, change or attach anything, or cause any fault that the drill has not announced first.
 """

@@ -1,7 +1,7 @@
-"""The faults of live drills: each says first what it will do and why it must not, and leaves nothing to be healed.
+"""The faults of live drills. Each describes itself, has a preflight check, and leaves nothing to heal.
 
-They are what operators and package upgrades do anyway: a gateway is drained and given back, ovn-controller is ended in
-good order and started again by its agent. This module must never act where `refusal` has a reason.
+They are routine operations: draining and undraining a gateway, and a graceful restart of ovn-controller by its agent. A
+fault must not be injected if `refusal` returns a reason.
 """
 
 from __future__ import annotations
@@ -21,81 +21,81 @@ OVN_CONTROLLER = "ovn-controller"
 COMMAND_TIMEOUT_S = 10.0
 RESTART_TIMEOUT_S = 30.0
 MARGIN_S = 60.0
-"""Besides the hold-down, a router may take this long to come home."""
+"""Time allowed for a failback in addition to the hold-down."""
 LIMIT_S = 120.0
-"""The guard gives a gateway back after this time at the latest."""
+"""The guard process undrains the gateway after this time at the latest."""
 MANUAL = "manual"
 DEFAULT_DELAY_S = 60.0
 
 
 class LiveFault(Protocol):
-    """What the runner of live drills needs of a fault."""
+    """The interface that the live drill runner requires of a fault."""
 
     hold_s: float
 
     @property
     def target(self) -> str:
-        """Return whom it is done to."""
+        """The name of the affected host."""
 
     def describe(self) -> str:
-        """Return one line for people: what will be done, and to whom."""
+        """Return a one-line description of the fault and its target."""
 
     def refusal(self) -> str:
-        """Return why it must not be done now; "" if it may."""
+        """Return why the fault is unsafe now, or "" if it is safe."""
 
     def inject(self) -> None:
-        """Do it."""
+        """Inject the fault."""
 
     def took_effect(self) -> bool:
-        """Look once whether it has its effect."""
+        """Check once whether the fault has taken effect."""
 
     def heal(self) -> None:
-        """Take it back; doing so twice changes nothing."""
+        """Undo the fault. Idempotent."""
 
     def is_back(self) -> bool:
-        """Look once whether everything is as before."""
+        """Check once whether the original state is restored."""
 
     def return_timeout_s(self) -> float:
-        """Return how long it may take to be as before."""
+        """Return the time allowed for recovery."""
 
 
 @dataclass
 class Noop:
-    """`noop`."""
+    """The fault of the `noop` drill, which does nothing."""
 
     target: str
     hold_s: float = 5.0
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         return "nothing"
 
     def refusal(self) -> str:
-        """Nothing may always be done."""
+        """Return "": doing nothing is always safe."""
         return ""
 
     def inject(self) -> None:
         """Do nothing."""
 
     def took_effect(self) -> bool:
-        """Return that it did: there is no effect to wait for."""
+        """Return True: there is no effect to wait for."""
         return True
 
     def heal(self) -> None:
-        """There is nothing to take back."""
+        """Do nothing."""
 
     def is_back(self) -> bool:
-        """All is as before."""
+        """Return True: nothing has changed."""
         return True
 
     def return_timeout_s(self) -> float:
-        """At once."""
+        """Return a minimal timeout."""
         return 1.0
 
 
 @dataclass
 class ControllerRestart:
-    """An orderly end of this host's ovn-controller; its agent starts it again, and flows stay meanwhile."""
+    """A graceful exit of this host's ovn-controller. The agent restarts it, and the flows stay installed."""
 
     host: LiveHost
     hold_s: float = 0.0
@@ -107,30 +107,30 @@ class ControllerRestart:
         return self.host.name
 
     def describe(self) -> str:
-        """Return one line for people."""
-        return f"orderly restart of {OVN_CONTROLLER} on {self.host.name}"
+        """Return a one-line description of the fault."""
+        return f"graceful restart of {OVN_CONTROLLER} on {self.host.name}"
 
     def refusal(self) -> str:
-        """Say no when it does not run, or nobody would start it again."""
+        """Refuse if ovn-controller is not running, or if there is no agent to restart it."""
         self.victim = self.host.daemon(OVN_CONTROLLER)
         if self.victim is None:
-            return f"{OVN_CONTROLLER} does not run on this host"
-        return "" if self.host.agent() else "this host's agent does not run, and nobody else would start it again"
+            return f"{OVN_CONTROLLER} is not running on this host"
+        return "" if self.host.agent() else "this host's agent is not running, so ovn-controller would not be restarted"
 
     def inject(self) -> None:
-        """End it as a package upgrade does; `--restart` keeps its chassis and its flows."""
+        """Stop the daemon as a package upgrade does. `--restart` keeps its chassis and its flows."""
         assert self.victim is not None
         self._appctl("exit", "--restart")
 
     def took_effect(self) -> bool:
-        """Whether the process has gone."""
+        """Return whether the process has exited."""
         return self.victim is None or not self.victim.is_alive
 
     def heal(self) -> None:
-        """Leave it to the agent."""
+        """Do nothing: the agent restarts the daemon."""
 
     def is_back(self) -> bool:
-        """Whether another one runs and is connected to SB."""
+        """Return whether a new process is running and connected to SB."""
         found = self.host.daemon(OVN_CONTROLLER)
         if found is None or found == self.victim:
             return False
@@ -141,7 +141,7 @@ class ControllerRestart:
             self.victim = before
 
     def return_timeout_s(self) -> float:
-        """Return far more than the second or two that a restart takes."""
+        """Return a generous timeout; a restart takes one or two seconds."""
         return RESTART_TIMEOUT_S
 
     def _appctl(self, *command: str) -> str:
@@ -154,46 +154,48 @@ class ControllerRestart:
 
 @dataclass
 class GatewayDrain:
-    """A gateway is drained through the API, and given back."""
+    """Drains a gateway through the API and undrains it afterwards."""
 
     host: LiveHost
     api: Api
     target: str = ""
-    """The gateway; "": the only one that carries routers."""
+    """The gateway to drain. If empty, the only gateway with active routers is used."""
     hold_s: float = 5.0
     active_routers: list[str] = field(default_factory=list)
     _guard: subprocess.Popen[bytes] | None = None
 
     def describe(self) -> str:
-        """Return one line for people."""
-        return f"drain of gateway {self.target}, which carries {', '.join(self.active_routers) or 'nothing'}"
+        """Return a one-line description of the fault."""
+        return f"drain of gateway {self.target} (active routers: {', '.join(self.active_routers) or 'none'})"
 
     def refusal(self) -> str:
-        """Say no when a router would not come home by itself, or Ovenbird would not drain the gateway."""
-        told = self._get_gateways()
+        """Refuse if a router would not fail back automatically, or if the API would reject the drain."""
+        response = self._get_gateways()
         if not self.target:
-            busy = [one["name"] for one in told["gateways"] if one["carries"]]
+            busy = [one["name"] for one in response["gateways"] if one["carries"]]
             if len(busy) != 1:
-                return f"which gateway? These carry routers: {', '.join(busy) or 'none'}. Say --gateway NAME"
+                return (
+                    f"select a gateway with --gateway NAME; gateways with active routers: {', '.join(busy) or 'none'}"
+                )
             self.target = busy[0]
-        gateway = next((one for one in told["gateways"] if one["name"] == self.target), None)
+        gateway = next((one for one in response["gateways"] if one["name"] == self.target), None)
         if gateway is None:
             return f"there is no gateway {self.target}"
         self.active_routers = list(gateway["carries"])
-        return self._blocker(gateway, [one for one in told["routers"] if one["name"] in self.active_routers])
+        return self._blocker(gateway, [one for one in response["routers"] if one["name"] in self.active_routers])
 
     def inject(self) -> None:
-        """Drain it, with a guard that gives it back whatever becomes of us."""
+        """Drain the gateway, after starting a guard process that undrains it even if this process dies."""
         self._guard = guard.start(self.host.sockets, LIMIT_S)
         guard.record_drain(self.target)
         self.api.post("/v1/gateways/drain", {"node": self.target})
 
     def took_effect(self) -> bool:
-        """Whether it carries nothing."""
+        """Return whether no router is active on the gateway."""
         return not any(one["carries"] for one in self._get_gateways()["gateways"] if one["name"] == self.target)
 
     def heal(self) -> None:
-        """Give it back, and let the guard go."""
+        """Undrain the gateway and stop the guard process."""
         guard.undrain_recorded(self.host.sockets)
         if self._guard is not None and self._guard.stdin is not None:
             self._guard.stdin.close()
@@ -201,25 +203,29 @@ class GatewayDrain:
             self._guard = None
 
     def is_back(self) -> bool:
-        """Whether it carries again what it carried."""
+        """Return whether all of the gateway's routers have failed back."""
         carries = {
             name for one in self._get_gateways()["gateways"] if one["name"] == self.target for name in one["carries"]
         }
         return set(self.active_routers) <= carries
 
     def return_timeout_s(self) -> float:
-        """Return the longest hold-down of its routers, and a margin."""
+        """Return the longest hold-down of the gateway's routers, plus a margin."""
         return MARGIN_S + max((self._delay_s(name) for name in self.active_routers), default=0.0)
 
     def _blocker(self, gateway: dict[str, Any], routers: list[dict[str, Any]]) -> str:
         if gateway["drained"]:
-            return f"{self.target} is drained already, and not by this drill"
+            return f"{self.target} is already drained, and not by this drill"
         if not routers:
-            return f"{self.target} carries no router: nothing would be seen of its drain"
+            return f"no router is active on {self.target}, so draining it would have no effect"
         for router in routers:
             if router["home"] != self.target or router["failback"] == MANUAL:
-                why = "its failback is manual" if router["failback"] == MANUAL else f"its home is {router['home']}"
-                return f"router {router['name']} would not come back to {self.target} by itself: {why}"
+                why = (
+                    "its failback is manual"
+                    if router["failback"] == MANUAL
+                    else f"its preferred gateway is {router['home']}"
+                )
+                return f"router {router['name']} would not fail back to {self.target} automatically: {why}"
         try:
             self.api.post("/v1/gateways/drain", {"node": self.target, "dry_run": True})
         except Refused as error:
@@ -235,7 +241,7 @@ class GatewayDrain:
 
 
 def wait_for(what: Any, timeout_s: float, every_s: float = 0.1) -> bool:
-    """Return whether `what()` came true in time."""
+    """Poll `what()` and return whether it became true within the timeout."""
     deadline_s = time.monotonic() + timeout_s
     while not what():
         if time.monotonic() > deadline_s:

@@ -1,8 +1,8 @@
-"""Gives a drained gateway back when the drill that drained it has ended, died or taken too long.
+"""Undrains a gateway when the drill that drained it finishes, dies or times out.
 
-A process of its own that outlives Ctrl-C and `kill -9` of its runner: it waits for the end of its stdin, which the
-runner holds, and has a limit. What it could not give back stays in the record on disk, for the next run or
-`ovenbird drill heal --live`. This module must never drain anything.
+The guard is a separate process that survives Ctrl-C and `kill -9` of the runner. It waits, with a time limit, for the
+runner to close its stdin. A gateway that it cannot undrain stays recorded on disk for the next run or for `ovenbird
+drill heal --live`. This module must not drain anything.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ RETRY_S = 3.0
 
 
 def record_drain(gateway: str, record: Path = RECORD) -> None:
-    """Note that a gateway is about to be drained; called before it is."""
+    """Record a gateway on disk before it is drained."""
     write(record, json.dumps({"drained": sorted({*recorded_drains(record), gateway})}) + "\n")
 
 
 def recorded_drains(record: Path = RECORD) -> list[str]:
-    """Return the gateways that drills drained and did not give back."""
+    """Return the gateways that drills have drained and not yet undrained."""
     try:
         return [str(name) for name in json.loads(record.read_text(encoding="utf-8"))["drained"]]
     except (OSError, ValueError, KeyError, TypeError):
@@ -40,7 +40,7 @@ def recorded_drains(record: Path = RECORD) -> list[str]:
 
 
 def undrain_recorded(sockets: Sequence[Path], record: Path = RECORD) -> list[str]:
-    """Undrain what is on record, and forget it; return what was. Raises what the API raises: it stays on record."""
+    """Undrain the recorded gateways, delete the record, and return their names. An API error keeps the record."""
     names = recorded_drains(record)
     for name in names:
         Client(sockets).post("/v1/gateways/undrain", {"node": name})
@@ -49,9 +49,9 @@ def undrain_recorded(sockets: Sequence[Path], record: Path = RECORD) -> list[str
 
 
 def start(sockets: Sequence[Path], limit_s: float) -> subprocess.Popen[bytes]:
-    """Start the guard; closing its stdin makes it give back what is on record, and end.
+    """Start the guard process. When its stdin closes, it undrains the recorded gateways and exits.
 
-    Python would take modules from the folder in which the drill was started (-P), where others may write.
+    `-P` stops Python from importing modules from the drill's working directory, which other users may be able to write.
     """
     words = [sys.executable, "-P", "-m", __name__, str(limit_s), *(str(path.absolute()) for path in sockets)]
     return subprocess.Popen(
@@ -65,7 +65,7 @@ def start(sockets: Sequence[Path], limit_s: float) -> subprocess.Popen[bytes]:
 
 
 def main(limit_s: float, sockets: Sequence[Path]) -> None:
-    """Wait for the runner's end or the limit, then give back, trying again while nobody answers."""
+    """Wait for the runner to exit or the limit to expire, then undrain, retrying while the API is unavailable."""
     select.select([sys.stdin], [], [], limit_s)
     for _ in range(TRIES):
         with contextlib.suppress(OvenbirdError):

@@ -1,7 +1,7 @@
-"""The host that a live drill runs on: its workloads' network namespaces, its daemons' pid files and logs.
+"""The host of a live drill: its workloads' network namespaces, and its daemons' pid files and logs.
 
-It has the few words of a lab's node that load and log watch need, so that both measure in the same way here and there.
-This module must never signal anything, nor change a file.
+It implements the part of the lab node interface that the load and the log watcher use, so that lab and live drills
+measure in the same way. This module must not signal a process or change a file.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class LocalWorkload:
     name: str
 
     def popen(self, argv: Sequence[str], **options: Any) -> subprocess.Popen[Any]:
-        """Start a command in it; options as `subprocess.Popen`."""
+        """Start a command in the namespace. `options` are passed to `subprocess.Popen`."""
         namespace = f"--net={NAMESPACES / self.name}"
         return subprocess.Popen(["nsenter", namespace, "--", *argv], **{"cwd": "/", **options})
 
@@ -41,16 +41,16 @@ class LiveHost:
 
     @property
     def name(self) -> str:
-        """Its name in the cluster."""
+        """The host's name in the cluster."""
         return node_name(self.layout)
 
     @property
     def nodes(self) -> Mapping[str, LiveHost]:
-        """All nodes that can be looked into from here: this one."""
+        """The nodes that can be inspected from here, which is only this host."""
         return {self.name: self}
 
     def node(self, _name: str) -> LiveHost:
-        """Return the node that a stream begins on: always this one."""
+        """Return the source node of a stream, which is always this host."""
         return self
 
     def central_sockets(self) -> list[Path]:
@@ -58,13 +58,13 @@ class LiveHost:
         return list(self.sockets)
 
     def workload(self, name: str) -> LocalWorkload:
-        """Return a workload; raises `UserError` when it has no network namespace here."""
+        """Return a workload. Raises `UserError` if it has no network namespace on this host."""
         if Path(name).name != name or not (NAMESPACES / name).exists():
             here = sorted(path.name for path in NAMESPACES.iterdir()) if NAMESPACES.is_dir() else []
             raise UserError(
-                f"no workload {name} has a network namespace on this host",
+                f"workload {name} has no network namespace on this host",
                 subject=name,
-                hint=f"here are: {', '.join(here) or 'none'}; `host` sends from the host itself",
+                hint=f"available workloads: {', '.join(here) or 'none'}; use `host` to send from the host itself",
             )
         return LocalWorkload(name)
 
@@ -78,9 +78,9 @@ class LiveHost:
         return {path.stem: path for directory in directories for path in sorted(directory.glob("*.log"))}
 
     def agent(self) -> Process | None:
-        """Return this host's agent, None if it does not run."""
+        """Return this host's agent process, or None if it is not running."""
         return lock_owner(self.layout.agent_pidfile)
 
     def daemon(self, name: str) -> Process | None:
-        """Return one of OVN's daemons on this host by its locked pid file, None if it does not run."""
+        """Return the OVN daemon that holds the lock on its pid file, or None if it is not running."""
         return lock_owner(self.layout.ovn_run / f"{name}.pid")

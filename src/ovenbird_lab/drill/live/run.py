@@ -1,7 +1,7 @@
-"""Runs one safe drill on the cluster that this host belongs to, and returns its record.
+"""Runs one safe drill on this host's cluster and returns its record.
 
-Before anything is done, the cluster must call itself healthy, every stream must be answered, and the fault must have no
-reason against it. Nothing is declared or attached. This module must never judge.
+Before the fault is injected, the cluster must report healthy, every stream must get replies, and the fault's preflight
+check must pass. Nothing is declared or attached. This module only records; it does not evaluate.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ Progress = Callable[[str], None]
 
 
 def make_fault(drill: Drill, host: LiveHost, api: Api, gateway: str) -> LiveFault:
-    """Return the fault of a drill on a live cluster; raises `Refused` for a drill that is not safe there."""
+    """Return the live fault of a drill. Raises `Refused` if the drill is not safe on a live cluster."""
     if drill.is_safe_live:
         if drill.name == "noop":
             return Noop(host.name)
@@ -56,16 +56,16 @@ def make_fault(drill: Drill, host: LiveHost, api: Api, gateway: str) -> LiveFaul
         if drill.name == "gateway-drain":
             return GatewayDrain(host, api, gateway)
     raise Refused(
-        f"{drill.name} is not for a live cluster: {drill.what}",
+        f"{drill.name} is not safe on a live cluster: {drill.what}",
         code="not_safe_live",
         subject=drill.name,
-        hint="`ovenbird drill list` shows which drills are safe there; all run on a lab: `ovenbird lab up`",
+        hint="`ovenbird drill list` shows which drills are safe; run the others on a lab (`ovenbird lab up`)",
     )
 
 
 @dataclass(slots=True)
 class _Watch:
-    """What is seen of the cluster from here while the drill runs."""
+    """Records gateway changes and this host's error logs during the drill."""
 
     host: LiveHost
     api: Api
@@ -89,7 +89,7 @@ class _Watch:
                 name, active = str(router["name"]), str(router["active"] or "")
                 if self._active.get(name) != active:
                     self._active[name] = active
-                    what = f"{active} carries {name}" if active else f"nobody carries {name}"
+                    what = f"{name} is active on {active}" if active else f"{name} has no active gateway"
                     self.events.append(_event(GATEWAY_CLAIMED, name, what, chassis=active))
 
 
@@ -103,19 +103,19 @@ async def run(
     seed: int,
     progress: Progress,
 ) -> RunRecord:
-    """Run a drill once. Raises `Refused` with the reason when it must not be run now."""
+    """Run a drill once. Raises `Refused` if it is not safe to run now."""
     fault = make_fault(drill, host, api, gateway)
     await asyncio.to_thread(_preflight, api, fault)
-    progress(f"this will be done: {fault.describe()}")
-    chance, started_ns = random.Random(seed), time.time_ns()
+    progress(f"planned fault: {fault.describe()}")
+    rng, started_ns = random.Random(seed), time.time_ns()
     watch = _Watch(host, api)
     watching = asyncio.create_task(watch.run())
     try:
         with Load(host, streams, responds=False, is_first=False) as load:
             await asyncio.to_thread(_await_replies, load, drill)
             load_started_ns = time.time_ns()
-            _record_event(watch, progress, LOAD_STARTED, "load", "all streams flow")
-            await asyncio.sleep(WARM_UP_S + chance.uniform(0, 1))
+            _record_event(watch, progress, LOAD_STARTED, "load", "all streams are flowing")
+            await asyncio.sleep(WARM_UP_S + rng.uniform(0, 1))
             async with status_sampled(load, api, watch.events):
                 window, back_ns = await _run_fault(fault, watch, progress)
                 await asyncio.sleep(drill.settle_s)
@@ -144,24 +144,24 @@ async def run(
 
 
 def _await_replies(load: Load, drill: Drill) -> None:
-    """Raise `Refused` for streams that nobody answers."""
+    """Raise `Refused` if any stream gets no reply."""
     if silent := load.wait_flowing(timeout_s=FLOW_TIMEOUT_S):
         raise Refused(
-            f"no answer on {', '.join(silent)}: what is broken before cannot be measured",
+            f"no reply on {', '.join(silent)}: a stream that is down before the fault cannot be measured",
             code="silent_streams",
             subject=drill.name,
-            hint="name others: --stream WORKLOAD=ADDRESS",
+            hint="choose other streams with --stream WORKLOAD=ADDRESS",
         )
 
 
 def _preflight(api: Api, fault: LiveFault) -> None:
-    """Raise `Refused` unless nothing speaks against the fault and all is well."""
+    """Raise `Refused` unless the fault is safe and the cluster is healthy."""
     if reason := fault.refusal():
-        raise Refused(f"this drill must not be run now: {reason}", code="unsafe_now", subject=fault.target)
+        raise Refused(f"this drill is not safe to run now: {reason}", code="unsafe_now", subject=fault.target)
     status = api.get("/v1/status")
     if status["verdict"] != "healthy":
         raise Refused(
-            f"the cluster is {status['verdict']}: a drill would add to that and prove nothing",
+            f"the cluster is {status['verdict']}: a drill would add risk and give no valid result",
             code="not_healthy",
             evidence="; ".join(str(reason["message"]) for reason in status.get("reasons", ())[:5]),
             hint="`ovenbird status` shows what is wrong",
@@ -169,7 +169,7 @@ def _preflight(api: Api, fault: LiveFault) -> None:
 
 
 async def _run_fault(fault: LiveFault, watch: _Watch, progress: Progress) -> tuple[Window, int | None]:
-    """Inject, verify, hold, heal, and wait until all is as before; whatever happens, it is healed."""
+    """Inject, verify, hold and heal the fault, then wait for recovery. The fault is healed even on an error."""
     what, at_ns = fault.describe(), time.time_ns()
     try:
         await asyncio.to_thread(fault.inject)
@@ -183,7 +183,7 @@ async def _run_fault(fault: LiveFault, watch: _Watch, progress: Progress) -> tup
     window = Window(fault=what, targets=[fault.target], injected_ns=at_ns, healed_ns=time.time_ns(), verified=verified)
     _record_event(watch, progress, FAULT_HEALED, fault.target, f"healed: {what}")
     timeout_s = await asyncio.to_thread(fault.return_timeout_s)
-    progress(f"waiting until all is as before, at most {timeout_s:.0f} s")
+    progress(f"waiting up to {timeout_s:.0f} s for recovery")
     back = await asyncio.to_thread(wait_for, fault.is_back, timeout_s)
     return window, time.time_ns() if back else None
 
@@ -198,11 +198,11 @@ def _event(kind: str, subject: str, what: str, **data: Any) -> Event:
 
 
 def _final_state(api: Api) -> Final:
-    """Ask what can be asked of a whole cluster through the API alone."""
+    """Collect the parts of the final cluster state that are available through the API."""
     final = Final()
     with contextlib.suppress(OvenbirdError):
-        told = api.post("/v1/wait", {"revision": None, "timeout_s": REALISE_S}, timeout_s=REALISE_S + 5)
-        final = replace(final, realised=str(told["state"]))
+        response = api.post("/v1/wait", {"revision": None, "timeout_s": REALISE_S}, timeout_s=REALISE_S + 5)
+        final = replace(final, realised=str(response["state"]))
     with contextlib.suppress(OvenbirdError):
         final = replace(final, plan_changes=int(api.get("/v1/audit", timeout_s=AUDIT_S)["steps"]))
     return final

@@ -1,7 +1,7 @@
-"""Which packets a live drill sends: those that the operator names, else pings of what this host's workloads can reach.
+"""Selects the streams of a live drill: those given by the operator, or pings from this host's workloads.
 
-Only echo requests: nothing has to listen anywhere, and a workload's own programs are left alone. This module must never
-send anything itself.
+Only ICMP echo requests are used, so no listener is needed and the workloads' applications are not affected. This module
+does not send packets itself.
 """
 
 from __future__ import annotations
@@ -15,24 +15,26 @@ from ovenbird_lab.drill.load.load import Stream
 from ovenbird_lab.drill.load.testbed import Api
 
 HOST = "host"
-"""Instead of a workload's name: the host itself."""
+"""The workload name that stands for the host itself."""
 MAX_WORKLOADS = 4
 
 
 def parse(text: str, node: str) -> Stream:
-    """Return the stream of `WORKLOAD=ADDRESS`; raises `UserError`."""
+    """Parse `WORKLOAD=ADDRESS` into a stream. Raises `UserError`."""
     workload, _, target = text.partition("=")
     try:
         address = str(IPv4Address(target))
     except AddressValueError:
         workload = ""
     if not workload:
-        raise UserError(f'stream "{text}" is not of the form WORKLOAD=ADDRESS', hint="e.g. --stream vm1=172.16.0.254")
+        raise UserError(
+            f'stream "{text}" is not of the form WORKLOAD=ADDRESS', hint="for example: --stream vm1=172.16.0.254"
+        )
     return _stream(f"{workload}-{address}", node, workload, address)
 
 
 def discover(api: Api, node: str) -> list[Stream]:
-    """Return pings among workloads, and to the next hop of their external network. Raises `Refused` without any."""
+    """Return ping streams between workloads and to their external next hop. Raises `Refused` if there are none."""
     attached = [one for one in api.get("/v1/attachments")["attachments"] if _is_attached(one)]
     ports = {one["name"]: one for one in _objects(api, "Port")}
     addresses = {
@@ -53,10 +55,12 @@ def discover(api: Api, node: str) -> list[Stream]:
     ]
     if not streams:
         raise Refused(
-            f"no workload with a network namespace of its own is attached on {node}: there is nothing to measure with",
+            f"there is nothing to measure: no workload with its own network namespace is attached on {node}",
             code="no_streams",
             subject=node,
-            hint="name what may be pinged: --stream WORKLOAD=ADDRESS, or --stream host=ADDRESS from the host itself",
+            hint=(
+                "specify a target with --stream WORKLOAD=ADDRESS, or --stream host=ADDRESS to ping from the host itself"
+            ),
         )
     return streams
 
@@ -71,15 +75,19 @@ def _workload_streams(
 
 
 def _peer(workload: str, attached: Sequence[Mapping[str, Any]], ports: Mapping[str, Any]) -> str | None:
-    """Return another attached workload of the same network, on another host if there is one."""
-    home = {one["port"]: one["node"] for one in attached}
+    """Return another attached workload on the same network, preferably on another host."""
+    node_of_port = {one["port"]: one["node"] for one in attached}
     network = ports[workload]["spec"]["network"]
-    others = [name for name in home if name != workload and name in ports and ports[name]["spec"]["network"] == network]
-    return min(others, key=lambda name: (home[name] == home[workload], name), default=None)
+    others = [
+        name
+        for name in node_of_port
+        if name != workload and name in ports and ports[name]["spec"]["network"] == network
+    ]
+    return min(others, key=lambda name: (node_of_port[name] == node_of_port[workload], name), default=None)
 
 
 def _next_hops(api: Api, ports: Mapping[str, Any]) -> dict[str, str]:
-    """Return the next hop of each port's router, where there is one."""
+    """Return the next hop of each port's router, for the ports that have one."""
     networks = {one["name"]: one["spec"] for one in _objects(api, "Network")}
     routers = {one["name"]: one["spec"] for one in _objects(api, "Router")}
     external = {one["name"]: one["spec"] for one in _objects(api, "ExternalNetwork")}

@@ -1,1 +1,1 @@
-"""The traffic and the writes under which things are broken."""
+"""The traffic and API writes that run during a drill."""

@@ -1,7 +1,7 @@
-"""Starts a drill's load so that the machine has time left for the cluster under it.
+"""Starts a drill's load at a packet rate that leaves enough CPU time for the cluster.
 
-A lab's hosts share one machine. Where that is small or slow, dense packets alone take all of it: databases and agents
-stand still then, and the drill measures the machine.
+All hosts of a lab share one machine. On a small or slow machine, a high packet rate can use all CPU time. The databases
+and agents then stall, and the drill measures the machine instead of the cluster.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from pathlib import Path
 from ovenbird_lab.drill.load.load import Load
 
 SLOWEST_MS = 40.0
-"""Between two packets of a stream: with fewer a gap says too little."""
+"""Maximum packet interval of a stream. With fewer packets, gaps are too imprecise."""
 MIN_IDLE = 0.3
-"""What the fault sets off needs time, too, and a virtual machine that takes all it may is stopped by its host."""
+"""Minimum idle fraction. The failover needs CPU time too, and hypervisors throttle a fully loaded virtual machine."""
 SAMPLE_S = 1.0
 FLOW_TIMEOUT_S = 30.0
 
@@ -25,9 +25,9 @@ FLOW_TIMEOUT_S = 30.0
 def start_load(
     stack: contextlib.ExitStack, make: Callable[[float], Load], spacing_ms: float, progress: Callable[[str], None]
 ) -> tuple[Load, tuple[str, ...]]:
-    """Return the load, which flows by now and ends with `stack`, and its streams that had no answer in time.
+    """Start the load and return it, together with the streams that got no reply in time. `stack` stops the load.
 
-    It starts anew with half as many packets for as long as it leaves the machine no time.
+    While the machine has too little idle time, the load is restarted at half the packet rate.
     """
     while True:
         with contextlib.ExitStack() as own:
@@ -37,11 +37,11 @@ def start_load(
                 stack.push(own.pop_all())
                 return load, silent
         spacing_ms *= 2
-        progress(f"the load takes all of this machine: now a packet every {spacing_ms:g} ms")
+        progress(f"the load saturates this machine; reducing it to one packet every {spacing_ms:g} ms")
 
 
 def idle_share(during_s: float) -> float:
-    """Return which part of its time the machine had nothing to do (proc(5), /proc/stat)."""
+    """Return the fraction of time that the machine's CPUs were idle (proc(5), /proc/stat)."""
     began_s, before_s = time.monotonic(), _idle_s()
     time.sleep(during_s)
     return (_idle_s() - before_s) / ((time.monotonic() - began_s) * (os.cpu_count() or 1))

@@ -1,9 +1,8 @@
-"""The load of a drill: streams among workloads of a lab and the outside, and writes and reads through the API.
+"""The load of a drill: packet streams between workloads and the upstream host, and API writes and reads.
 
-One probe process per place (a workload's network namespace, or the outside host) serves all of its streams and answers
-those of others. A probe that dies with its node is started again when the node is back, so that the outage is measured
-to its end. The load must end whatever happens to the drill: a runner that dies closes every stdin, and every probe
-ends by itself.
+Each place (a workload's network namespace, or the upstream host) has one probe process, which sends its own streams and
+replies to those of other places. A probe that dies with its node is restarted when the node is back, so that the whole
+outage is measured. The load always stops: if the runner dies, the probes' stdin closes and they exit.
 """
 
 from __future__ import annotations
@@ -32,11 +31,11 @@ from ovenbird_lab.drill.record.record import Write
 STOP_TIMEOUT_S = 10.0
 MAX_DURATION_S = 600.0
 SPACING_MS = 5.0
-"""Between two packets of a stream."""
+"""Packet interval of a stream."""
 POLL_S = 0.25
-"""How often probes are looked after."""
+"""How often the probes are checked."""
 GENERATION = 10_000_000
-"""A probe that was started again counts its packets from the next multiple of this."""
+"""A restarted probe numbers its packets from the next multiple of this value."""
 
 
 class Place(NamedTuple):
@@ -44,36 +43,36 @@ class Place(NamedTuple):
 
     node: str
     workload: str = ""
-    """"" for the node itself."""
+    """Empty for the node itself."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stream:
-    """One stream of packets to be measured."""
+    """One packet stream to measure."""
 
     name: str
     node: str
-    """Node of the lab that the probe runs on."""
+    """The lab node that the probe runs on."""
     workload: str
-    """Workload on that node; "" for the node itself."""
+    """The workload on that node, or "" for the node itself."""
     target: str
-    """Address."""
+    """The destination address."""
     kind: str = "icmp"
-    """icmp, udp, tcp (one long connection, echoed) or pull (one long download from the target)."""
+    """icmp, udp, tcp (one long-lived echo connection) or pull (one long download from the target)."""
     peer: Place | None = None
-    """Where the target is, if a responder is needed there (udp, tcp, pull)."""
+    """The place of the target, if it needs a responder (udp, tcp, pull)."""
     is_forbidden: bool = False
-    """Whether security groups must let nothing of it pass."""
+    """Whether security groups must drop all of its packets."""
 
     @property
     def place(self) -> Place:
-        """Where the sender is."""
+        """The place of the sender."""
         return Place(self.node, self.workload)
 
 
 @dataclass(slots=True)
 class _Probe:
-    """The probe of one place, and what its processes have written so far."""
+    """The probe of one place, and the output of its processes."""
 
     place: Place
     streams: tuple[Stream, ...]
@@ -82,32 +81,32 @@ class _Probe:
     generation: int = -1
     failures: list[str] = field(default_factory=list)
     scanned: int = 0
-    """Bytes of its output that `longest_silence_s` has read."""
+    """Bytes of output that `longest_silence_s` has already read."""
 
 
 class Launcher(Protocol):
-    """Where a probe is started."""
+    """A node or workload in which a probe can be started."""
 
     def popen(self, argv: Sequence[str], **options: Any) -> subprocess.Popen[Any]:
-        """Start a command; options as `subprocess.Popen`."""
+        """Start a command. `options` are passed to `subprocess.Popen`."""
 
 
 class ProbeHosts(Protocol):
-    """Where streams begin and end: a lab, or the host that a live drill runs on."""
+    """The hosts that probes run on: a lab, or the host of a live drill."""
 
     @property
     def nodes(self) -> Mapping[str, Any]:
         """Hosts by name."""
 
     def node(self, name: str) -> Any:
-        """Return one host: it `Starts`, and so does its `workload(name)`."""
+        """Return one host. The host and each of its `workload(name)` results is a `Launcher`."""
 
     def central_sockets(self) -> Sequence[Path]:
-        """Return the API sockets that can be reached now."""
+        """Return the API sockets that are currently reachable."""
 
 
 class Load:
-    """All load of one run."""
+    """The complete load of one run."""
 
     def __init__(
         self,
@@ -120,10 +119,11 @@ class Load:
         responds: bool = True,
         is_first: bool = True,
     ) -> None:
-        """`writes_per_s` needs a prepared testbed. `reads_per_s`: as many as writes by default.
+        """Prepare the load without starting it.
 
-        `responds`: whether every place also answers UDP and TCP of others, on ports that must be free there.
-        `is_first`: whether probes come before everything else; on a live host nothing may come before its daemons.
+        `writes_per_s` requires a prepared testbed, and `reads_per_s` defaults to the same rate. With `responds`, every
+        place also answers UDP and TCP, on ports that must be free there. With `is_first`, the probes get real-time
+        priority; on a live host they must not take precedence over the daemons.
         """
         self.responds, self.is_first = responds, is_first
         self.lab = lab
@@ -141,7 +141,7 @@ class Load:
         self._supervisor = threading.Thread(target=self._supervise, name="drill load", daemon=True)
 
     def __enter__(self) -> Load:
-        """Start everything."""
+        """Start the probes, the writer and the reader."""
         for one in self._probes:
             self._start(one)
         self._supervisor.start()
@@ -153,7 +153,7 @@ class Load:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Stop what still runs."""
+        """Stop everything that is still running."""
         self._stop_background()
         for one in self._probes:
             if one.process is not None:
@@ -165,11 +165,11 @@ class Load:
         self._directory.cleanup()
 
     def pids(self) -> dict[Place, int]:
-        """Return the process, and process group, of each place's probe as it is now."""
+        """Return the current pid, which is also the process group id, of each place's probe."""
         return {one.place: one.process.pid for one in self._probes if one.process is not None}
 
     def wait_flowing(self, *, timeout_s: float) -> tuple[str, ...]:
-        """Wait until every stream that may has had its first answer; return those that had none in time."""
+        """Wait until every allowed stream has had a reply, and return the streams that timed out."""
         deadline_s = time.monotonic() + timeout_s
         while True:
             flowing = {line["flowing"] for one in self._probes for line in self._lines(one) if "flowing" in line}
@@ -180,12 +180,12 @@ class Load:
             time.sleep(POLL_S)
 
     def received(self, name: str) -> list[tuple[int, int]]:
-        """Return what a stream has received so far: number and time of each packet; a second late at most."""
+        """Return the sequence number and time of each packet that a stream has received, with up to 1 s of delay."""
         parts = [line for one in self._probes for line in self._lines(one) if line.get("name") == name]
         return [(seq, at) for part in parts for seq, at in part["received"]]
 
     def longest_silence_s(self) -> float:
-        """Return how long the most silent stream has had no answer, up to a second too much; denied ones excluded."""
+        """Return the longest current time without a reply in any allowed stream, overestimated by up to 1 s."""
         for one in self._probes:
             with one.output.open("rb") as output:
                 output.seek(one.scanned)
@@ -198,7 +198,7 @@ class Load:
         return (now_ns - min(self._answered_ns.values(), default=now_ns)) / 1e9
 
     def stop(self) -> tuple[list[Record], list[Write]]:
-        """End everything and return what was recorded; raises `Timeout` for a probe that left no record."""
+        """Stop the load and return the records. Raises `Timeout` for a probe that left no record."""
         self._stop_background()
         self._ended_ns = time.time_ns()
         for one in self._probes:
@@ -210,7 +210,7 @@ class Load:
                 if one.process is not None:
                     one.process.wait(timeout=STOP_TIMEOUT_S)
             except subprocess.TimeoutExpired:
-                raise Timeout(f"the probe in {one.place} does not stop", subject=str(one.place)) from None
+                raise Timeout(f"the probe in {one.place} did not stop", subject=str(one.place)) from None
         records = [record for one in self._probes for record in self._records(one)]
         order = [stream.name for stream in self.streams]
         records.sort(key=lambda record: order.index(record.name))
@@ -246,7 +246,7 @@ class Load:
             one.process = start.popen(argv, stdin=subprocess.PIPE, stdout=output, stderr=errors, start_new_session=True)
 
     def _supervise(self) -> None:
-        """Start again what has died with its node or workload."""
+        """Restart probes that died with their node or workload."""
         while not self._stopping.wait(POLL_S):
             for one in self._probes:
                 if one.process is not None and one.process.poll() is None:
@@ -273,11 +273,11 @@ class Load:
                 f"the probe of {stream.name} left no record", subject=stream.name, evidence=" ".join(one.failures[-1:])
             )
         sent = [pair for part in parts for pair in part["sent"]]
-        # Probes end one after the other: whose peer ended first sees its connection go.
+        # Probes stop one after another, so ignore the breaks that occur when a peer has stopped first.
         breaks = [pair for part in parts for pair in part["breaks"] if pair[0] < self._ended_ns]
         if stream.kind in SESSIONS:
             firsts = {seq // GENERATION: at for seq, at in reversed(sent)}
-            breaks += [(at, "its end was switched off") for generation, at in firsts.items() if generation]
+            breaks += [(at, "its endpoint was powered off") for generation, at in firsts.items() if generation]
         received = [pair for part in parts for pair in part["received"]]
         data = {"interval_ms": self.interval_ms, "kind": stream.kind}
         return Record.from_json(stream.name, {**data, "sent": sent, "received": received, "breaks": sorted(breaks)})
@@ -285,5 +285,5 @@ class Load:
 
 def _parse_lines(output: str) -> Iterator[dict[str, Any]]:
     for text in output.splitlines():
-        with contextlib.suppress(ValueError):  # the last line of a process that was killed
+        with contextlib.suppress(ValueError):  # the incomplete last line of a killed process
             yield json.loads(text)

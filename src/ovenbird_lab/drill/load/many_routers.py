@@ -1,7 +1,7 @@
-"""Many routers beside the testbed's own, so that a gateway carries tens of them; some are measured from outside.
+"""Additional routers for the testbed, so that each gateway has tens of them. A sample is pinged from upstream.
 
-A router answers a ping to its own outside address only where it is carried, so no workload is needed to see it move.
-This module must never leave a router behind: they are declared for one run, and taken away whatever becomes of it.
+A router answers pings to its external address only on its active gateway, so a failover is visible without workloads.
+The routers are declared for one run and must be removed however the run ends.
 """
 
 from __future__ import annotations
@@ -19,17 +19,20 @@ from ovenbird_lab.drill.load.testbed import OUTSIDE_NODE, PREFIX, Api, Testbed
 
 NAME = f"{PREFIX}many-"
 SAMPLED = 8
-"""Routers with a stream of packets: more would make the machine the thing that is measured."""
+"""Number of routers that get a packet stream. More streams would overload the machine and distort the result."""
 GATEWAYS = {"failback": "manual"}
 BATCH_SIZE = 20
-"""Routers declared at once: all hosts of a lab compute their flows on the same processors, and one that is busy for
-too long loses its BFD sessions, which makes BFD slower for ten minutes."""
+"""Routers declared per request.
+
+All hosts of a lab compute their flows on the same CPUs. A host that is busy for too long loses its BFD sessions, which
+slows BFD down for ten minutes.
+"""
 WAIT_S = 60.0
 
 
 @contextmanager
 def more_routers(api: Api, testbed: Testbed, count: int) -> Iterator[tuple[Stream, ...]]:
-    """Declare so many routers and yield the streams of some of them. Raises `Refused` without addresses for all."""
+    """Declare `count` routers and yield streams to a sample of them. Raises `Refused` if addresses run out."""
     if not count:
         yield ()
         return
@@ -43,9 +46,9 @@ def more_routers(api: Api, testbed: Testbed, count: int) -> Iterator[tuple[Strea
 
 
 def active_router_counts(api: Api) -> Counter[str]:
-    """Return how many routers each good gateway carries."""
-    told = api.get("/v1/gateways")["gateways"]
-    return Counter({str(one["name"]): len(one["carries"]) for one in told if one["good"] and not one["drained"]})
+    """Return the number of active routers on each healthy, undrained gateway."""
+    gateways = api.get("/v1/gateways")["gateways"]
+    return Counter({str(one["name"]): len(one["carries"]) for one in gateways if one["good"] and not one["drained"]})
 
 
 def _declare_routers(api: Api, testbed: Testbed, count: int) -> tuple[Stream, ...]:
@@ -60,8 +63,8 @@ def _declare_routers(api: Api, testbed: Testbed, count: int) -> tuple[Stream, ..
     ]
     for start in range(0, count, BATCH_SIZE):
         text = "---\n".join(json.dumps(router) + "\n" for router in routers[start : start + BATCH_SIZE])
-        answer = api.post("/v1/apply", {"documents": [{"file": "drill", "text": text}], "dry_run": False})
-        api.post("/v1/wait", {"revision": answer.get("revision"), "timeout_s": WAIT_S}, timeout_s=WAIT_S + 5)
+        response = api.post("/v1/apply", {"documents": [{"file": "drill", "text": text}], "dry_run": False})
+        api.post("/v1/wait", {"revision": response.get("revision"), "timeout_s": WAIT_S}, timeout_s=WAIT_S + 5)
     return tuple(
         Stream(name=f"router-{number:03}", node=OUTSIDE_NODE, workload="", target=addresses[number])
         for number in sampled(count)
@@ -69,22 +72,22 @@ def _declare_routers(api: Api, testbed: Testbed, count: int) -> tuple[Stream, ..
 
 
 def sampled(count: int) -> tuple[int, ...]:
-    """Return the routers that are measured: neighbours are on different gateways, in turn, and so must these be."""
+    """Return the routers to measure. Routers are assigned round-robin, and the sample must cover every gateway."""
     most = min(count, SAMPLED)
     furthest = (count - 1) // max(1, most - 1)
-    # One more than a multiple of 12: two, three, four or six gateways are met each in turn.
+    # A step of one more than a multiple of 12 cycles through two, three, four or six gateways.
     step = max(1, furthest - (furthest - 1) % 12)
     return tuple(range(0, step * most, step))
 
 
 def _free_addresses(api: Api, testbed: Testbed, count: int) -> list[str]:
-    """Return addresses of the external network that nobody has."""
+    """Return unused addresses of the external network."""
     spec = api.get(f"/v1/objects/ExternalNetwork/{testbed.external}")["spec"]
     taken = {str((one.get("assigned") or {}).get("address")) for one in api.get("/v1/objects")["objects"]}
     hosts = ipaddress.ip_network(str(spec["cidr"])).hosts()
     free = [address for each in hosts if (address := str(each)) not in taken and address != testbed.outside]
     if len(free) < count:
         raise Refused(
-            f"{testbed.external} has no {count} free addresses", code="lab_too_small", subject=testbed.external
+            f"{testbed.external} has fewer than {count} free addresses", code="lab_too_small", subject=testbed.external
         )
     return free[:count]

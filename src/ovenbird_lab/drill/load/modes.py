@@ -1,7 +1,8 @@
-"""A second router on the testbed, whose legs are gateway routers: many flows through them, and one of them is hit.
+"""A second testbed router whose gateway ports are OVN gateway routers, with many flows through them.
 
-Everything is named `drill-mode...` and goes with the testbed (`testbed.strike`). Every flow goes to an address of its
-own on the outside host: OVN spreads flows over the legs by their addresses. Result: `drill.record.flow_spread`.
+All objects are named `drill-mode...` and are removed with the testbed (`testbed.tear_down`). Each flow goes to a
+different address on the upstream host, because OVN spreads flows over the gateway ports by address.
+`drill.record.flow_spread` evaluates the result.
 """
 
 from __future__ import annotations
@@ -32,34 +33,37 @@ KEYS = (("FloatingIP", SERVED_PORT), ("Port", PORT), ("Port", SERVED_PORT), ("Ne
 GATEWAYS = {"failback": "delayed", "failback_delay_s": 5}
 POLL_S = 0.2
 REMOTE_ADDRESSES = tuple(f"203.0.113.{number}" for number in range(1, 17))
-"""Addresses behind the outside host, one for each flow (RFC 5737, for documentation: nobody else's)."""
+"""Addresses on the upstream host, one per flow, from the RFC 5737 documentation range."""
 
 
 def prepare(lab: Lab, api: Api, testbed: Testbed, mode: str, *, timeout_s: float = 60.0) -> tuple[Stream, ...]:
-    """Declare and attach what a mode needs beside the testbed, and return the streams. Raises `Timeout`."""
+    """Declare and attach the additional objects for a gateway mode, and return the streams. Raises `Timeout`."""
     text = "---\n".join(json.dumps(one) + "\n" for one in _documents(testbed.external, mode))
-    answer = api.post("/v1/apply", {"documents": [{"file": "drill", "text": text}], "dry_run": False})
-    homes = {PORT: testbed.workloads[SNAT_PORT], SERVED_PORT: testbed.workloads[FIP_PORT]}
-    for port, node in homes.items():
+    response = api.post("/v1/apply", {"documents": [{"file": "drill", "text": text}], "dry_run": False})
+    nodes_by_port = {PORT: testbed.workloads[SNAT_PORT], SERVED_PORT: testbed.workloads[FIP_PORT]}
+    for port, node in nodes_by_port.items():
         attach(api, port, node)
-    wait_attached(api, list(homes), timeout_s)
-    api.post("/v1/wait", {"revision": answer.get("revision"), "timeout_s": timeout_s}, timeout_s=timeout_s + 5)
+    wait_attached(api, list(nodes_by_port), timeout_s)
+    api.post("/v1/wait", {"revision": response.get("revision"), "timeout_s": timeout_s}, timeout_s=timeout_s + 5)
     if mode == "active-active":
         _wait_for_distinct_gateways(api, timeout_s)
     for address in REMOTE_ADDRESSES:
         lab.outside.run(["ip", "address", "replace", f"{address}/32", "dev", "lo"]).checked(subject=OUTSIDE_NODE)
-    outside, source = Place(OUTSIDE_NODE), Place(homes[PORT], PORT)
+    outside, source = Place(OUTSIDE_NODE), Place(nodes_by_port[PORT], PORT)
     flows = [
         stream(f"{SPREAD}{number:02}", source, outside, address) for number, address in enumerate(REMOTE_ADDRESSES, 1)
     ]
     served = stream(
-        "mode-from-outside", outside, Place(homes[SERVED_PORT], SERVED_PORT), assigned(api, "FloatingIP", SERVED_PORT)
+        "mode-from-outside",
+        outside,
+        Place(nodes_by_port[SERVED_PORT], SERVED_PORT),
+        assigned(api, "FloatingIP", SERVED_PORT),
     )
     return (*flows, served)
 
 
 def tear_down(lab: Lab, api: Api) -> None:
-    """Take away what `prepare` declared, attached and configured; safe to repeat."""
+    """Remove everything that `prepare` declared, attached and configured. Idempotent."""
     for address in REMOTE_ADDRESSES:
         lab.outside.run(["ip", "address", "delete", f"{address}/32", "dev", "lo"])
     there = {(str(one["kind"]), str(one["name"])) for one in api.get("/v1/objects")["objects"]}
@@ -72,16 +76,18 @@ def tear_down(lab: Lab, api: Api) -> None:
 
 
 def _wait_for_distinct_gateways(api: Api, timeout_s: float) -> None:
-    """Wait until every leg is carried, each by another gateway: after an earlier drill one may still be held down."""
+    """Wait until each gateway port is active on a different gateway; one may still be in hold-down from earlier."""
     deadline_s = time.monotonic() + timeout_s
     while True:
-        legs = api.get(f"/v1/objects/Router/{ROUTER}")["legs"]
-        active = [str(leg["active"] or "") for leg in legs]
+        gateway_ports = api.get(f"/v1/objects/Router/{ROUTER}")["legs"]
+        active = [str(gateway_port["active"] or "") for gateway_port in gateway_ports]
         if all(active) and len(set(active)) == len(active) > 1:
             return
         if time.monotonic() > deadline_s:
             raise Timeout(
-                "the legs of the router are not on gateways of their own", subject=ROUTER, evidence=", ".join(active)
+                "the router's gateway ports are not active on different gateways",
+                subject=ROUTER,
+                evidence=", ".join(active),
             )
         time.sleep(POLL_S)
 

@@ -1,15 +1,16 @@
-"""One end of a drill's traffic: sends on each stream at a fixed spacing, records when answers came, answers others.
+"""One endpoint of a drill's traffic: sends each stream at a fixed interval, records replies, and answers peers.
 
-It runs as a script of its own inside a network namespace (`python probe.py '{...}'`), one process for all streams of
-that namespace, so that outages are measured where a workload would see them and a small machine is not kept busy by
-the measuring. Arrival times are the kernel's (SO_TIMESTAMPNS), not those of a busy interpreter. It must never import
-anything but the standard library: it starts in milliseconds, wherever the machine's Python is.
+It runs as a standalone script in a network namespace (`python probe.py '{...}'`), so that outages are measured where a
+workload would see them. One process serves all streams of the namespace, to keep the overhead low on a small machine.
+Arrival times come from the kernel (SO_TIMESTAMPNS), not from a possibly busy interpreter. It must import only the
+standard library, so that it starts in milliseconds with any Python installation.
 
-Its argument is a JSON object {"interval_ms", "duration_s", "first_sequence", "responds" (whether it answers UDP and TCP
-of others), "is_first" (whether nothing of the usual may run before it), "streams": [{"name", "kind", "target"}]}.
-On stdout, one JSON object per line: {"flowing": name} at a stream's first answer; every second what was new since,
-{"name", "sent": [[seq, unix_ns], ...], "received": [...], "breaks": [[unix_ns, why], ...]}, so that a killed probe
-leaves what it saw. It ends when its stdin closes: when whoever started it is done, or dead.
+The argument is a JSON object with "interval_ms", "duration_s", "first_sequence", "responds" (whether to answer UDP and
+TCP), "is_first" (whether to use real-time priority) and "streams": [{"name", "kind", "target"}].
+
+It writes one JSON object per line to stdout: {"flowing": name} on the first reply of a stream, and every second the new
+data as {"name", "sent": [[seq, unix_ns], ...], "received": [...], "breaks": [[unix_ns, why], ...]}, so that the data of
+a killed probe is kept. It exits when its stdin closes, which happens when its parent finishes or dies.
 """
 
 from __future__ import annotations
@@ -29,22 +30,25 @@ from typing import Any
 
 SO_TIMESTAMPNS = 35
 SOL_RAW, ICMP_FILTER, ICMPV6_FILTER = 255, 1, 1
-"""linux/icmp.h, linux/icmpv6.h; the kinds of message to drop, one bit each."""
+"""From linux/icmp.h and linux/icmpv6.h. The filter has one bit per message type to drop."""
 ECHO_REQUEST, ECHO_REPLY = 8, 0
 ECHO_REQUEST_6, ECHO_REPLY_6 = 128, 129
 MAGIC = 0x6F76656E
 UDP_PORT, TCP_PORT, PULL_PORT = 7007, 7007, 7008
 FRAME = struct.Struct("!II")
-TIMED = struct.Struct("!QI")  # a pull stream's: when it was sent, unix nanoseconds
+TIMED = struct.Struct("!QI")  # frame of a pull stream: the send time in Unix nanoseconds
 CONNECT_S, RETRY_S = 1.0, 0.2
 STALL_S = 30.0
-"""A connection that has been silent for this long is given up. TCP itself would go on for a quarter of an hour."""
+"""A connection that receives nothing for this long is closed. TCP itself would keep trying for 15 minutes."""
 FLUSH_S, IDLE_S = 1.0, 0.2
 NICENESS = -10
-"""nice(2) value: a machine that is busy with the fault should not look like an outage."""
+"""The nice(2) value, so that CPU load caused by the fault does not look like an outage."""
 REALTIME_PRIORITY = 2
-"""Priority among real-time processes (sched(7)): before hosts' switches. A lab's hosts share processors, and a probe
-that waits for one would be measured instead of the network; it sleeps most of the time."""
+"""Real-time priority (sched(7)), above that of the hosts' switches.
+
+The hosts of a lab share CPUs, and a probe that waits for one would measure itself instead of the network. The probe
+sleeps most of the time.
+"""
 BUFFER_BYTES = 1 << 20
 
 
@@ -57,24 +61,24 @@ def checksum(data: bytes) -> int:
 
 
 def echo_request(identifier: int, sequence: int) -> bytes:
-    """Return an ICMP echo request (RFC 792) that carries the whole sequence number in its data."""
+    """Return an ICMP echo request (RFC 792) with the full sequence number in its payload."""
     body = FRAME.pack(sequence, MAGIC)
     header = struct.pack("!BBHHH", ECHO_REQUEST, 0, 0, identifier, sequence & 0xFFFF)
     return struct.pack("!BBHHH", ECHO_REQUEST, 0, checksum(header + body), identifier, sequence & 0xFFFF) + body
 
 
 def echo_request_6(identifier: int, sequence: int) -> bytes:
-    """Return the same of ICMPv6 (RFC 4443); its checksum is the kernel's (RFC 3542 section 3.1)."""
+    """Return an ICMPv6 echo request (RFC 4443). The kernel computes the checksum (RFC 3542 section 3.1)."""
     return struct.pack("!BBHHH", ECHO_REQUEST_6, 0, 0, identifier, sequence & 0xFFFF) + FRAME.pack(sequence, MAGIC)
 
 
 def parse_reply(packet: bytes, identifier: int) -> int | None:
-    """Return the sequence number of an answer to one of our requests, or None for any other packet."""
+    """Return the sequence number of a reply to one of our requests, or None for any other packet."""
     return parse_icmp(packet[(packet[0] & 0x0F) * 4 :], ECHO_REPLY, identifier)
 
 
 def parse_icmp(icmp: bytes, answer: int, identifier: int) -> int | None:
-    """Return the same for a message without its IP header, as the kernel gives those of ICMPv6."""
+    """Like `parse_reply`, for a message without an IP header, which is how the kernel delivers ICMPv6."""
     if len(icmp) < 16:
         return None
     kind, _code, _sum, got_identifier, _short = struct.unpack("!BBHHH", icmp[:8])
@@ -85,7 +89,7 @@ def parse_icmp(icmp: bytes, answer: int, identifier: int) -> int | None:
 
 
 def kernel_time_ns(ancillary: list[tuple[int, int, bytes]]) -> int:
-    """Return when the kernel got what was just received."""
+    """Return the kernel's receive timestamp from the ancillary data."""
     for level, kind, data in ancillary:
         if level == socket.SOL_SOCKET and kind == SO_TIMESTAMPNS:
             seconds, nanoseconds = struct.unpack("@qq", data[:16])
@@ -94,7 +98,7 @@ def kernel_time_ns(ancillary: list[tuple[int, int, bytes]]) -> int:
 
 
 class Stream(ABC):
-    """What one stream sent and got back."""
+    """The sent and received packets of one stream."""
 
     def __init__(self, name: str, target: str, selector: selectors.BaseSelector) -> None:
         self.name = name
@@ -110,21 +114,21 @@ class Stream(ABC):
         """Send one request."""
 
     def arrived(self, sequence: int, at_ns: int) -> None:
-        """Record an answer."""
+        """Record a reply."""
         self.received.append((sequence, at_ns))
         if not self.flows:
             self.flows = True
             emit({"flowing": self.name})
 
     def flush(self) -> None:
-        """Write out what is new."""
+        """Write the data recorded since the last flush."""
         if self.sent or self.received or self.breaks:
             emit({"name": self.name, "sent": self.sent, "received": self.received, "breaks": self.breaks})
             self.sent, self.received, self.breaks = [], [], []
 
 
 class DatagramStream(Stream):
-    """Echo requests by ICMP or UDP: each answered for itself, or lost."""
+    """ICMP or UDP echo requests, each of which is answered or lost independently."""
 
     def __init__(self, name: str, target: str, selector: selectors.BaseSelector, *, identifier: int | None) -> None:
         super().__init__(name, target, selector)
@@ -148,7 +152,7 @@ class DatagramStream(Stream):
         self.sent.append((sequence, time.time_ns()))
         identifier = self._identifier
         packet = FRAME.pack(sequence, MAGIC) if identifier is None else echo_request(identifier, sequence)
-        with contextlib.suppress(OSError):  # no route or no buffer: a loss like any other, and the record shows it
+        with contextlib.suppress(OSError):  # no route or no buffer: recorded as a lost packet
             if not self._connected:
                 self._socket.connect((self.target, UDP_PORT))
                 self._connected = True
@@ -161,7 +165,7 @@ class DatagramStream(Stream):
             except BlockingIOError:
                 return
             except OSError:
-                continue  # an ICMP error for something sent before
+                continue  # an ICMP error for an earlier packet
             sequence = self._parse(packet)
             if sequence is not None:
                 self.arrived(sequence, kernel_time_ns(ancillary))
@@ -176,10 +180,10 @@ class DatagramStream(Stream):
 
 
 class Icmpv6Stream(DatagramStream):
-    """Echo requests by ICMPv6.
+    """ICMPv6 echo requests.
 
-    It connects to nobody: a socket would keep the source address of its first packet, and a workload that has just
-    started has none yet but its link-local one.
+    The socket is not connected. A connected socket would keep the source address of its first packet, and a workload
+    that has just started has only a link-local address.
     """
 
     def _open(self) -> socket.socket:
@@ -200,7 +204,7 @@ class Icmpv6Stream(DatagramStream):
 
 
 class TcpStream(Stream):
-    """Small segments on one long connection, echoed by the other end; a new connection only when that one has ended."""
+    """Small segments on one long-lived connection, echoed by the peer. It reconnects only after a break."""
 
     port, frame, _next = TCP_PORT, FRAME, 0
 
@@ -209,22 +213,22 @@ class TcpStream(Stream):
         self._socket: socket.socket | None = None
         self._open = self._was_open = False
         self._deadline_s = self._retry_s = 0.0
-        """While connecting: when to give that up. Else: when silence has lasted too long. When to connect again."""
+        """Deadline for the connection attempt or, once connected, for receiving data; and the time to reconnect."""
         self._unsent = self._partial = b""
 
     def tick(self, sequence: int) -> None:
-        """Send one segment, or see to the connection."""
+        """Maintain the connection and send one segment if it is open."""
         if self._was_open:
             self.sent.append((sequence, time.time_ns()))
         if self._maintain_connection(time.monotonic()):
             self._send(b"" if self._unsent else FRAME.pack(sequence, MAGIC))
 
     def _maintain_connection(self, now_s: float) -> bool:
-        """Open the connection again, or give it up, when it is time; return whether it is open."""
+        """Reconnect or time out the connection when due, and return whether it is open."""
         if self._socket is None and now_s >= self._retry_s:
             self._connect(now_s)
         elif self._socket is not None and now_s >= self._deadline_s:
-            self._end(f"nothing came for {STALL_S:g} s" if self._open else "")
+            self._end(f"no data received for {STALL_S:g} s" if self._open else "")
         return self._open
 
     def _connect(self, now_s: float) -> None:
@@ -271,7 +275,7 @@ class TcpStream(Stream):
             self._end(error.strerror or str(error))
             return
         if not data:
-            self._end("closed by the other end")
+            self._end("closed by the peer")
             return
         self._deadline_s = time.monotonic() + STALL_S
         at_ns, data = kernel_time_ns(ancillary), self._partial + data
@@ -284,7 +288,7 @@ class TcpStream(Stream):
     _took = Stream.arrived
 
     def _end(self, why: str) -> None:
-        """Close; `why` is empty for a connection that never was."""
+        """Close the connection. `why` is empty if it was never established."""
         if self._socket is not None:
             with contextlib.suppress(KeyError):
                 self._selector.unregister(self._socket)
@@ -295,12 +299,12 @@ class TcpStream(Stream):
 
 
 class PullStream(TcpStream):
-    """A download: the other end sends, and this one has nothing to say but TCP's own acknowledgements."""
+    """A download: the peer sends data, and this end sends only TCP acknowledgements."""
 
     port, frame = PULL_PORT, TIMED
 
     def tick(self, sequence: int) -> None:
-        """See to the connection."""
+        """Maintain the connection."""
         self._next = self._next or sequence
         self._maintain_connection(time.monotonic())
 
@@ -311,7 +315,7 @@ class PullStream(TcpStream):
 
 
 class Responder:
-    """Sends back what comes in by UDP and TCP, and feeds those who pull."""
+    """Echoes UDP and TCP data, and sends frames to download clients."""
 
     def __init__(self, selector: selectors.BaseSelector) -> None:
         self._selector = selector
@@ -321,7 +325,7 @@ class Responder:
         self._tcp = socket.create_server(("0.0.0.0", TCP_PORT), backlog=64)
         self._pulled = socket.create_server(("0.0.0.0", PULL_PORT), backlog=64)
         self.feeds: dict[socket.socket, bytes] = {}
-        """Connections of those who pull, and what of the last frame could not be sent yet."""
+        """Download connections, each with the unsent remainder of its last frame."""
         for one in (self._udp, self._tcp, self._pulled):
             one.setblocking(False)
         selector.register(self._udp, selectors.EVENT_READ, self._datagrams)
@@ -329,7 +333,7 @@ class Responder:
         selector.register(self._pulled, selectors.EVENT_READ, self._accept_pull)
 
     def feed(self) -> None:
-        """Send one frame to everybody who pulls; none to whose last one still waits."""
+        """Send one frame to each download client, or the remainder of the previous frame if there is one."""
         for connection, unsent in list(self.feeds.items()):
             data = unsent or TIMED.pack(time.time_ns(), MAGIC)
             try:
@@ -362,13 +366,13 @@ class Responder:
             data = connection.recv(65536)
             if data and connection.send(data) == len(data):
                 return
-        # Ended, or so far behind that its buffer is full: the other end sees it as a break of the connection.
+        # The connection is closed or its send buffer is full. The peer sees this as a broken connection.
         self._selector.unregister(connection)
         connection.close()
 
 
 def accept_connection(listener: socket.socket) -> socket.socket | None:
-    """Return a new connection, if there is one."""
+    """Accept and return a pending connection, or return None."""
     try:
         connection, _address = listener.accept()
     except OSError:
@@ -379,29 +383,30 @@ def accept_connection(listener: socket.socket) -> socket.socket | None:
 
 
 def emit(line: dict[str, Any]) -> None:
-    """Write one line of the record."""
+    """Write one JSON line to stdout."""
     sys.stdout.write(json.dumps(line, separators=(",", ":")) + "\n")
     sys.stdout.flush()
 
 
 def make_streams(streams: list[dict[str, str]], selector: selectors.BaseSelector) -> list[Stream]:
-    """Return the streams that the argument describes."""
+    """Create the streams that the script's argument describes."""
     made: list[Stream] = []
-    # Not the pid: hosts of a lab count pids of their own, alike. Two senders behind one SNAT address with the same
-    # identifier are one to a userspace conntrack, which translates no ICMP identifiers: the second hears nothing.
+    # Do not use the pid: lab hosts have separate PID namespaces with similar pids. Userspace conntrack does not
+    # translate ICMP identifiers, so of two senders with the same identifier and SNAT address, the second gets no
+    # replies.
     first = int.from_bytes(os.urandom(2), "big")
     for at, one in enumerate(streams):
         if kind := {"tcp": TcpStream, "pull": PullStream}.get(one["kind"]):
             made.append(kind(one["name"], one["target"], selector))
         else:
             identifier = (first + at) & 0xFFFF if one["kind"] == "icmp" else None
-            way = Icmpv6Stream if ":" in one["target"] else DatagramStream
-            made.append(way(one["name"], one["target"], selector, identifier=identifier))
+            stream_class = Icmpv6Stream if ":" in one["target"] else DatagramStream
+            made.append(stream_class(one["name"], one["target"], selector, identifier=identifier))
     return made
 
 
 def raise_priority(*, is_first: bool) -> None:
-    """Come before other processes, as far as this one may."""
+    """Raise the scheduling priority of this process as far as permitted."""
     if is_first:
         with contextlib.suppress(OSError):
             os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(REALTIME_PRIORITY))
@@ -410,9 +415,9 @@ def raise_priority(*, is_first: bool) -> None:
         os.nice(NICENESS)
 
 
-def run(given: dict[str, Any]) -> None:
-    """Send, receive and answer until the time is over or stdin closes."""
-    raise_priority(is_first=bool(given.get("is_first")))
+def run(config: dict[str, Any]) -> None:
+    """Send, receive and reply until the duration is over or stdin closes."""
+    raise_priority(is_first=bool(config.get("is_first")))
     selector = selectors.DefaultSelector()
     ended = False
 
@@ -421,11 +426,11 @@ def run(given: dict[str, Any]) -> None:
         ended = True
 
     selector.register(sys.stdin, selectors.EVENT_READ, end)
-    responder = Responder(selector) if given.get("responds", True) else None
-    streams = make_streams(given["streams"], selector)
+    responder = Responder(selector) if config.get("responds", True) else None
+    streams = make_streams(config["streams"], selector)
     start_s = due_s = flush_s = time.monotonic()
-    sequence = int(given["first_sequence"])
-    while not ended and due_s - start_s < float(given["duration_s"]):
+    sequence = int(config["first_sequence"])
+    while not ended and due_s - start_s < float(config["duration_s"]):
         now_s = time.monotonic()
         if now_s >= due_s:
             for stream in streams:
@@ -433,8 +438,8 @@ def run(given: dict[str, Any]) -> None:
             if responder:
                 responder.feed()
             sequence += 1
-            interval_s = float(given["interval_ms"]) / 1000 if streams or (responder and responder.feeds) else IDLE_S
-            # Ticks missed while this process had no processor are left out, not made up for in a burst.
+            interval_s = float(config["interval_ms"]) / 1000 if streams or (responder and responder.feeds) else IDLE_S
+            # Skip ticks that were missed while waiting for a CPU, instead of sending a burst.
             due_s = max(due_s + interval_s, now_s)
         if now_s - flush_s >= FLUSH_S:
             flush_s = now_s

@@ -1,8 +1,8 @@
-"""One long TCP connection over each way through a gateway: what is left of it when that gateway dies.
+"""One long-lived TCP connection on each path through a gateway, to test which connections survive a failover.
 
-Beside the usual testbed it declares a workload with a stateless floating IP, one behind a load balancer, and one behind
-a router that does not translate at all, to which the outside host is given a route. Everything is named `drill-...`
-and goes with `strike`; what a killed run left goes with the testbed, but for that route, which does no harm.
+In addition to the usual testbed, this declares a workload with a stateless floating IP, one behind a load balancer, and
+one behind a router without NAT, for which the upstream host gets a route. All objects are named `drill-...` and are
+removed by `tear_down`. After a killed run they are removed with the testbed, except for the harmless route.
 """
 
 from __future__ import annotations
@@ -45,38 +45,40 @@ OBJECTS = frozenset(
     }
 )
 BREAKING = frozenset({"snat-download", "load-balancer-tcp", "load-balancer-download"})
-"""Connections that a new gateway does not know, and cannot learn from what it sees (docs/gateways.md)."""
+"""Connections whose state a new gateway does not have and cannot infer from their packets (docs/gateways.md)."""
 UNAFFECTED = frozenset({"distributed-tcp", "distributed-download"})
-"""Connections that pass no gateway."""
+"""Connections that do not pass through a gateway."""
 STEADY_S = 3.0
-"""Both routers must have been on one gateway for this long: gateways of a new router may claim it in turn."""
+"""How long both routers must stay on the same gateway. Gateways may briefly alternate in claiming a new router."""
 
 
 def prepare(lab: Lab, api: Api, testbed: Testbed, *, timeout_s: float = 60.0) -> tuple[Stream, ...]:
-    """Declare and attach what the sessions need beside the testbed, and return the streams.
+    """Declare and attach the additional objects for the connections, and return the streams.
 
-    Both routers are carried by the same gateway afterwards. Raises `Timeout` naming what is not ready.
+    Afterwards both routers are active on the same gateway. Raises `Timeout` with the part that is not ready.
     """
     text = "---\n".join(json.dumps(one) + "\n" for one in _documents(testbed.external))
-    answer = api.post("/v1/apply", {"documents": [{"file": "drill", "text": text}], "dry_run": False})
-    homes = {
+    response = api.post("/v1/apply", {"documents": [{"file": "drill", "text": text}], "dry_run": False})
+    nodes_by_port = {
         STATELESS_PORT: testbed.workloads[SNAT_PORT],
         BALANCED_PORT: testbed.workloads[FIP_PORT],
         PLAIN_PORT: testbed.workloads[SNAT_PORT],
     }
-    for port, node in homes.items():
+    for port, node in nodes_by_port.items():
         attach(api, port, node)
-    wait_attached(api, list(homes), timeout_s)
-    api.post("/v1/wait", {"revision": answer.get("revision"), "timeout_s": timeout_s}, timeout_s=timeout_s + 5)
+    wait_attached(api, list(nodes_by_port), timeout_s)
+    api.post("/v1/wait", {"revision": response.get("revision"), "timeout_s": timeout_s}, timeout_s=timeout_s + 5)
     _colocate_routers(api, testbed.router, timeout_s)
     lab.outside.run(["ip", "route", "replace", PLAIN_CIDR, "via", assigned(api, "Router", ROUTER)]).checked(
         subject=OUTSIDE_NODE
     )
-    return _streams(api, testbed, {port: Place(node, port) for port, node in {**testbed.workloads, **homes}.items()})
+    return _streams(
+        api, testbed, {port: Place(node, port) for port, node in {**testbed.workloads, **nodes_by_port}.items()}
+    )
 
 
 def tear_down(lab: Lab, api: Api) -> None:
-    """Take all of it away again; safe to repeat."""
+    """Remove everything that `prepare` created. Idempotent."""
     lab.outside.run(["ip", "route", "flush", "exact", PLAIN_CIDR])
     attached = {str(one["port"]) for one in api.get("/v1/attachments")["attachments"]}
     for port in PORTS & attached:
@@ -124,21 +126,21 @@ def _documents(external: str) -> list[dict[str, object]]:
 
 
 def _colocate_routers(api: Api, testbed_router: str, timeout_s: float) -> None:
-    """Move the router that does not translate to the gateway of the other one, so that one fault hits both."""
+    """Move the router without NAT to the gateway of the testbed's router, so that one fault affects both."""
     deadline_s = time.monotonic() + timeout_s
-    since_s, asked = time.monotonic(), ""
+    since_s, requested = time.monotonic(), ""
     while time.monotonic() - since_s < STEADY_S:
         routers = {str(one["name"]): one for one in api.get("/v1/gateways")["routers"]}
         wanted = str((routers.get(testbed_router) or {}).get("active") or "")
         mine = routers.get(ROUTER) or {"active": "", "order": ()}
         if not wanted or mine["active"] != wanted or next(iter(mine["order"]), "") != wanted:
             since_s = time.monotonic()
-            if wanted and mine["active"] and asked != wanted:
-                # A gateway is good only once that was seen for a while: ask again.
+            if wanted and mine["active"] and requested != wanted:
+                # A gateway counts as healthy only after some time, so retry if the move is refused.
                 with contextlib.suppress(Refused):
                     api.post("/v1/gateways/move", {"router": ROUTER, "to": wanted, "force": False, "dry_run": False})
-                    asked = wanted
+                    requested = wanted
         if time.monotonic() > deadline_s:
             at = f"active on {mine['active'] or 'none'}"
-            raise Timeout(f"{ROUTER} does not get to {wanted or 'any gateway'}", subject=ROUTER, evidence=at)
+            raise Timeout(f"{ROUTER} did not move to {wanted or 'any gateway'}", subject=ROUTER, evidence=at)
         time.sleep(POLL_S)

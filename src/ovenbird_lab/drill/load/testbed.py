@@ -1,9 +1,9 @@
-"""The testbed of a drill: two small networks behind a router of their own, with workloads whose traffic is measured.
+"""The testbed of a drill: two small networks behind their own router, with workloads whose traffic is measured.
 
-A drill must not depend on what somebody happened to declare, nor leave anything behind: it declares objects whose names
-start with `drill-`, attaches workloads, and takes all of it away again. What a killed run left over is found by those
-names and used again or removed. An external network is only borrowed if one exists, since two cannot share a physical
-network. This module must never touch an object that it did not declare.
+A drill must not depend on existing objects or leave anything behind. It declares objects whose names start with
+`drill-`, attaches workloads, and removes all of them afterwards. Leftovers of a killed run are found by that prefix and
+reused or removed. An existing external network is reused, because two cannot share a physical network. This module must
+not modify an object that it did not declare.
 """
 
 from __future__ import annotations
@@ -24,62 +24,64 @@ from ovenbird_lab.drill.load.load import Place, Stream
 PREFIX = "drill-"
 ROUTER, NETWORK, FAR_NETWORK = "drill-r", "drill-net", "drill-far"
 SNAT_PORT, FIP_PORT, DISTRIBUTED_PORT = "drill-snat", "drill-fip", "drill-dfip"
-"""On `NETWORK`: a workload without and one with a floating IP; on `FAR_NETWORK`: one with a distributed floating IP.
-The floating IPs have the names of their ports."""
+"""`NETWORK` has a workload without a floating IP and one with; `FAR_NETWORK` has one with a distributed floating IP.
+
+Each floating IP has the name of its port.
+"""
 CLOSED, SERVED = "drill-closed", "drill-served"
-"""Security groups: of the port without a floating IP, which nobody may reach, and of the other two."""
+"""Security groups: one for the port without a floating IP, which denies all ingress, and one for the other ports."""
 EXTERNAL = "drill-ext"
 CIDR, FAR_CIDR = "10.213.0.0/24", "10.213.1.0/24"
 CIDR6 = "fd00:d1:0:1::/64"
 FLOATING_NUMBER = 0xD1
-"""Of the floating IP's IPv6 address in the external network's prefix."""
+"""Offset of the floating IP's IPv6 address within the external network's prefix."""
 OUTSIDE_NODE = "outside"
 GATEWAYS = {"failback": "delayed", "failback_delay_s": 2}
-"""The default way home, but sooner: a run waits for it."""
+"""The default failback policy with a shorter delay, because each run waits for the failback."""
 ALLOW_ANY = [{"protocol": "icmp"}, {"protocol": "tcp"}]
 POLL_S = 0.1
 DELETE_BATCH_SIZE = 500
 
 
 class Api(Protocol):
-    """The HTTP API as a drill uses it."""
+    """The subset of the HTTP API client that drills use."""
 
     def get(self, path: str, *, query: Mapping[str, str] | None = None, timeout_s: float = 15.0) -> dict[str, Any]:
-        """Read something."""
+        """Send a GET request."""
 
     def post(self, path: str, body: Any, *, timeout_s: float = 60.0) -> dict[str, Any]:
-        """Change something."""
+        """Send a POST request."""
 
     def delete(self, path: str, *, timeout_s: float = 60.0) -> dict[str, Any]:
-        """Remove something."""
+        """Send a DELETE request."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Testbed:
-    """What a prepared testbed offers to a drill."""
+    """The names and addresses of a prepared testbed."""
 
     router: str
     external: str
     outside: str
     """Address of the upstream router, which answers pings."""
     floating_address: str
-    """Of the centralised floating IP."""
+    """Address of the centralized floating IP."""
     distributed_address: str
     router_address: str
-    """The router's in the external network: SNAT's, and that of its ARP answers."""
+    """The router's address in the external network, used for SNAT and in its ARP replies."""
     workloads: Mapping[str, str]
-    """port -> node that it is attached on."""
+    """Port -> the node that it is attached on."""
     addresses: Mapping[str, str]
-    """port -> its own address."""
+    """Port -> its address."""
     outside6: str = ""
-    """IPv6 address of the upstream router; "" where it has none, and nothing is measured by IPv6."""
+    """IPv6 address of the upstream router. If it is empty, IPv6 is not measured."""
     floating_address6: str = ""
     has_groups: bool = False
     """Whether the workloads have security groups."""
 
     @property
     def gateway_addresses(self) -> tuple[str, ...]:
-        """Addresses for which only the active gateway may answer."""
+        """Addresses for which only the active gateway may answer ARP."""
         return tuple(address for address in (self.router_address, self.floating_address) if address)
 
     @property
@@ -99,11 +101,12 @@ def prepare(
     has_groups: bool = False,
     timeout_s: float = 60.0,
 ) -> Testbed:
-    """Declare and attach what a drill needs, and return when packets can be expected to flow.
+    """Declare and attach the testbed, and return when it is ready for traffic.
 
-    `outside6`: the upstream router's IPv6 address; a network that is there already must have IPv6 for it. `idle`: the
-    router alone, without networks and workloads. `has_groups`: security groups allow what `streams` returns, and no
-    more. Raises `Refused` without a compute host; `Timeout` naming the chassis or the port that is not ready.
+    `outside6` is the upstream router's IPv6 address; an existing external network must have IPv6 for it to be used.
+    With `idle`, the router has no networks or workloads. With `has_groups`, security groups allow only the traffic that
+    `streams` returns. Raises `Refused` if there is no compute host, and `Timeout` with the chassis or port that is not
+    ready.
     """
     if not computes and not idle:
         raise Refused("a drill needs a compute host for its workloads", code="no_compute")
@@ -112,13 +115,13 @@ def prepare(
     delete_written_ports(api)
     documents = [*extra, *_documents(external, floating6, idle=idle, has_groups=has_groups)]
     text = "---\n".join(json.dumps(document) + "\n" for document in documents)
-    answer = api.post("/v1/apply", {"documents": [{"file": "drill", "text": text}], "dry_run": False})
+    response = api.post("/v1/apply", {"documents": [{"file": "drill", "text": text}], "dry_run": False})
     places = () if idle else ((SNAT_PORT, 0), (FIP_PORT, -1), (DISTRIBUTED_PORT, -1))
     workloads = {port: computes[at] for port, at in places}
     for port, node in workloads.items():
         attach(api, port, node)
     wait_attached(api, list(workloads), timeout_s)
-    api.post("/v1/wait", {"revision": answer.get("revision"), "timeout_s": timeout_s}, timeout_s=timeout_s + 5)
+    api.post("/v1/wait", {"revision": response.get("revision"), "timeout_s": timeout_s}, timeout_s=timeout_s + 5)
     return Testbed(
         router=ROUTER,
         external=external,
@@ -135,7 +138,7 @@ def prepare(
 
 
 def streams(testbed: Testbed) -> tuple[Stream, ...]:
-    """Return every stream that the testbed can carry; names of those between workloads begin with "east-west"."""
+    """Return all streams of the testbed. The names of streams between workloads start with "east-west"."""
     outside = Place(OUTSIDE_NODE)
     if not testbed.workloads:
         return (stream("from-outside", outside, outside, testbed.router_address),)
@@ -164,7 +167,7 @@ def streams(testbed: Testbed) -> tuple[Stream, ...]:
 
 
 def forbidden(testbed: Testbed) -> tuple[Stream, ...]:
-    """Return streams that the security groups must drop: between workloads, through the gateway, and outward."""
+    """Return the streams that the security groups must drop: east-west, inbound through the gateway, and outbound."""
     if not testbed.workloads or not testbed.has_groups:
         return ()
     outside = Place(OUTSIDE_NODE)
@@ -178,7 +181,7 @@ def forbidden(testbed: Testbed) -> tuple[Stream, ...]:
 
 
 def delete_written_ports(api: Api) -> None:
-    """Take away the ports that a writer declared, in parts that a small cluster can swallow."""
+    """Delete the ports that the writer declared, in batches that a small cluster can handle."""
     there = api.get("/v1/objects", query={"kind": "Port"})["objects"]
     names = sorted(str(item["name"]) for item in there if str(item["name"]).startswith(writer.PREFIX))
     for start in range(0, len(names), DELETE_BATCH_SIZE):
@@ -187,7 +190,7 @@ def delete_written_ports(api: Api) -> None:
 
 
 def tear_down(api: Api) -> None:
-    """Take the testbed away; safe to repeat, also after a run that was killed."""
+    """Remove the testbed. Idempotent, and also works after a killed run."""
     for attachment in api.get("/v1/attachments")["attachments"]:
         if str(attachment["port"]).startswith(PREFIX):
             api.delete(f"/v1/attachments/{attachment['port']}")
@@ -202,7 +205,7 @@ def tear_down(api: Api) -> None:
 
 
 def _external_network(api: Api, outside: str, physnet: str, outside6: str) -> tuple[str, list[dict[str, Any]], str]:
-    """Return the external network, what must be declared for it, and its IPv6 prefix if `outside6` is of it."""
+    """Return the external network's name, the documents to declare for it, and its IPv6 prefix if it has `outside6`."""
     for item in api.get("/v1/objects", query={"kind": "ExternalNetwork"})["objects"]:
         spec = item["spec"]
         if spec["physnet"] == physnet and spec.get("gateway") == outside and not spec.get("vlan"):
@@ -223,9 +226,9 @@ def _external_network(api: Api, outside: str, physnet: str, outside6: str) -> tu
 
 def _documents(external: str, floating6: str, *, idle: bool, has_groups: bool) -> list[dict[str, Any]]:
     distributed = {"network": external, "port": DISTRIBUTED_PORT, "distributed": True}
-    leg = {"network": external, "snat": True, **({"snat6": True} if floating6 else {})}
+    gateway_port = {"network": external, "snat": True, **({"snat6": True} if floating6 else {})}
     alone = [
-        document("Router", ROUTER, {"external": leg, "gateways": GATEWAYS}),
+        document("Router", ROUTER, {"external": gateway_port, "gateways": GATEWAYS}),
         document("Network", writer.NETWORK, {"cidr": writer.CIDR, "dhcp": False}),
     ]
     if idle:
@@ -248,23 +251,23 @@ def _documents(external: str, floating6: str, *, idle: bool, has_groups: bool) -
 
 
 def stream(name: str, source: Place, target: Place, address: str, kind: str = "icmp") -> Stream:
-    """Return a stream between two places; `address` is the target's."""
+    """Return a stream between two places. `address` is the address of the target."""
     peer = None if kind == "icmp" else target
     return Stream(name=name, node=source.node, workload=source.workload, target=address, kind=kind, peer=peer)
 
 
 def assigned(api: Api, kind: str, name: str) -> str:
-    """Return the address that an object was assigned."""
+    """Return the address that was assigned to an object."""
     return str(api.get(f"/v1/objects/{kind}/{name}")["assigned"]["address"])
 
 
 def document(kind: str, name: str, spec: dict[str, Any]) -> dict[str, Any]:
-    """Return a document of the API."""
+    """Return a manifest document for one object."""
     return {"kind": kind, "name": name, "spec": spec}
 
 
 def attach(api: Api, port: str, node: str) -> None:
-    """Have a port attached on a node, wherever it was before."""
+    """Attach a port on a node, detaching it from another node first if necessary."""
     present = {item["port"]: item["node"] for item in api.get("/v1/attachments")["attachments"]}
     if present.get(port) == node:
         return
@@ -274,7 +277,7 @@ def attach(api: Api, port: str, node: str) -> None:
 
 
 def wait_attached(api: Api, ports: Sequence[str], timeout_s: float) -> None:
-    """Wait until the ports are attached. Raises `Timeout` naming those that are not."""
+    """Wait until the ports are attached. Raises `Timeout` with the ports that are not."""
     deadline = time.monotonic() + timeout_s
     while True:
         states: dict[str, Any] = {}

@@ -1,8 +1,9 @@
-"""Writes and reads through the API while things break, each recorded with its times and what became of it.
+"""API writes and reads during a drill, each recorded with its times and its outcome.
 
-A write declares one small port that carries the write's number in its name, its MAC and its address, so that NB's own
-rows show what was lost, doubled or invented. One writer per central host prefers that host's API and goes on to the
-others, as a client would; what was sent and not answered is never sent again. This module must never judge.
+Each write declares one port whose name, MAC and address encode the write's number, so the NB rows reveal lost,
+duplicated and phantom writes. There is one writer thread per central host. It prefers that host's API and fails over to
+the others, as a client would. A write without a response is never resent. This module only records; it does not
+evaluate.
 """
 
 from __future__ import annotations
@@ -26,13 +27,13 @@ NETWORK = "drill-writes"
 CIDR = "10.214.0.0/16"
 PREFIX = "drill-w-"
 _MAC = "0a:64:77"
-"""First half of the MACs of written ports; the other half is the number."""
+"""First half of the MAC of each written port. The second half encodes the write's number."""
 MAX_WRITES = 60_000
 TIMEOUT_S = 2.0
 STOP_TIMEOUT_S = 10.0
 READ_PATH = f"/v1/objects/Network/{NETWORK}"
 NOT_APPLIED_CODES = frozenset({"busy", "conflict"})
-"""Codes of a `Timeout` that says that nothing was changed."""
+"""`Timeout` codes that guarantee that nothing was changed."""
 
 
 def object_name(number: int) -> str:
@@ -41,43 +42,43 @@ def object_name(number: int) -> str:
 
 
 def mac_of(number: int) -> str:
-    """Return the MAC that carries a number."""
+    """Return the MAC that encodes a write's number."""
     return f"{_MAC}:{number >> 16 & 255:02x}:{number >> 8 & 255:02x}:{number & 255:02x}"
 
 
 def number_of(mac: str) -> int | None:
-    """Return the number that a MAC carries; None for a MAC of somebody else."""
+    """Return the number encoded in a MAC, or None if the MAC does not belong to a write."""
     head, tail = mac[: len(_MAC)], mac[len(_MAC) :].replace(":", "")
     return int(tail, 16) if head == _MAC and len(tail) == 6 else None
 
 
 def document(number: int) -> str:
-    """Return the declaration of one write."""
+    """Return the manifest of one write."""
     at = number + 10
     spec = {"network": NETWORK, "mac": mac_of(number), "address": f"10.214.{at >> 8 & 255}.{at & 255}"}
     return json.dumps({"kind": "Port", "name": object_name(number), "spec": spec})
 
 
 def outcome_of(error: OvenbirdError) -> str:
-    """Return "refused" if the API vouches that nothing was written, else "unknown"."""
+    """Return "refused" if the error guarantees that nothing was written, otherwise "unknown"."""
     if isinstance(error, UserError | Refused | Unavailable):
         return "refused"
     return "refused" if isinstance(error, Timeout) and error.code in NOT_APPLIED_CODES else "unknown"
 
 
 class Centrals(Protocol):
-    """Whose API is asked: a lab's, or that of the cluster that a live drill runs on."""
+    """The source of API sockets: a lab, or the cluster of a live drill."""
 
     @property
     def nodes(self) -> Mapping[str, Any]:
         """Hosts by name."""
 
     def central_sockets(self) -> Sequence[Path]:
-        """Return the API sockets that can be reached now."""
+        """Return the API sockets that are currently reachable."""
 
 
 class Servers:
-    """The central hosts' APIs as one client sees them, preferring one; nodes come and go meanwhile."""
+    """One client's view of the API servers, with one preferred server. The set of running nodes may change."""
 
     REFRESH_S = 1.0
 
@@ -88,22 +89,22 @@ class Servers:
         self._refreshed_s = -self.REFRESH_S
 
     def client(self) -> Client:
-        """Return a client of the servers that are on now."""
+        """Return a client for the servers that are currently running."""
         if time.monotonic() - self._refreshed_s >= self.REFRESH_S:
-            with contextlib.suppress(OvenbirdError, OSError):  # a node went off while we looked
+            with contextlib.suppress(OvenbirdError, OSError):  # a node was powered off during the lookup
                 self._sockets = self._lab.central_sockets()
                 self._refreshed_s = time.monotonic()
         first = self._prefer % max(1, len(self._sockets))
         return Client([*self._sockets[first:], *self._sockets[:first]])
 
     def rotate(self) -> None:
-        """Prefer the next server, after this one failed."""
+        """Prefer the next server, after the current one has failed."""
         self._prefer += 1
         self._refreshed_s = -self.REFRESH_S
 
 
 class _Paced:
-    """Does something at a steady pace in threads of its own, until stopped."""
+    """Calls a function at a fixed rate from several threads until stopped."""
 
     def __init__(self, per_s: float, threads: int, turn: Callable[[int], None], name: str) -> None:
         self._interval_s = threads / per_s
@@ -115,12 +116,12 @@ class _Paced:
         ]
 
     def start(self) -> None:
-        """Begin."""
+        """Start the threads."""
         for thread in self._threads:
             thread.start()
 
     def stop(self) -> None:
-        """End; what is under way is finished first, within its deadline."""
+        """Stop the threads. Calls in progress finish first, within their timeout."""
         self._stopping.set()
         for thread in self._threads:
             if thread.is_alive():
@@ -130,12 +131,12 @@ class _Paced:
         due_s = time.monotonic() + offset_s
         while not self._stopping.wait(max(0.0, due_s - time.monotonic())):
             self._turn(number)
-            # A turn that took long leaves out those it delayed: no burst afterwards.
+            # After a slow call, skip the missed calls instead of making a burst.
             due_s = max(due_s + self._interval_s, time.monotonic())
 
 
 class Writer:
-    """Writes at a steady pace."""
+    """Sends API writes at a fixed rate."""
 
     def __init__(self, lab: Centrals, per_s: float, *, timeout_s: float = TIMEOUT_S) -> None:
         self._timeout_s = timeout_s
@@ -147,11 +148,14 @@ class Writer:
         self.start, self.stop = self._paced.start, self._paced.stop
 
     def writes(self) -> list[Write]:
-        """Return what was written so far, by number."""
+        """Return the writes so far, ordered by number."""
         return sorted(self._writes, key=lambda write: write.number)
 
     def counted(self) -> tuple[int, int]:
-        """Return how many writes were sent and acknowledged, counted apart from their records; ask once, at the end."""
+        """Return the sent and acknowledged counts, which are kept separately from the records.
+
+        Call once, at the end.
+        """
         return next(self._sent), next(self._acked)
 
     def _write(self, worker: int) -> None:
@@ -163,8 +167,8 @@ class Writer:
         body = {"documents": [{"file": "drill", "text": document(number)}], "dry_run": False}
         sent_ns, answered_ns, revision, detail = time.time_ns(), None, None, ""
         try:
-            answer = servers.client().post("/v1/apply", body, timeout_s=self._timeout_s)
-            answered_ns, outcome, revision = time.time_ns(), "acked", int(answer["revision"])
+            response = servers.client().post("/v1/apply", body, timeout_s=self._timeout_s)
+            answered_ns, outcome, revision = time.time_ns(), "acked", int(response["revision"])
             next(self._acked)
         except OvenbirdError as error:
             outcome, detail = outcome_of(error), f"{error.code}: {error.message}"
@@ -183,7 +187,7 @@ class Writer:
 
 
 class Reader:
-    """Reads at a steady pace, in the same way as the writers; its record is a stream named "read"."""
+    """Sends API reads at a fixed rate, like `Writer`. Its record is a stream named "read"."""
 
     def __init__(self, lab: Centrals, per_s: float, *, timeout_s: float = TIMEOUT_S) -> None:
         self._timeout_s = timeout_s
@@ -196,7 +200,7 @@ class Reader:
         self.start, self.stop = self._paced.start, self._paced.stop
 
     def record(self) -> Record:
-        """Return what was asked and answered so far."""
+        """Return the requests and responses so far."""
         return Record(
             name="read",
             interval_ms=self._interval_ms,
@@ -213,7 +217,7 @@ class Reader:
             self._received.append((sequence, time.time_ns()))
             if time.monotonic() - began_s < self._timeout_s:
                 return
-        # No answer, or one from another server after the preferred one had been waited for.
+        # There was no response, or another server responded after the preferred one timed out.
         servers.rotate()
 
 

@@ -1,1 +1,1 @@
-"""What was measured, as it is stored, and what follows from it alone."""
+"""The stored record of a run, and values computed from it."""

@@ -1,9 +1,9 @@
-"""From ARP answers to the times during which two gateways answered for one address: pure arithmetic.
+"""Computes from ARP replies the periods in which two gateways answered for the same address. Pure.
 
-An answer shows its sender to be active at that moment. A clean move has a last answer of the old gateway and then a
-first one of the new; two that are active at once answer in turn. So a gateway's presence is the time spanned by its
-answers as long as no pause between two of them is longer than `PAUSE_NS`, and an overlap is the time that lies in the
-presence of two. This module must never read a clock or a file.
+A reply shows that its sender is active at that moment. In a clean failover, the last reply of the old gateway precedes
+the first reply of the new one; two active gateways reply alternately. A gateway's *presence* is the time spanned by its
+replies with no pause longer than `PAUSE_NS`, and an *overlap* is the intersection of two presences. This module must
+not read a clock or a file.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from ovenbird_lab.drill.record.outage import NS_PER_MS
 from ovenbird_lab.drill.record.record import ARP_ANSWERED, Event
 
 PAUSE_NS = 350 * NS_PER_MS
-"""Three requests and a half at their spacing of 100 ms: one lost answer does not end a presence."""
+"""3.5 request intervals of 100 ms, so that one lost reply does not end a presence."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Presence:
-    """A time during which one gateway answered for an address without pause."""
+    """A period in which one gateway continuously answered for an address."""
 
     address: str
     node: str
@@ -32,7 +32,7 @@ class Presence:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Overlap:
-    """A time during which two answered for the same address."""
+    """A period in which two gateways answered for the same address."""
 
     address: str
     nodes: tuple[str, str]
@@ -46,7 +46,7 @@ class Overlap:
 
 
 def presences(timeline: Iterable[Event]) -> list[Presence]:
-    """Return who answered when, from the changes of who answers (`ARP_ANSWERED`)."""
+    """Return the presences, computed from the `ARP_ANSWERED` events."""
     runs: list[Presence] = []
     open_runs: dict[str, Presence] = {}
     for event in sorted((each for each in timeline if each.kind == ARP_ANSWERED), key=lambda each: each.at_ns):
@@ -64,7 +64,7 @@ def presences(timeline: Iterable[Event]) -> list[Presence]:
 
 
 def overlaps(timeline: Iterable[Event]) -> list[Overlap]:
-    """Return every time during which two answered for one address, in order."""
+    """Return all periods in which two gateways answered for the same address, in order."""
     found = []
     there = presences(timeline)
     for at, one in enumerate(there):

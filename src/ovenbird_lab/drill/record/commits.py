@@ -1,7 +1,8 @@
-"""When each acknowledged write was in NB: pure arithmetic on a run's record.
+"""Computes from a run record when each acknowledged write reached NB. Pure.
 
-An acknowledgement says that the Ovenbird database has a write; networks follow NB. The acting controller writes along
-which declared revision NB then holds, and the observers saw that row change.
+An acknowledgement only means that the write is in the Ovenbird database, but the network follows NB. With each NB
+transaction, the active controller stores the revision that NB now contains, and the observers record changes of that
+row.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ NAME = "nb"
 
 
 def commits(writes: Sequence[Write], timeline: Iterable[Event]) -> Record:
-    """Return the acknowledged writes as a stream: sent to the API, received when NB was first seen to hold them."""
+    """Return the acknowledged writes as a stream: sent to the API, and received when first observed in NB."""
     seen = sorted((event.at_ns, int(event.data["revision"])) for event in timeline if event.kind == EPOCH_CHANGED)
     acked = sorted((write for write in writes if write.revision is not None), key=lambda write: write.revision or 0)
     received: list[tuple[int, int]] = []

@@ -1,6 +1,6 @@
-"""What security groups forbid, tried throughout a run: how much of it passed all the same. It must never judge that.
+"""Counts the packets that got through in streams that security groups deny. It does not evaluate the count.
 
-Such streams are no load that anybody waits for, so a record has one event for each instead of all its packets.
+These streams have no outage to measure, so the record keeps one event per stream instead of all its packets.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from ovenbird_lab.drill.record.record import FORBIDDEN_TRIED, Event
 def split_forbidden(
     records: Iterable[Record], forbidden: Collection[str], ended_ns: int
 ) -> tuple[list[Record], list[Event]]:
-    """Return the records of all other streams, and what came of the forbidden ones."""
+    """Return the records of the allowed streams, and one summary event for each denied stream."""
     others, events = [], []
     for record in records:
         if record.name in forbidden:
@@ -30,6 +30,6 @@ def _summary_event(record: Record, ended_ns: int) -> Event:
         at_ns=record.received[0][1] if passed else ended_ns,
         kind=FORBIDDEN_TRIED,
         subject=record.name,
-        what=f"{record.name}: security groups let {passed} of {sent} packets pass that no rule allows",
+        what=f"{record.name}: security groups let {passed} of {sent} denied packets pass",
         data={"sent": sent, "passed": passed},
     )

@@ -1,8 +1,8 @@
-"""Tells whether a saved run still holds what was recorded: nothing may be dropped on the way to the folder.
+"""Verifies that a saved run still contains everything that was recorded.
 
-A record that lost an acknowledged write would hide exactly the fault that a drill looks for. So the totals of a record
-are taken by this module alone, kept in totals.json, and taken again from the files at every load. A write that was
-dropped before that leaves a hole in the writes' numbers. This module must never read a clock or a file.
+A record that dropped an acknowledged write would hide exactly the failure that a drill looks for. This module therefore
+computes the totals of a record, which are stored in totals.json and recomputed from the files on every load. A write
+that was dropped before saving leaves a gap in the write numbers. This module must not read a clock or a file.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from typing import Any
 from ovenbird_lab.drill.record.record import RunRecord
 
 DIGEST_LENGTH = 32
-"""Hexadecimal digits: against mistakes, not against forgers."""
+"""Length in hexadecimal digits. The digest detects accidents, not tampering."""
 
 
 def totals(record: RunRecord) -> dict[str, Any]:
-    """Return how much a record holds, and a digest of each part, as totals.json keeps it."""
+    """Return the counts and a digest of each part of a record, in the format of totals.json."""
     return {
         "writes": {
             "sent": len(record.writes),
@@ -41,12 +41,12 @@ def totals(record: RunRecord) -> dict[str, Any]:
 
 
 def differences(kept: Mapping[str, Any], found: Mapping[str, Any]) -> list[str]:
-    """Return what is in the folder otherwise than was recorded; nothing means that it is whole."""
+    """Return the differences between the recorded totals and those of the folder. Empty if the run is intact."""
     wrong = []
     before, now = kept.get("writes", {}), found["writes"]
     for key, noun in (("sent", "writes"), ("acked", "acknowledged writes")):
         if before.get(key) != now[key]:
-            wrong.append(f"{before.get(key)} {noun} were recorded, the folder holds {now[key]}")
+            wrong.append(f"{before.get(key)} {noun} were recorded, but the folder contains {now[key]}")
     if not wrong and before.get("digest") != now["digest"]:
         wrong.append("the writes differ from what was recorded")
     wrong += _part_differences("events", kept.get("events", {}), found["events"], "count")
@@ -62,7 +62,7 @@ def differences(kept: Mapping[str, Any], found: Mapping[str, Any]) -> list[str]:
 
 
 def inconsistencies(record: RunRecord) -> list[str]:
-    """Return why a record cannot be whole by itself: the writer's own count is another, or numbers are missing."""
+    """Return the internal inconsistencies of a record: a count that differs from the writer's, or bad write numbers."""
     numbers = sorted(write.number for write in record.writes)
     found = _count_mismatches(record)
     if numbers == list(range(1, len(numbers) + 1)):
@@ -70,26 +70,26 @@ def inconsistencies(record: RunRecord) -> list[str]:
     missing = sorted(set(range(1, max(numbers) + 1)) - set(numbers))
     if missing:
         listed = ", ".join(map(str, missing[:5])) + (", ..." if len(missing) > 5 else "")
-        return [*found, f"the record lacks {len(missing)} writes (numbers {listed}): it cannot show a lost write"]
-    return [*found, "the record has two writes of one number: it cannot show a doubled write"]
+        return [*found, f"the record lacks {len(missing)} writes (numbers {listed}), so it cannot reveal a lost write"]
+    return [*found, "the record has two writes with the same number, so it cannot reveal a duplicated write"]
 
 
 def _count_mismatches(record: RunRecord) -> list[str]:
-    """Compare the record with what the writer counted by itself: also the last write must not be dropped."""
+    """Compare the record with the writer's own counters, which also detects a dropped last write."""
     acked = sum(write.outcome == "acked" for write in record.writes)
     pairs = (
         ("sent", len(record.writes), record.meta.writes_sent),
-        ("had acknowledged", acked, record.meta.writes_acked),
+        ("acknowledged", acked, record.meta.writes_acked),
     )
     return [
-        f"the writer {verb} {counted} writes, the record has {there}: it cannot show a lost write"
+        (f"the writer counted {counted} {verb} writes but the record has {there}, so it cannot reveal a lost write")
         for verb, there, counted in pairs
         if counted is not None and counted != there
     ]
 
 
 def digest(items: Iterable[Any]) -> str:
-    """Return a digest of JSON values; tuples count as lists."""
+    """Return a digest of JSON values. Tuples are treated as lists."""
     summed = hashlib.sha256()
     for item in items:
         summed.update(json.dumps(item, sort_keys=True, separators=(",", ":")).encode())
@@ -99,5 +99,5 @@ def digest(items: Iterable[Any]) -> str:
 
 def _part_differences(noun: str, before: Mapping[str, Any], now: Mapping[str, Any], count: str) -> list[str]:
     if before.get(count) != now[count]:
-        return [f"{before.get(count)} {noun} were recorded, the folder holds {now[count]}"]
+        return [f"{before.get(count)} {noun} were recorded, but the folder contains {now[count]}"]
     return [] if before.get("digest") == now["digest"] else [f"the {noun} differ from what was recorded"]

@@ -1,8 +1,8 @@
-"""One history told by several members of a RAFT database, each of which may lag behind the others.
+"""Merges the states observed on several members of a Raft database, any of which may lag, into one history.
 
-Every member shows a prefix of the same log. So what a member says is news only if it goes beyond what is known already;
-a follower that comes late, or a member that was cut off and shows an old state, must not look like a change back.
-Pure: this module must never read a clock.
+Every member shows a prefix of the same log, so a state is new only if it goes beyond the known history. A lagging
+follower, or a partitioned member with an old state, must not look like a change back to that state. This module is pure
+and must not read a clock.
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ T = TypeVar("T")
 
 
 class MergedHistory(Generic[T]):
-    """The states of one thing, in the order of the log."""
+    """The successive states of one value, in log order."""
 
     def __init__(self, *, recurs: bool) -> None:
-        """`recurs`: whether the thing may come back to a state that it was in before."""
+        """`recurs` says whether the value can return to an earlier state."""
         self.states: list[T] = []
         self._recurs = recurs
         self._seen: dict[str, int] = {}
-        """Connected member -> how many of the states it has shown."""
+        """Connected member -> number of states that it has shown."""
 
     def observe(self, member: str, state: T, *, first: bool = False) -> bool:
-        """Take in what a member shows; return whether it is news. `first`: right after it was (re)connected to."""
+        """Add a state observed on a member, and return whether it is new. `first` marks the first after connecting."""
         seen = self._seen.get(member, 0)
         if not first and seen and self.states[seen - 1] == state:
             return False
@@ -34,18 +34,19 @@ class MergedHistory(Generic[T]):
         return known is None
 
     def disconnected(self, member: str) -> None:
-        """Forget where a member is: it cannot be heard any more."""
+        """Forget the position of a member that has disconnected."""
         self._seen.pop(member, None)
 
     def _find_next(self, state: T, seen: int) -> int | None:
-        """Return where a member finds its next state among those that others have shown already."""
+        """Return the index of a member's next state among the states that other members have already shown."""
         return next((at for at in range(seen, len(self.states)) if self.states[at] == state), None)
 
     def _find_after_connect(self, state: T) -> int | None:
-        """Return which known state a member that was just connected to is in.
+        """Return the index of the known state that a newly connected member is in.
 
-        Nobody who was there all along vouches for the last one: then a state that may recur has perhaps done so.
+        If no connected member confirms the latest state, a recurring value may have returned to an earlier state. In
+        that case only the latest state counts as known.
         """
-        vouched = len(self.states) in self._seen.values()
-        oldest = len(self.states) - 1 if self._recurs and not vouched else 0
+        confirmed = len(self.states) in self._seen.values()
+        oldest = len(self.states) - 1 if self._recurs and not confirmed else 0
         return next((at for at in reversed(range(max(0, oldest), len(self.states))) if self.states[at] == state), None)

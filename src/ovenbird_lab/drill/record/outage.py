@@ -1,8 +1,8 @@
-"""From a probe's record to outages: pure arithmetic on packet timestamps, the same for every drill.
+"""Computes outages from the packet timestamps of a probe, in the same way for every drill.
 
-An outage is a gap between two delivered packets, from the receiver's timestamps. The normal spacing is part of
-a gap (a perfect run at 5 ms spacing has "gaps" of 5 ms): nothing is subtracted, so figures err on the honest side.
-This module must never read a clock or a file.
+An outage is a gap between two delivered packets, by the receiver's timestamps. The normal packet interval is not
+subtracted, so a perfect run at a 5 ms interval has gaps of 5 ms and the results are conservative. This module must not
+read a clock or a file.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from typing import Any
 
 NS_PER_MS = 1_000_000
 DATAGRAMS = frozenset({"icmp", "udp"})
-"""Kinds of stream that send without waiting for anything."""
+"""Stream kinds that send without waiting for replies."""
 SESSIONS = frozenset({"tcp", "pull"})
-"""Kinds of stream that are one long TCP connection."""
+"""Stream kinds that use one long-lived TCP connection."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gap:
-    """Time without any delivered packet."""
+    """A period without any delivered packet."""
 
     start_ns: int
     end_ns: int
@@ -35,22 +35,23 @@ class Gap:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Record:
-    """What one probe sent and got back; times are unix nanoseconds."""
+    """The sent and received packets of one stream, with times in Unix nanoseconds."""
 
     name: str
     interval_ms: float
     sent: Sequence[tuple[int, int]]
     received: Sequence[tuple[int, int]]
-    """In the order of their times."""
+    """Ordered by time."""
     kind: str = "icmp"
-    """icmp, udp, tcp (one long connection), pull (one long download), read (of the API), or nb (a write, sent to the
-    API and seen in NB)."""
+    """icmp, udp, tcp (one long-lived connection), pull (one long download), read (API reads), or nb (writes sent to the
+    API and observed in NB).
+    """
     breaks: Sequence[tuple[int, str]] = ()
-    """tcp, pull: when and why the connection ended and a new one had to be opened."""
+    """For tcp and pull: when and why the connection broke and had to be reopened."""
 
     @classmethod
     def from_json(cls, name: str, data: dict[str, Any]) -> Record:
-        """Build a record from what `probe.py` wrote."""
+        """Build a record from the output of `probe.py`."""
         return cls(
             name=name,
             interval_ms=float(data["interval_ms"]),
@@ -62,15 +63,15 @@ class Record:
 
     @property
     def survived(self) -> bool:
-        """Whether the connection of a tcp or pull stream lived through the run."""
+        """Whether the connection of a tcp or pull stream survived the run."""
         return not self.breaks
 
     def lost(self) -> int:
-        """How many requests were never answered."""
+        """Return the number of requests that never got a reply."""
         return len(self.sent) - len({seq for seq, _ in self.received})
 
     def delivered_ratio(self, start_ns: int, end_ns: int) -> float:
-        """Share of the requests sent in the window that were answered (at any time); 0 if none was sent."""
+        """Return the fraction of the requests sent in the window that ever got a reply, or 0 if none were sent."""
         wanted = {seq for seq, at in self.sent if start_ns <= at < end_ns}
         if not wanted:
             return 0.0
@@ -78,10 +79,10 @@ class Record:
 
 
 def loss(record: Record, start_ns: int, end_ns: int) -> Gap:
-    """Return the longest time in which no request was answered, ever, of those sent in the window; late ones were.
+    """Return the longest period of consecutive lost requests in the window. A late reply is not a loss.
 
-    From the first of them until the next one that was answered, or until the window ends; 0 ms if all were. Requests
-    before the window count that were lost without a break until it began.
+    The period runs from the first lost request to the next answered request or the end of the window, and is 0 ms if
+    nothing was lost. It includes losses before the window that continue into it.
     """
     answered = {seq for seq, _ in record.received}
     worst, first_ns = Gap(start_ns=start_ns, end_ns=start_ns), 0
@@ -100,7 +101,7 @@ def _sent_ns(request: tuple[int, int]) -> int:
 
 
 def gaps(record: Record, start_ns: int, end_ns: int) -> list[Gap]:
-    """Return every gap that overlaps the window, in order; silence up to the window's ends counts as a gap."""
+    """Return all gaps that overlap the window, in order. Time without packets at either end also counts as a gap."""
     return [Gap(start_ns=a, end_ns=b) for a, b in itertools.pairwise(_points(record, start_ns, end_ns))]
 
 

@@ -1,19 +1,19 @@
-"""The record of one run: everything that was seen, in a folder that a stranger, or a newer checker, can read.
+"""The record of one run: all observations, stored in a self-contained folder.
 
-A run only records; verdicts come afterwards and are pure functions of the record, so an old run can be judged again.
-Times are unix nanoseconds of this machine's one clock. This module must never judge.
+A run only records. The verdict is a pure function of the record, so an old run can be re-evaluated by a newer version.
+Times are Unix nanoseconds from this machine's clock. This module does not evaluate anything.
 
-Folder of a run:
+Contents of a run folder:
 
-    run.json         Meta
-    timeline.jsonl   one Event per line, in order of time
-    streams/NAME.json  what a probe sent and received (see `outage.Record`)
-    writes.jsonl     one Write per line: every write that was sent through the API, with its acknowledgement
-    final.json       Final: what the cluster looked like after everything was healed
-    totals.json      how much was recorded, with digests (see `integrity`): a folder that lost something is refused
-    logs/NODE/DAEMON.log   what the daemons logged during the run
-    verdict.json     the verdict that was given at the time (may be given anew)
-    index.html       the report
+    run.json               Meta
+    timeline.jsonl         one Event per line, in time order
+    streams/NAME.json      the packets that a probe sent and received (see `outage.Record`)
+    writes.jsonl           one Write per line: every API write with its acknowledgement
+    final.json             Final: the cluster state after all faults were healed
+    totals.json            counts and digests (see `integrity`); a folder that does not match them is rejected
+    logs/NODE/DAEMON.log   the daemons' logs during the run
+    verdict.json           the verdict at the time of the run (replaced by `drill rejudge`)
+    index.html             the report
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from typing import Any
 from ovenbird_lab.drill.record.files import write
 from ovenbird_lab.drill.record.outage import Record
 
-# Kinds of event.
+# Event kinds.
 FAULT_INJECTED = "fault.injected"
 FAULT_VERIFIED = "fault.verified"
 FAULT_HEALED = "fault.healed"
@@ -36,44 +36,55 @@ LOAD_STOPPED = "load.stopped"
 ROLE_CHANGED = "role.changed"
 """subject: "DATABASE@NODE"; data: {"database", "node", "role" (leader, follower, unknown), "term", "sid", "cid"}."""
 MEMBER_WATCHED = "member.watched"
-"""Whether an observer sees what a member of a database holds; subject as above; data: {"database", "node", "sight":
-"seen", "off" (nobody serves it), or "unknown" (it may work, and does not answer the observer)}."""
+"""An observer's visibility of a database member changed. subject: as above; data: {"database", "node", "sight"}.
+
+"sight" is "seen", "off" (the server is not running) or "unknown" (it may be working but does not respond).
+"""
 EPOCH_CHANGED = "epoch.changed"
-"""The acting controller's row in NB was seen to change; data: {"epoch", "holder", "revision", "member"}.
-In the order of NB's log, each state once, whichever member showed it first."""
+"""The active controller's row in NB changed. data: {"epoch", "holder", "revision", "member"}.
+
+Events are in the order of NB's log. Each state appears once, from the member that showed it first.
+"""
 GATEWAY_CLAIMED = "gateway.claimed"
 """subject: the cr- port; data: {"chassis"} ("" for none)."""
 ROUTERS_COUNTED = "routers.counted"
-"""data: {"carries": {gateway that is good: how many routers it carries}}."""
+"""data: {"carries": {healthy gateway: number of active routers}}."""
 ARP_ANSWERED = "arp.answered"
-"""Another than before answers for an address on the outside switch; subject: address; data: {"mac", "port" (of the
-switch), "node" (behind that port), "previous": {"mac", "port", "node", "last_ns"} or null}. `last_ns` is the last
-answer of the one before, so that the answers of each can be laid over each other."""
+"""A different sender answers ARP for an address on the external switch.
+
+subject: the address; data: {"mac", "port" (of the switch), "node" (behind that port), "previous": {"mac", "port",
+"node", "last_ns"} or null}. `last_ns` is the time of the previous sender's last reply, which is needed to compute
+overlaps.
+"""
 LOG_LINE = "log.line"
 """A line of level ERR or EMER; subject: "NODE/DAEMON"; data: {"level", "text"}."""
 DAEMON_CHANGED = "daemon.changed"
-"""subject: "NODE/DAEMON"; data: {"pid"} (0: gone)."""
+"""subject: "NODE/DAEMON"; data: {"pid"} (0 if the daemon has exited)."""
 PROCESSOR_STOLEN = "processor.stolen"
-"""The machine that carries a lab did not get a processor of its own for a while; subject: cpuN; data: {"ms",
-"between_ms" (since the look before this one: it was then)}."""
+"""CPU steal time on the machine that runs the lab.
+
+subject: cpuN; data: {"ms", "between_ms" (time since the previous sample, within which the steal occurred)}.
+"""
 FORBIDDEN_TRIED = "forbidden.tried"
-"""What came of a stream that security groups forbid; subject: its name; at the first packet that passed, else at the
-end of the load; data: {"sent", "passed"} (packets)."""
+"""Summary of a stream that security groups deny. subject: its name; data: {"sent", "passed"} (packet counts).
+
+The event's time is that of the first packet that got through, or else the end of the load.
+"""
 STATUS_SAMPLED = "status.sampled"
-"""The cluster's verdict, requested while a stream was dead; data: {"verdict" ("": no API answered), "answered_ns"}."""
+"""The health status, sampled while a stream was dead. data: {"verdict" ("" if no API responded), "answered_ns"}."""
 OBSERVER_FAILED = "observer.failed"
-"""Something could not be watched for a while; subject: which observer; data: {"error"}."""
+"""An observer failed temporarily. subject: the observer; data: {"error"}."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Event:
-    """One thing that happened, or was seen to have happened."""
+    """One entry of a run's timeline."""
 
     at_ns: int
     kind: str
     subject: str
     what: str
-    """For people."""
+    """A human-readable description."""
     data: Mapping[str, Any] = field(default_factory=dict)
 
 
@@ -82,28 +93,28 @@ class Write:
     """One write sent through the API."""
 
     number: int
-    """Counts from 1; also the value that was written, so that a lost, doubled or invented write can be told."""
+    """Sequence number from 1. It is also the written value, so lost, duplicated and phantom writes can be detected."""
     object: str
-    """Name of the declared object that carries it."""
+    """Name of the object that the write declares."""
     sent_ns: int
     answered_ns: int | None
     outcome: str
-    """"acked", "refused" (certainly not done), or "unknown" (no answer, or an error that leaves it open)."""
+    """One of "acked", "refused" (certainly not applied) or "unknown" (no response, or an inconclusive error)."""
     detail: str = ""
     revision: int | None = None
-    """Declared revision that holds it, by the acknowledgement."""
+    """The revision that contains the write, from the acknowledgement."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Window:
-    """The time during which one fault was in force."""
+    """The period in which one fault was active."""
 
     fault: str
     targets: Sequence[str]
     injected_ns: int
     healed_ns: int | None
     verified: bool
-    """Whether the injector saw the fault take effect."""
+    """Whether the injector verified that the fault took effect."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,7 +125,7 @@ class Meta:
     seed: int
     lab: str
     baseline: bool
-    """Whether stock OVN was measured, with our agents and controllers stopped."""
+    """Whether stock OVN was measured, with Ovenbird's agents and controllers stopped."""
     same_timers: bool = False
     """Whether stock OVN ran with the cluster's BFD timers instead of its own defaults."""
     started_ns: int
@@ -122,56 +133,56 @@ class Meta:
     ended_ns: int
     windows: Sequence[Window]
     back_ns: int | None = None
-    """When what was broken was in service again; None: not in time, or not applicable."""
+    """When the cluster had recovered, or None if it timed out or recovery does not apply."""
     detect_limit_ms: float = 0.0
-    """Time that the responsible detector needs by its timers."""
+    """The detection time that follows from the relevant timers."""
     announced: Sequence[str] = ()
-    """Regular expressions of ERR/EMER lines that the drill causes on purpose."""
+    """Regular expressions for the ERR and EMER lines that the drill is expected to cause."""
     versions: Mapping[str, str] = field(default_factory=dict)
     machine: Mapping[str, str] = field(default_factory=dict)
     live: str = ""
-    """The host that a drill on a live cluster ran on; "": it ran on the lab."""
+    """The host that a live drill ran on, or "" for a lab."""
     overlap_ms: float | None = None
-    """How long two gateways may answer for one address; None: what is tolerated of every move."""
+    """How long two gateways may answer ARP for the same address, or None for the default."""
     writes_sent: int | None = None
-    """How many writes the writer says that it sent, counted apart from their records; None: it was not asked."""
+    """The writer's own count of sent writes, kept separately from the records, or None if not collected."""
     writes_acked: int | None = None
     queue_drops: Mapping[str, int] = field(default_factory=dict)
-    """Node -> packets that its switch lost under load before it could look at them (see `queue_drops`)."""
+    """Node -> packets that its switch dropped from full receive queues during the load (see `queue_drops`)."""
     computing: Mapping[str, Mapping[str, float]] = field(default_factory=dict)
-    """Node -> how long its ovn-controller computed after the fault, and waited for a processor (`computing.burst`)."""
+    """Node -> CPU time and CPU wait time of its ovn-controller after the fault (`flow_recompute.burst`)."""
     notes: Sequence[str] = ()
     phases_s: Mapping[str, float] = field(default_factory=dict)
-    """How long each part of the run took."""
+    """Duration of each phase of the run."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Final:
-    """The cluster after everything was healed."""
+    """The cluster state after all faults were healed."""
 
     members: Mapping[str, Mapping[str, Mapping[str, Any]]] = field(default_factory=dict)
-    """database -> node -> {"digest": content, "servers": [sid, ...], "cid", "error"}."""
+    """Database -> node -> {"digest" (of the content), "servers": [sid, ...], "cid", "error"}."""
     objects: Mapping[str, Any] | None = None
-    """Written objects in the declared state: name -> value (the Write.number they carry); None: could not be read."""
+    """Written objects in the desired state: name -> `Write.number`. None if they could not be read."""
     nb_objects: Mapping[str, Sequence[int]] | None = None
-    """Written objects in NB: name of the declared object -> numbers that its rows carry; None: could not be read."""
+    """Written objects in NB: object name -> the write numbers in its rows. None if they could not be read."""
     realised: str = "unknown"
     """done | lagging | dead | unknown."""
     plan_changes: int | None = None
-    """Changes that a full audit still wanted to make; None: could not be asked."""
+    """Number of changes that a full audit still found, or None if the audit failed."""
     arp: Mapping[str, str] = field(default_factory=dict)
-    """Gateway address -> MAC that the outside host ends up with."""
+    """Gateway address -> the MAC in the upstream host's neighbor table."""
     answers: Mapping[str, str] = field(default_factory=dict)
-    """Gateway address -> node that answered for it last."""
+    """Gateway address -> the node that last answered ARP for it."""
     active: Mapping[str, str] = field(default_factory=dict)
-    """Gateway port -> chassis that has it."""
+    """Gateway port -> the chassis that it is bound to."""
     residue: Sequence[str] = ()
-    """What the drill left behind and should not have."""
+    """Resources that the drill failed to remove."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunRecord:
-    """Everything about one run."""
+    """The complete record of one run."""
 
     meta: Meta
     timeline: Sequence[Event] = ()
@@ -181,22 +192,22 @@ class RunRecord:
 
     @property
     def fault_ns(self) -> int:
-        """When the first fault was injected; the end of the run if there was none."""
+        """When the first fault was injected, or the end of the run if there was none."""
         return min((window.injected_ns for window in self.meta.windows), default=self.meta.ended_ns)
 
     @property
     def has_groups(self) -> bool:
-        """Whether security groups were in force, and something was tried that they forbid."""
+        """Whether security groups were enabled and denied traffic was sent."""
         return any(event.kind == FORBIDDEN_TRIED for event in self.timeline)
 
     @property
     def healed_ns(self) -> int:
-        """When the last fault was healed (or injected, if it heals by itself)."""
+        """When the last fault was healed, or injected if it needs no healing."""
         return max((window.healed_ns or window.injected_ns for window in self.meta.windows), default=self.fault_ns)
 
 
 def save(record: RunRecord, folder: Path) -> None:
-    """Write a run into its folder."""
+    """Write a run to its folder."""
     _dump(folder / "run.json", asdict(record.meta))
     _dump(folder / "final.json", asdict(record.final))
     _dump_lines(folder / "timeline.jsonl", (asdict(event) for event in record.timeline))
@@ -206,14 +217,14 @@ def save(record: RunRecord, folder: Path) -> None:
 
 
 def load_meta(folder: Path) -> Meta:
-    """Read back what a run was."""
+    """Read the metadata of a run."""
     meta = json.loads((folder / "run.json").read_text(encoding="utf-8"))
     meta["windows"] = [Window(**window) for window in meta["windows"]]
     return Meta(**meta)
 
 
 def load(folder: Path) -> RunRecord:
-    """Read a run back."""
+    """Read a run from its folder."""
     return RunRecord(
         meta=load_meta(folder),
         timeline=[Event(**line) for line in _lines(folder / "timeline.jsonl")],
@@ -227,7 +238,7 @@ def load(folder: Path) -> RunRecord:
 
 
 def _stream(stream: Record) -> dict[str, Any]:
-    """Return what `asdict` would, without a copy of every packet."""
+    """Return the same as `asdict`, without copying every packet."""
     packets = {"sent": stream.sent, "received": stream.received}
     return {**asdict(replace(stream, sent=(), received=())), **packets}
 

@@ -1,7 +1,7 @@
-"""What the observers of a run could not see of a database: nothing is known of that time, neither good nor bad.
+"""Finds the periods in which the observers could not see a database, and about which nothing is therefore known.
 
-Only times count in which the database may have worked: while most of its members are off, nothing can be written to
-it, seen or not. Pure: from a record alone. This module must never judge.
+Only periods in which the database may have been working count. While a majority of its members is off, it cannot be
+written, whether observed or not. Pure functions of the record; this module does not evaluate the run.
 """
 
 from __future__ import annotations
@@ -12,18 +12,18 @@ from ovenbird_lab.drill.record.outage import NS_PER_MS, Gap
 from ovenbird_lab.drill.record.record import MEMBER_WATCHED, RunRecord
 
 MAX_UNOBSERVED_SHARE = 0.5
-"""Of what was hidden for a greater part than this, nothing is said."""
+"""No conclusion is drawn about a period that was unobserved for more than this fraction."""
 
 
 def unobserved_gaps(record: RunRecord, database: str) -> list[Gap]:
-    """Return the times of a run in which nobody saw what a database held; none in records of earlier versions."""
+    """Return the periods in which no member of a database was observed. Empty for records of earlier versions."""
     events = [each for each in record.timeline if each.kind == MEMBER_WATCHED and each.data["database"] == database]
-    sights = {str(event.data["node"]): "unknown" for event in events}
+    visibility = {str(event.data["node"]): "unknown" for event in events}
     found: list[Gap] = []
     since_ns: int | None = None
     for event in sorted(events, key=lambda event: event.at_ns):
-        sights[str(event.data["node"])] = str(event.data["sight"])
-        if not _is_unobserved(sights.values()):
+        visibility[str(event.data["node"])] = str(event.data["sight"])
+        if not _is_unobserved(visibility.values()):
             if since_ns is not None:
                 found.append(Gap(start_ns=since_ns, end_ns=event.at_ns))
             since_ns = None
@@ -33,7 +33,7 @@ def unobserved_gaps(record: RunRecord, database: str) -> list[Gap]:
 
 
 def unobserved_ms(record: RunRecord, database: str, gap: Gap) -> float:
-    """Return for how long of a gap nobody saw the database."""
+    """Return for how many milliseconds of a gap the database was unobserved."""
     overlaps = (
         min(each.end_ns, gap.end_ns) - max(each.start_ns, gap.start_ns) for each in unobserved_gaps(record, database)
     )
@@ -41,12 +41,12 @@ def unobserved_ms(record: RunRecord, database: str, gap: Gap) -> float:
 
 
 def is_unobserved(record: RunRecord, database: str, gap: Gap) -> bool:
-    """Whether so little was seen of the database in that time that nothing can be said of it."""
+    """Return whether the database was unobserved for too much of a gap to draw a conclusion."""
     return unobserved_ms(record, database, gap) > MAX_UNOBSERVED_SHARE * gap.ms
 
 
 def evidence_check(kind: str, *databases: str) -> Callable[[RunRecord], bool]:
-    """Return whether a record has such events, and the databases that they come from were seen from the fault on."""
+    """Return a predicate: the record has events of `kind`, and the `databases` were observed after the fault."""
 
     def has_seen(record: RunRecord) -> bool:
         since = Gap(start_ns=record.fault_ns, end_ns=record.meta.ended_ns)
@@ -57,6 +57,6 @@ def evidence_check(kind: str, *databases: str) -> Callable[[RunRecord], bool]:
     return has_seen
 
 
-def _is_unobserved(sights: Iterable[str]) -> bool:
-    known = list(sights)
+def _is_unobserved(visibility: Iterable[str]) -> bool:
+    known = list(visibility)
     return "seen" not in known and 2 * (len(known) - known.count("off")) > len(known)

@@ -1,1 +1,1 @@
-"""Pages, plots and figures from records."""
+"""Generates reports, plots and benchmark tables from run records."""

@@ -1,7 +1,7 @@
-"""From a stream's thousands of packets to as many columns as a plot has: keeps every maximum and every loss.
+"""Downsamples the thousands of packets of a stream to the columns of a plot, keeping every maximum and every loss.
 
-A column holds the packets *sent* in its share of the time. It never averages: one slow packet among hundreds stays
-visible, and so does one lost one. This module must never read a clock or a file.
+A column contains the packets *sent* in its time slice. Nothing is averaged, so a single slow or lost packet among
+hundreds stays visible. This module must not read a clock or a file.
 """
 
 from __future__ import annotations
@@ -14,22 +14,22 @@ from ovenbird_lab.drill.record.outage import NS_PER_MS, Record
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """What became of the packets that were sent in one share of the time."""
+    """Summary of the packets that were sent in one time slice."""
 
     at: int
-    """Number of the column, from 0."""
+    """Index of the column, from 0."""
     sent: int
     lost: int
     min_ms: float | None
-    """Latency from sending to receiving; None: all were lost."""
+    """Latency from sending to receiving, or None if all packets were lost."""
     max_ms: float | None
 
 
 def columns(stream: Record, start_ns: int, end_ns: int, count: int) -> list[Column]:
-    """Return the columns in which anything was sent, in order; at most `count`."""
+    """Return the columns in which packets were sent, in order. There are at most `count`."""
     arrived: dict[int, int] = {}
     for seq, at_ns in stream.received:
-        arrived.setdefault(seq, at_ns)  # a duplicate does not make a packet later
+        arrived.setdefault(seq, at_ns)  # for a duplicate, the first arrival counts
     buckets: dict[int, list[float | None]] = {}
     for seq, at_ns in stream.sent:
         if start_ns <= at_ns < end_ns:
@@ -40,7 +40,7 @@ def columns(stream: Record, start_ns: int, end_ns: int, count: int) -> list[Colu
 
 
 def counts(times_ns: Iterable[int], start_ns: int, end_ns: int, count: int) -> dict[int, int]:
-    """Return how many of the times fall into each column; empty columns are left out."""
+    """Return the number of timestamps in each column, omitting empty columns."""
     found: dict[int, int] = {}
     for at_ns in times_ns:
         if start_ns <= at_ns < end_ns:
@@ -50,7 +50,7 @@ def counts(times_ns: Iterable[int], start_ns: int, end_ns: int, count: int) -> d
 
 
 def column_of(at_ns: int, start_ns: int, end_ns: int, count: int) -> int:
-    """Return the number of the column that a time falls into."""
+    """Return the index of the column that contains a timestamp."""
     return min(count - 1, (at_ns - start_ns) * count // max(1, end_ns - start_ns))
 
 

@@ -1,6 +1,6 @@
-"""A drill of the catalogue told as data and in words: what it needs, its load, what it breaks, and what must hold.
+"""Describes a drill as JSON or text: its requirements, load, faults, limits and invariants.
 
-Pure values in and out. This module must never say anything that the catalogue and the judge do not go by.
+Pure. The description must contain only values that the catalogue and the evaluation actually use.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from ovenbird_lab.drill.judge.expect import Expect
 from ovenbird_lab.drill.judge.validity import DELIVERY_FLOOR, WRITE_FLOOR
 
 RETURNS = {
-    Return.NONE: "nothing is to come back",
-    Return.HEALTHY: "what was broken runs again, and the cluster is healthy",
-    Return.GATEWAY: "the router is home again, on the gateway that was hit",
+    Return.NONE: "no recovery is needed",
+    Return.HEALTHY: "the failed component is running again and the cluster is healthy",
+    Return.GATEWAY: "the router has failed back to the gateway that failed",
 }
 
 
 def drill_to_json(drill: Drill) -> dict[str, Any]:
-    """Return a drill as `drill list -o json` has it; `_ms` and `_s` are units, null means that nothing is demanded."""
+    """Return a drill in the format of `drill list -o json`. `_ms` and `_s` are units, and null means no limit."""
     return {
         "name": drill.name,
         "what": drill.what,
@@ -50,44 +50,44 @@ def drill_to_json(drill: Drill) -> dict[str, Any]:
 
 
 def drill_to_text(drill: Drill) -> str:
-    """Return the same as lines for people."""
-    told = drill_to_json(drill)
-    load, expect = told["load"], told["expect"]
-    needs = ", ".join(f"{count} {role}" for role, count in told["needs"].items())
+    """Return the description of a drill as text."""
+    data = drill_to_json(drill)
+    load, expect = data["load"], data["expect"]
+    needs = ", ".join(f"{count} {role}" for role, count in data["needs"].items())
     writes = f"{load['writes_per_s']:g} writes and {load['reads_per_s']:g} reads per second"
     floors = (
         f"{load['answered_floor']:.0%} of packets answered, {load['acknowledged_floor']:.0%} of writes acknowledged"
     )
     limits = [f"{name} {_limit(limit)}" for name, limit in expect["streams_ms"].items()]
-    limits.append(f"every other stream {_limit(expect['other_streams_ms'])}")
+    limits.append(f"other streams {_limit(expect['other_streams_ms'])}")
     limits.append(f"writes {_limit(expect['writes_ms'])}")
     if expect["return_ms"] is not None:
-        limits.append(f"the way back {_limit(expect['return_ms'])}")
+        limits.append(f"recovery {_limit(expect['return_ms'])}")
     lines = [
         f"{drill.name}: {drill.what}",
-        f"  needs        {needs}",
-        f"  load         {load['streams']}, a packet every {load['packets_every_ms']:g} ms each; {writes}",
-        f"  floor        {floors}, before the fault",
-        f"  does         {'; '.join(told['steps'])}",
-        f"  is over when {told['returns']}; at most {drill.return_timeout_s:g} s",
+        f"  requires     {needs}",
+        f"  load         {load['streams']}, each with one packet every {load['packets_every_ms']:g} ms; {writes}",
+        f"  valid if     {floors} before the fault",
+        f"  steps        {'; '.join(data['steps'])}",
+        f"  ends when    {data['returns']}; timeout {drill.return_timeout_s:g} s",
         f"  limits       {', '.join(limits)}",
         f"  invariants   {', '.join(expect['invariants'])}",
         f"  safe live    {'yes' if drill.is_safe_live else 'no'}",
         f"  baseline     {'yes' if drill.has_baseline else 'no'}",
     ]
     if drill.expected_failure:
-        lines.append(f"  fails today  {drill.expected_failure}")
+        lines.append(f"  known issue  {drill.expected_failure}")
     return "\n".join(lines)
 
 
 def _streams(drill: Drill) -> str:
     if drill.is_idle:
-        return "the router's address from outside"
+        return "pings to the router from the upstream host"
     if drill.has_sessions:
-        return "one long TCP connection over each way through a gateway"
-    usual = "ICMP, UDP and TCP among workloads, to the outside and from it"
-    spread = f", 16 flows of a router in mode {drill.mode}" if drill.mode else ""
-    return usual + spread + (", the addresses of 8 more routers" if drill.more_routers else "")
+        return "one long-lived TCP connection on each path through a gateway"
+    usual = "ICMP, UDP and TCP between workloads and to and from the external network"
+    spread = f", 16 flows through a router in {drill.mode} mode" if drill.mode else ""
+    return usual + spread + (", pings to 8 additional routers" if drill.more_routers else "")
 
 
 def _step(step: Step) -> str:
@@ -95,13 +95,13 @@ def _step(step: Step) -> str:
         case Inject(kind=kind, target=target, params=params):
             return f"{kind} on {target}" + "".join(f" {key}={value}" for key, value in params.items())
         case Hold(seconds=seconds):
-            return f"leave it so for {seconds:g} s"
+            return f"wait {seconds:g} s"
         case Heal(kind=kind, target=target):
             return " ".join(filter(None, ("heal", kind, target)))
         case Ready(timeout_s=timeout_s):
-            return f"wait until the cluster is healthy, at most {timeout_s:g} s"
+            return f"wait up to {timeout_s:g} s until the cluster is healthy"
         case Count():
-            return "count the routers of each gateway"
+            return "count the active routers on each gateway"
         case Each(target=target, steps=steps):
             return f"for each of {target}, in random order: {', '.join(_step(inner) for inner in steps)}"
 
@@ -122,4 +122,4 @@ def _expected(expect: Expect, overlap_ms: float | None) -> dict[str, Any]:
 
 
 def _limit(limit_ms: float | None) -> str:
-    return "any" if limit_ms is None else f"{limit_ms:g} ms"
+    return "unlimited" if limit_ms is None else f"{limit_ms:g} ms"

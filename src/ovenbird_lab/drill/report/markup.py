@@ -1,7 +1,7 @@
-"""SVG as escaped text.
+"""Builds SVG elements with escaping.
 
-Everything that is drawn passes through here, so nothing of a record can become markup. Characters that neither HTML nor
-XML may hold are replaced. Output depends on the input alone. This module must never know what is on the page.
+All drawing goes through this module, so record data can never become markup. Characters that are invalid in HTML or XML
+are replaced. The output is deterministic. This module must not depend on the content of the report.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 def cleaned(value: T) -> T | str:
-    """Return a text without characters that no page may hold; markup and what is no text as it is."""
+    """Replace invalid characters in a string. `Markup` and non-string values are returned unchanged."""
     if isinstance(value, str) and not isinstance(value, Markup):
         return FORBIDDEN.sub("\N{REPLACEMENT CHARACTER}", value)
     return value
@@ -29,8 +29,8 @@ def cleaned(value: T) -> T | str:
 def tag(name: str, /, *children: Child, **attributes: str | float | None) -> Markup:
     """Return one element.
 
-    An underscore at the end of an attribute's name is dropped, others become hyphens; an attribute that is None is left
-    out. Children are strings, `Markup`, or iterables of these.
+    In attribute names, a trailing underscore is dropped and other underscores become hyphens. Attributes that are None
+    are omitted. Children are strings, `Markup`, or iterables of these.
     """
     shown = "".join(
         f' {_attribute(key)}="{_escaped(number(value) if isinstance(value, int | float) else value)}"'
@@ -43,12 +43,12 @@ def tag(name: str, /, *children: Child, **attributes: str | float | None) -> Mar
 
 
 def join(children: Iterable[Child], separator: str = "") -> Markup:
-    """Return children one after the other, escaping what is not markup."""
+    """Concatenate children, escaping those that are not `Markup`."""
     return Markup(separator.join(_text(child) for child in children))
 
 
 def number(value: float) -> str:
-    """Return a number as briefly as one decimal allows: the same for every machine."""
+    """Format a number with at most one decimal, identically on every machine."""
     text = f"{value:.1f}"
     return text[:-2] if text.endswith(".0") else text
 

@@ -1,7 +1,7 @@
-"""The plot of a run as SVG: loss and latency of every stream, writes, and who held what, over one axis of time.
+"""The SVG plot of a run: loss and latency of each stream, writes, and role holders, on a common time axis.
 
-The same plot is drawn for the whole run and for close-ups of it. Its size is bounded by its columns, not by the run's
-packets. This module must never judge, nor draw anything that the record does not hold.
+The same plot is drawn for the whole run and for close-ups. Its size depends on the number of columns, not on the number
+of packets. This module does not evaluate the run, and draws only what the record contains.
 """
 
 from __future__ import annotations
@@ -30,34 +30,34 @@ from ovenbird_lab.drill.report.timeline import lanes, marks
 SPACE, LANE_SPACE, FOOT_H = 14.0, 4.0, 26.0
 WHOLE = "run"
 IMPACT_WINDOW_S = 3
-"""A gap that begins later than this after the last heal is not shown in the close-up of the outage."""
+"""The outage close-up omits gaps that start after both the last heal and this many seconds after the fault."""
 
 
 def views(record: RunRecord) -> list[View]:
-    """Return the whole run, and close-ups of the outage and of the return if they are too short to be seen in it."""
+    """Return the view of the whole run, plus close-ups of the outage and the recovery if they are too short to see."""
     start_ns, end_ns, fault_ns = record.meta.load_started_ns, record.meta.ended_ns, record.fault_ns
     result = [View(name=WHOLE, title="The whole run", start_ns=start_ns, end_ns=end_ns, zero_ns=fault_ns)]
-    felt = [
+    affected = [
         gap
         for gap in (*(significant_outage(each, record) for each in record.streams), significant_write_gap(record))
         if gap
     ]
-    felt = [gap for gap in felt if gap.start_ns <= max(record.healed_ns, fault_ns + IMPACT_WINDOW_S * NS_PER_S)]
-    if felt and record.meta.windows:
-        last_ns = max(gap.end_ns for gap in felt)
+    affected = [gap for gap in affected if gap.start_ns <= max(record.healed_ns, fault_ns + IMPACT_WINDOW_S * NS_PER_S)]
+    if affected and record.meta.windows:
+        last_ns = max(gap.end_ns for gap in affected)
         result.append(_close_up(record, "outage", "Close-up: the outage", fault_ns, last_ns))
     late = [gap for gap in (significant_return_gap(each, record) for each in record.streams) if gap]
     if late:
         worst = max(late, key=lambda gap: gap.ms)
-        result.append(_close_up(record, "return", "Close-up: the return", worst.start_ns, worst.end_ns))
+        result.append(_close_up(record, "return", "Close-up: the recovery", worst.start_ns, worst.end_ns))
     return [result[0], *(view for view in result[1:] if view.end_ns - view.start_ns < 0.7 * (end_ns - start_ns))]
 
 
 def view_streams(record: RunRecord, view: View) -> list[Record]:
-    """Return the streams of a plot, the worst first; a close-up leaves out those that felt nothing in its time."""
+    """Return the streams of a plot, worst first. A close-up omits streams without a significant gap in its period."""
     worst = {stream.name: outage_gap(stream, record).ms for stream in record.streams}
-    felt = [stream for stream in record.streams if view.name == WHOLE or _is_affected_in(stream, record, view)]
-    return sorted(felt, key=lambda stream: (-round(worst[stream.name] / EFFECT_MS), stream.name))
+    affected = [stream for stream in record.streams if view.name == WHOLE or _is_affected_in(stream, record, view)]
+    return sorted(affected, key=lambda stream: (-round(worst[stream.name] / EFFECT_MS), stream.name))
 
 
 def _is_affected_in(stream: Record, record: RunRecord, view: View) -> bool:
@@ -66,10 +66,10 @@ def _is_affected_in(stream: Record, record: RunRecord, view: View) -> bool:
 
 
 def plot(record: RunRecord, view: View) -> Markup:
-    """Return one plot; `view.name` makes its ids unique on the page."""
+    """Return one plot. `view.name` makes its element ids unique on the page."""
     y = TOP + 6
     parts: list[Markup] = []
-    colours = {node: f"n{at % COLORS}" for at, node in enumerate(_nodes(record))}
+    colors = {node: f"n{at % COLORS}" for at, node in enumerate(_nodes(record))}
     for stream in view_streams(record, view):
         parts.append(draw_stream(record, stream, view, y))
         y += STREAM_H + SPACE
@@ -77,7 +77,7 @@ def plot(record: RunRecord, view: View) -> Markup:
         parts.append(draw_writes(record, view, y))
         y += WRITES_H + SPACE
     for lane in lanes(record):
-        parts.append(draw_lane(lane, view, y, colours))
+        parts.append(draw_lane(lane, view, y, colors))
         y += LANE_H + LANE_SPACE
     if marks(record):
         parts.append(draw_marks(marks(record), view, y))
@@ -100,7 +100,7 @@ def plot(record: RunRecord, view: View) -> Markup:
 
 
 def patterns() -> Markup:
-    """Return the hatching that all plots of a page share."""
+    """Return the hatch pattern that all plots on a page share."""
     stroke = tag("path", d="M0 6 L6 0", class_="hatchline")
     hatch = tag("pattern", stroke, id="hatch", width="6", height="6", patternUnits="userSpaceOnUse")
     return tag("svg", tag("defs", hatch), width="0", height="0", aria_hidden="true", style="position:absolute")

@@ -1,4 +1,4 @@
-"""The frame of a plot: the axis of time, the fault over everything, and when it was back in service."""
+"""The frame of a plot: the time axis, the fault periods, and the recovery marker."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ovenbird_lab.drill.report.plot_view import CHARACTER, LEFT, NS_PER_S, TOP, 
 
 
 def axis(view: View, bottom: float) -> Markup:
-    """Return the axis of time, with at most some ten labels."""
+    """Return the time axis, with at most about ten labels."""
     span_s = (view.end_ns - view.start_ns) / NS_PER_S
     step_s = _step(span_s / 10)
     digits = max(0, -math.floor(math.log10(step_s) + 1e-9))
@@ -24,7 +24,7 @@ def axis(view: View, bottom: float) -> Markup:
         parts.append(tag("line", x1=x, x2=x, y1=TOP, y2=bottom, class_="faint"))
         label = f"{at * step_s:.{digits}f} s" if at else "0"
         parts.append(tag("text", label, x=x, y=bottom + 16, text_anchor="middle", class_="small"))
-    caption = tag("text", "seconds from the fault", x=LEFT - 12, y=bottom + 16, text_anchor="end", class_="small")
+    caption = tag("text", "seconds since the fault", x=LEFT - 12, y=bottom + 16, text_anchor="end", class_="small")
     return tag("g", parts, caption)
 
 
@@ -34,7 +34,7 @@ def _step(wanted: float) -> float:
 
 
 def bands(record: RunRecord, view: View, bottom: float) -> Markup:
-    """Return the times of the faults, laid over everything."""
+    """Return the shaded bands that mark the fault periods across the whole plot."""
     parts = []
     for window in record.meta.windows:
         until_ns = window.healed_ns or window.injected_ns
@@ -52,7 +52,7 @@ def bands(record: RunRecord, view: View, bottom: float) -> Markup:
 
 
 def fault_bars(record: RunRecord, view: View) -> Markup:
-    """Return the faults by name, and the moment of the return to service."""
+    """Return the labeled fault bars and the "back in service" marker."""
     parts = [tag("text", "fault", x=8.0, y=29.0, class_="name")]
     free = LEFT
     for window in record.meta.windows:
@@ -69,7 +69,7 @@ def fault_bars(record: RunRecord, view: View) -> Markup:
 
 
 def _fault_bar(window: Window, view: View, free: float) -> tuple[Markup, float]:
-    """Return one fault, with its name if there is room from `free` on, and from where on there is room after it."""
+    """Return one fault bar and the next free x position. The label is drawn only if it fits to the right of `free`."""
     left, right = view.x(window.injected_ns), view.x(window.healed_ns or window.injected_ns)
     named = any(target in window.fault for target in window.targets)
     name = window.fault if named else f"{window.fault} {', '.join(window.targets)}".strip()

@@ -1,4 +1,4 @@
-"""The lower lanes of a plot: who led, who held the epoch, which gateway carried what, and what daemons did."""
+"""The lower lanes of a plot: database leaders, the active controller, active gateways, and daemon events."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ LANE_H = 19.0
 MAX_MARKS = 400
 
 
-def draw_lane(lane: Lane, view: View, top: float, colours: Mapping[str, str]) -> Markup:
-    """Return one lane; where it has no segment it is hatched. `colours`: node -> class."""
+def draw_lane(lane: Lane, view: View, top: float, colors: Mapping[str, str]) -> Markup:
+    """Return one lane, hatched where it has no segment. `colors` maps each node to a CSS class."""
     hole = tag(
         "rect", tag("title", lane.empty), x=LEFT, y=top, width=WIDTH - LEFT - RIGHT, height=LANE_H, class_="hole"
     )
     title = lane.title if len(lane.title) * CHARACTER < LEFT else f"{lane.title[:25]}…"
     parts = [tag("text", tag("title", lane.title), title, x=8.0, y=top + 13.5, class_="name"), hole]
     shown = [each for each in lane.segments if view.shows(each.start_ns, each.end_ns)]
-    return tag("g", parts, (_segment(each, view, top, colours) for each in shown))
+    return tag("g", parts, (_segment(each, view, top, colors) for each in shown))
 
 
-def _segment(segment: Segment, view: View, top: float, colours: Mapping[str, str]) -> Markup:
+def _segment(segment: Segment, view: View, top: float, colors: Mapping[str, str]) -> Markup:
     left, right = view.x(segment.start_ns), view.x(segment.end_ns)
     full = f"{segment.label}, {view.seconds(segment.start_ns)} to {view.seconds(segment.end_ns)}"
-    kind = colours[segment.node.split(" + ")[0]] + (" clash" if segment.clash else "")
+    kind = colors[segment.node.split(" + ")[0]] + (" clash" if segment.clash else "")
     box = tag("rect", tag("title", full), x=left, y=top, width=max(1.5, right - left), height=LANE_H, class_=kind)
     fits = int((right - left - 8) / CHARACTER)
     if fits < 2:
@@ -38,7 +38,7 @@ def _segment(segment: Segment, view: View, top: float, colours: Mapping[str, str
 
 
 def draw_marks(found: Sequence[Mark], view: View, top: float) -> Markup:
-    """Return the row of error lines and of daemons that ended or started, a shape for each kind."""
+    """Return the row of logged errors, daemon exits and daemon starts, with a different shape for each kind."""
     parts = [tag("text", "daemons, errors", x=8.0, y=top + 13.5, class_="name")]
     middle = top + LANE_H / 2
     for mark in [each for each in found if view.shows(each.at_ns, each.at_ns)][:MAX_MARKS]:
@@ -55,5 +55,5 @@ def draw_marks(found: Sequence[Mark], view: View, top: float) -> Markup:
 
 
 def cross(x: float, y: float) -> str:
-    """Return the path of a cross."""
+    """Return the SVG path of a cross."""
     return f"M{number(x - 4)} {number(y - 4)}l8 8M{number(x - 4)} {number(y + 4)}l8 -8"

@@ -1,4 +1,4 @@
-"""The traffic of a plot: loss and latency of streams, acknowledgements of writes, and the largest gap of each."""
+"""The traffic part of a plot: loss and latency of streams, write acknowledgements, and the largest gap of each."""
 
 from __future__ import annotations
 
@@ -20,23 +20,23 @@ from ovenbird_lab.drill.report.plot_view import COLUMNS, LEFT, RIGHT, WIDTH, Vie
 
 STREAM_H, WRITES_H = 52.0, 38.0
 GAP_LABEL_WIDTH = 110.0
-"""Of the words beside a gap, at least."""
+"""Minimum width of the label next to a gap."""
 FLOOR_MS = 0.1
-"""Lower end of the latency scale, which is logarithmic; its upper end fits the largest latency seen."""
+"""Lower end of the logarithmic latency scale. The upper end adapts to the highest latency."""
 
 
 def significant_outage(stream: Record, record: RunRecord) -> Gap | None:
-    """Return the outage of a stream if it is longer than its normal spacing explains."""
+    """Return a stream's outage if it is significantly longer than the packet interval."""
     return _if_significant(outage_gap(stream, record), stream.interval_ms)
 
 
 def significant_return_gap(stream: Record, record: RunRecord) -> Gap | None:
-    """Return the largest gap after the outage if it is longer than the normal spacing explains."""
+    """Return the largest gap after the outage if it is significantly longer than the packet interval."""
     return _if_significant(return_gap(stream, record), stream.interval_ms)
 
 
 def significant_write_gap(record: RunRecord) -> Gap | None:
-    """Return the longest time without an acknowledged write if it is longer than the writes' spacing explains."""
+    """Return the write outage if it is significantly longer than the write interval."""
     sent = sorted(write.sent_ns for write in record.writes)
     spacing = [(b - a) / NS_PER_MS for a, b in itertools.pairwise(sent)]
     return _if_significant(write_gap(record), median(spacing) if spacing else 0.0)
@@ -47,7 +47,7 @@ def _if_significant(gap: Gap | None, spacing_ms: float) -> Gap | None:
 
 
 def draw_stream(record: RunRecord, stream: Record, view: View, top: float) -> Markup:
-    """Return one stream: its latency from least to most in each column, its losses, its largest gaps."""
+    """Draw one stream: the latency range in each column, the losses, and the largest gaps."""
     count = _column_count(stream, view)
     shown = columns(stream, view.start_ns, view.end_ns, count)
     most_ms = max((each.max_ms for each in shown if each.max_ms is not None), default=1.0)
@@ -81,9 +81,9 @@ def draw_stream(record: RunRecord, stream: Record, view: View, top: float) -> Ma
     outage, late = significant_outage(stream, record), significant_return_gap(stream, record)
     parts.append(_draw_gap(outage, view, top, "outage"))
     crowded = outage is not None and late is not None and view.x(late.end_ns) - view.x(outage.end_ns) < GAP_LABEL_WIDTH
-    parts.append(_draw_gap(late, view, top, "on return", line=1 if crowded else 0))
+    parts.append(_draw_gap(late, view, top, "on recovery", line=1 if crowded else 0))
     parts += [
-        tag("text", "✕", tag("title", f"connection ended: {why}"), x=view.x(at), y=top + 12, class_="told")
+        tag("text", "✕", tag("title", f"connection broke: {why}"), x=view.x(at), y=top + 12, class_="told")
         for at, why in stream.breaks
         if view.shows(at, at)
     ]
@@ -91,13 +91,13 @@ def draw_stream(record: RunRecord, stream: Record, view: View, top: float) -> Ma
 
 
 def _column_count(stream: Record, view: View) -> int:
-    """Return so many columns that none is empty for want of packets: in a close-up, packets are sparse."""
+    """Return a column count at which every column contains packets, even in a close-up."""
     spacing_ns = max(1.0, stream.interval_ms * NS_PER_MS)
     return max(1, min(COLUMNS, int((view.end_ns - view.start_ns) / spacing_ns / 2)))
 
 
 def _loss_runs(shown: Sequence[Column]) -> list[tuple[int, int, float]]:
-    """Return runs of neighbouring columns with the same share of loss: (first, behind the last, share)."""
+    """Return runs of adjacent columns with the same loss ratio, as (start, exclusive end, ratio)."""
     runs: list[tuple[int, int, float]] = []
     for each in shown:
         share = each.lost / each.sent
@@ -117,7 +117,7 @@ def _loss(run: tuple[int, int, float], width: float, top: float, bottom: float) 
 
 
 def _draw_gap(gap: Gap | None, view: View, top: float, noun: str, line: int = 0) -> Markup:
-    """Return a bracket over a gap, with its length in words on the first line or the one below."""
+    """Draw a bracket over a gap, labeled with its length on the first or second line."""
     if gap is None or not view.shows(gap.start_ns, gap.end_ns):
         return Markup("")
     left, right = view.x(gap.start_ns), view.x(gap.end_ns)
@@ -133,7 +133,7 @@ def _draw_gap(gap: Gap | None, view: View, top: float, noun: str, line: int = 0)
 
 
 def draw_writes(record: RunRecord, view: View, top: float) -> Markup:
-    """Return the acknowledgements of writes over time, and a cross for each write that got none."""
+    """Draw the write acknowledgements over time, with a cross for each unacknowledged write."""
     acked = [each.answered_ns for each in record.writes if each.outcome == "acked" and each.answered_ns is not None]
     shown = counts(acked, view.start_ns, view.end_ns, COLUMNS)
     most, bottom = max(shown.values(), default=1), top + WRITES_H

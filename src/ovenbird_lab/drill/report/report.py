@@ -1,7 +1,7 @@
-"""Writes the folder of a run: the record, its verdict, the daemons' logs of that time, and the page for people.
+"""Writes a run folder: the record, the verdict, the daemons' logs during the run, and the HTML report.
 
-The record is written first and read back at once: if anything was lost on the way, there is no report but an error.
-This module must never judge, and never write outside the run's folder.
+The record is written first and read back immediately. If anything was lost, an error is raised and no report is
+written. This module must not write outside the run folder; the evaluation rules are in `drill.judge`.
 """
 
 from __future__ import annotations
@@ -30,24 +30,24 @@ NS_PER_S = 1_000_000_000
 
 
 def folder_name(meta: Meta) -> str:
-    """Return the name of a run's folder: `DRILL-UTCTIME-SEED`, with `baseline` in it if that is what was measured."""
+    """Return the name of a run folder: `DRILL-UTCTIME-SEED`, with `-baseline` or `-live` after DRILL if it applies."""
     when = datetime.fromtimestamp(meta.started_ns // NS_PER_S, UTC).strftime("%Y%m%dT%H%M%SZ")
     kind = "-baseline" if meta.baseline else "-live" if meta.live else ""
     return f"{meta.drill}{kind}-{when}-{meta.seed}"
 
 
 def lab_logs(lab: Lab) -> dict[str, Path]:
-    """Return every daemon's log of a lab by "NODE/DAEMON", also of nodes that are off."""
+    """Return all daemon logs of a lab by "NODE/DAEMON", including those of nodes that are off."""
     return {f"{name}/{daemon}": path for name, node in lab.nodes.items() for daemon, path in node.logs().items()}
 
 
 def write_report(
     folder: Path, run: RunRecord, drill: Drill, verdict: Verdict, *, logs: Mapping[str, Path] | None = None
 ) -> Judged:
-    """Write a run's whole folder and return the verdict with its rules.
+    """Write a complete run folder and return the verdict with its rules.
 
-    `logs` is "NODE/DAEMON" -> log file (see `lab_logs`). Versions and machine are filled in if the record lacks them.
-    Raises `Bug` when what was written is not what was recorded.
+    `logs` maps "NODE/DAEMON" to a log file (see `lab_logs`). Version and machine information is added if the record
+    lacks it. Raises `Bug` if the written files differ from the record.
     """
     meta, drill = run.meta, drill.for_record(run)
     meta = replace(
@@ -61,7 +61,7 @@ def write_report(
     write(folder / runs.TOTALS, json.dumps(recorded, indent=1) + "\n")
     wrong = differences(recorded, totals(record.load(folder)))
     if wrong:
-        raise Bug("the report does not hold what was recorded", subject=str(folder), evidence="; ".join(wrong))
+        raise Bug("the saved run differs from what was recorded", subject=str(folder), evidence="; ".join(wrong))
     for name, log in sorted((logs or {}).items()):
         write(folder / "logs" / f"{name}.log", excerpt(log, meta.started_ns, meta.ended_ns))
     result = judged(run, drill, verdict, checker=__version__)
@@ -70,16 +70,16 @@ def write_report(
 
 
 def render(folder: Path) -> Run:
-    """Make a run's page again from its files, with the verdict it was given; raises as `runs.open_record`."""
+    """Regenerate a run's HTML report from its files and stored verdict. Raises as `runs.open_record`."""
     run, verdict = runs.open_record(folder), runs.open_verdict(folder)
     write(folder / runs.PAGE, report_html.page(run, verdict))
     return Run(folder=folder, meta=run.meta, judged=verdict)
 
 
 def rejudge(folder: Path, drill: Drill) -> tuple[Judged | None, Judged]:
-    """Judge an old run by today's rules, write verdict and page anew; return the verdicts before and after.
+    """Re-evaluate a run with the current rules, rewrite its verdict and report, and return the old and new verdicts.
 
-    The one before is None if it could not be read. Raises as `runs.open_record`.
+    The old verdict is None if it could not be read. Raises as `runs.open_record`.
     """
     run = runs.open_record(folder)
     drill = drill.for_record(run)

@@ -1,8 +1,8 @@
-"""The report of one run as a single page: opens without a network, the same bytes for the same record.
+"""Renders the report of one run as a single, self-contained and deterministic HTML page.
 
-It must be readable by somebody who has never seen Ovenbird: the verdict and its reasons first, then the figures beside
-their limits and the machine's noise, then what happened. What stands where is in `report.html.j2`. This module must
-never judge, nor leave out a violation.
+The report must be readable without knowledge of Ovenbird. It shows the verdict and its reasons first, then the
+measurements with their limits and the machine's noise, then the timeline. The layout is in `report.html.j2`. This
+module does not evaluate the run and must not hide a violation.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ from ovenbird_lab.drill.watch.flow_recompute import describe_bursts
 
 MAX_EVENTS = 400
 MAX_VIOLATIONS = 50
-"""Per page; the rest is in the folder's files, and the page says so."""
+"""Limits per page. The page points to the files in the run folder for the rest."""
 MAX_CHARACTERS = 600
-"""Of one text of the record."""
+"""Maximum length of one text from the record."""
 NS_PER_S = 1_000 * NS_PER_MS
 _FOLDER = files("ovenbird_lab.drill.report")
 
 
 def page(record: RunRecord, judged: Judged) -> str:
-    """Return the whole page."""
-    meta, figures = record.meta, judged.verdict.measurements
+    """Return the complete HTML page."""
+    meta, measurements = record.meta, judged.verdict.measurements
     over = [
         name
-        for name, one in sorted(figures.streams.items())
+        for name, one in sorted(measurements.streams.items())
         if one["outage_ms"] > (judged.stream_limits_ms.get(name) or float("inf"))
     ]
     environment = Environment(
@@ -78,17 +78,17 @@ def command(record: RunRecord) -> str:
 
 
 def _headline(judged: Judged) -> str:
-    figures = judged.verdict.measurements
+    measurements = judged.verdict.measurements
     if judged.outcome is Outcome.INVALID:
-        return "This run proves nothing, and no figure of it counts."
+        return "This run is invalid, so its measurements do not count."
     parts = []
-    if figures.outage_ms is not None:
-        parts.append(f"The longest time without a delivered packet was {_ms(figures.outage_ms)}")
-    if figures.write_outage_ms is not None:
-        parts.append(f"the longest time without an acknowledged write {_ms(figures.write_outage_ms)}")
+    if measurements.outage_ms is not None:
+        parts.append(f"The longest time without a delivered packet was {_ms(measurements.outage_ms)}")
+    if measurements.write_outage_ms is not None:
+        parts.append(f"the longest time without an acknowledged write was {_ms(measurements.write_outage_ms)}")
     if not parts:
-        return "Nothing was measured but the invariants."
-    return f"{'; '.join(parts)}. With nothing broken it was {_ms(figures.noise_ms)} on this machine."
+        return "Only the invariants were checked."
+    return f"{'; '.join(parts)}. Before the fault, the largest gap on this machine was {_ms(measurements.noise_ms)}."
 
 
 def _ms(value: float | None) -> str:
@@ -96,5 +96,5 @@ def _ms(value: float | None) -> str:
 
 
 def _short(text: str) -> str:
-    """Return a text of the record, cut if it is very long."""
+    """Truncate a text from the record if it is very long."""
     return text if len(text) <= MAX_CHARACTERS else f"{text[:MAX_CHARACTERS]}… ({len(text)} characters)"

@@ -1,6 +1,6 @@
-"""The folders of finished runs: opened only if they are whole, alone or as repeats of one drill.
+"""Opens the folders of finished runs, singly or as repeats of one drill, and verifies their integrity.
 
-This module must never change a folder.
+This module must not modify a folder.
 """
 
 from __future__ import annotations
@@ -28,25 +28,25 @@ class Run:
 
 
 def find(folder: Path) -> list[Path]:
-    """Return the runs of a folder, by name: itself, or those right below it. Raises `UserError` if there is none."""
+    """Return the folder itself if it is a run, otherwise the runs directly below it. Raises `UserError` if none."""
     if (folder / RUN).is_file():
         return [folder]
     found = _run_folders(folder)
     if not found:
         raise UserError(
-            f"{folder} holds no run of a drill",
+            f"{folder} contains no drill run",
             code="no_run",
             subject=str(folder),
-            hint=f"a run's folder has a {RUN}; `ovenbird drill run` makes one under reports/",
+            hint=f"a run folder contains {RUN}; `ovenbird drill run` creates one under reports/",
         )
     return found
 
 
 def open_record(folder: Path) -> RunRecord:
-    """Read a record back.
+    """Read and verify a run record.
 
-    Raises `UserError` for files that are missing or are no JSON, and `Refused` if the folder holds anything else than
-    was recorded: a judgement on a record that lost a write would be worth nothing.
+    Raises `UserError` for missing files or invalid JSON. Raises `Refused` if the folder differs from what was recorded,
+    because a verdict on a record that lost a write would be meaningless.
     """
     try:
         record = load(folder)
@@ -56,22 +56,22 @@ def open_record(folder: Path) -> RunRecord:
     wrong = differences(kept, totals(record))
     if wrong:
         raise Refused(
-            "this run is not whole: it proves nothing",
+            "this run is damaged and cannot be evaluated",
             code="damaged_run",
             subject=str(folder),
             evidence="; ".join(wrong),
-            hint="repeat it with its seed, or restore the folder from where it was copied",
+            hint="repeat the run with its seed, or restore the folder from the original",
         )
     return record
 
 
 def open_all(folder: Path) -> Sequence[Run]:
-    """Read every run of a folder, each record only to see that it is whole; raises as `find` and `open_record`."""
+    """Read every run in a folder and verify its integrity. Raises as `find` and `open_record`."""
     return [Run(folder=path, meta=open_record(path).meta, judged=open_verdict(path)) for path in find(folder)]
 
 
 def open_summaries(folder: Path) -> Sequence[Run]:
-    """Read what the runs of a folder, if any, were found to be, without their records: enough to count them."""
+    """Read only the metadata and verdicts of the runs in a folder, which is enough to count them."""
     return [Run(folder=path, meta=open_meta(path), judged=open_verdict(path)) for path in _run_folders(folder)]
 
 
@@ -80,7 +80,7 @@ def _run_folders(folder: Path) -> list[Path]:
 
 
 def open_meta(folder: Path) -> Meta:
-    """Read what was run, where and when; raises `UserError`."""
+    """Read the metadata of a run. Raises `UserError`."""
     try:
         return load_meta(folder)
     except (OSError, ValueError, KeyError, TypeError) as error:
@@ -88,7 +88,7 @@ def open_meta(folder: Path) -> Meta:
 
 
 def open_verdict(folder: Path) -> Judged:
-    """Read the verdict that a run was given; raises `UserError` where there is none, or no readable one."""
+    """Read the stored verdict of a run. Raises `UserError` if it is missing or unreadable."""
     try:
         return Judged.from_json(json.loads((folder / VERDICT).read_text(encoding="utf-8")))
     except (OSError, ValueError, KeyError, TypeError) as error:

@@ -1,7 +1,7 @@
-"""From a run's events to lanes over time: who led each database, who held the epoch, which gateway had what.
+"""Converts a run's events into timeline lanes: database leaders, the active controller, and active gateways.
 
-A lane says what was seen, with its holes: where nobody led, there is no segment. This module must never read a clock or
-a file, nor judge.
+A lane shows only what was observed; for example, it has no segment while there was no leader. This module must not read
+a clock or a file, and does not evaluate the run.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ DATABASES = ("nb", "sb", "ovenbird")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Segment:
-    """A time during which one node held something."""
+    """A period in which one node held a role."""
 
     start_ns: int
     end_ns: int
     node: str
-    """Names the colour; several nodes are joined by " + "."""
+    """Determines the color. Several nodes are joined with " + "."""
     label: str
     clash: bool = False
-    """Several held what one alone should hold."""
+    """Whether several nodes held a role that should be exclusive."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,12 +45,12 @@ class Lane:
     title: str
     segments: Sequence[Segment]
     empty: str
-    """What it means where there is no segment."""
+    """Tooltip for the parts without a segment."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """One moment of a plot."""
+    """A point event in a plot."""
 
     at_ns: int
     kind: str
@@ -59,13 +59,13 @@ class Mark:
 
 
 def lanes(record: RunRecord) -> list[Lane]:
-    """Return every lane that the record has evidence for, databases first."""
+    """Return every lane that the record has data for, databases first."""
     end_ns = record.meta.ended_ns
     return [*_leaders(record.timeline, end_ns), *_epochs(record.timeline, end_ns), *_gateways(record, end_ns)]
 
 
 def marks(record: RunRecord) -> list[Mark]:
-    """Return error log lines and daemons that ended or started, in order."""
+    """Return the logged errors, daemon exits and daemon starts, in order."""
     found = []
     for event in _events_of_kind(record.timeline, LOG_LINE, DAEMON_CHANGED):
         kind = "error" if event.kind == LOG_LINE else ("started" if event.data.get("pid") else "gone")
@@ -74,7 +74,7 @@ def marks(record: RunRecord) -> list[Mark]:
 
 
 def notable_events(timeline: Iterable[Event]) -> list[Event]:
-    """Return the events that a person wants to see: a new revision under the same epoch is not one of them."""
+    """Return the events to show in a report, omitting new revisions within the same epoch."""
     shown, held = [], None
     for event in sorted(timeline, key=lambda event: event.at_ns):
         if event.kind == EPOCH_CHANGED:
@@ -96,13 +96,17 @@ def _leaders(timeline: Iterable[Event], end_ns: int) -> list[Lane]:
         events[str(event.data["database"])].append(event)
     names = [*(name for name in DATABASES if name in events), *sorted(set(events) - set(DATABASES))]
     return [
-        Lane(title=f"{name} leader", segments=_segments(_leader_changes(events[name]), end_ns), empty="no leader seen")
+        Lane(
+            title=f"{name} leader",
+            segments=_segments(_leader_changes(events[name]), end_ns),
+            empty="no leader observed",
+        )
         for name in names
     ]
 
 
 def _leader_changes(events: Sequence[Event]) -> list[tuple[int, tuple[str, ...], str]]:
-    """Return (at_ns, leading nodes, label) after each change of a role."""
+    """Return (at_ns, leader nodes, label) after each role change."""
     leading: dict[str, int | None] = {}
     steps = []
     for event in events:
@@ -126,7 +130,11 @@ def _epochs(timeline: Iterable[Event], end_ns: int) -> list[Lane]:
         )
         for event in events
     ]
-    return [Lane(title="controller", segments=_segments(steps, end_ns), empty="no claim seen")] if steps else []
+    return (
+        [Lane(title="controller", segments=_segments(steps, end_ns), empty="no active controller observed")]
+        if steps
+        else []
+    )
 
 
 def _gateways(record: RunRecord, end_ns: int) -> list[Lane]:
@@ -135,14 +143,14 @@ def _gateways(record: RunRecord, end_ns: int) -> list[Lane]:
         chassis = str(event.data.get("chassis") or "")
         claims[event.subject].append((event.at_ns, (chassis,) if chassis else (), chassis))
     claimed = [
-        Lane(title=f"claims {port}", segments=_segments(claims[port], end_ns), empty="on no chassis")
+        Lane(title=f"binding {port}", segments=_segments(claims[port], end_ns), empty="not bound to a chassis")
         for port in sorted(claims)
     ]
     return [*claimed, *_arp_lanes(record.timeline, end_ns)]
 
 
 def _arp_lanes(timeline: Iterable[Event], end_ns: int) -> list[Lane]:
-    """Return one lane per address and node: two that answer at once are then seen beside each other."""
+    """Return one lane per address and node, so that two nodes that answer at once appear side by side."""
     last = {event.subject: str(event.data["node"]) for event in _events_of_kind(timeline, ARP_ANSWERED)}
     found: dict[tuple[str, str], list[Segment]] = defaultdict(list)
     for one in presences(timeline):
@@ -151,22 +159,22 @@ def _arp_lanes(timeline: Iterable[Event], end_ns: int) -> list[Lane]:
         )
     result = []
     for (address, node), segments in sorted(found.items()):
-        if last[address] == node:  # nobody has taken over from it: it answered until the end
+        if last[address] == node:  # no other node took over, so it answered until the end
             open_one = segments[-1]
             segments[-1] = Segment(start_ns=open_one.start_ns, end_ns=end_ns, node=node, label=open_one.label)
-        result.append(Lane(title=f"ARP {address} by {node}", segments=segments, empty="no answer"))
+        result.append(Lane(title=f"ARP {address} by {node}", segments=segments, empty="no reply"))
     return result
 
 
 def _segments(steps: Sequence[tuple[int, tuple[str, ...], str]], end_ns: int) -> list[Segment]:
-    """Return the segments between changes; steps that change nothing are joined."""
+    """Return the segments between changes, merging consecutive steps with the same label."""
     segments: list[Segment] = []
     for at, (start_ns, nodes, label) in enumerate(steps):
         until_ns = steps[at + 1][0] if at + 1 < len(steps) else max(end_ns, start_ns)
         if not nodes:
             continue
         if segments and segments[-1].label == label and segments[-1].end_ns == start_ns:
-            start_ns = segments.pop().start_ns  # noqa: PLW2901 - the joined segment begins earlier
+            start_ns = segments.pop().start_ns  # noqa: PLW2901 - the merged segment starts earlier
         segments.append(
             Segment(start_ns=start_ns, end_ns=until_ns, node=" + ".join(nodes), label=label, clash=len(nodes) > 1)
         )

@@ -1,1 +1,1 @@
-"""What runs amount to: judged beside their drill, repeated, compared."""
+"""Results of runs: verdicts with their rules, statistics over repeats, and comparisons."""

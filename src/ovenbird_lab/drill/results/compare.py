@@ -1,7 +1,7 @@
-"""Lays two verdicts, or two sets of repeats, side by side: figures with their ratio, and what appeared or went.
+"""Compares two runs or two sets of runs: measurements with their ratios, and new or resolved failure reasons.
 
-A ratio is only given where both were measured; a difference within the noise of either is called so, because on a busy
-machine it means nothing. This module must never read a file.
+A ratio is given only if both sides were measured. A difference within the noise of either side is flagged, because it
+is meaningless on a busy machine. This module must not read a file.
 """
 
 from __future__ import annotations
@@ -18,21 +18,21 @@ from ovenbird_lab.drill.results.repeats import Repeats, Spread, repeats
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pair:
-    """One figure of both sides; None: not measured."""
+    """One measurement on both sides. A value is None if it was not measured."""
 
     figure: str
-    """For example "outage_ms p50"; with one run on each side just "outage_ms"."""
+    """For example "outage_ms p50", or just "outage_ms" if each side has one run."""
     before: float | None
     after: float | None
     within_noise: bool
 
     @property
     def ratio(self) -> float | None:
-        """After in parts of before."""
+        """The ratio after / before."""
         return self.after / self.before if self.before and self.after is not None else None
 
     def to_json(self) -> dict[str, Any]:
-        """Return the pair as JSON, milliseconds with one decimal."""
+        """Return the pair as JSON, with milliseconds rounded to one decimal."""
         return {
             "figure": self.figure,
             "before": None if self.before is None else round(self.before, 1),
@@ -44,14 +44,14 @@ class Pair:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Comparison:
-    """What differs between two runs, or two sets of them."""
+    """The differences between two runs or two sets of runs."""
 
     drills: tuple[str, str]
     runs: tuple[int, int]
     outcomes: tuple[dict[str, int], dict[str, int]]
     pairs: tuple[Pair, ...]
     appeared: tuple[str, ...]
-    """Reasons and violations of the second that the first has not."""
+    """Reasons and violations that only the second side has."""
     gone: tuple[str, ...]
 
     def to_json(self) -> dict[str, Any]:
@@ -67,7 +67,7 @@ class Comparison:
 
 
 def compare(before: Sequence[Judged], after: Sequence[Judged]) -> Comparison:
-    """Return the comparison of two sets of runs, none of them empty."""
+    """Compare two non-empty sets of runs."""
     first, second = (repeats([run.verdict for run in side]) for side in (before, after))
     old, new = _failure_reasons(before), _failure_reasons(after)
     return Comparison(
@@ -97,7 +97,7 @@ def _pairs(first: Repeats, second: Repeats, *, alone: bool) -> list[Pair]:
 
 
 def _failure_reasons(side: Sequence[Judged]) -> set[str]:
-    """Return why runs were not a pass, without the figures in it: these are in the table."""
+    """Return the reasons why runs did not pass, without the measured values, which the table already shows."""
     counted: Counter[str] = Counter()
     for run in side:
         counted.update({f"{one.invariant}: violated" for one in run.verdict.violations})
@@ -110,7 +110,7 @@ def _is_violation(reason: str, run: Judged) -> bool:
 
 
 def _without_numbers(reason: str) -> str:
-    """Return a reason without its figures: a stream over its limit is the same reason whatever its outage was."""
+    """Strip the numbers from a limit violation, so that it compares equal regardless of the outage length."""
     subject, colon, rest = reason.partition(": an outage of ")
     return f"{subject}: over its limit" if colon and rest else reason
 

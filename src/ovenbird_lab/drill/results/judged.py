@@ -1,6 +1,7 @@
-"""A verdict together with the rules that it was given by, as verdict.json keeps it.
+"""A verdict together with the rules that produced it, as stored in verdict.json.
 
-A page that is made again later must show the limits of its time, not those of today. This module must never judge.
+A regenerated report must show the limits that applied at the time, not the current ones. This module does not evaluate
+runs.
 """
 
 from __future__ import annotations
@@ -22,21 +23,21 @@ HELD, VIOLATED, UNPROVEN, UNCHECKED = "held", "violated", "no evidence", "not ch
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Checked:
-    """One invariant and what came of it."""
+    """One invariant and its result."""
 
     name: str
     what: str
     state: str
-    """held, violated, no evidence (the record says nothing on it), or not checked (the run is invalid)."""
+    """One of: held, violated, no evidence (the record has no data for it), not checked (the run is invalid)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Judged:
-    """What a run proved, and by which rules."""
+    """The verdict of a run and the rules that were applied."""
 
     drill: str
     what: str
-    """The drill's one line for people."""
+    """The drill's one-line description."""
     verdict: Verdict
     stream_limits_ms: Mapping[str, float | None]
     write_limit_ms: float | None
@@ -44,33 +45,33 @@ class Judged:
     return_limit_ms: float | None
     invariants: Sequence[Checked]
     expected_failure: str = ""
-    """Why the drill fails today; "" when it should pass."""
+    """Why the drill is known to fail, or "" if it should pass."""
     checker: str = ""
-    """Version of Ovenbird that judged."""
+    """The Ovenbird version that evaluated the run."""
 
     @property
     def outcome(self) -> Outcome:
-        """The verdict in one word."""
+        """The outcome: pass, fail or invalid."""
         return self.verdict.outcome
 
     @property
     def worst_stream(self) -> str:
-        """Name of the stream with the largest outage; "" without streams."""
+        """Name of the stream with the largest outage, or "" if there are no streams."""
         streams = self.verdict.measurements.streams
         return max(sorted(streams), key=lambda name: streams[name]["outage_ms"], default="")
 
     @property
     def packet_limit_ms(self) -> float | None:
-        """Limit of the stream with the largest outage: each stream may have its own."""
+        """The limit of the stream with the largest outage. Each stream can have its own limit."""
         return self.stream_limits_ms.get(self.worst_stream)
 
     @property
     def is_expected(self) -> bool:
-        """Whether the run failed as it was expected to."""
+        """Whether the run failed as expected."""
         return bool(self.expected_failure) and self.outcome is Outcome.FAIL
 
     def to_json(self) -> dict[str, Any]:
-        """Return what verdict.json holds: the verdict's own keys, and the rules beside them."""
+        """Return the content of verdict.json: the keys of the verdict, plus the rules."""
         return {
             "drill": self.drill,
             "what": self.what,
@@ -86,9 +87,9 @@ class Judged:
 
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> Judged:
-        """Return what `to_json` was called on; raises KeyError and the like for other data."""
+        """Parse the output of `to_json`. Raises KeyError or a similar error for other data."""
         keys = (*MEASUREMENTS, "streams", "calls")
-        data = {**dict.fromkeys(MEASUREMENTS), **data}  # verdicts of earlier versions tell less
+        data = {**dict.fromkeys(MEASUREMENTS), **data}  # verdicts of earlier versions lack some measurements
         verdict = Verdict(
             outcome=Outcome(data["outcome"]),
             reasons=tuple(data["reasons"]),
@@ -110,7 +111,7 @@ class Judged:
 
 
 def judged(record: RunRecord, drill: Drill, verdict: Verdict, *, checker: str = "") -> Judged:
-    """Return a verdict with the rules of its drill."""
+    """Combine a verdict with the rules of its drill."""
     return Judged(
         drill=drill.name,
         what=drill.what,
@@ -128,14 +129,14 @@ def judged(record: RunRecord, drill: Drill, verdict: Verdict, *, checker: str = 
 def _checked(record: RunRecord, drill: Drill, verdict: Verdict) -> tuple[Checked, ...]:
     names = drill.expect.invariants
     violated = {violation.invariant for violation in verdict.violations}
-    silent = set(unproven(record, names))
+    no_evidence = set(unproven(record, names))
 
     def state(name: str) -> str:
         if name in violated:
             return VIOLATED
         if verdict.outcome is Outcome.INVALID:
             return UNCHECKED
-        return UNPROVEN if name in silent else HELD
+        return UNPROVEN if name in no_evidence else HELD
 
     whole = (
         ()

@@ -1,7 +1,7 @@
-"""Verdicts as JUnit XML, which every CI system reads.
+"""Exports verdicts as JUnit XML for CI systems.
 
-A fail is a failure; an invalid run is an error (it proves nothing); a failure that the catalogue expects is skipped,
-with the reason, and so is an invalid run that others were made for. This module must never judge.
+A failed run becomes a failure and an invalid run becomes an error. An expected failure, and an invalid run that was
+retried, are marked as skipped with the reason. This module does not evaluate runs.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from ovenbird_lab.drill.record.record import Meta
 from ovenbird_lab.drill.results.judged import Judged
 
 FORBIDDEN = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
-"""Characters that XML cannot hold, not even escaped; a daemon's log line may have them."""
+"""Characters that are invalid in XML even when escaped. A daemon's log line may contain them."""
 
 
 def junit(runs: Sequence[tuple[Meta, Judged, bool]]) -> str:
-    """Return the XML document of runs in their order: what, verdict, and whether others were made in its place."""
+    """Return the XML document for the runs. Each run is (metadata, verdict, whether a retry superseded it)."""
     suite = ElementTree.Element("testsuite", name="ovenbird drills", tests=str(len(runs)))
     counts = {"failures": 0, "errors": 0, "skipped": 0}
     total_s = 0.0
@@ -36,7 +36,7 @@ def junit(runs: Sequence[tuple[Meta, Judged, bool]]) -> str:
             counts[verdict[0]] += 1
             reasons = run.verdict.reasons
             message = run.expected_failure if run.is_expected else (reasons[0] if reasons else run.outcome.value)
-            message = f"run again, because it proved nothing: {message}" if superseded else message
+            message = f"retried because the run was invalid: {message}" if superseded else message
             detail = ElementTree.SubElement(case, verdict[1], message=_clean(message))
             detail.text = _clean("\n".join(reasons))
         output = ElementTree.SubElement(case, "system-out")

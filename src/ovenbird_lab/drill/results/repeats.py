@@ -1,9 +1,8 @@
-"""Figures over repeats of one drill: p50, p95 and worst, in a definition that is honest with few runs.
+"""Statistics over repeated runs of one drill: p50, p95 and worst, defined conservatively for few runs.
 
-A percentile is the smallest *measured* value that at least so many per cent of the runs did not exceed (nearest rank):
-nothing is interpolated, so every figure was really seen. A p95 needs 20 runs; with fewer it would be the worst run
-under a better name, and is left out. Invalid runs prove nothing and give no figure, but are counted. This module must
-never read a clock or a file.
+Percentiles use the nearest-rank method without interpolation, so every reported value was actually measured. A p95
+needs 20 runs; with fewer it would equal the worst run and is omitted. Invalid runs are counted but contribute no
+measurements. This module must not read a clock or a file.
 """
 
 from __future__ import annotations
@@ -17,23 +16,23 @@ from typing import Any
 from ovenbird_lab.drill.judge.judge import MEASUREMENTS, Outcome, Verdict
 
 P95_RUNS = 20
-"""Fewest runs with which a p95 differs from the worst."""
+"""Minimum number of runs for which p95 can differ from the worst run."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Spread:
-    """One figure over several runs."""
+    """The distribution of one measurement over several runs."""
 
     runs: int
-    """Runs that measured it."""
+    """Number of runs that measured it."""
     best: float
     p50: float
     p95: float | None
-    """None: fewer than `P95_RUNS` runs."""
+    """None if there are fewer than `P95_RUNS` runs."""
     worst: float
 
     def to_json(self) -> dict[str, Any]:
-        """Return the spread as JSON, with one decimal."""
+        """Return the distribution as JSON, rounded to one decimal."""
         p95 = None if self.p95 is None else round(self.p95, 1)
         return {
             "runs": self.runs,
@@ -46,10 +45,10 @@ class Spread:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Repeats:
-    """All runs of one drill together; None: no run measured it."""
+    """Statistics over all runs of one drill. A value is None if no run measured it."""
 
     outcomes: dict[str, int]
-    """pass, fail, invalid -> runs."""
+    """Outcome (pass, fail, invalid) -> number of runs."""
     outage_ms: Spread | None
     path_outage_ms: Spread | None
     tcp_outage_ms: Spread | None
@@ -65,7 +64,7 @@ class Repeats:
     """Invariants that any run violated."""
 
     def to_json(self) -> dict[str, Any]:
-        """Return the figures as JSON."""
+        """Return the statistics as JSON."""
         spreads = {name: getattr(self, name) for name in MEASUREMENTS}
         return {
             "outcomes": self.outcomes,
@@ -75,13 +74,13 @@ class Repeats:
 
 
 def percentile(values: Sequence[float], percent: float) -> float:
-    """Return the nearest-rank percentile; `values` must not be empty, `percent` is over 0 and at most 100."""
+    """Return the nearest-rank percentile. `values` must not be empty, and `percent` must be in (0, 100]."""
     ordered = sorted(values)
     return ordered[max(1, math.ceil(len(ordered) * percent / 100)) - 1]
 
 
 def spread(values: Iterable[float | None]) -> Spread | None:
-    """Return the spread of what was measured; None stands for a run that did not measure it."""
+    """Return the distribution of the values, ignoring None, which stands for a run without this measurement."""
     known = [value for value in values if value is not None]
     if not known:
         return None
@@ -95,7 +94,7 @@ def spread(values: Iterable[float | None]) -> Spread | None:
 
 
 def repeats(verdicts: Sequence[Verdict]) -> Repeats:
-    """Return the figures of several runs of one drill."""
+    """Return the statistics over several runs of one drill."""
     counted = Counter(verdict.outcome for verdict in verdicts)
     valid = [verdict for verdict in verdicts if verdict.outcome is not Outcome.INVALID]
     violated = {violation.invariant for verdict in valid for violation in verdict.violations}

@@ -1,1 +1,1 @@
-"""One drill from its set-up to its end."""
+"""Runs drills, from setup to cleanup."""

@@ -1,7 +1,7 @@
-"""Stock OVN on the same lab, for comparison: the same daemons, without ours.
+"""Runs stock OVN on the same lab for comparison: the same OVN daemons without Ovenbird.
 
-Agents (and with them controllers) are stopped, and BFD runs at OVS's defaults or at the cluster's configured timers.
-Nothing restarts a daemon that dies meanwhile; `end` starts the agents, and they start the daemons.
+The agents, and with them the controllers, are stopped. BFD uses the OVS defaults or the cluster's configured timers.
+Nothing restarts a daemon that dies in the meantime; `end` starts the agents, which then start the daemons.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from ovenbird_lab.lab.node import Node
 BFD_KEYS = ("bfd-min-rx", "bfd-min-tx", "bfd-mult")
 TIMERS_S, RETRY_S = 40.0, 0.3
 STEADY_S = 4.0
-"""Sessions must have been up with their new timers for this long: two gateways whose session fails claim in turn."""
+"""How long the BFD sessions must stay up with the new timers. If a session fails, two gateways alternate claims."""
 STOCK_DETECT_MS = 3000.0
-"""OVS's defaults: min_rx 1000 ms, three times (ovs-vswitchd.conf.db(5), BFD)."""
+"""The OVS default: min_rx of 1000 ms times three (ovs-vswitchd.conf.db(5), BFD)."""
 
 
 class Baseline:
-    """Turns a lab into stock OVN and back."""
+    """Switches a lab to stock OVN and back."""
 
     def __init__(self, lab: Lab, *, same_timers: bool = False) -> None:
         self.lab = lab
@@ -50,7 +50,7 @@ class Baseline:
         )
         reach = command_options(self.lab.spec.cluster(), Database.NB)
         command = ["ovn-nbctl", *reach, "--timeout=10", "remove", "NB_Global", ".", "options", *BFD_KEYS]
-        for key, value in self._timers.items():  # not left as they are: the controller slows them on busy hosts
+        for key, value in self._timers.items():  # set explicitly: the controller slows them on busy hosts
             command += ["--", "set", "NB_Global", ".", f"options:bfd-{key.replace('_', '-')}={value}"]
         done = central.run(command, timeout_s=15)
         if not done.ok:
@@ -58,7 +58,7 @@ class Baseline:
         self._await_timers()
 
     def _await_timers(self) -> None:
-        """Wait until every BFD session stays up with its new timers: changing them costs a session or two for a moment.
+        """Wait until every BFD session is stable with the new timers. Changing them briefly takes some sessions down.
 
         Raises `Timeout`.
         """
@@ -69,16 +69,18 @@ class Baseline:
             if not all(_runs_timers(node, self._timers) for node in nodes):
                 since_s = time.monotonic()
             if time.monotonic() > deadline_s:
-                raise Timeout(f"BFD does not stay up with its new timers for {STEADY_S:g} s", subject=self.lab.name)
+                raise Timeout(
+                    f"the BFD sessions did not stay up with the new timers for {STEADY_S:g} s", subject=self.lab.name
+                )
             time.sleep(RETRY_S)
 
     def end(self) -> None:
-        """Start the agents again; they start what has died, and the controller sets its timers."""
+        """Restart the agents. They restart dead daemons, and the controller restores its BFD timers."""
         self.lab.up()
 
 
 def _runs_timers(node: Node, timers: Mapping[str, int]) -> bool:
-    """Return whether every BFD session of a node is up with exactly these timers set."""
+    """Return whether every BFD session of a node is up with exactly these timers."""
     columns = "--columns=bfd,bfd_status"
     command = ["ovs-vsctl", "--timeout=5", "--bare", columns, "find", "Interface", "bfd:enable=true"]
     done = node.run(command, timeout_s=10)

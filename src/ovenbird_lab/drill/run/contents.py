@@ -1,7 +1,7 @@
-"""What each member of a RAFT database holds, asked through its own unix socket, so that members can be compared.
+"""Reads the content of each database member through its local Unix socket, so that members can be compared.
 
-Columns that a server writes for itself alone (`ephemeral`, RFC 7047 section 3.2) and `_version` are left out: all else
-is RAFT's and must be equal once no write is under way. This module must never write.
+Ephemeral columns (RFC 7047 section 3.2) and `_version` are local to a server and are excluded. Everything else is
+replicated and must be equal when no write is in progress. This module must not write.
 """
 
 from __future__ import annotations
@@ -26,30 +26,30 @@ QUERY_TIMEOUT_S = 10.0
 RETRY_S = 0.2
 
 Tables = Mapping[str, Mapping[str, Mapping[str, Any]]]
-"""table -> row UUID -> columns in wire form."""
+"""Table -> row UUID -> columns in wire format."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberContent:
-    """One member's content and membership; with `error` the rest is empty."""
+    """One member's content and membership. If `error` is set, the other fields are empty."""
 
     node: str
     error: str = ""
     digest: str = ""
     servers: tuple[str, ...] = ()
-    """"NICKNAME ADDRESS" of every member that it knows, sorted."""
+    """The sorted "NICKNAME ADDRESS" of every member that it knows."""
     cid: str = ""
     tables: Tables = field(default_factory=dict)
 
     def to_json(self) -> dict[str, Any]:
-        """Return it as a run's record keeps it."""
+        """Return the summary that is stored in the run record."""
         return {"digest": self.digest, "servers": list(self.servers), "cid": self.cid, "error": self.error}
 
 
 async def wait_until_equal(database: Database, nodes: Sequence[Node], *, timeout_s: float) -> list[MemberContent]:
-    """Return every member's content, as soon as all are equal or when the time is up.
+    """Return every member's content as soon as all are equal, or when the timeout expires.
 
-    Somebody always writes a little (heartbeats), and followers are a moment behind: equal once is equal.
+    Heartbeats are written continuously and followers lag slightly, so being equal once is sufficient.
     """
     deadline_s = time.monotonic() + timeout_s
     while True:
@@ -61,7 +61,7 @@ async def wait_until_equal(database: Database, nodes: Sequence[Node], *, timeout
 
 
 async def content(database: Database, node: Node) -> MemberContent:
-    """Ask one member for all it has; never raises."""
+    """Read the complete content of one member. Errors are returned in `error`, not raised."""
     try:
         run = Layout().database_run(database)
         tables = await _dump(database, str(node.path(f"{run}.sock")))
@@ -88,15 +88,15 @@ async def _dump(database: Database, socket: str) -> dict[str, dict[str, dict[str
             {"op": "select", "table": name, "where": [], "columns": ["_uuid", *_columns(schema["tables"][name])]}
             for name in names
         ]
-        answers = await connection.call("transact", [database.value, *selects], timeout_s=QUERY_TIMEOUT_S)
+        results = await connection.call("transact", [database.value, *selects], timeout_s=QUERY_TIMEOUT_S)
     finally:
         await connection.close()
     return {
         name: {
             row["_uuid"][1]: {column: _sorted(value) for column, value in row.items() if column != "_uuid"}
-            for row in answer["rows"]
+            for row in result["rows"]
         }
-        for name, answer in zip(names, answers, strict=True)
+        for name, result in zip(names, results, strict=True)
     }
 
 
@@ -105,7 +105,7 @@ def _columns(table: Mapping[str, Any]) -> list[str]:
 
 
 def _sorted(value: Any) -> Any:
-    """Return a set or a map in one order, whatever the server's was."""
+    """Sort the elements of an OVSDB set or map, whose order depends on the server."""
     if isinstance(value, list) and value[0] in ("set", "map"):
         return [value[0], sorted(value[1], key=json.dumps)]
     return value

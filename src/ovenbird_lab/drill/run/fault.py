@@ -1,7 +1,7 @@
-"""Faults as drills name them: a kind, targets and parameters become one fault that is injected, proven and healed.
+"""Builds a fault from the kind, targets and parameters that a drill specifies.
 
-The mechanisms belong to the lab (`lab.faults`), because any later command must be able to heal what a drill
-broke. This module must never inject anything without a time limit.
+The mechanisms are in `lab.faults`, because any later lab command must be able to heal a drill's faults. A drill must
+not inject a fault without a time limit.
 """
 
 from __future__ import annotations
@@ -19,67 +19,67 @@ from ovenbird_lab.lab.faults.fault import VERIFY_TIMEOUT_S
 from ovenbird_lab.lab.lab import Lab
 
 LIMIT_S = 180.0
-"""Every fault of a drill heals itself after this time, unless the drill says otherwise."""
+"""Default time after which a drill's fault is healed automatically."""
 
 UNAVAILABLE: Mapping[str, str] = {
-    "reorder": "needs netem (sch_netem), which many small kernels lack; loss, rate and delay do without it",
-    "duplicate": "needs netem (sch_netem), which many small kernels lack",
-    "corrupt": "needs netem (sch_netem), which many small kernels lack",
-    "bfd-only": "BFD runs inside of tunnels, unseen by the lab's switch; plane=data cuts both",
-    "kernel-datapath": "labs run Open vSwitch's userspace datapath, so there is no kernel datapath to break",
-    "slow-fsync": "needs dm-delay, or a shim preloaded into ovsdb-server, which would not be the stock one any more",
-    "unsynced-lost": "needs a file system that forgets what was not synced; a power cut here leaves the kernel on",
-    "read-error": "needs dm-error or dm-flakey",
+    "reorder": "requires netem (sch_netem), which many minimal kernels lack; loss, rate and delay work without it",
+    "duplicate": "requires netem (sch_netem), which many minimal kernels lack",
+    "corrupt": "requires netem (sch_netem), which many minimal kernels lack",
+    "bfd-only": "BFD runs inside the tunnels, where the lab's switch cannot filter it; plane=data cuts both",
+    "kernel-datapath": "labs use the Open vSwitch userspace datapath, so there is no kernel datapath to fail",
+    "slow-fsync": "requires dm-delay, or a shim preloaded into ovsdb-server, which would no longer be the stock daemon",
+    "unsynced-lost": "requires a file system that discards unsynced data; a lab's power-off leaves the kernel running",
+    "read-error": "requires dm-error or dm-flakey",
 }
-"""Faults that no drill can inject, and why. What one lab cannot take, its fault's `available` says."""
+"""Faults that no drill can inject, with the reason. `Fault.available` reports the limits of a particular lab."""
 
 _GROUP_KINDS = ("partition", "loss", "rate", "central-role")
-"""Kinds that take all their targets together."""
+"""Kinds that apply to all their targets as one group."""
 
 
 class Fault(Protocol):
-    """What a drill's runner needs of a fault."""
+    """The interface that the drill runner requires of a fault."""
 
     limit_s: float | None
 
     @property
     def injected_ns(self) -> int | None:
-        """Unix time just before it was made to happen; None before."""
+        """Unix time just before the injection, or None if not yet injected."""
 
     @property
     def stays(self) -> bool:
-        """Whether there is something to heal; a killed daemon, for example, is its agent's to start again."""
+        """Whether the fault needs healing. A killed daemon, for example, does not, because its agent restarts it."""
 
     @property
     def is_active(self) -> bool:
-        """Whether it is on the lab's record: injected, staying, and neither healed nor over."""
+        """Whether the fault is in the lab's state file: injected, and not yet healed or finished."""
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
 
     def available(self) -> str | None:
-        """Return why it cannot be injected now, or None; raises `UserError` for nonsense."""
+        """Return why the fault cannot be injected now, or None. Raises `UserError` for invalid parameters."""
 
     def inject(self) -> None:
-        """Make it happen; raises `Refused` if it is not available."""
+        """Inject the fault. Raises `Refused` if it is not available."""
 
     def verify_injected(self, *, timeout_s: float = VERIFY_TIMEOUT_S) -> None:
-        """Prove that it took effect; raises `NoEffect`."""
+        """Verify that the fault took effect. Raises `NoEffect`."""
 
     @property
     def looked_at_after_s(self) -> float:
-        """How long to wait before `verify_injected`, lest looking take from those who react."""
+        """Delay before `verify_injected`, so that the verification does not take CPU time from the failover."""
 
     def is_back(self) -> bool:
-        """Look once whether what it ended runs again, as far as that can be told of the host alone."""
+        """Check once whether the killed process is running again, as far as its host alone can show."""
 
     def heal(self) -> None:
-        """Take it back; healing what is healed changes nothing."""
+        """Undo the fault. Idempotent."""
 
 
 @dataclass
 class Composite:
-    """Several faults at once, or none at all: injected back to back, all or none; healed newest first."""
+    """Zero or more faults as one. They are injected back to back, all or none, and healed newest first."""
 
     faults: Sequence[lab_fault.Fault]
     limit_s: float | None = None
@@ -87,7 +87,7 @@ class Composite:
 
     @classmethod
     def of(cls, *faults: Fault) -> Composite:
-        """Return several faults of any kinds as one; composites among them are taken apart."""
+        """Combine faults of any kind into one, flattening nested composites."""
         parts: list[lab_fault.Fault] = []
         for fault in faults:
             if isinstance(fault, Composite):
@@ -95,50 +95,50 @@ class Composite:
             elif isinstance(fault, lab_fault.Fault):
                 parts.append(fault)
             else:
-                raise UserError(f"not a fault of a lab: {fault.describe()}")
+                raise UserError(f"not a lab fault: {fault.describe()}")
         return cls(parts, max((fault.limit_s for fault in parts if fault.limit_s is not None), default=None))
 
     @property
     def stays(self) -> bool:
-        """Whether there is something to heal."""
+        """Whether any of the faults needs healing."""
         return any(fault.stays for fault in self.faults)
 
     @property
     def is_active(self) -> bool:
-        """Whether one of them is on record."""
+        """Whether any of the faults is active."""
         return any(fault.is_active for fault in self.faults)
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         return " + ".join(fault.describe() for fault in self.faults) or "nothing"
 
     def available(self) -> str | None:
-        """Return the first reason why one of them cannot be injected."""
+        """Return the first reason why one of the faults cannot be injected, or None."""
         reasons = (fault.available() for fault in self.faults)
         return next((reason for reason in reasons if reason is not None), None)
 
     def inject(self) -> None:
-        """Inject them all."""
+        """Inject all faults."""
         self.injected_ns = time.time_ns()
         lab_fault.inject(self.faults)
         self.injected_ns = min((fault.injected_ns or 0 for fault in self.faults), default=self.injected_ns)
 
     def verify_injected(self, *, timeout_s: float = VERIFY_TIMEOUT_S) -> None:
-        """Prove that each of them took effect."""
+        """Verify that each fault took effect."""
         for fault in self.faults:
             fault.verify_injected(timeout_s=timeout_s)
 
     @property
     def looked_at_after_s(self) -> float:
-        """The longest wait of them."""
+        """The longest verification delay among the faults."""
         return max((fault.looked_at_after_s for fault in self.faults), default=0.0)
 
     def is_back(self) -> bool:
-        """Look whether all of them are."""
+        """Check once whether all faults have recovered."""
         return all(fault.is_back() for fault in self.faults)
 
     def heal(self) -> None:
-        """Heal them all, newest first; when one cannot be healed, the others are, and its error is raised."""
+        """Heal all faults, newest first. If one fails, heal the others and then raise its error."""
         errors: list[OvenbirdError] = []
         for fault in reversed(self.faults):
             try:
@@ -153,16 +153,16 @@ def _kill(*, signal: str = "KILL", **values: Any) -> Kill:
     try:
         number = Signals[f"SIG{signal.removeprefix('SIG')}"]
     except KeyError:
-        raise UserError(f"no signal {signal}", hint="KILL, TERM, SEGV, ...") from None
+        raise UserError(f"unknown signal {signal}", hint="KILL, TERM, SEGV, ...") from None
     return Kill(number_of_signal=number, **values)
 
 
 FAULTS: Mapping[str, Callable[..., lab_fault.Fault]] = {**KINDS, "kill": _kill}
-"""Kind -> what makes one from `lab`, `limit_s`, `node` or `nodes`, and parameters."""
+"""Kind -> factory that takes `lab`, `limit_s`, `node` or `nodes`, and the fault's parameters."""
 
 
 def parameters(kind: str) -> Mapping[str, str]:
-    """Return the parameters of a kind and their defaults ("" for those that must be given)."""
+    """Return the parameters of a kind with their defaults ("" for required parameters)."""
     if kind == "kill":
         return {"daemon": "", "signal": "KILL"}
     own = {
@@ -185,7 +185,7 @@ def parameters(kind: str) -> Mapping[str, str]:
 
 
 def _check(kind: str, values: Mapping[str, Any]) -> None:
-    """Raise `UserError` for what is not a number where one is needed."""
+    """Raise `UserError` if a numeric parameter has a non-numeric value."""
     numbers = {item.name for item in fields(KINDS[kind]) if type(item.default) in (int, float)}
     for key, value in values.items():
         if key in numbers and (isinstance(value, bool) or not isinstance(value, int | float)):
@@ -193,10 +193,10 @@ def _check(kind: str, values: Mapping[str, Any]) -> None:
 
 
 def make_fault(lab: Lab, kind: str, targets: Sequence[str], *, limit_s: float | None = LIMIT_S, **params: Any) -> Fault:
-    """Return a fault that is ready to inject; `targets` are node names, `params` as the kind's class has them.
+    """Return a fault that is ready to inject. `targets` are node names, and `params` are fields of the kind's class.
 
-    Some kinds take all targets together (`_OF_A_GROUP`); all others are injected on each target at once. `noop` does
-    nothing. Raises `UserError` for an unknown kind or parameter.
+    The kinds in `_GROUP_KINDS` treat all targets as one group; the others are injected on each target at the same time.
+    `noop` does nothing. Raises `UserError` for an unknown kind or parameter.
     """
     if kind == "noop":
         return Composite((), limit_s)
@@ -204,12 +204,12 @@ def make_fault(lab: Lab, kind: str, targets: Sequence[str], *, limit_s: float | 
     if factory is None:
         reason = UNAVAILABLE.get(kind)
         raise UserError(
-            f"no fault {kind}" + (f" here: {reason}" if reason else ""),
+            f"unsupported fault {kind}" + (f": {reason}" if reason else ""),
             subject=lab.name,
-            hint=f"there are: {', '.join(sorted(FAULTS))}",
+            hint=f"available faults: {', '.join(sorted(FAULTS))}",
         )
     if not targets:
-        raise UserError(f"fault {kind}: no target", subject=lab.name)
+        raise UserError(f"fault {kind}: no target was given", subject=lab.name)
     values = {key: tuple(value) if isinstance(value, list) else value for key, value in params.items()}
     _check(kind, values)
     try:

@@ -1,7 +1,6 @@
-"""What a cluster looks like after everything was healed, and what a drill left behind: facts for the run's record.
+"""Collects the cluster state after all faults were healed, and any leftovers of the drill, for the run record.
 
-Everything is asked with a deadline; what cannot be asked is recorded as that. This module must never judge, nor change
-anything.
+Every query has a timeout, and a failed query is recorded as such. This module does not evaluate or change anything.
 """
 
 from __future__ import annotations
@@ -30,20 +29,20 @@ T = TypeVar("T")
 
 EQUAL_S = 10.0
 AUDIT_S = 10.0
-"""How long the controller may still be at work after the heal."""
+"""How long the controller may keep reconciling after the faults were healed."""
 ARP_S = 0.5
 ACTIVE_GATEWAY_S = 5.0
-"""How long a gateway's address may be answered by another than SB says: a planned move may be under way."""
+"""How long the ARP responder may differ from the active gateway in SB, since a planned move may be in progress."""
 RETRY_S = 0.3
 COMMAND_S = 10.0
 CLEANUP_S = 15.0
-"""How long agents and the controller may take to undo what the drill no longer wants."""
+"""How long the agents and the controller may take to remove the drill's resources."""
 NAMESPACE, PORT_OF = WORKLOAD_THINGS = ("namespace", "port of")
-"""What there is of an attached workload on its host, as `residue` calls it."""
+"""The resources that an attached workload has on its host, as named by `residue`."""
 
 
 class FinalTestbed(HasTestbed, Protocol):
-    """What must be known of the testbed."""
+    """The testbed properties that this module needs."""
 
     @property
     def gateway_port(self) -> str:
@@ -53,19 +52,19 @@ class FinalTestbed(HasTestbed, Protocol):
 def collect_final(
     lab: Lab, api: Api, testbed: FinalTestbed, *, realise_s: float = 30.0, phases: Phases | None = None
 ) -> Final:
-    """Look at everything, before the testbed is removed. Takes seconds; call it in a thread."""
+    """Collect the final state before the testbed is removed. This takes seconds, so call it in a thread."""
     phases = phases or Phases()
     with phases.measure("wait until realised"):
         realised = _realised(api, realise_s)
     with phases.measure("audit"):
         plan_changes = _plan_changes(api)
     with phases.measure("compare members"), ThreadPoolExecutor(1) as pool:
-        asked = pool.submit(_arp_responders, lab, testbed)
+        pending = pool.submit(_arp_responders, lab, testbed)
         contents = asyncio.run(_contents(lab))
-        answers = asked.result()
+        responders = pending.result()
     nb = _first_tables(contents[Database.NB])
-    with phases.measure("who answers"):
-        active, answers = _active_gateways(lab, testbed, _first_tables(contents[Database.SB]), answers)
+    with phases.measure("who responders"):
+        active, responders = _active_gateways(lab, testbed, _first_tables(contents[Database.SB]), responders)
     return Final(
         members={
             database.short: {member.node: member.to_json() for member in members}
@@ -76,13 +75,13 @@ def collect_final(
         realised=realised,
         plan_changes=plan_changes,
         arp=_neighbors(lab, testbed),
-        answers=answers,
+        answers=responders,
         active=active,
     )
 
 
 def residue(lab: Lab, api: Api, *, timeout_s: float = CLEANUP_S, kept: Collection[str] = ()) -> list[str]:
-    """Return what is left of the drill besides `kept` (an earlier answer); waits a while for those who undo it."""
+    """Return the drill's remaining resources except `kept` (an earlier result), after waiting for their removal."""
     deadline_s = time.monotonic() + timeout_s
     while True:
         left = [thing for thing in _leftovers(lab, api) if thing not in kept]
@@ -92,7 +91,7 @@ def residue(lab: Lab, api: Api, *, timeout_s: float = CLEANUP_S, kept: Collectio
 
 
 def nb_writes(tables: Tables) -> dict[str, list[int]]:
-    """Return the written ports in NB: name of the declared object -> the numbers that its rows carry."""
+    """Return the written ports in NB: object name -> the write numbers in its rows."""
     found: dict[str, list[int]] = {}
     for row in tables["Logical_Switch_Port"].values():
         for address in _members(row["addresses"]):
@@ -119,17 +118,17 @@ def _first_tables(members: Sequence[MemberContent]) -> Tables | None:
 
 def _realised(api: Api, timeout_s: float) -> str:
     body = {"revision": None, "timeout_s": timeout_s}
-    answer = _try_request(lambda: api.post("/v1/wait", body, timeout_s=timeout_s + 10))
-    return "unknown" if answer is None else str(answer["state"])
+    response = _try_request(lambda: api.post("/v1/wait", body, timeout_s=timeout_s + 10))
+    return "unknown" if response is None else str(response["state"])
 
 
 def _plan_changes(api: Api) -> int | None:
-    """Return the steps that a full audit would make; asks again while there are some, or no controller acts."""
+    """Return the number of changes that a full audit finds, retrying while it is nonzero or no controller is active."""
     deadline_s = time.monotonic() + AUDIT_S
     while True:
-        answer = _try_request(lambda: api.get("/v1/audit", timeout_s=COMMAND_S))
-        if (answer is not None and not answer["steps"]) or time.monotonic() > deadline_s:
-            return None if answer is None else int(answer["steps"])
+        response = _try_request(lambda: api.get("/v1/audit", timeout_s=COMMAND_S))
+        if (response is not None and not response["steps"]) or time.monotonic() > deadline_s:
+            return None if response is None else int(response["steps"])
         time.sleep(RETRY_S)
 
 
@@ -140,15 +139,15 @@ def _declared(api: Api) -> dict[str, int]:
 
 
 def _active_gateways(
-    lab: Lab, testbed: FinalTestbed, sb: Tables | None, answers: dict[str, str]
+    lab: Lab, testbed: FinalTestbed, sb: Tables | None, responders: dict[str, str]
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """Return who is active by SB and who answers by ARP; asks again for a while when they differ: it may be moving."""
+    """Return the active gateway in SB and the ARP responders, retrying while they differ because of a move."""
     deadline_s = time.monotonic() + ACTIVE_GATEWAY_S
     while True:
         active = {} if sb is None else _active(sb, testbed.gateway_port)
-        if (answers and set(answers.values()) <= set(active.values())) or time.monotonic() > deadline_s:
-            return active, answers
-        answers = _arp_responders(lab, testbed)
+        if (responders and set(responders.values()) <= set(active.values())) or time.monotonic() > deadline_s:
+            return active, responders
+        responders = _arp_responders(lab, testbed)
         sb = _first_tables(asyncio.run(wait_until_equal(Database.SB, _centrals(lab), timeout_s=0)))
 
 
@@ -186,7 +185,7 @@ def _arp_responders(lab: Lab, testbed: FinalTestbed) -> dict[str, str]:
             return {}
         finally:
             process.kill()
-    return {address: node_of(answer["port"]) for address, answer in last.items()}
+    return {address: node_of(response["port"]) for address, response in last.items()}
 
 
 def _leftovers(lab: Lab, api: Api) -> list[str]:
@@ -231,8 +230,8 @@ def _members(wire: Any) -> list[Any]:
     return list(wire[1]) if isinstance(wire, list) and wire[0] == "set" else [wire]
 
 
-def _try_request(question: Callable[[], T]) -> T | None:
+def _try_request(request: Callable[[], T]) -> T | None:
     try:
-        return question()
+        return request()
     except OvenbirdError:
         return None

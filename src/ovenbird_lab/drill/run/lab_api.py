@@ -1,6 +1,6 @@
-"""The API of a lab whose nodes come and go: sockets are looked up at every call, since a power cycle moves them.
+"""An API client for a lab whose nodes may be power-cycled.
 
-This module must never keep a socket's path.
+A power cycle changes the socket paths, so they are looked up on every call and must not be cached.
 """
 
 from __future__ import annotations
@@ -13,21 +13,21 @@ from ovenbird_lab.lab.lab import Lab
 
 
 class LabApi:
-    """Asks the central nodes that are on, as `ovenbird.client.client.Client` does."""
+    """Sends requests to the running central nodes through `ovenbird.client.client.Client`."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
 
     def get(self, path: str, *, query: Mapping[str, str] | None = None, timeout_s: float = 15.0) -> dict[str, Any]:
-        """Read something."""
+        """Send a GET request."""
         return self._client().get(path, query=query, timeout_s=timeout_s)
 
     def post(self, path: str, body: Any, *, timeout_s: float = 60.0) -> dict[str, Any]:
-        """Change something, or wait for something."""
+        """Send a POST request."""
         return self._client().post(path, body, timeout_s=timeout_s)
 
     def delete(self, path: str, *, timeout_s: float = 60.0) -> dict[str, Any]:
-        """Remove something."""
+        """Send a DELETE request."""
         return self._client().delete(path, timeout_s=timeout_s)
 
     def _client(self) -> Client:

@@ -1,6 +1,6 @@
-"""How long each part of a run took: where a drill's time goes is measured, so that it can be cut.
+"""Measures the duration of each phase of a run, to show where a drill spends its time.
 
-This module must never decide anything by these times.
+These times are informational and must not affect any decision.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ from collections.abc import Iterator
 
 
 class Phases:
-    """Named parts of a run and their lengths; a name that comes again adds to what it had."""
+    """Named phases of a run and their durations. Repeated names accumulate."""
 
     def __init__(self) -> None:
         self.seconds: dict[str, float] = {}
-        """Name -> seconds, in the order in which the parts began."""
+        """Name -> seconds, in the order in which the phases started."""
 
     @contextlib.contextmanager
     def measure(self, name: str) -> Iterator[None]:
-        """Measure one part, also one that fails."""
+        """Measure one phase, even if it fails."""
         began_s = time.monotonic()
         self.seconds.setdefault(name, 0.0)
         try:
@@ -28,5 +28,5 @@ class Phases:
             self.seconds[name] += time.monotonic() - began_s
 
     def rounded(self) -> dict[str, float]:
-        """Return the lengths with two decimals, as a run's record keeps them."""
+        """Return the durations rounded to two decimals, as stored in the run record."""
         return {name: round(seconds, 2) for name, seconds in self.seconds.items()}

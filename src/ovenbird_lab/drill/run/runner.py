@@ -1,8 +1,7 @@
-"""Runs one drill on a lab: testbed, load, faults by the script, return, and the record of all of it.
+"""Runs one drill on a lab: sets up the testbed, starts the load, injects the faults, and waits for recovery.
 
-The runner decides nothing about the outcome: it records, and `judge` concludes. Nothing may stay broken when it ends,
-however it ends: faults are in the lab's state file with a time limit, and every run first heals what an earlier one
-left behind.
+The runner only records; `judge` decides the outcome. No fault may remain however a run ends: faults are stored in the
+lab's state file with a time limit, and every run first heals the leftovers of earlier runs.
 """
 
 from __future__ import annotations
@@ -42,11 +41,11 @@ from ovenbird_lab.lab import faults as lab_faults
 from ovenbird_lab.lab.lab import Lab
 
 WARM_UP_S = 1.5
-"""Load before the fault: what the noise and the floor are taken from. A random phase of up to a second comes on top."""
+"""Duration of the load before the fault, used to measure noise and delivery. A random delay of up to 1 s is added."""
 BFD_WAIT_S, BFD_POLL_S = 65.0, 1.0
-"""How long hosts may take to calm down: an agent remembers for a minute how busy its host was."""
+"""How long to wait for normal BFD timers. An agent remembers CPU pressure on its host for one minute."""
 ELECTION_JITTER_MS = 1000
-"""ovsdb-server waits up to this much longer than its election timer before it stands (ovsdb-server(1))."""
+"""ovsdb-server adds a random delay of up to this much to its election timer (ovsdb-server(1))."""
 
 
 async def run(
@@ -59,10 +58,10 @@ async def run(
     progress: Progress,
     setup: Setup | None = None,
 ) -> RunRecord:
-    """Run a drill once and return its record. Raises `Refused` when the lab cannot carry it.
+    """Run a drill once and return its record. Raises `Refused` if the lab does not meet its requirements.
 
-    `same_timers`: a baseline keeps the cluster's BFD timers.
-    `setup`: a testbed that stands already and stays; without one, one is set up and removed for this run alone.
+    With `same_timers`, a baseline run keeps the cluster's BFD timers. `setup` is an existing testbed, which is kept;
+    without it, a testbed is created and removed for this run.
     """
     require(lab, drill, baseline)
     chosen = random.randrange(2**31) if seed is None else seed
@@ -85,9 +84,9 @@ async def run(
 async def _run_on_testbed(
     setup: Setup, drill: Drill, seed: int, stock: Baseline | None, progress: Progress
 ) -> RunRecord:
-    """Run a drill on a lab that is set up, and leave that as it was."""
+    """Run a drill on the testbed of `setup`, and leave the testbed as it was."""
     phases = Phases()
-    await setup.begin(phases, forgetful=drill.expect.moves, idle=drill.is_idle)
+    await setup.begin(phases, fresh_controller=drill.expect.moves, idle=drill.is_idle)
     async with _streams(setup, drill, phases, stock is not None) as streams:
         if stock:
             return await _run_baseline(setup, drill, seed, stock, streams, phases, progress)
@@ -99,7 +98,7 @@ async def _run_on_testbed(
 
 @contextlib.asynccontextmanager
 async def _streams(setup: Setup, drill: Drill, phases: Phases, baseline: bool) -> AsyncIterator[tuple[Stream, ...]]:
-    """Provide the drill's streams, and what they need beside the testbed for as long."""
+    """Yield the drill's streams, and keep the additional objects that they need until exit."""
     api, testbed = setup.api, setup.current_testbed
     try:
         with phases.measure("set the stage"):
@@ -127,7 +126,7 @@ async def _run_baseline(
     phases: Phases,
     progress: Progress,
 ) -> RunRecord:
-    """Run a drill on stock OVN: our agents are away meanwhile, whatever happens."""
+    """Run a drill on stock OVN. The agents are stopped during the run and restarted even after an error."""
     try:
         with phases.measure("end our agents"):
             await asyncio.to_thread(stock.begin)
@@ -141,7 +140,7 @@ async def _run_baseline(
 
 
 def require(lab: Lab, drill: Drill, baseline: bool = False) -> None:
-    """Raise `Refused` unless the lab has what the drill needs and this machine can inject its faults."""
+    """Raise `Refused` unless the lab meets the drill's requirements and the drill supports the requested baseline."""
     hosts = lab.spec.cluster().hosts
     wanted = {
         Role.CENTRAL: drill.needs.centrals,
@@ -152,26 +151,26 @@ def require(lab: Lab, drill: Drill, baseline: bool = False) -> None:
         have = sum(role in host.roles for host in hosts)
         if have < count:
             raise Refused(
-                f"{drill.name} needs {count} {role.value} nodes, the lab has {have}",
+                f"{drill.name} requires {count} {role.value} nodes, but the lab has {have}",
                 code="lab_too_small",
                 subject=lab.name,
             )
     if drill.needs.active_backup and not lab.spec.is_active_backup:
         raise Refused(
-            f"{drill.name} needs active-backup databases, the lab has a RAFT cluster",
+            f"{drill.name} requires active-backup databases, but the lab uses Raft",
             code="other_databases",
             subject=lab.name,
-            hint="`ovenbird lab up --name pair --databases active-backup` makes such a lab",
+            hint="create such a lab with `ovenbird lab up --name pair --databases active-backup`",
         )
     if baseline and not drill.has_baseline:
         raise Refused(
-            f"{drill.name} has no baseline: stock OVN lacks what it breaks, or could show no other figure",
+            f"{drill.name} has no baseline: stock OVN lacks the failing component or would give the same result",
             code="no_baseline",
         )
 
 
 class _RunResources(contextlib.ExitStack):
-    """What is declared for one run only."""
+    """An exit stack for the objects of a single run. It closes in a thread."""
 
     async def __aenter__(self) -> contextlib.ExitStack:
         return self
@@ -189,11 +188,13 @@ async def _measure(
     streams: tuple[Stream, ...],
     progress: Progress,
 ) -> RunRecord:
-    """Load the testbed, run the drill's script, and collect everything while the testbed still stands."""
+    """Start the load, run the drill's script, and collect the results before the testbed is removed."""
     lab, api, testbed = setup.lab, setup.api, setup.current_testbed
     started_ns = time.time_ns()
     async with _RunResources() as stack, Observers(lab, testbed) as observers:
-        play = ScriptRun(lab, api, drill, random.Random(seed), progress, testbed, observers, is_stock=stock is not None)
+        script = ScriptRun(
+            lab, api, drill, random.Random(seed), progress, testbed, observers, is_stock=stock is not None
+        )
         more = await asyncio.to_thread(stack.enter_context, more_routers(api, testbed, drill.more_routers))
         if drill.waits_for_normal_bfd and stock is None:
             with phases.measure("calm down"):
@@ -209,16 +210,16 @@ async def _measure(
                 load, silent = await asyncio.to_thread(start_load, loads, load_of, drill.spacing_ms, progress)
             async with (
                 enlarged_queues(lab),
-                contextlib.nullcontext() if stock else status_sampled(load, api, play.events),
+                contextlib.nullcontext() if stock else status_sampled(load, api, script.events),
             ):
-                meta = await _script_run(play, silent, phases)
+                meta = await _script_run(script, silent, phases)
             with phases.measure("stop the load"):
                 records, writes = await asyncio.to_thread(load.stop)
             sent, acked = load.writer.counted() if load.writer else (None, None)
-            play.note(LOAD_STOPPED, "load", "load stopped", meta.ended_ns)
+            script.note(LOAD_STOPPED, "load", "load stopped", meta.ended_ns)
         final = Final() if stock else await asyncio.to_thread(collect_final, lab, api, testbed, phases=phases)
     records, attempts = split_forbidden(records, {one.name for one in streams if one.is_forbidden}, meta.ended_ns)
-    timeline = sorted([*play.events, *observers.events, *attempts], key=lambda event: event.at_ns)
+    timeline = sorted([*script.events, *observers.events, *attempts], key=lambda event: event.at_ns)
     if writes:
         records = [*records, commits(writes, timeline)]
     meta = replace(
@@ -237,22 +238,24 @@ async def _measure(
     return RunRecord(meta=meta, timeline=timeline, streams=records, writes=writes, final=final)
 
 
-async def _script_run(play: ScriptRun, silent: Collection[str], phases: Phases) -> Meta:
-    """Let the load go on, carry out the script, wait for the return; what is known of the run then.
+async def _script_run(script: ScriptRun, silent: Collection[str], phases: Phases) -> Meta:
+    """Run the script under load, wait for recovery, and return the run's metadata so far.
 
-    `silent`: the streams that had no answer yet.
+    `silent` lists the streams that have had no reply yet.
     """
-    lab, drill = play.lab, play.drill
+    lab, drill = script.lab, script.drill
     with phases.measure("warm up"):
         dropped = await asyncio.to_thread(queue_drops, lab)
         load_started_ns = time.time_ns()
-        play.note(LOAD_STARTED, "load", "all streams flow" if not silent else f"silent: {', '.join(silent)}")
-        # The phase: a fault must not always meet the same moment of a timer.
-        await asyncio.gather(play.wait_steady(), asyncio.sleep(WARM_UP_S + play.random.uniform(0, 1)))
+        script.note(
+            LOAD_STARTED, "load", "all streams are flowing" if not silent else f"no reply on: {', '.join(silent)}"
+        )
+        # The random delay keeps the fault from always hitting the same phase of a timer.
+        await asyncio.gather(script.wait_steady(), asyncio.sleep(WARM_UP_S + script.random.uniform(0, 1)))
     with phases.measure("fault"):
-        await play.run_script(drill.steps)
+        await script.run_script(drill.steps)
     with phases.measure("return"):
-        back_ns = await play.wait_recovered()
+        back_ns = await script.wait_recovered()
     with phases.measure("settle"):
         await asyncio.sleep(drill.settle_s)
     ended_ns = time.time_ns()
@@ -264,7 +267,7 @@ async def _script_run(play: ScriptRun, silent: Collection[str], phases: Phases) 
         started_ns=load_started_ns,
         load_started_ns=load_started_ns,
         ended_ns=ended_ns,
-        windows=play.windows,
+        windows=script.windows,
         back_ns=back_ns,
         announced=drill.announced,
         overlap_ms=drill.overlap_ms,
@@ -273,7 +276,7 @@ async def _script_run(play: ScriptRun, silent: Collection[str], phases: Phases) 
 
 
 def detect_limit_ms(lab: Lab, drill: Drill, status: Mapping[str, Any]) -> float:
-    """Return the time that whoever must notice needs by its timers; BFD's are slowed on busy hosts."""
+    """Return the detection time that follows from the drill's detector. BFD timers are slowed on busy hosts."""
     cluster = lab.spec.cluster()
     if drill.detector is Detector.BFD:
         return float(status.get("bfd_detect_ms") or cluster.bfd.detect_ms)
@@ -281,9 +284,9 @@ def detect_limit_ms(lab: Lab, drill: Drill, status: Mapping[str, Any]) -> float:
 
 
 async def wait_for_normal_bfd(api: Api, detect_ms: float) -> None:
-    """Wait until BFD notices a loss within that time: many new routers make hosts busy, which slows it down.
+    """Wait until the BFD detection time is at most `detect_ms`. Adding many routers loads the hosts and slows BFD.
 
-    A lab that stays too busy is measured as it is: the record says how fast BFD was.
+    If the lab stays busy, the drill runs anyway, and the record stores the actual detection time.
     """
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(BFD_WAIT_S):
@@ -292,7 +295,7 @@ async def wait_for_normal_bfd(api: Api, detect_ms: float) -> None:
 
 
 async def _status(api: Api) -> Mapping[str, Any]:
-    """Return the status; empty when nobody could be asked."""
+    """Return the cluster status, or an empty mapping if no API server responds."""
     with contextlib.suppress(OvenbirdError):
         return await asyncio.to_thread(api.get, "/v1/status")
     return {}

@@ -1,7 +1,7 @@
-"""Carries out a drill's script: injects on whom a target names now, holds, heals, and waits for the return to service.
+"""Executes a drill's script: resolves targets, injects, holds and heals faults, and waits for recovery.
 
-Before anything is broken, the gateway that carries the testbed's router must be the one that should. This module must
-never judge: what did not work is recorded, and the run goes on to its end.
+Before the first fault, the testbed's router must be active on its preferred gateway. This module does not evaluate the
+run: a failed step is recorded and the run continues.
 """
 
 from __future__ import annotations
@@ -35,20 +35,20 @@ from ovenbird_lab.lab.lab import Lab
 
 STEADY_TIMEOUT_S = 30.0
 STEADY_S = 1.5
-"""The gateway that should be active must have been so for this long before it is broken."""
+"""How long the router must have been active on its preferred gateway before the fault."""
 FAILBACK_STEADY_S = 1.0
 STOCK_RETURN_S = 5.0
-"""Without our agents, nobody starts again what was killed: how long its return is watched for all the same."""
+"""How long to keep measuring a baseline run, in which no agent restarts a killed daemon."""
 POLL_S = 0.1
 NOOP = "noop"
-"""The fault that does nothing; it has a window all the same, so that its figures mean the same as the others'."""
+"""The fault that does nothing. It still gets a window, so that its measurements are comparable with the others."""
 
 Progress = Callable[[str], None]
 
 
 @dataclass(slots=True)
 class ScriptRun:
-    """A drill's script on a testbed, and what is gathered of it."""
+    """One execution of a drill's script on a testbed, with the events that it produces."""
 
     lab: Lab
     api: Api
@@ -58,50 +58,53 @@ class ScriptRun:
     testbed: Testbed
     observers: Observers
     is_stock: bool = False
-    """Whether our agents and controllers are away."""
+    """Whether Ovenbird's agents and controllers are stopped."""
     events: list[Event] = field(default_factory=list)
     windows: list[Window] = field(default_factory=list)
     injected: list[Fault] = field(default_factory=list)
     active: list[tuple[str, Fault, Window]] = field(default_factory=list)
-    """Kind, fault and window of what is to be healed."""
+    """Kind, fault and window of each fault that still needs healing."""
     gateway_before: str = ""
 
     def note(self, kind: str, subject: str, what: str, at_ns: int | None = None, **data: Any) -> None:
-        """Record an event and tell it."""
+        """Record an event and report it as progress."""
         self.events.append(Event(at_ns=at_ns or time.time_ns(), kind=kind, subject=subject, what=what, data=data))
         self.progress(what)
 
     @property
     def active_gateway(self) -> str:
-        """Chassis that carries the testbed's router now, as the observers saw it; "" for none."""
+        """The chassis that the testbed's router is active on according to the observers, or "" for none."""
         claims = self._claims()
         return str(claims[-1].data.get("chassis", "")) if claims else ""
 
     async def wait_steady(self) -> None:
-        """Wait until the router has been for a while where it should be: on the first of its gateways.
+        """Wait until the router has been stable on its preferred, highest-priority gateway.
 
-        Raises `Timeout` when it is not, or when nobody says where it should be.
+        Raises `Timeout` if it is not, or if the preferred gateway cannot be determined.
         """
         deadline_s = time.monotonic() + STEADY_TIMEOUT_S
         since_s, last = time.monotonic(), ""
         while not last or time.monotonic() - since_s < STEADY_S:
             active = self.active_gateway
-            first, home = (active, active) if self.is_stock else await self._expected_gateways()
-            now = active if active == first == home else ""
+            first, preferred = (active, active) if self.is_stock else await self._expected_gateways()
+            now = active if active == first == preferred else ""
             if now != last:
                 since_s, last = time.monotonic(), now
             if time.monotonic() > deadline_s:
                 raise Timeout(
-                    f"router {self.testbed.router} does not stay on the gateway that should carry it",
+                    f"router {self.testbed.router} is not stable on its preferred gateway",
                     subject=self.testbed.router,
-                    evidence=f"it is on {active or 'none'}, first is {first or 'unknown'}, home {home or 'unknown'}",
-                    hint="`ovenbird gateway list` shows who is good",
+                    evidence=(
+                        f"active: {active or 'none'}, highest priority: {first or 'unknown'}, preferred: "
+                        f"{preferred or 'unknown'}"
+                    ),
+                    hint="`ovenbird gateway list` shows which gateways are healthy",
                 )
             await asyncio.sleep(POLL_S)
         self.gateway_before = last
 
     async def run_script(self, steps: tuple[Step, ...], it: str = "") -> None:
-        """Do the steps in order; `it` is the node that an enclosing `Each` is at."""
+        """Run the steps in order. `it` is the current node of an enclosing `Each`."""
         for step in steps:
             match step:
                 case Inject():
@@ -113,27 +116,27 @@ class ScriptRun:
                 case Ready(timeout_s=timeout_s):
                     await wait_until_healthy(self.lab, self.api, timeout_s)
                 case Count():
-                    # One that lost power a moment ago may still be called good.
+                    # A gateway that has just lost power may still be reported as healthy.
                     counted = await asyncio.to_thread(active_router_counts, self.api)
                     found = {name: count for name, count in counted.items() if name not in self._broken}
-                    self.note(ROUTERS_COUNTED, "routers", f"routers are carried by {found}", carries=found)
+                    self.note(ROUTERS_COUNTED, "routers", f"active routers per gateway: {found}", carries=found)
                 case Each(target=target, steps=inner):
                     for node in await self._targets(target, ""):
                         await self.run_script(inner, node)
 
     async def wait_recovered(self) -> int | None:
-        """Wait until what was broken is back in service; return when, or None if it is not in time."""
+        """Wait for recovery and return its time, or None on timeout."""
         stayed = bool(self.active)
         await self._heal()
         if self.is_stock and (not stayed or self.drill.returns is Return.HEALTHY):
-            await asyncio.sleep(STOCK_RETURN_S)  # nobody calls stock OVN healthy
+            await asyncio.sleep(STOCK_RETURN_S)  # stock OVN has no health status
             return None
         try:
             async with asyncio.timeout(self.drill.return_timeout_s):
                 if self.drill.returns is Return.GATEWAY:
                     return await self._wait_failback()
                 elif self.drill.returns is Return.HEALTHY:
-                    # A status is a second old: what was killed must be seen to run again first.
+                    # The status can be a second old, so first wait until the killed processes are running again.
                     while not await asyncio.to_thread(lambda: all(fault.is_back() for fault in self.injected)):
                         await asyncio.sleep(POLL_S)
                     await wait_until_healthy(self.lab, self.api, self.drill.return_timeout_s)
@@ -142,31 +145,31 @@ class ScriptRun:
         return time.time_ns()
 
     async def _wait_failback(self) -> int:
-        """Wait until the router is home to stay; return when it came.
+        """Wait until the router has failed back and is stable, and return the time of the failback.
 
-        It must have been elsewhere. A gateway that starts again may claim it for a moment, before its BFD sessions are
-        up, and lose it at once: that is not yet the return.
+        The router must have failed over first. A restarting gateway may claim it briefly before its BFD sessions are up
+        and then lose it again; that does not count as the failback.
         """
         while True:
             claims = self._claims()
             if self._moved() and claims[-1].data.get("chassis") == self.gateway_before:
-                came_ns = claims[-1].at_ns
-                if time.time_ns() - came_ns >= FAILBACK_STEADY_S * 1e9:
-                    return came_ns
+                failback_ns = claims[-1].at_ns
+                if time.time_ns() - failback_ns >= FAILBACK_STEADY_S * 1e9:
+                    return failback_ns
             await asyncio.sleep(POLL_S)
 
     async def _expected_gateways(self) -> tuple[str, str]:
-        """Return the gateway that is first for the router and its home, both "" when that cannot be asked."""
+        """Return the router's highest-priority gateway and its preferred gateway, or ("", "") if the request fails."""
         with contextlib.suppress(OvenbirdError):
-            told = await asyncio.to_thread(self.api.get, "/v1/gateways", timeout_s=5.0)
-            router = next((one for one in told["routers"] if one["name"] == self.testbed.router), None)
+            response = await asyncio.to_thread(self.api.get, "/v1/gateways", timeout_s=5.0)
+            router = next((one for one in response["routers"] if one["name"] == self.testbed.router), None)
             if router:
                 return str(next(iter(router["order"]), "")), str(router["home"])
         return "", ""
 
     async def _targets(self, target: str, it: str) -> tuple[str, ...]:
         status: Mapping[str, Any] = {}
-        if target != IT:  # a cluster without a majority takes seconds to answer
+        if target != IT:  # a cluster without quorum takes seconds to respond
             with contextlib.suppress(OvenbirdError):
                 status = await asyncio.to_thread(self.api.get, "/v1/status")
         hosts = self.lab.spec.cluster().hosts
@@ -182,7 +185,7 @@ class ScriptRun:
 
     @property
     def _broken(self) -> set[str]:
-        """Nodes on which faults are in force."""
+        """Nodes with an active fault."""
         return {node for _, _, window in self.active for node in window.targets}
 
     async def _inject(self, step: Inject, it: str) -> None:

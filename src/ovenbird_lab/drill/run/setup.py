@@ -1,8 +1,8 @@
-"""The testbed on a lab, set up once and kept for drill after drill; what is asked of the cluster before each of them.
+"""Sets up the testbed on a lab once, reuses it for successive drills, and checks the cluster before each drill.
 
-Setting up and removing the testbed takes longer than most faults. So it is kept between drills: each still begins with
-a cluster that calls itself healthy and with the testbed as declared, and is held to leave nothing else behind. This
-module must never leave the testbed standing when it is closed.
+Creating and removing the testbed takes longer than most faults, so it is kept between drills. Each drill still starts
+with a healthy cluster and the testbed as declared, and must leave nothing else behind. `Setup.close` must always remove
+the testbed.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import restart_agent
 
 READY_S = 90.0
-"""How long a cluster may take to be healthy before a drill."""
+"""How long the cluster may take to become healthy before a drill."""
 POLL_S = 0.1
 PHYSNET = "ext"
 
@@ -32,7 +32,7 @@ Progress = Callable[[str], None]
 
 
 class Setup:
-    """The testbed of one lab, kept between drills; `close` takes it away."""
+    """The testbed of one lab, kept between drills until `close` removes it."""
 
     def __init__(self, lab: Lab, progress: Progress, *, has_groups: bool = False) -> None:
         self.lab = lab
@@ -40,21 +40,20 @@ class Setup:
         self.api: Api = LabApi(lab)
         self.testbed: Testbed | None = None
         self._testbed_resources: set[str] = set()
-        """What there is of the drill's while the testbed stands."""
+        """The resources that belong to the testbed and are therefore not leftovers."""
         self._progress = progress
 
-    async def begin(self, phases: Phases, *, forgetful: bool = False, idle: bool = False) -> Testbed:
-        """Heal what an earlier run left broken, wait until the cluster is healthy, and set up or mend the testbed.
+    async def begin(self, phases: Phases, *, fresh_controller: bool = False, idle: bool = False) -> Testbed:
+        """Heal leftover faults, wait until the cluster is healthy, and create or repair the testbed.
 
-        `idle`: a testbed without workloads; one that stands otherwise is removed first.
-
-        `forgetful`: let another central host act, which knows nothing of earlier drills. An acting controller holds
-        every relapse of a gateway against it for a quarter of an hour, and lets it wait twice as long each time.
-        Raises `Timeout` with what is not healthy or not realised.
+        With `idle`, the testbed has no workloads; an existing testbed of the other kind is removed first. With
+        `fresh_controller`, the active controller is restarted so that another one, without history of earlier drills,
+        takes over. An active controller remembers each gateway failure for 15 minutes and doubles the hold-down each
+        time. Raises `Timeout` with the parts that are not healthy or not realised.
         """
         with phases.measure("heal leftovers"):
-            await asyncio.to_thread(heal_leftovers, self.lab, self.api, self._progress, strike=self.testbed is None)
-        if forgetful:
+            await asyncio.to_thread(heal_leftovers, self.lab, self.api, self._progress, tear_down=self.testbed is None)
+        if fresh_controller:
             with phases.measure("change the controller"):
                 await asyncio.to_thread(change_controller, self.lab, self.api)
         with phases.measure("wait until healthy"):
@@ -64,7 +63,7 @@ class Setup:
                 await asyncio.to_thread(testbeds.tear_down, self.api)
             self.testbed = await asyncio.to_thread(self._prepare, idle)
             there = await asyncio.to_thread(residue, self.lab, self.api, timeout_s=0)
-            # A workload is attached a moment before its port is to be seen everywhere.
+            # A workload is reported as attached shortly before its port is visible everywhere.
             workloads = self.testbed.workloads.items()
             self._testbed_resources = {
                 *there,
@@ -74,22 +73,22 @@ class Setup:
 
     @property
     def current_testbed(self) -> Testbed:
-        """The testbed; only after `begin`."""
+        """The testbed. Valid only after `begin`."""
         assert self.testbed is not None
         return self.testbed
 
     async def wait_healthy(self) -> None:
-        """Wait until the cluster calls itself healthy; raises `Timeout` with what is not."""
+        """Wait until the cluster reports healthy. Raises `Timeout` with the reasons."""
         await wait_until_healthy(self.lab, self.api, READY_S)
 
     async def end(self, phases: Phases) -> list[str]:
-        """Take away what the drill wrote; return what else is left besides the testbed."""
+        """Delete the drill's writes, and return any other leftovers besides the testbed."""
         with phases.measure("clean up"):
             await asyncio.to_thread(testbeds.delete_written_ports, self.api)
             return await asyncio.to_thread(residue, self.lab, self.api, kept=self._testbed_resources)
 
     async def close(self) -> list[str]:
-        """Heal every fault and remove the testbed; return what is left of it all the same."""
+        """Heal all faults, remove the testbed, and return any resources that remain."""
         await asyncio.to_thread(lab_faults.heal, self.lab)
         self.testbed = None
         await asyncio.to_thread(testbeds.tear_down, self.api)
@@ -112,7 +111,7 @@ class Setup:
 
 
 def change_controller(lab: Lab, api: Api) -> None:
-    """Restart the agent that holds the controller's leadership, in good order; its daemons run on."""
+    """Gracefully restart the agent that runs the active controller. Its daemons keep running."""
     with contextlib.suppress(OvenbirdError):
         leader = (api.get("/v1/status").get("controller") or {}).get("leader")
         node = lab.node(str(leader))
@@ -120,26 +119,26 @@ def change_controller(lab: Lab, api: Api) -> None:
             restart_agent(node)
 
 
-def heal_leftovers(lab: Lab, api: Api, progress: Progress, *, strike: bool = True) -> None:
-    """Heal what an earlier run left broken; with `strike`, take its testbed away if that can be reached."""
+def heal_leftovers(lab: Lab, api: Api, progress: Progress, *, tear_down: bool = True) -> None:
+    """Heal the faults left by an earlier run. With `tear_down`, also remove its testbed if the API is reachable."""
     for fault in lab_faults.heal(lab):
-        progress(f"healed what an earlier run left: {fault.describe()}")
+        progress(f"healed a fault left by an earlier run: {fault.describe()}")
     lab.up()
-    if strike:
+    if tear_down:
         with contextlib.suppress(OvenbirdError):
             testbeds.tear_down(api)
 
 
 async def wait_until_healthy(lab: Lab, api: Api, timeout_s: float) -> None:
-    """Wait until the cluster calls itself healthy; raises `Timeout` with what is not."""
+    """Wait until the cluster reports healthy. Raises `Timeout` with the reasons."""
     deadline_s = time.monotonic() + timeout_s
     while True:
-        said = "no answer"
+        evidence = "the API did not respond"
         with contextlib.suppress(OvenbirdError):
             status = await asyncio.to_thread(api.get, "/v1/status", timeout_s=5.0)
             if status.get("verdict") == "healthy":
                 return
-            said = "; ".join(str(reason["message"]) for reason in status.get("reasons", ())[:5])
+            evidence = "; ".join(str(reason["message"]) for reason in status.get("reasons", ())[:5])
         if time.monotonic() > deadline_s:
-            raise Timeout(f"the cluster is not healthy after {timeout_s:g} s", subject=lab.name, evidence=said)
+            raise Timeout(f"the cluster is not healthy after {timeout_s:g} s", subject=lab.name, evidence=evidence)
         await asyncio.sleep(2 * POLL_S)

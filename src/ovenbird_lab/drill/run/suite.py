@@ -1,7 +1,7 @@
-"""Runs drill after drill on one lab: one testbed for all, each run's report written while the next one is prepared.
+"""Runs a series of drills on one lab with a shared testbed, writing each report while the next run is prepared.
 
-A run that proves nothing is made again a few times, and counted; one that cannot be made at all (the cluster does not
-become healthy, say) is told and does not stop the others. This module must never change what a run recorded.
+An invalid run is counted and retried a limited number of times. A run that cannot start, for example because the
+cluster does not become healthy, is reported and does not stop the others. This module must not modify a run record.
 """
 
 from __future__ import annotations
@@ -33,32 +33,32 @@ REPORT_TIMEOUT_S = 120.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finished:
-    """One run that was made, judged and reported."""
+    """One completed, evaluated and reported run."""
 
     drill: Drill
     record: RunRecord
     judged: Judged
     folder: Path
     superseded: bool = False
-    """Whether it proved nothing and others were made in its place."""
+    """Whether the run was invalid and replaced by a retry."""
 
     @property
     def meta(self) -> Meta:
-        """What was run."""
+        """The run's metadata."""
         return self.record.meta
 
 
 class ProgressListener(Protocol):
-    """Who is told what goes on."""
+    """Receives the progress of a suite."""
 
-    def begins(self, drill: Drill, *, number: int, of: int) -> None:
-        """Tell that a run begins; `number` of `of` runs, those included that are made again."""
+    def run_started(self, drill: Drill, *, number: int, of: int) -> None:
+        """Report the start of run `number` of `of`, where both include retries."""
 
-    def tell(self, what: str) -> None:
-        """Tell a line of the run."""
+    def step(self, what: str) -> None:
+        """Report a step of the current run."""
 
-    def ended(self, drill: Drill, outcome: str, reasons: Sequence[str]) -> None:
-        """Tell what came of a run."""
+    def run_finished(self, drill: Drill, outcome: str, reasons: Sequence[str]) -> None:
+        """Report the outcome of a run."""
 
 
 @dataclass(slots=True)
@@ -72,59 +72,59 @@ class _Pending:
 
 @dataclass(slots=True)
 class Suite:
-    """Drills on one lab."""
+    """A series of drills on one lab."""
 
     lab: Lab
     reports: Path
-    audience: ProgressListener
+    listener: ProgressListener
     repeat: int = 1
     retries: int = 2
-    """How often each drill may be run again because a run was invalid or could not be made."""
+    """How many times each drill may be retried after a run that was invalid or could not start."""
     seed: int | None = None
     baseline: bool = False
     same_timers: bool = False
     """Whether a baseline keeps the cluster's BFD timers."""
     has_groups: bool = False
-    """Whether security groups are in force."""
+    """Whether security groups are enabled."""
     within_s: float | None = None
-    """No run is begun that would probably end later than this after the first."""
-    broken: list[tuple[Drill, OvenbirdError]] = field(default_factory=list)
-    """Runs that could not be made."""
-    left_out: list[Drill] = field(default_factory=list)
-    """Drills for which there was no time."""
-    left: list[str] = field(default_factory=list)
-    """What was left behind when the testbed was taken away."""
+    """Time budget in seconds. A run that would probably exceed it is not started."""
+    errors: list[tuple[Drill, OvenbirdError]] = field(default_factory=list)
+    """Runs that could not be carried out, with their errors."""
+    skipped: list[Drill] = field(default_factory=list)
+    """Drills that were skipped because of the time budget."""
+    leftovers: list[str] = field(default_factory=list)
+    """Resources that remained after the testbed was removed."""
     _pending: list[_Pending] = field(default_factory=list)
 
     async def run(self, drills: Sequence[Drill]) -> None:
-        """Run every drill as often as asked; afterwards, also after Ctrl-C, nothing is broken or left."""
-        setup = Setup(self.lab, self.audience.tell, has_groups=self.has_groups)
-        # A process of its own: a page takes a second of computing, which must not fall into the next run's watching.
+        """Run each drill the requested number of times. Faults and the testbed are cleaned up, even after Ctrl-C."""
+        setup = Setup(self.lab, self.listener.step, has_groups=self.has_groups)
+        # Use a separate process: rendering takes a second of CPU time, which must not delay the next run's observers.
         writer = ProcessPoolExecutor(1, multiprocessing.get_context("forkserver"), initializer=_init_report_worker)
         began_s, number, total = time.monotonic(), 0, len(drills) * self.repeat
         try:
             for drill in drills:
-                wanted, again = self.repeat, self.retries
+                wanted, retries_left = self.repeat, self.retries
                 while wanted > 0:
                     if self.within_s is not None and time.monotonic() - began_s + drill.expected_s > self.within_s:
-                        self.left_out.append(drill)
+                        self.skipped.append(drill)
                         break
                     number += 1
-                    self.audience.begins(drill, number=number, of=total)
-                    if await self._run_once(drill, setup, writer) or not again:
+                    self.listener.run_started(drill, number=number, of=total)
+                    if await self._run_once(drill, setup, writer) or not retries_left:
                         wanted -= 1
                     else:
-                        again -= 1
+                        retries_left -= 1
                         total += 1
         finally:
             try:
                 with contextlib.suppress(OvenbirdError):
-                    self.left = await setup.close()
+                    self.leftovers = await setup.close()
             finally:
                 writer.shutdown()
 
     def finished(self) -> list[Finished]:
-        """Return every run that was made, in order; waits for reports that are still being written."""
+        """Return all completed runs in order, waiting for reports that are still being written."""
         runs = [
             Finished(
                 drill=one.drill,
@@ -138,7 +138,7 @@ class Suite:
         return runs
 
     async def _run_once(self, drill: Drill, setup: Setup, writer: ProcessPoolExecutor) -> bool:
-        """Run a drill once; return whether it proved anything."""
+        """Run a drill once and return whether the run was valid."""
         began_s = time.monotonic()
         try:
             record = await runner.run(
@@ -147,19 +147,19 @@ class Suite:
                 seed=self.seed,
                 baseline=self.baseline,
                 same_timers=self.same_timers,
-                progress=self.audience.tell,
+                progress=self.listener.step,
                 setup=setup,
             )
-        except OvenbirdError as error:  # the others must still run
-            self.broken.append((drill, error))
-            self.audience.ended(drill, "not run", [str(error), error.evidence])
+        except OvenbirdError as error:  # the remaining drills must still run
+            self.errors.append((drill, error))
+            self.listener.run_finished(drill, "not run", [str(error), error.evidence])
             return False
         verdict = judge(record, drill.for_record(record).expect)
         folder = self.reports / folder_name(record.meta)
         written = writer.submit(write_report, folder, record, drill, verdict, logs=lab_logs(self.lab))
         self._pending.append(_Pending(drill, record, verdict, folder, written))
         outcome = f"{verdict.outcome.value} after {time.monotonic() - began_s:.0f} s"
-        self.audience.ended(drill, outcome, verdict.reasons)
+        self.listener.run_finished(drill, outcome, verdict.reasons)
         return verdict.outcome is not Outcome.INVALID
 
     def _superseded(self, one: _Pending) -> bool:
@@ -170,7 +170,7 @@ class Suite:
 
 
 def _init_report_worker() -> None:
-    """Leave Ctrl-C to the runner, so that a report that was begun is finished; but do not outlive a killed runner."""
+    """Ignore Ctrl-C so that a started report is finished, but exit if the runner is killed."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=_end_with_parent, daemon=True).start()
 

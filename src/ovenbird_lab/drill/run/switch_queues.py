@@ -1,9 +1,9 @@
-"""Gives the sockets of a lab's switches queues that take a burst, as an operator of the userspace datapath would.
+"""Enlarges the receive queues of a lab's switches to absorb bursts, as an operator of the userspace datapath would.
 
-Where the kernel switches packets there are no such queues. A lab's switches read packets through sockets, whose default
-queue (net.core.rmem_default, 208 KiB) overflows while a switch waits for a processor; that default cannot be set for
-one network namespace, and this machine's own is not a drill's to change. So the sockets themselves are changed, through
-copies of their descriptors (pidfd_getfd(2)). What is lost all the same is counted by `drill.watch.queue_drops`.
+The kernel datapath has no such queues. A lab's switches read packets from sockets whose default queue
+(net.core.rmem_default, 208 KiB) overflows while a switch waits for a CPU. That default cannot be set per network
+namespace, and a drill must not change it for the whole machine. The sockets are therefore changed directly, through
+duplicates of their descriptors (pidfd_getfd(2)). `drill.watch.queue_drops` counts the remaining drops.
 """
 
 from __future__ import annotations
@@ -21,25 +21,28 @@ from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.process import Process
 
 QUEUE_BYTES = 512 << 10
-"""As the kernel counts (twice what setsockopt is given): some 220 full packets, two and a half times the default. Far
-deeper ones are worse than losses: what a busy switch has not yet read is late, BFD included (4.6 s with 8 MiB)."""
+"""Queue size as the kernel counts it (twice the setsockopt value): about 220 full packets, or 2.5 times the default.
+
+Much larger queues are worse than drops, because they delay all packets of a busy switch, including BFD (4.6 s with 8
+MiB).
+"""
 REPEAT_S = 1.0
 _SO_RCVBUFFORCE = 33
-"""socket(7): beyond net.core.rmem_max, for root."""
+"""socket(7): allows root to exceed net.core.rmem_max."""
 _PIDFD_GETFD = 438
-"""Number of the system call, the same on all architectures; Python has no function for it."""
+"""The system call number, which is the same on all architectures. Python has no wrapper for it."""
 
 
 @contextlib.asynccontextmanager
 async def enlarged_queues(lab: Lab) -> AsyncIterator[None]:
-    """Keep the queues deep: at once, and within a second or so those of a switch that starts anew."""
+    """Enlarge the queues now, and again about once per second to cover switches that restart."""
     await asyncio.to_thread(enlarge_queues, lab)
-    keeping = asyncio.create_task(_enlarge_periodically(lab), name="drill switch queues")
+    task = asyncio.create_task(_enlarge_periodically(lab), name="drill switch queues")
     try:
         yield
     finally:
-        keeping.cancel()
-        await asyncio.gather(keeping, return_exceptions=True)
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
 
 
 async def _enlarge_periodically(lab: Lab) -> None:
@@ -49,13 +52,13 @@ async def _enlarge_periodically(lab: Lab) -> None:
 
 
 def enlarge_queues(lab: Lab) -> dict[str, int]:
-    """Give every socket that a switch reads packets from a queue of `QUEUE_BYTES`; return how many, by node.
+    """Set the queue of every switch's packet sockets to `QUEUE_BYTES`, and return the number of sockets per node.
 
-    What this kernel does not allow stays as it is.
+    Sockets that the kernel does not allow us to change are skipped.
     """
     found = {}
     for name, node in lab.nodes.items():
-        with contextlib.suppress(OSError, OvenbirdError):  # it may just lose its power
+        with contextlib.suppress(OSError, OvenbirdError):  # the node may be powering off
             switch = node.pids().get("ovs-vswitchd")
             if switch is not None:
                 found[name] = _enlarge_switch_queues(switch)
@@ -63,7 +66,7 @@ def enlarge_queues(lab: Lab) -> dict[str, int]:
 
 
 def _enlarge_switch_queues(switch: Process) -> int:
-    """Deepen the queues of one switch; return how many. Raises `OSError` where that is not allowed, or it is gone."""
+    """Enlarge the queues of one switch and return their number. Raises `OSError` if not permitted or it has exited."""
     pidfd = os.pidfd_open(switch.pid)
     try:
         if not switch.is_alive:

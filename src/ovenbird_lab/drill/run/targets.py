@@ -1,11 +1,14 @@
-"""From a target's name to nodes, by what the cluster says of itself at that moment. Pure: a status in, names out.
+"""Resolves a target name to nodes, using the current cluster status. Pure.
 
-`nb-leader`, `sb-leader`, `ovenbird-leader`, `northd-active`, `controller-leader`, `gateway-active`, `gateway-standby`
-name one node; `carrier-of:LEG` the gateway of that leg of a router; `one-central` one that leads nothing, if there is
-such a one; `central-left` one on which nothing is broken; `one-compute` the last. `centrals`, `minority-centrals`,
-`majority-centrals`, `two-others` (not central), `gateways`, `computes`, `everything` name several.
-A target that nobody can name now (no leader, not asked) is refused: a drill must never break something at random
-instead.
+These targets resolve to one node: `nb-leader`, `sb-leader`, `ovenbird-leader`, `northd-active`, `controller-leader`,
+`gateway-active`, `gateway-standby`, `carrier-of:PORT` (the active gateway of that gateway port), `one-central`
+(preferably one without a leader role), `central-left` (one without a fault) and `one-compute` (the last one).
+
+These resolve to several: `centrals`, `minority-centrals`, `majority-centrals`, `two-others` (not central), `gateways`,
+`computes` and `everything`.
+
+A target that cannot be resolved, for example because there is no leader or no status, is refused. A drill must never
+inject a fault on an arbitrary node instead.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ IT = "it"
 ACTIVE_GATEWAY_OF = "carrier-of:"
 CENTRAL_LEFT = "central-left"
 TARGET_SUFFIX = "_target"
-"""A parameter whose name ends so is a target, too: `peers_target="gateway-standby"` gives `peers` its nodes."""
+"""Parameters with this suffix are targets too: `peers_target="gateway-standby"` sets `peers` to the resolved nodes."""
 SINGLE = (
     "nb-leader",
     "sb-leader",
@@ -47,9 +50,9 @@ def resolve(
     it: str = "",
     broken: Collection[str] = (),
 ) -> tuple[str, ...]:
-    """Return the nodes that a target names; raises `Refused` when it names none.
+    """Return the nodes of a target. Raises `Refused` if there are none.
 
-    `broken`: nodes on which faults are in force.
+    `broken` lists the nodes with an active fault.
     """
     if target == CENTRAL_LEFT:
         names = tuple(name for name in _hosts_with_role(hosts, Role.CENTRAL) if name not in broken)[:1]
@@ -60,7 +63,10 @@ def resolve(
     found = tuple(name for name in names if name)
     if not found:
         raise Refused(
-            f"nobody is {target} now", code="no_target", subject=target, hint="`ovenbird status` shows who leads what"
+            f"no node currently matches the target {target}",
+            code="no_target",
+            subject=target,
+            hint="`ovenbird status` shows the current leaders",
         )
     return tuple(random.sample(found, len(found)))
 
@@ -92,11 +98,11 @@ def _several(target: str, hosts: Sequence[Host], status: Mapping[str, Any]) -> t
     if target == "minority-centrals":
         centrals = _hosts_with_role(hosts, Role.CENTRAL)
         leader = _leaders(status).get("nb-leader", "")
-        # The leader among them: the minority whose loss costs most.
+        # Include the leader, because losing that minority has the largest impact.
         ordered = sorted(centrals, key=lambda name: name != leader)
         return tuple(ordered[: (len(centrals) - 1) // 2])
     if target == "majority-centrals":
-        # Who is left must have every acknowledged change, and that is sure only of the leader.
+        # The survivor must have every acknowledged write, which is guaranteed only for the leader.
         centrals = _hosts_with_role(hosts, Role.CENTRAL)
         left = _leaders(status).get("ovenbird-leader", "")
         return tuple(name for name in centrals if name != left)[: len(centrals) // 2 + 1] if left else ()

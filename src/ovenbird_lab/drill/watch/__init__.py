@@ -1,1 +1,1 @@
-"""Observers that look at hosts, databases and wires during a run."""
+"""Observers that monitor hosts, databases and the network during a run."""

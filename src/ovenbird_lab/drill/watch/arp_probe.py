@@ -1,14 +1,15 @@
-"""Asks the outside switch who has some addresses, and records who answers through which port of the switch.
+"""Sends ARP requests on the external switch and records which switch port each reply comes from.
 
-It runs as a script of its own on the lab's machine (`python arp_probe.py '{...}'`): it sends from the outside host's
-network namespace and listens on every port in the fabric's, so that two that answer at once are both seen. An answer
-teaches the switch where its sender is, as all traffic of a gateway does. It must never import anything but the
-standard library.
+It runs as a standalone script on the lab's machine (`python arp_probe.py '{...}'`). It sends from the upstream host's
+network namespace and listens on all ports in the fabric's namespace, so that it sees both gateways if two reply. Like
+any gateway traffic, a reply updates the switch's MAC table. It must import only the standard library.
 
-Its argument is a JSON object {"outside": "/proc/PID/ns/net", "fabric": the same, "interface", "sender": IPv4 address,
-"addresses": [...], "interval_ms", "duration_s"}. On stdout, one JSON object per line whenever another than before
-answers for an address: {"at", "address", "mac", "port", "previous": {"mac", "port", "last_ns"} or null}; at its end
-{"last": {address: {"mac", "port", "last_ns"}}}. It ends when its stdin closes.
+The argument is a JSON object with "outside" and "fabric" (each "/proc/PID/ns/net"), "interface", "sender" (an IPv4
+address), "addresses", "interval_ms" and "duration_s".
+
+Whenever the responder for an address changes, it writes one JSON line to stdout: {"at", "address", "mac", "port",
+"previous": {"mac", "port", "last_ns"} or null}. It exits when its stdin closes, after writing {"last": {address:
+{"mac", "port", "last_ns"}}}.
 """
 
 from __future__ import annotations
@@ -33,16 +34,16 @@ HEADER_BYTES = 14
 FILTER = (
     (0x28, 0, 0, 12),  # load the EtherType
     (0x15, 0, 3, ETH_P_ARP),
-    (0x28, 0, 0, 20),  # load ARP's operation
+    (0x28, 0, 0, 20),  # load the ARP opcode
     (0x15, 0, 1, REPLY),
-    (0x06, 0, 0, 0xFFFF),  # take it
-    (0x06, 0, 0, 0),  # drop it
+    (0x06, 0, 0, 0xFFFF),  # accept
+    (0x06, 0, 0, 0),  # drop
 )
-"""Classic BPF: only ARP answers reach us, however much traffic there is (linux/filter.h)."""
+"""A classic BPF filter (linux/filter.h) that passes only ARP replies, however much other traffic there is."""
 
 
 def enter(namespace: str) -> None:
-    """Move this process into a network namespace; sockets opened before stay where they are (setns(2))."""
+    """Move this process into a network namespace. Existing sockets stay in their namespace (setns(2))."""
     descriptor = os.open(namespace, os.O_RDONLY)
     try:
         libc = ctypes.CDLL(None, use_errno=True)
@@ -62,9 +63,9 @@ def sender_in(namespace: str, interface: str) -> tuple[socket.socket, bytes]:
 
 
 def listener_in(namespace: str) -> socket.socket:
-    """Return a socket that hears the ARP answers that come in through any port of the switches in a namespace."""
+    """Return a socket that receives the ARP replies arriving on any switch port in a namespace."""
     enter(namespace)
-    # Of all protocols: taps come before a bridge takes its packets away, a protocol's own handler would come after.
+    # Use ETH_P_ALL: taps see a packet before the bridge consumes it, whereas a protocol handler would come after.
     listener = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ETH_P_ALL))
     program = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *each) for each in FILTER))
     pointer = struct.pack("@HP", len(FILTER), ctypes.addressof(program))
@@ -83,17 +84,17 @@ def request(mac: bytes, sender: str, wanted: str) -> bytes:
 
 
 class Replies:
-    """Who answers for which address."""
+    """Tracks the last responder for each address."""
 
     def __init__(self, addresses: list[str]) -> None:
         self.last: dict[str, dict[str, Any]] = {}
         self._addresses = frozenset(addresses)
 
     def observe(self, packet: bytes, port: str, at_ns: int) -> None:
-        """Take in one answer; tell if it came from another than the last one."""
+        """Process one reply, and emit a line if the responder has changed."""
         kind, body = packet[HEADER_BYTES - 2 : HEADER_BYTES], packet[HEADER_BYTES : HEADER_BYTES + ARP.size]
         if kind != struct.pack("!H", ETH_P_ARP) or len(body) < ARP.size:
-            return  # came in before the filter was in place
+            return  # received before the filter was attached
         fields = ARP.unpack(body)
         address, mac = socket.inet_ntoa(fields[6]), fields[5].hex(":")
         if fields[4] != REPLY or address not in self._addresses:
@@ -105,13 +106,13 @@ class Replies:
 
 
 def emit(line: dict[str, Any]) -> None:
-    """Write one line of the record."""
+    """Write one JSON line to stdout."""
     sys.stdout.write(json.dumps(line, separators=(",", ":")) + "\n")
     sys.stdout.flush()
 
 
 def kernel_time_ns(ancillary: list[tuple[int, int, bytes]]) -> int:
-    """Return when the kernel got what was just received."""
+    """Return the kernel's receive timestamp from the ancillary data."""
     for level, kind, data in ancillary:
         if level == socket.SOL_SOCKET and kind == SO_TIMESTAMPNS:
             seconds, nanoseconds = struct.unpack("@qq", data[:16])
@@ -119,31 +120,31 @@ def kernel_time_ns(ancillary: list[tuple[int, int, bytes]]) -> int:
     return time.time_ns()
 
 
-def run(given: dict[str, Any]) -> None:
-    """Ask and listen until the time is over or stdin closes."""
-    sender, mac = sender_in(given["outside"], given["interface"])
-    listener = listener_in(given["fabric"])
-    answers = Replies(given["addresses"])
+def run(config: dict[str, Any]) -> None:
+    """Send requests and record replies until the duration is over or stdin closes."""
+    sender, mac = sender_in(config["outside"], config["interface"])
+    listener = listener_in(config["fabric"])
+    replies = Replies(config["addresses"])
     selector = selectors.DefaultSelector()
     selector.register(sys.stdin, selectors.EVENT_READ)
     selector.register(listener, selectors.EVENT_READ)
     start_s = due_s = time.monotonic()
     ended = False
-    while not ended and due_s - start_s < float(given["duration_s"]):
+    while not ended and due_s - start_s < float(config["duration_s"]):
         now_s = time.monotonic()
         if now_s >= due_s:
-            due_s = max(due_s + float(given["interval_ms"]) / 1000, now_s)
-            for address in given["addresses"]:
-                with contextlib.suppress(OSError):  # the outside host's link is down: nobody answers then
-                    sender.send(request(mac, given["sender"], address))
+            due_s = max(due_s + float(config["interval_ms"]) / 1000, now_s)
+            for address in config["addresses"]:
+                with contextlib.suppress(OSError):  # the upstream host's link is down
+                    sender.send(request(mac, config["sender"], address))
         for key, _events in selector.select(max(0.0, due_s - time.monotonic())):
             if key.fileobj is sys.stdin:
                 ended = True
             else:
                 with contextlib.suppress(OSError):
                     packet, ancillary, _flags, origin = listener.recvmsg(2048, 64)
-                    answers.observe(packet, str(origin[0]), kernel_time_ns(ancillary))
-    emit({"last": answers.last})
+                    replies.observe(packet, str(origin[0]), kernel_time_ns(ancillary))
+    emit({"last": replies.last})
 
 
 if __name__ == "__main__":

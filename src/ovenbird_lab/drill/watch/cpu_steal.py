@@ -1,6 +1,6 @@
-"""Tells when the machine's own host took a processor away while a drill ran.
+"""Records CPU steal time during a drill, which is time that the hypervisor withheld a CPU from this machine.
 
-This is an observer: it must never do more than read.
+This observer only reads.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from ovenbird_lab.drill.record.record import PROCESSOR_STOLEN, Event
 
 SAMPLE_S = 0.05
 MIN_REPORTED_MS = 20.0
-"""Not told below this: the number moves in steps of 10 ms."""
+"""Smaller values are not reported, because the counter advances in steps of 10 ms."""
 
 
 def steal_events(taken: Mapping[str, float], before_ns: int, at_ns: int) -> list[Event]:
-    """Return those that are worth telling of what was taken between two looks (milliseconds, by processor)."""
+    """Return an event for each CPU with significant steal time between two samples. `taken` is in ms per CPU."""
     return [
         Event(
             at_ns=at_ns,
             kind=PROCESSOR_STOLEN,
             subject=name,
-            what=f"the machine's own host took {name} away for {ms:.0f} ms",
+            what=f"the hypervisor withheld {name} for {ms:.0f} ms (steal time)",
             data={"ms": ms, "between_ms": round((at_ns - before_ns) / NS_PER_MS, 1)},
         )
         for name, ms in taken.items()
@@ -33,12 +33,12 @@ def steal_events(taken: Mapping[str, float], before_ns: int, at_ns: int) -> list
     ]
 
 
-async def watch(tell: Callable[[Event], None]) -> None:
-    """Look until cancelled."""
+async def watch(on_event: Callable[[Event], None]) -> None:
+    """Sample until cancelled."""
     before, before_ns = stolen_ms(), time.time_ns()
     while True:
         await asyncio.sleep(SAMPLE_S)
         now, now_ns = stolen_ms(), time.time_ns()
         for event in steal_events(steal_delta_ms(before, now), before_ns, now_ns):
-            tell(event)
+            on_event(event)
         before, before_ns = now, now_ns

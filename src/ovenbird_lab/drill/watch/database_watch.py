@@ -1,7 +1,7 @@
-"""Watches every member of the databases, and tells as one history what they show: roles, epochs, gateways' claims.
+"""Watches all database members and reports roles, controller epochs and gateway claims as one history.
 
-Members are watched one by one and their tales merged (`merged.py`), so that the loss of any of them hides nothing and
-a late one invents nothing. This is an observer: it must never write.
+Each member is watched separately and the observations are merged (`merged_history.py`), so that a lost member hides no
+change and a lagging member adds no false one. This observer must not write.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ TABLES: dict[Database, dict[str, tuple[str, ...]]] = {
 
 
 class DatabaseWatch:
-    """All members of all databases. `watches` are what to run; `tell` is called with each event."""
+    """Watches all members of all databases. Run the coroutines in `watches`; `on_event` receives each event."""
 
-    def __init__(self, places: Sequence[MemberEndpoint], tell: Callable[[Event], None]) -> None:
-        self._report = tell
-        # Epochs and revisions only grow: a state seen before is an old one, told late.
+    def __init__(self, places: Sequence[MemberEndpoint], on_event: Callable[[Event], None]) -> None:
+        self._report = on_event
+        # Epochs and revisions only increase, so a state that was seen before comes from a lagging member.
         self._epochs: MergedHistory[tuple[int, str, int]] = MergedHistory(recurs=False)
         self._claims: dict[str, MergedHistory[str]] = {}
         on_rows = {Database.NB: self._nb_changed, Database.SB: self._sb_changed}
@@ -39,9 +39,9 @@ class DatabaseWatch:
             MemberWatch(
                 place,
                 tables=TABLES[place.database],
-                on_standing=self._role_changed,
+                on_role=self._role_changed,
                 on_lost=self._lost,
-                on_sight=self._visibility_changed,
+                on_visibility=self._visibility_changed,
                 on_rows=on_rows.get(place.database, lambda _member, _first: None),
             )
             for place in places
@@ -49,7 +49,7 @@ class DatabaseWatch:
 
     @property
     def watches(self) -> Mapping[str, Callable[[], Awaitable[None]]]:
-        """By name, what must be run for as long as one watches."""
+        """The coroutine functions to run while watching, by member name."""
         return {member.place.name: member.run for member in self._members}
 
     def _emit(self, kind: str, subject: str, what: str, data: dict[str, Any]) -> None:
@@ -63,20 +63,20 @@ class DatabaseWatch:
     def _visibility_changed(self, member: MemberWatch) -> None:
         place = member.place
         data = {"database": place.database.short, "node": place.node, "sight": member.visibility}
-        self._emit(MEMBER_WATCHED, place.name, f"observers' sight of {place.name}: {member.visibility}", data)
+        self._emit(MEMBER_WATCHED, place.name, f"visibility of {place.name}: {member.visibility}", data)
 
     def _role_changed(self, member: MemberWatch) -> None:
-        standing, place = member.member_role, member.place
+        member_role, place = member.member_role, member.place
         data = {
             "database": place.database.short,
             "node": place.node,
-            "role": standing.role,
-            "term": standing.term,
-            "sid": standing.sid,
-            "cid": standing.cid,
+            "role": member_role.role,
+            "term": member_role.term,
+            "sid": member_role.sid,
+            "cid": member_role.cid,
         }
-        term = f" in term {standing.term}" if standing.term else ""
-        self._emit(ROLE_CHANGED, member.place.name, f"{member.place.name} is {standing.role}{term}", data)
+        term = f" in term {member_role.term}" if member_role.term else ""
+        self._emit(ROLE_CHANGED, member.place.name, f"{member.place.name} is {member_role.role}{term}", data)
 
     def _nb_changed(self, member: MemberWatch, first: bool) -> None:
         for row in member.rows.get("Address_Set", {}).values():
@@ -86,7 +86,7 @@ class DatabaseWatch:
             state = (_number(ids.get(EPOCH)), str(ids.get(HOLDER, "")), _number(ids.get(REVISION)))
             if self._epochs.observe(member.place.name, state, first=first):
                 data = {"epoch": state[0], "holder": state[1], "revision": state[2], "member": member.place.name}
-                what = f"{state[1]} has written revision {state[2]} to NB in epoch {state[0]}"
+                what = f"{state[1]} wrote revision {state[2]} to NB in epoch {state[0]}"
                 self._emit(EPOCH_CHANGED, CONTROL_NAME, what, data)
 
     def _sb_changed(self, member: MemberWatch, first: bool) -> None:
@@ -97,12 +97,12 @@ class DatabaseWatch:
             port, chassis = str(row["logical_port"]), names.get(_reference(row["chassis"]), "")
             history = self._claims.setdefault(port, MergedHistory(recurs=True))
             if history.observe(member.place.name, chassis, first=first):
-                what = f"{chassis} has claimed {port}" if chassis else f"{port} is on no chassis"
+                what = f"{chassis} claimed {port}" if chassis else f"{port} is not bound to a chassis"
                 self._emit(GATEWAY_CLAIMED, port, what, {"chassis": chassis})
 
 
 def lab_members(lab: Lab) -> list[MemberEndpoint]:
-    """Return every member of a lab's databases, reached through its host's own sockets."""
+    """Return the endpoints of all database members of a lab, using each host's local sockets."""
     centrals = [node for node in lab.nodes.values() if node.spec and Role.CENTRAL in node.spec.roles]
     return [_place(database, node) for database in Database for node in centrals]
 

@@ -1,9 +1,9 @@
-"""How long each ovn-controller computed when a fault hit, and how long it waited for a processor meanwhile.
+"""Measures the CPU time and CPU wait time of each ovn-controller after a fault.
 
-ovn-controller 23.03 computes all of a host's flows anew when BFD takes another host for dead, and a gateway forwards
-for nobody new before it has them. A lab's hosts do that at the same time on a few shared processors; hosts of their own
-would not wait for each other. The kernel counts both times for each thread (proc(5), /proc/pid/schedstat), so that a
-busy machine and slow software can be told apart. This is an observer: it must never signal anything.
+ovn-controller 23.03 recomputes all flows of its host when BFD declares another host dead, and a gateway cannot forward
+for newly claimed routers until that is done. The hosts of a lab recompute at the same time on a few shared CPUs,
+whereas dedicated hosts would not wait for each other. The kernel counts both times per thread (proc(5),
+/proc/pid/schedstat), which distinguishes a busy machine from slow software. This observer must not signal any process.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from ovenbird_lab.lab.lab import Lab
 DAEMON = "ovn-controller"
 SAMPLE_S = 0.05
 MAX_DELAY_S = 5.0
-"""A burst that begins later has nothing to do with the fault."""
+"""A burst that starts later than this after the fault is unrelated to it."""
 BUSY = 0.5
-"""Share of the time between two looks that it computed or waited, if it was busy."""
+"""A process counts as busy if it ran or waited for a CPU for this fraction of a sampling interval."""
 MIN_REPORTED_MS = 20.0
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """What the kernel had counted of a thread at one moment, in nanoseconds."""
+    """The scheduler counters of a thread at one moment, in nanoseconds."""
 
     at_ns: int
     """Unix time."""
@@ -38,16 +38,16 @@ class Sample:
     waited_ns: int
 
 
-def burst(looks: Sequence[Sample], fault_ns: int) -> dict[str, float]:
-    """Return the longest time without a pause after a fault: {"computed_ms", "waited_ms"}; {} for none worth telling.
+def burst(samples: Sequence[Sample], fault_ns: int) -> dict[str, float]:
+    """Return the longest busy period after a fault as {"computed_ms", "waited_ms"}, or {} if it is negligible.
 
-    Both together are what it took on this machine, and the first alone what it would take on a processor of its own.
+    The sum is the duration on this machine; "computed_ms" alone is the duration on a dedicated CPU.
     """
     longest = found = (0, 0)
-    for before, after in itertools.pairwise(looks):
+    for before, after in itertools.pairwise(samples):
         computed, waited = after.computed_ns - before.computed_ns, after.waited_ns - before.waited_ns
         is_busy = computed + waited >= BUSY * (after.at_ns - before.at_ns) and computed > 0
-        # One that began before the fault is no answer to it.
+        # Samples from before the fault are not a reaction to it.
         if not is_busy or before.at_ns < fault_ns:
             found = (0, 0)
             continue
@@ -61,39 +61,41 @@ def burst(looks: Sequence[Sample], fault_ns: int) -> dict[str, float]:
 
 
 def describe_bursts(computing: Mapping[str, Mapping[str, float]]) -> list[str]:
-    """Return sentences on the bursts of a run's hosts, for people; none if there were none."""
+    """Return text lines that summarize the bursts of a run, or an empty list if there were none."""
     if not computing:
         return []
     latest = max(computing, key=lambda name: sum(computing[name].values()))
     needed_ms, waited_ms = computing[latest]["computed_ms"], computing[latest]["waited_ms"]
     most = max(computing, key=lambda name: computing[name]["computed_ms"])
     return [
-        f"flows computed anew on {len(computing)} hosts: the last after {needed_ms + waited_ms:.0f} ms ({latest}: "
-        f"{needed_ms:.0f} ms of a processor's time, {waited_ms:.0f} ms of waiting for one)",
-        f"on processors of their own: {computing[most]['computed_ms']:.0f} ms at most ({most})",
+        (
+            f"flows recomputed on {len(computing)} hosts; the slowest took {needed_ms + waited_ms:.0f} ms "
+            f"({latest}: {needed_ms:.0f} ms of CPU time, {waited_ms:.0f} ms waiting for a CPU)"
+        ),
+        f"with dedicated CPUs: {computing[most]['computed_ms']:.0f} ms at most ({most})",
     ]
 
 
 class RecomputeWatch:
-    """Looks at the ovn-controllers of a lab; one that starts anew while it is watched is watched no more."""
+    """Samples the ovn-controllers of a lab. A process that restarts during the run is no longer sampled."""
 
     def __init__(self, lab: Lab) -> None:
         self._lab = lab
         self._samples: dict[str, list[Sample]] = {}
 
     def bursts(self, fault_ns: int) -> dict[str, Mapping[str, float]]:
-        """Return `burst` of each node that had one."""
-        found = {name: burst(looks, fault_ns) for name, looks in sorted(self._samples.items())}
+        """Return the `burst` of each node that had one."""
+        found = {name: burst(samples, fault_ns) for name, samples in sorted(self._samples.items())}
         return {name: one for name, one in found.items() if one}
 
     async def watch(self) -> None:
-        """Look until cancelled."""
+        """Sample until cancelled."""
         files = await asyncio.to_thread(self._files)
         while files:
             for name, path in list(files.items()):
                 try:
                     computed, waited, _ = path.read_text(encoding="ascii").split()
-                except (OSError, ValueError):  # it has ended
+                except (OSError, ValueError):  # the process has exited
                     del files[name]
                 else:
                     self._samples.setdefault(name, []).append(Sample(time.time_ns(), int(computed), int(waited)))

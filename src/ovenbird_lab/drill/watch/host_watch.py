@@ -1,7 +1,7 @@
-"""Watches the hosts of a lab from outside: lines of level ERR or EMER in their daemons' logs, and daemons' processes.
+"""Watches the hosts of a lab for ERR and EMER log lines and for daemon process changes.
 
-Logs are read from where they end when the watch begins, whether or not their node is on. This is an observer: it must
-never write, nor signal anything.
+Each log is read from its end at the start of the watch, whether or not its node is on. This observer must not write or
+signal anything.
 """
 
 from __future__ import annotations
@@ -23,25 +23,25 @@ from ovenbird_lab.lab.node import DAEMON_DIRECTORIES
 from ovenbird_lab.lab.node import Node as LabNode
 
 MAX_READ_BYTES = 4 << 20
-"""Bytes read of one log at a time: a daemon that floods its log must not stop the watch."""
+"""Maximum bytes per read of one log, so that a daemon that floods its log cannot block the watch."""
 CLOCK_NS = 60_000_000_000
-"""A line's own time is believed if it is no farther than this from ours: a drill may move a daemon's clock."""
+"""A line's timestamp is trusted only within this distance of our clock, because a drill may shift a daemon's clock."""
 _OVS_LINE = re.compile(r"^(\S+)\|\d+\|([^|]*)\|(ERR|EMER)\|(.*)$")
 _OUR_LEVELS = {"error": "ERR", "critical": "EMER"}
 
 
 @dataclass(frozen=True, slots=True)
 class ErrorLine:
-    """A line of level ERR or EMER."""
+    """A log line of level ERR or EMER."""
 
     at_ns: int | None
-    """None: the line does not say."""
+    """None if the line has no timestamp."""
     level: str
     text: str
 
 
 def parse_error_line(line: str) -> ErrorLine | None:
-    """Return what a log line says if it is bad: of OVS's daemons (ovs-vswitchd(8), vlog), or of ours (JSON)."""
+    """Parse an error line in OVS format (ovs-vswitchd(8), vlog) or Ovenbird's JSON format; None for other lines."""
     if match := _OVS_LINE.match(line):
         return ErrorLine(_unix_ns(match[1]), match[3], f"{match[2]}: {match[4]}")
     if not line.startswith("{"):
@@ -62,18 +62,18 @@ def _unix_ns(text: str) -> int | None:
 
 
 class Node(Protocol):
-    """What is asked of a host whose logs are watched."""
+    """The interface of a host whose logs are watched."""
 
     @property
     def name(self) -> str:
-        """Its name."""
+        """The host's name."""
 
     def logs(self) -> dict[str, Path]:
-        """Return its log files by daemon."""
+        """Return the host's log files by daemon."""
 
 
 class Nodes(Protocol):
-    """Hosts whose logs are watched: of a lab, or the one that a live drill runs on."""
+    """The hosts whose logs are watched: those of a lab, or the host of a live drill."""
 
     @property
     def nodes(self) -> Mapping[str, Node]:
@@ -81,7 +81,7 @@ class Nodes(Protocol):
 
 
 class LogTails:
-    """All logs of all nodes, from now on."""
+    """Follows all logs of all nodes, starting at their current end."""
 
     def __init__(self, lab: Nodes) -> None:
         self._nodes = tuple(lab.nodes.values())
@@ -90,7 +90,7 @@ class LogTails:
             self._read[path] = path.stat().st_size
 
     def poll(self) -> list[Event]:
-        """Return the bad lines that are new."""
+        """Return an event for each new error line."""
         return [event for path, node, daemon in self._logs() for event in self._new(path, f"{node}/{daemon}")]
 
     def _logs(self) -> Iterator[tuple[Path, str, str]]:
@@ -123,14 +123,14 @@ class LogTails:
 
 
 class DaemonPids:
-    """The daemons of all nodes and the processes that they are."""
+    """Tracks the pids of the daemons on all nodes."""
 
     def __init__(self, lab: Lab) -> None:
         self._nodes = tuple(lab.nodes.values())
         self._pids: dict[str, int] = {}
 
     def poll(self) -> list[Event]:
-        """Return what has changed since the last look; the first look is told whole."""
+        """Return an event for each pid change since the last poll. The first poll reports all daemons."""
         now = {f"{node.name}/{name}": pid for node in self._nodes for name, pid in _daemons(node).items()}
         changed = {name: now.get(name, 0) for name in {*now, *self._pids} if now.get(name, 0) != self._pids.get(name)}
         self._pids |= changed
@@ -140,7 +140,7 @@ class DaemonPids:
                 at_ns=at_ns,
                 kind=DAEMON_CHANGED,
                 subject=name,
-                what=f"{name} runs as process {pid}" if pid else f"{name} is gone",
+                what=f"{name} is running with pid {pid}" if pid else f"{name} has exited",
                 data={"pid": pid},
             )
             for name, pid in sorted(changed.items())
@@ -148,7 +148,7 @@ class DaemonPids:
 
 
 def _daemons(node: LabNode) -> dict[str, int]:
-    """Return a node's daemons by the locks on their pid files: cheaper than `Node.pids`, as it is polled."""
+    """Return a node's daemons from the locks on their pid files. This is cheaper to poll than `Node.pids`."""
     init = node.init
     if init is None:
         return {}

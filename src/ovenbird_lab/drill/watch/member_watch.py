@@ -1,8 +1,8 @@
-"""Watches one member of a RAFT database from inside its host: its role and term, and what it shows of the data.
+"""Watches one database member from inside its host: its role, its term and selected rows.
 
-The member is asked through its own unix sockets, so that a partition hides nothing; one that does not answer is
-`unknown`, not down. `_Server` tells at once that a role changed, `cluster/status` which term it is. This is an
-observer: it must never write, nor wait without a deadline.
+The member is queried through its local Unix sockets, so a partition does not hide it. A member that does not respond is
+`unknown`, not down. A monitor on `_Server` signals role changes immediately, and `cluster/status` provides the term.
+This observer must not write, or wait without a timeout.
 """
 
 from __future__ import annotations
@@ -20,34 +20,34 @@ from ovenbird_lab.drill.watch.active_backup_member import member_status
 
 QUERY_TIMEOUT_S = 1.0
 CONNECTION_TIMEOUT_S = 5.0
-"""A member that is only busy, as all are when a lab has few processors, is not given up sooner: nobody would see it."""
+"""Generous, because members are often busy in a lab with few CPUs, and dropping one would leave it unobserved."""
 POLL_S = 1.0
 RETRY_S = 0.3
 PROBE_MS = 5000
 UNKNOWN = "unknown"
 SEEN, OFF = "seen", "off"
-"""What an observer has of a member besides `UNKNOWN`: its rows, or the knowledge that nobody serves them."""
+"""Visibility values besides `UNKNOWN`: the member's rows are being monitored, or its server is not running."""
 SERVER_COLUMNS = ("name", "leader", "connected", "cid", "sid")
 
 Rows = dict[str, dict[str, dict[str, Any]]]
-"""table -> row UUID -> columns in wire form."""
+"""Table -> row UUID -> columns in wire format."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberRole:
-    """What a member is."""
+    """A member's role, term and identity."""
 
     role: str
     """leader, follower, candidate or unknown."""
     term: int = 0
-    """0: could not be asked."""
+    """0 if the query failed."""
     sid: str = ""
     cid: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberEndpoint:
-    """A member and how it is reached; both calls may raise `OvenbirdError` while its host is off."""
+    """A member and its socket addresses. Both callables may raise `OvenbirdError` while the host is off."""
 
     database: Database
     node: str
@@ -58,38 +58,38 @@ class MemberEndpoint:
 
     @property
     def name(self) -> str:
-        """Name in events."""
+        """The member's name in events."""
         return f"{self.database.short}@{self.node}"
 
 
 class MemberWatch:
-    """One member. `run` until cancelled."""
+    """Watches one member. Call `run` and cancel it when done."""
 
     def __init__(
         self,
         place: MemberEndpoint,
         *,
         tables: dict[str, tuple[str, ...]],
-        on_standing: Callable[[MemberWatch], None],
+        on_role: Callable[[MemberWatch], None],
         on_rows: Callable[[MemberWatch, bool], None],
         on_lost: Callable[[MemberWatch], None],
-        on_sight: Callable[[MemberWatch], None],
+        on_visibility: Callable[[MemberWatch], None],
     ) -> None:
-        """`on_rows(self, first)` is called after each change of `rows`; `first`: after a (re)connect."""
+        """`on_rows(self, first)` is called after each change of `rows`. `first` is true right after connecting."""
         self.place = place
         self.member_role = MemberRole(UNKNOWN)
         self.visibility = UNKNOWN
         self.rows: Rows = {}
         self._tables = tables
-        self._on_standing = on_standing
+        self._on_role = on_role
         self._on_rows = on_rows
         self._on_lost = on_lost
-        self._on_sight = on_sight
+        self._on_visibility = on_visibility
         self._refresh = asyncio.Event()
 
     async def run(self) -> None:
-        """Watch for ever."""
-        asker = asyncio.create_task(self._poll_role())
+        """Watch until cancelled."""
+        poller = asyncio.create_task(self._poll_role())
         try:
             while True:
                 try:
@@ -101,13 +101,13 @@ class MemberWatch:
                 self._refresh.set()
                 await asyncio.sleep(RETRY_S)
         finally:
-            asker.cancel()
-            await asyncio.gather(asker, return_exceptions=True)
+            poller.cancel()
+            await asyncio.gather(poller, return_exceptions=True)
 
-    def _set_visibility(self, sight: str) -> None:
-        if sight != self.visibility:
-            self.visibility = sight
-            self._on_sight(self)
+    def _set_visibility(self, visibility: str) -> None:
+        if visibility != self.visibility:
+            self.visibility = visibility
+            self._on_visibility(self)
 
     async def _follow(self) -> None:
         remote = parse_remote(self.place.remote())
@@ -160,10 +160,10 @@ class MemberWatch:
 
     async def _poll_role(self) -> None:
         while True:
-            standing = await self._query_role()
-            if standing != self.member_role:
-                self.member_role = standing
-                self._on_standing(self)
+            role = await self._query_role()
+            if role != self.member_role:
+                self.member_role = role
+                self._on_role(self)
             try:
                 async with asyncio.timeout(POLL_S):
                     await self._refresh.wait()

@@ -1,7 +1,7 @@
-"""Everything that watches during a run: who leads which database, who acts, which gateway answers, what the logs say.
+"""All observers of a run: database leaders, the active controller, ARP responders, and logs.
 
-It runs in a thread with an event loop of its own, so that a busy runner neither delays what it sees nor is held up by
-a node that hangs. An observer that fails says so in the timeline; it must never end the run, and never write.
+They run in a thread with its own event loop, so that a busy runner does not delay them and a hung node does not block
+the runner. A failing observer adds an event to the timeline; it must not abort the run. Observers must not write.
 """
 
 from __future__ import annotations
@@ -34,15 +34,15 @@ STOP_TIMEOUT_S = 10.0
 
 
 class HasTestbed(Protocol):
-    """What must be known of the testbed."""
+    """The testbed properties that the observers need."""
 
     @property
     def outside(self) -> str:
-        """Address of the outside host."""
+        """Address of the upstream host."""
 
     @property
     def gateway_addresses(self) -> Sequence[str]:
-        """Addresses for which only the active gateway may answer."""
+        """Addresses for which only the active gateway may answer ARP."""
 
 
 class Observers:
@@ -60,11 +60,11 @@ class Observers:
 
     @property
     def events(self) -> list[Event]:
-        """What was seen so far, in order of time."""
+        """The events observed so far, in time order."""
         return sorted(self._events, key=lambda event: event.at_ns)
 
     async def __aenter__(self) -> Observers:
-        """Begin to watch."""
+        """Start the observers."""
         self._thread.start()
         await asyncio.to_thread(self._started.wait, STOP_TIMEOUT_S)
         return self
@@ -72,13 +72,13 @@ class Observers:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """End watching; what was seen stays."""
+        """Stop the observers. The events remain available."""
         if self._loop is not None and self._end is not None:
-            with contextlib.suppress(RuntimeError):  # its loop has ended by itself
+            with contextlib.suppress(RuntimeError):  # the loop has already stopped
                 self._loop.call_soon_threadsafe(self._end.set)
         await asyncio.to_thread(self._thread.join, STOP_TIMEOUT_S)
 
-    # In the thread.
+    # These methods run in the observer thread.
 
     def _run(self) -> None:
         asyncio.run(self._watch_all())
@@ -102,15 +102,15 @@ class Observers:
         self._events += await asyncio.to_thread(tails.poll)
 
     async def _supervised(self, name: str, watch: Callable[[], Awaitable[None]]) -> None:
-        told = ""
+        last_error = ""
         while True:
             try:
                 await watch()
-            except Exception as error:  # the supervisor: one observer must not take the others along
+            except Exception as error:  # one failing observer must not stop the others
                 why = f"{error.message}: {error.evidence}" if isinstance(error, OvenbirdError) else repr(error)
-                if why != told:
+                if why != last_error:
                     self._emit(OBSERVER_FAILED, name, f"observer {name}: {why}", {"error": why})
-                told = why
+                last_error = why
             await asyncio.sleep(RESTART_S)
 
     def _emit(self, kind: str, subject: str, what: str, data: dict[str, Any], at_ns: int | None = None) -> None:
@@ -124,9 +124,9 @@ class Observers:
             await asyncio.sleep(HOSTS_EVERY_S)
 
     async def _watch_arp(self) -> None:
-        given = arp_arguments(self.lab, self.testbed, duration_s=MAX_DURATION_S)
+        config = arp_arguments(self.lab, self.testbed, duration_s=MAX_DURATION_S)
         pipe = subprocess.PIPE
-        process = subprocess.Popen(arp_command(given), stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True)
+        process = subprocess.Popen(arp_command(config), stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True)
         assert process.stdin is not None
         assert process.stdout is not None
         assert process.stderr is not None
@@ -137,7 +137,7 @@ class Observers:
             transport, _ = await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), process.stdout)
             async for text in reader:
                 self._arp_answered(json.loads(text))
-            raise Unavailable("the ARP probe has ended", evidence=process.stderr.read().decode()[-500:])
+            raise Unavailable("the ARP probe exited", evidence=process.stderr.read().decode()[-500:])
         finally:
             process.kill()
             if transport is not None:
@@ -154,11 +154,11 @@ class Observers:
             previous = {**previous, "node": node_of(previous["port"])}
         node, address = node_of(line["port"]), str(line["address"])
         data = {"mac": line["mac"], "port": line["port"], "node": node, "previous": previous}
-        self._emit(ARP_ANSWERED, address, f"{node} answers for {address}", data, at_ns=int(line["at"]))
+        self._emit(ARP_ANSWERED, address, f"{node} answers ARP for {address}", data, at_ns=int(line["at"]))
 
 
 def arp_arguments(lab: Lab, testbed: HasTestbed, *, duration_s: float) -> dict[str, Any]:
-    """Return what `arp_probe` is given on this lab."""
+    """Return the argument of `arp_probe` for this lab."""
     return {
         "outside": f"/proc/{lab.outside.require_init().pid}/ns/net",
         "fabric": f"/proc/{lab.fabric.require_init().pid}/ns/net",
@@ -170,12 +170,12 @@ def arp_arguments(lab: Lab, testbed: HasTestbed, *, duration_s: float) -> dict[s
     }
 
 
-def arp_command(given: dict[str, Any]) -> list[str]:
+def arp_command(config: dict[str, Any]) -> list[str]:
     """Return the command line of the ARP probe."""
     script = Path(arp_probe.__file__).read_text(encoding="utf-8")
-    return [sys.executable, "-I", "-c", script, json.dumps(given)]
+    return [sys.executable, "-I", "-c", script, json.dumps(config)]
 
 
 def node_of(port: str) -> str:
-    """Return the node behind a port of the outside switch (`ovenbird_lab.lab.wiring.Cable.port`)."""
+    """Return the node behind a port of the external switch (`ovenbird_lab.lab.wiring.VethPair.port`)."""
     return port.partition("-")[2]

@@ -1,9 +1,9 @@
-"""How many packets a lab's switches lost before they could look at them: what the machine cost, not the fault.
+"""Counts packets that a lab's switches dropped from full receive queues, which the machine causes, not the fault.
 
-A lab's switches run in userspace and read packets from the kernel through sockets whose queue is small (208 KiB here,
-some ninety full packets). A burst of another connection, the control plane's for example, while a switch waits for a
-processor overflows it, and packets of workloads are lost that no network has lost. The kernel counts them, per socket
-(ss(8), "d" of skmem). This module must never change a socket.
+A lab's switches run in userspace and read packets from sockets with a small queue (208 KiB, about 90 full packets). If
+a burst arrives while a switch waits for a CPU, for example from the control plane, the queue overflows and workload
+packets are dropped. The kernel counts these drops per socket (ss(8), "d" in skmem). This module must not change a
+socket.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _DROPPED = re.compile(r"skmem:\([^)]*,d(\d+)\)")
 
 
 def queue_drops(lab: Lab) -> dict[str, int]:
-    """Return, by node that is on, how many packets the kernel has dropped from full queues so far."""
+    """Return the total number of packets dropped from full queues, for each running node."""
     found = {}
     for name, node in lab.nodes.items():
         if node.spec is not None and node.spec.has_uplink:
@@ -32,7 +32,7 @@ def queue_drops(lab: Lab) -> dict[str, int]:
 
 
 def since(before: Mapping[str, int], after: Mapping[str, int]) -> dict[str, int]:
-    """Return what came on top; a switch that was started anew counts from 0."""
+    """Return the increase between two readings. The counter of a restarted switch starts from 0."""
     grown = {
         name: count - before.get(name, 0) if count >= before.get(name, 0) else count for name, count in after.items()
     }

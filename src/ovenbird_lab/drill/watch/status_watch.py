@@ -1,6 +1,6 @@
-"""Samples the cluster's verdict while a stream is dead. It must never judge.
+"""Samples the cluster's health status while a stream is dead. It does not evaluate the samples.
 
-Computing a status costs the central hosts CPU time, so nothing is requested during an ordinary failover.
+Computing the status costs CPU time on the central hosts, so no request is made during a normal failover.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Faults on the nodes of a lab: each can be injected, proven to have an effect, and healed by any later command.
+"""Faults for the nodes of a lab. Each can be injected, verified, and healed by any later command.
 
-This package must never touch anything that the lab's state file does not name.
+This package must only affect resources that are listed in the lab's state file.
 """
 
 from __future__ import annotations
@@ -106,9 +106,9 @@ def active(lab: Lab) -> list[Fault]:
 
 
 def heal(lab: Lab, *, node: str = "") -> list[Fault]:
-    """Heal all active faults, or those of one node, newest first; return what was healed.
+    """Heal all active faults, or those of one node, newest first, and return them.
 
-    When one cannot be healed, all others are, and then the first error is raised.
+    If a fault cannot be healed, the others are still healed, and then the first error is raised.
     """
     healed: list[Fault] = []
     errors: list[OvenbirdError] = []

@@ -1,6 +1,6 @@
-"""More central hosts for a while, as operators give the role: in every cluster file, and the agents start again.
+"""Temporarily adds central hosts as an operator would: by editing every cluster file and restarting the agents.
 
-Nothing breaks by it. It is on record as a fault, so that whoever heals a lab also takes the role back.
+This is not a failure. It is recorded as a fault so that healing the lab also removes the role.
 """
 
 from __future__ import annotations
@@ -18,54 +18,57 @@ from ovenbird_lab.lab.members import MEMBERS_S, POLL_S, apply_cluster_file, awai
 
 @dataclass(kw_only=True)
 class CentralRole(Fault):
-    """Give nodes the role central, so that they become members of the databases; healed, they leave again."""
+    """Give nodes the central role so that they join the databases; healing removes them again."""
 
     kind: ClassVar[str] = "central-role"
     stored: ClassVar[tuple[str, ...]] = ("nodes",)
     nodes: tuple[str, ...]
 
     def describe(self) -> str:
-        """Return one line for people."""
-        return f"role central for {', '.join(self.nodes)}"
+        """Return a one-line description of the fault."""
+        return f"central role for {', '.join(self.nodes)}"
 
     def available(self) -> str | None:
-        """Say no when a node has the role, or is off."""
+        """Refuse if a node already has the role, or if any node is off."""
         if have := [host.name for host in self._original_cluster.centrals if host.name in self.nodes]:
-            return f"{', '.join(have)} has it already"
+            return f"{', '.join(have)} already has the role"
         off = [node.name for node in self.lab.nodes.values() if not node.is_up]
-        return f"{', '.join(off)} is off: all hosts must have the same cluster file" if off else None
+        return f"{', '.join(off)} is off, and all hosts must get the same cluster file" if off else None
 
     def act(self) -> None:
-        """Describe the greater cluster everywhere, and wait until its members are there."""
+        """Configure the larger cluster on all nodes, and wait until the new members are online."""
         hosts = tuple(
             replace(host, roles=host.roles | {Role.CENTRAL}) if host.name in self.nodes else host
             for host in self._original_cluster.hosts
         )
         self._configure(replace(self._original_cluster, hosts=hosts))
-        await_members(self.lab, "the new members do not live", self.took_effect)
+        await_members(self.lab, "the new members did not come online", self.took_effect)
 
     def took_effect(self) -> bool:
-        """Whether each of them has a living member of every database."""
+        """Return whether each of the nodes has an online member of every database."""
         found = online_members(self.lab)
         return bool(found) and all(set(self.nodes) <= each for each in found)
 
     def undo(self) -> None:
-        """Describe the cluster as it was, and have the members that are too many removed, one after the other."""
+        """Restore the original configuration and remove the extra members one at a time."""
         self._configure(self._original_cluster)
         for host in self._original_cluster.hosts:
             if host.name in self.nodes:
                 self._remove(host.address)
         own = [{host.name for host in self._original_cluster.centrals}] * len(Database)
-        await_members(self.lab, "the databases have other members", lambda: online_members(self.lab) == own)
+        await_members(
+            self.lab, "the databases did not return to their original members", lambda: online_members(self.lab) == own
+        )
 
     @property
     def _original_cluster(self) -> Cluster:
         return self.lab.current.cluster()
 
     def _configure(self, cluster: Cluster) -> None:
-        """Write the cluster file of every node that is on, and start its agent again, as docs/databases.md says.
+        """Write the cluster file on every running node and restart its agent, as described in docs/databases.md.
 
-        Whoever leads must be on everybody's list: hosts that get the role are the last, those that lose it the first.
+        The leader must be in every host's cluster file, so hosts that gain the role are updated last, and hosts that
+        lose it first.
         """
         order = sorted(
             self.lab.nodes.values(), key=lambda node: node.name in self.nodes, reverse=cluster == self._original_cluster
@@ -73,7 +76,7 @@ class CentralRole(Fault):
         apply_cluster_file(self.lab, cluster, order)
 
     def _remove(self, address: str) -> None:
-        """Type `ovenbird host remove` until it is done: a refusal says what is not there yet."""
+        """Remove a host as `ovenbird host remove` does, retrying until its preflight checks pass."""
         deadline_s = time.monotonic() + MEMBERS_S
         while True:
             try:

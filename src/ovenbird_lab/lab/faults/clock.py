@@ -1,7 +1,7 @@
-"""A host's clock that jumps: its agent, and what that starts, see another wall-clock time; the kernel's stays.
+"""A clock jump on one host: the agent and the daemons that it starts see a shifted wall-clock time.
 
-The agent is started anew with libfaketime (Debian package libfaketime) loaded into it; timers run on as they were, as
-they do when a real clock is set. This module must never set a clock of the machine.
+The agent is restarted with libfaketime (Debian package libfaketime) preloaded. Monotonic timers are unaffected, as when
+a real clock is set. This module must not change the machine's clock.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ _END_TIMEOUT_S = 10.0
 
 
 def library(root: Path = Path("/usr/lib")) -> Path | None:
-    """Return where libfaketime is installed, or None."""
+    """Return the path of libfaketime, or None if it is not installed."""
     return next(iter(sorted(root.glob(_LIBRARY))), None)
 
 
 @dataclass(kw_only=True)
 class ClockJump(Fault):
-    """Let the agent of a node, and every daemon that it starts from then on, live in the future or the past."""
+    """Shift the wall clock of a node's agent and of every daemon that it starts afterwards."""
 
     kind: ClassVar[str] = "clock-jump"
     stored: ClassVar[tuple[str, ...]] = ("node", "offset_s")
@@ -39,18 +39,18 @@ class ClockJump(Fault):
     offset_s: int = 3600
 
     def describe(self) -> str:
-        """Return one line for people."""
-        return f"clock of the agent on {self.node} {self.offset_s:+d} s"
+        """Return a one-line description of the fault."""
+        return f"clock jump of {self.offset_s:+d} s for the agent on {self.node}"
 
     def available(self) -> str | None:
-        """Say no without the library, or without an agent."""
+        """Refuse if libfaketime is not installed or the agent is not running."""
         if self.offset_s == 0:
-            raise UserError("a clock jump of 0 s", subject=self.node)
+            raise UserError("the clock offset must not be 0 s", subject=self.node)
         self.lab.node(self.node).daemon("agent")
-        return None if library() else "it needs the Debian package libfaketime"
+        return None if library() else "it requires the Debian package libfaketime"
 
     def act(self) -> None:
-        """Start the agent anew with the library in it."""
+        """Restart the agent with libfaketime preloaded."""
         node, path = self.lab.node(self.node), library()
         assert path is not None
         self._end(node.daemon("agent"))
@@ -64,7 +64,7 @@ class ClockJump(Fault):
         )
 
     def took_effect(self) -> bool:
-        """Whether the agent dates what it logs with the other time."""
+        """Return whether the agent's log timestamps show the shifted time."""
         node = self.lab.node(self.node)
         agent, log = node.pids().get("agent"), node.logs().get("agent")
         if agent is None or log is None or not _is_marked(agent):
@@ -77,7 +77,7 @@ class ClockJump(Fault):
         return abs(at_s - time.time() - self.offset_s) < max(30.0, abs(self.offset_s) / 10)
 
     def undo(self) -> None:
-        """End whatever sees the other time and start the agent; the agent starts its daemons."""
+        """Stop all processes with the shifted clock and start the agent, which restarts its daemons."""
         node = self.lab.node(self.node)
         for process in node.pids().values():
             if _is_marked(process):
@@ -90,7 +90,7 @@ class ClockJump(Fault):
             process.signal(number)
             if process.wait_gone(timeout_s=_END_TIMEOUT_S):
                 return
-        raise Timeout(f"pid {process.pid} on {self.node} does not end", subject=self.node)
+        raise Timeout(f"pid {process.pid} on {self.node} did not exit", subject=self.node)
 
 
 def _is_marked(process: Process) -> bool:

@@ -1,6 +1,6 @@
-"""A node whose processors are busy with other people's work: processes of ordinary priority that only compute.
+"""CPU load on a node: busy-loop processes with normal priority.
 
-This module must never leave one running: each ends by itself after a time, and all are found by a mark.
+No process may be left running: each exits after a timeout, and all can be found by a marker in their command line.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ START_TIMEOUT_S = 10.0
 
 @dataclass(kw_only=True)
 class CpuLoad(Fault):
-    """Keep processors busy; healed by ending the processes."""
+    """Load the CPUs with busy-loop processes; healing kills them."""
 
     kind: ClassVar[str] = "cpu-load"
     stored: ClassVar[tuple[str, ...]] = ("node", "processes")
@@ -28,25 +28,25 @@ class CpuLoad(Fault):
     processes: int = 2
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         return f"{self.processes} busy processes on {self.node}"
 
     def available(self) -> str | None:
-        """Say no when there are some already."""
-        return "it is loaded already" if self._running() else None
+        """Refuse if the node is already under this load."""
+        return "the node is already under load" if self._running() else None
 
     def act(self) -> None:
-        """Start them; each a session of its own, so that nothing waits for them."""
+        """Start the processes, each in its own session so that nothing waits for it."""
         busy = f"setsid timeout {LONGEST_S} sh -c ': {MARK}; while :; do :; done' < /dev/null > /dev/null 2>&1 &"
         words = ["sh", "-c", busy * self.processes]
         self.lab.node(self.node).run(words, timeout_s=START_TIMEOUT_S).checked(subject=self.node)
 
     def took_effect(self) -> bool:
-        """Whether all of them run."""
+        """Return whether all processes are running."""
         return len(self._running()) >= self.processes
 
     def undo(self) -> None:
-        """End them, and wait until they are gone: the same fault may follow at once."""
+        """Kill the processes and wait until they are gone, because the same fault may follow immediately."""
         running = self._running()
         for process in running:
             process.signal(signal.SIGKILL)

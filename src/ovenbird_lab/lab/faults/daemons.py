@@ -1,6 +1,6 @@
-"""Faults of one daemon: killed, told to leave, stopped without ending, killed again whenever it comes back.
+"""Faults of a single daemon: kill, graceful exit, freeze, and crash loop.
 
-This module must never signal anything but a process found by pid, start time and pid file of a node of the lab.
+This module must only signal processes that it has identified by pid, start time and pid file on a lab node.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _RETURN_POLL_S = 0.05
 
 @dataclass(kw_only=True)
 class Kill(Fault):
-    """End one daemon with a signal. Nothing to heal, except for the agent, which nothing else would start again."""
+    """Kill one daemon with a signal. Only a killed agent needs healing, because nothing else restarts it."""
 
     kind: ClassVar[str] = "kill"
     stored: ClassVar[tuple[str, ...]] = ("node", "daemon")
@@ -31,55 +31,55 @@ class Kill(Fault):
     victim: Process | None = None
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         return f"{self.number_of_signal.name} to {self.daemon} on {self.node}"
 
     def available(self) -> str | None:
-        """Say no when the daemon does not run."""
+        """Look up the daemon. Raises `UserError` if it is not running."""
         self.victim = self.lab.node(self.node).daemon(self.daemon)
         return None
 
     def act(self) -> None:
-        """Send the signal to the very process that holds the pid file."""
+        """Send the signal to the process that holds the pid file."""
         assert self.victim is not None
         self.victim.signal(self.number_of_signal)
 
     def took_effect(self) -> bool:
-        """Whether that process has gone."""
+        """Return whether the process has exited."""
         return self.victim is None or not self.victim.is_alive
 
     def is_back(self) -> bool:
-        """Whether another process has taken the place of the one that was killed."""
+        """Return whether a new process has replaced the killed one."""
         found = self.lab.node(self.node).pids().get(ALIASES.get(self.daemon, self.daemon))
         return found is not None and found != self.victim
 
     def undo(self) -> None:
-        """Start the agent again; the agent sees to all other daemons."""
+        """Restart the agent if it was the target. The agent restarts all other daemons."""
         node = self.lab.node(self.node)
         if self.daemon == "agent" and node.is_up:
             start_agent(node)
 
     @property
     def stays(self) -> bool:
-        """Only a dead agent stays dead."""
+        """Only a killed agent needs healing."""
         return self.daemon == "agent"
 
 
 @dataclass(kw_only=True)
 class Exit(Kill):
-    """Ask one daemon to leave in good order, as a package upgrade does (`ovs-appctl exit`); the agent starts it again.
+    """Make one daemon exit gracefully, as a package upgrade does (`ovs-appctl exit`); the agent restarts it.
 
-    ovn-controller gets `--restart`: without it, it would take its chassis out of the cluster.
+    ovn-controller gets `--restart`, because it would otherwise remove its chassis from the cluster.
     """
 
     kind: ClassVar[str] = "exit"
 
     def describe(self) -> str:
-        """Return one line for people."""
-        return f"orderly end of {self.daemon} on {self.node}"
+        """Return a one-line description of the fault."""
+        return f"graceful exit of {self.daemon} on {self.node}"
 
     def act(self) -> None:
-        """Send the control command; the agent has no control socket and gets SIGTERM."""
+        """Send the exit command. The agent has no control socket and gets SIGTERM instead."""
         assert self.victim is not None
         if self.daemon == "agent":
             self.victim.signal(signal.SIGTERM)
@@ -92,17 +92,17 @@ class Exit(Kill):
 
 @dataclass(kw_only=True)
 class Stop(Fault):
-    """Stop one daemon without ending it (SIGSTOP): its sockets stay open and it believes what it believed."""
+    """Freeze one daemon with SIGSTOP; its sockets stay open and its state becomes stale."""
 
     kind: ClassVar[str] = "stop"
     stored: ClassVar[tuple[str, ...]] = ("node", "daemon", "process")
     node: str
     daemon: str
     process: tuple[int, int] | None = None
-    """pid and start time of the process that was stopped."""
+    """The pid and start time of the stopped process."""
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         return f"stop of {self.daemon} on {self.node}"
 
     @property
@@ -111,32 +111,32 @@ class Stop(Fault):
         return None if self.process is None else Process(*self.process)
 
     def available(self) -> str | None:
-        """Say no when the daemon does not run, or is stopped already."""
+        """Refuse if the daemon is not running or is already stopped."""
         victim = self.lab.node(self.node).daemon(self.daemon)
         self.process = (victim.pid, victim.start_ticks)
-        return "it is stopped already" if victim.state == "T" else None
+        return "it is already stopped" if victim.state == "T" else None
 
     def act(self) -> None:
-        """Stop the very process that holds the pid file."""
+        """Send SIGSTOP to the process that holds the pid file."""
         assert self.victim is not None
         self.victim.signal(signal.SIGSTOP)
 
     def took_effect(self) -> bool:
-        """Whether the kernel says that the process is stopped, or somebody has ended it for that already.
+        """Return whether the process is stopped, or has already been killed because it was unresponsive.
 
-        A stopped process cannot end by itself: one that is gone was killed, as an agent does with one that hangs.
+        A stopped process cannot exit on its own, so if it is gone it was killed, as an agent does with a hung daemon.
         """
         return self.victim is not None and (self.victim.state == "T" or not self.victim.is_alive)
 
     def undo(self) -> None:
-        """Continue it, if it still lives."""
+        """Resume the process if it still exists."""
         if self.victim is not None:
             self.victim.signal(signal.SIGCONT)
 
 
 @dataclass(kw_only=True)
 class CrashLoop(Kill):
-    """Kill one daemon, and kill it again whenever it is back, until it was killed `times` times in all."""
+    """Kill one daemon each time it restarts, `times` times in total."""
 
     kind: ClassVar[str] = "crash-loop"
     kept: ClassVar[bool] = True
@@ -144,32 +144,32 @@ class CrashLoop(Kill):
     times: int = 5
     killed: int = 0
     process: tuple[int, int] | None = None
-    """pid and start time of the process that was killed first."""
+    """The pid and start time of the first killed process."""
 
     def describe(self) -> str:
-        """Return one line for people."""
-        return f"{self.times} times SIGKILL to {self.daemon} on {self.node}"
+        """Return a one-line description of the fault."""
+        return f"SIGKILL to {self.daemon} on {self.node}, {self.times} times"
 
     def available(self) -> str | None:
-        """Say no when the daemon does not run."""
+        """Look up the daemon. Raises `UserError` if it is not running or `times` is invalid."""
         if self.times < 1:
-            raise UserError(f"a crash loop of {self.times} times", subject=self.node)
+            raise UserError(f"a crash loop needs times >= 1, not {self.times}", subject=self.node)
         self.victim = self.lab.node(self.node).daemon(self.daemon)
         self.process = (self.victim.pid, self.victim.start_ticks)
         return None
 
     def act(self) -> None:
-        """Kill it for the first time; the keeper does the rest."""
+        """Kill the daemon for the first time. The keeper process does the remaining kills."""
         super().act()
         self._count()
 
     @property
     def stays(self) -> bool:
-        """It goes on until it was killed often enough."""
+        """The fault stays active until all kills are done."""
         return True
 
     def keep(self, over: threading.Event) -> None:
-        """Kill the daemon whenever it is back, until it was killed often enough."""
+        """Kill the daemon each time it restarts, until it has been killed `times` times."""
         node, last = self.lab.node(self.node), self.process
         while not over.wait(_RETURN_POLL_S):
             found = node.pids().get(ALIASES.get(self.daemon, self.daemon)) if node.is_up else None
@@ -199,7 +199,7 @@ class CrashLoop(Kill):
 
 
 def control_socket(daemon: str, process: Process) -> str:
-    """Return the path of a daemon's control socket inside of its node (docs/architecture.md, Files and sockets)."""
+    """Return the path of a daemon's control socket inside its node (docs/architecture.md, Files and sockets)."""
     name = ALIASES.get(daemon, daemon)
     directory = {"ovn": "ovn", "ovs": "openvswitch", "db": "ovenbird"}.get(name.partition("-")[0][:3], "")
     if name == "agent" or not directory:

@@ -1,8 +1,8 @@
-"""Damage to a member's database file: cut off, emptied, a bit flipped, an old copy put back, lost, deleted.
+"""Damages a member's database file: truncated, emptied, bit flipped, rolled back, lost or deleted.
 
-The server is ended, the file is kept aside and edited, and the host's agent is left to deal with what it finds. Only
-"delete" leaves the server running: it goes on with a file that has no name any more, as after `rm`.
-This module must never leave a file damaged of which it has not kept the original first.
+The server is stopped, the file is backed up and modified, and the host's agent is left to handle the result. Only
+"delete" leaves the server running, with an unlinked file as after `rm`. This module must save the original before it
+modifies a file.
 """
 
 from __future__ import annotations
@@ -32,26 +32,26 @@ _RECORD = re.compile(rb"OVSDB CLUSTER (\d+) [0-9a-f]{40}\n")
 
 
 def database(daemon: str) -> Database:
-    """Return the RAFT database that a daemon serves; raises `UserError` if it serves none."""
+    """Return the Raft database that a daemon serves. Raises `UserError` if it serves none."""
     for found in Database:
         if daemon in (found.short, ALIASES[found.short]):
             return found
-    raise UserError(f"{daemon} serves no RAFT database", subject=daemon, hint="nb, sb or ovenbird")
+    raise UserError(f"{daemon} serves no Raft database", subject=daemon, hint="use nb, sb or ovenbird")
 
 
 def raft_status(node: Node, daemon: str) -> RaftStatus | None:
-    """Return what a node's member of a database says of itself; None when it does not run or does not answer."""
+    """Return the Raft status of a node's member, or None if it is not running or does not respond."""
     server = node.pids().get(ALIASES[database(daemon).short])
     if server is None:
         return None
     command = ["ovs-appctl", "-T", "3", "-t", control_socket(daemon, server), "cluster/status", database(daemon).value]
-    answer = node.run(command, timeout_s=6)
-    return parse_raft_status(answer.stdout) if answer.ok else None
+    result = node.run(command, timeout_s=6)
+    return parse_raft_status(result.stdout) if result.ok else None
 
 
 @dataclass(kw_only=True)
 class DatabaseDamage(Fault):
-    """End a database server, damage its file, and let the agent start it again."""
+    """Stop a database server, damage its file, and let the agent restart it."""
 
     kind: ClassVar[str] = "db-damage"
     stored: ClassVar[tuple[str, ...]] = ("node", "daemon", "how")
@@ -59,22 +59,22 @@ class DatabaseDamage(Fault):
     daemon: str
     how: Damage = "truncate"
     amount: int = 0
-    """truncate: bytes (default 7); old-copy: records (default 10); bit-flip: byte (default: the file's middle)."""
+    """For truncate: bytes (default 7). For old-copy: records (default 10). For bit-flip: offset (default: middle)."""
     _damaged: bool = False
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         return f"database file of {self.daemon} on {self.node}: {self.how}"
 
     def available(self) -> str | None:
-        """Say no when there is no file, or it is too short to be damaged in this way."""
+        """Refuse if the file is missing or too short for this kind of damage."""
         if self.how not in get_args(Damage):
-            raise UserError(f"no way to damage a file: {self.how}", subject=self.node)
+            raise UserError(f"unknown kind of damage: {self.how}", subject=self.node)
         database(self.daemon)
         if not self.lab.node(self.node).is_up:
             return "the node is off"
         if not self._file.exists():
-            return f"it has no file {self._file}"
+            return f"the file {self._file} does not exist"
         try:
             damaged(self._file.read_bytes(), self.how, self.amount)
         except ValueError as error:
@@ -82,7 +82,7 @@ class DatabaseDamage(Fault):
         return None
 
     def act(self) -> None:
-        """End the server, keep the file aside, damage it, let the agent go on."""
+        """Stop the server, back up the file, damage it, and resume the agent."""
         if self.how == "delete":
             self._file.unlink()
             self._damaged = True
@@ -100,14 +100,14 @@ class DatabaseDamage(Fault):
                 self._damaged = _digest(self._file) != _digest(self._original)
 
     def took_effect(self) -> bool:
-        """Whether the file was changed, or deleted, before the agent could see it."""
+        """Return whether the file was modified or deleted before the agent could react."""
         return self._damaged
 
     def undo(self) -> None:
-        """Put the original back if nothing can be made of the file.
+        """Restore the original file if the damaged one is unusable.
 
-        A file that can be served is left alone: since the damage its server may have voted or acknowledged, and a
-        member must never forget what it has promised (Ongaro, Raft, section 3.8).
+        A usable file is left alone. Its server may have voted or acknowledged entries since the damage, and a Raft
+        member must never forget those (Ongaro, Raft, section 3.8).
         """
         node = self.lab.node(self.node)
         node.require_init()
@@ -144,7 +144,7 @@ class DatabaseDamage(Fault):
 
     @contextlib.contextmanager
     def _agent_stopped(self) -> Iterator[None]:
-        """Keep the agent from starting the server again in the meantime."""
+        """Freeze the agent so that it does not restart the server in the meantime."""
         agent = self.lab.node(self.node).pids().get("agent")
         stop = agent is not None and agent.state != "T" and agent.signal(signal.SIGSTOP)
         try:
@@ -157,16 +157,16 @@ class DatabaseDamage(Fault):
         server = self._server
         if server is None:
             return
-        # OVS's monitor starts a child again after some signals, but after neither of these.
+        # The OVS monitor restarts its child after some signals, but not after these two.
         for number in (signal.SIGTERM, signal.SIGKILL):
             server.signal(number)
             if server.wait_gone(timeout_s=_END_TIMEOUT_S):
                 return
-        raise Timeout(f"{self.daemon} on {self.node} does not end", subject=self.node)
+        raise Timeout(f"{self.daemon} on {self.node} did not exit", subject=self.node)
 
 
 def damaged(data: bytes, how: Damage, amount: int) -> bytes | None:
-    """Return a file's content after damage, None for a lost file; raises `ValueError` when it is too short for that."""
+    """Return the damaged content of a file, or None if the file is lost. Raises `ValueError` if it is too short."""
     if how in ("lose", "delete"):
         return None
     if how == "empty":
@@ -185,13 +185,13 @@ def damaged(data: bytes, how: Damage, amount: int) -> bytes | None:
 
 
 def _old_length(data: bytes, records: int) -> int:
-    """Return how long the file was so many records ago: it is a log, so its beginning is an older copy of it."""
+    """Return the file's length `records` records ago. The file is a log, so a prefix of it is an older copy."""
     starts = []
     place = 0
     while (found := _RECORD.match(data, place)) is not None:
         starts.append(place)
         place = found.end() + int(found.group(1))
-    if len(starts) < records + 2:  # the header, and the snapshot or first entry, were there from the beginning
+    if len(starts) < records + 2:  # the header and the snapshot or first entry must remain
         raise ValueError(f"the log has only {len(starts)} records")
     return starts[-records]
 

@@ -1,7 +1,7 @@
-"""Delay of everything that a node sends and receives on the underlay, by a relay of our own: no netem is needed.
+"""Delays all underlay traffic of a node with a userspace relay, so that netem is not required.
 
-While it lasts, the node's port is out of the switch and the lab's keeper copies its frames. This module must never
-leave a node's port out of the switch when the fault is healed.
+While the fault is active, the node's port is detached from the switch and the keeper process relays its frames. Healing
+must always reattach the port.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _PING_TIMEOUT_S = 5
 
 @dataclass(kw_only=True)
 class Delay(Fault):
-    """Hold up each frame of a node's underlay cable, each way, in order."""
+    """Delay every frame on a node's underlay link in both directions, preserving order."""
 
     kind: ClassVar[str] = "delay"
     kept: ClassVar[bool] = True
@@ -34,27 +34,29 @@ class Delay(Fault):
     jitter_ms: float = 0.0
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         jitter = f" + up to {self.jitter_ms:g}" if self.jitter_ms else ""
         return f"delay of {self.delay_ms:g}{jitter} ms each way on the underlay of {self.node}"
 
     def available(self) -> str | None:
-        """Say no when the node is off, not on the underlay, or delayed already."""
+        """Refuse if the node is off, is not on the underlay, or is already delayed."""
         if not (0 < self.delay_ms <= 10_000 and 0 <= self.jitter_ms <= 10_000):
-            raise UserError(f"a delay of {self.delay_ms:g} ms (up to 10000)", subject=self.node)
+            raise UserError(
+                f"invalid delay of {self.delay_ms:g} ms (delay and jitter can be up to 10000 ms)", subject=self.node
+            )
         node = self.lab.node(self.node)
         if node.spec is None:
             return f"{self.node} is not on the underlay"
         records = self.lab.file.require().faults
         if any(item["kind"] == self.kind and item["node"] == self.node for item in records):
-            return "it is delayed already"
+            return "it is already delayed"
         return None if node.is_up else "the node is off"
 
     def act(self) -> None:
-        """Nothing yet: the keeper puts itself between, so that no moment is without a relay."""
+        """Do nothing here. The keeper diverts the port itself, so that the link is never without a relay."""
 
     def keep(self, over: threading.Event) -> None:
-        """Relay the node's frames until `over`; begin again when the cable was pulled (a power cycle)."""
+        """Relay the node's frames until `over` is set, and start again if a power cycle removes the link."""
         while not over.is_set():
             try:
                 self._relay(over)
@@ -62,21 +64,21 @@ class Delay(Fault):
                 over.wait(_RETRY_S)
 
     def took_effect(self) -> bool:
-        """Whether a packet to the node and its answer take twice the delay."""
+        """Return whether a ping to the node takes at least twice the delay."""
         others = [node for node in self.lab.nodes.values() if node.name != self.node and node.is_up and node.spec]
         address = self.lab.node(self.node).address
         return bool(others and address) and (round_trip_ms(others[0], address) or 0) >= 2 * self.delay_ms
 
     def undo(self) -> None:
-        """Put the node's port back into the switch."""
+        """Reattach the node's port to the switch."""
         fabric = self.lab.fabric.init
         if fabric is not None:
             wiring.restore_port(fabric, self._cable)
 
     @property
     def _cable(self) -> VethPair:
-        cables = self.lab.veth_pairs(self.lab.node(self.node))
-        return next(cable for cable in cables if cable.interface == UNDERLAY_INTERFACE)
+        veths = self.lab.veth_pairs(self.lab.node(self.node))
+        return next(veth for veth in veths if veth.interface == UNDERLAY_INTERFACE)
 
     def _relay(self, over: threading.Event) -> None:
         with self.lab.file.locked():
@@ -89,7 +91,7 @@ class Delay(Fault):
 
 
 def round_trip_ms(source: Node, address: str) -> float | None:
-    """Return how long a ping took, or None if it was not answered."""
-    answer = source.run(["ping", "-c", "1", "-W", str(_PING_TIMEOUT_S - 2), address], timeout_s=_PING_TIMEOUT_S)
-    found = re.search(r"time=([0-9.]+) ms", answer.stdout)
+    """Return the round-trip time of a ping, or None if there was no reply."""
+    result = source.run(["ping", "-c", "1", "-W", str(_PING_TIMEOUT_S - 2), address], timeout_s=_PING_TIMEOUT_S)
+    found = re.search(r"time=([0-9.]+) ms", result.stdout)
     return float(found.group(1)) if found else None

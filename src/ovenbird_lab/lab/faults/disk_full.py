@@ -1,7 +1,7 @@
-"""A full disk: nothing more can be written where a node keeps its databases, until the space comes back.
+"""A full disk: the file system that holds a node's databases accepts no writes until the fault is healed.
 
-The databases of a central node lie on a small file system of their own (`lab.boot`); it is filled by one file.
-This module must never fill a file system of the host.
+The databases of a central node are on a small dedicated file system (`lab.boot`), which is filled with one file. This
+module must not fill a file system of the host.
 """
 
 from __future__ import annotations
@@ -22,27 +22,30 @@ _SMALLEST = 4096
 
 @dataclass(kw_only=True)
 class DiskFull(Fault):
-    """Fill the file system with a node's databases to the last block."""
+    """Completely fill the file system that holds a node's databases."""
 
     kind: ClassVar[str] = "disk-full"
     stored: ClassVar[tuple[str, ...]] = ("node",)
     node: str
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         return f"full disk on {self.node}"
 
     def available(self) -> str | None:
-        """Say no when the databases do not lie on a file system of their own."""
+        """Refuse if the databases are not on a dedicated file system."""
         node = self.lab.node(self.node)
         if not node.is_up:
             return "the node is off"
         if node.path("/var/lib").stat().st_dev == node.directory.stat().st_dev:
-            return "its databases lie on the host's own file system (only central nodes have one, if loop devices work)"
-        return "it is full already" if self.took_effect() else None
+            return (
+                "its databases are on the host's own file system (only central nodes have a separate one, and "
+                "only if loop devices work)"
+            )
+        return "it is already full" if self.took_effect() else None
 
     def act(self) -> None:
-        """Take all free blocks; they are not written, only taken."""
+        """Allocate all free blocks without writing them."""
         with self._path(_FILLER).open("ab") as filler:
             size = 1 << 30
             while size >= _SMALLEST:
@@ -54,11 +57,11 @@ class DiskFull(Fault):
                     size //= 2
 
     def took_effect(self) -> bool:
-        """Whether a new block can be written in none of the directories."""
+        """Return whether writing a new block fails in every database directory."""
         return all(self._is_full(directory) for directory in DATABASE_DIRECTORIES)
 
     def undo(self) -> None:
-        """Give the space back."""
+        """Free the disk space."""
         self._path(_FILLER).unlink(missing_ok=True)
 
     def _path(self, inside: str) -> Path:

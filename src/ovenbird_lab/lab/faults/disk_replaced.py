@@ -1,4 +1,4 @@
-"""A node whose disk has died: it loses power, and comes back with an empty one."""
+"""A disk failure: the node loses power and boots with an empty disk."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from ovenbird_lab.lab.faults.wires import PowerOff
 
 @dataclass(kw_only=True)
 class DiskReplaced(PowerOff):
-    """Take a node's power and everything below its /var/lib; it boots with an empty disk, and its old /etc."""
+    """Power off a node and erase its /var/lib; it boots with an empty disk and its old /etc."""
 
     kind: ClassVar[str] = "disk-replaced"
 
     def describe(self) -> str:
-        """Return one line for people."""
-        return f"power off of {self.node}, and an empty disk for it"
+        """Return a one-line description of the fault."""
+        return f"power off and disk replacement of {self.node}"
 
     def act(self) -> None:
-        """Kill the node's init, then take the disk."""
+        """Kill the node's init, then erase the disk."""
         super().act()
         self.lab.replace_disk(self.node)

@@ -1,6 +1,6 @@
-"""A gateway that an operator drains: nothing breaks, but a drill can measure what a workload sees of it.
+"""A gateway drain. This is not a failure, but a drill can measure its impact on workloads.
 
-It is on record as a fault, so that whoever heals a lab also gives back a gateway that a killed drill had drained.
+It is recorded as a fault so that healing the lab also undrains a gateway that a killed drill left drained.
 """
 
 from __future__ import annotations
@@ -15,36 +15,36 @@ from ovenbird_lab.lab.faults.fault import Fault
 
 @dataclass(kw_only=True)
 class Drain(Fault):
-    """Drain a gateway; healed by undrain."""
+    """Drain a gateway; healing undrains it."""
 
     kind: ClassVar[str] = "drain"
     stored: ClassVar[tuple[str, ...]] = ("node",)
     node: str
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         return f"drain of {self.node}"
 
     def available(self) -> str | None:
-        """Say no when it is drained already, or Ovenbird refuses; raises what the API raises for nonsense."""
+        """Refuse if the gateway is already drained or the API rejects a dry run of the drain."""
         try:
             if self._gateway()["drained"]:
-                return "it is drained already"
+                return "it is already drained"
             self._client.post("/v1/gateways/drain", {"node": self.node, "dry_run": True})
         except OvenbirdError as error:
             return error.message
         return None
 
     def act(self) -> None:
-        """Drain it."""
+        """Drain the gateway."""
         self._client.post("/v1/gateways/drain", {"node": self.node})
 
     def took_effect(self) -> bool:
-        """Whether it carries nothing."""
+        """Return whether no router is active on the gateway."""
         return not self._gateway()["carries"]
 
     def undo(self) -> None:
-        """Undrain it."""
+        """Undrain the gateway."""
         self._client.post("/v1/gateways/undrain", {"node": self.node})
 
     @property
@@ -52,6 +52,6 @@ class Drain(Fault):
         return Client(self.lab.central_sockets())
 
     def _gateway(self) -> dict[str, Any]:
-        told = self._client.get("/v1/gateways")["gateways"]
-        found: dict[str, Any] = next((one for one in told if one["name"] == self.node), {})
+        gateways = self._client.get("/v1/gateways")["gateways"]
+        found: dict[str, Any] = next((one for one in gateways if one["name"] == self.node), {})
         return {"drained": False, "carries": [], **found}

@@ -1,6 +1,6 @@
-"""RAFT failpoints of the stock ovsdb-server (`ovs-appctl cluster/failure-test`): it fails at a chosen step.
+"""Raft failpoints of the stock ovsdb-server (`ovs-appctl cluster/failure-test`), which fail it at a chosen step.
 
-This module must never leave a failpoint engaged in a server when the fault is healed.
+Healing must always clear the failpoint in the server.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ SCENARIOS = (
     "transfer-leadership",
     "transfer-leadership-after-sending-append-request",
 )
-"""What OVS 3.1 knows; an unknown one is refused by the server."""
+"""The failpoints of OVS 3.1. The server rejects an unknown one."""
 _TIMEOUT_S = 5
 
 
 @dataclass(kw_only=True)
 class RaftFailpoint(Fault):
-    """Engage a failpoint in one member of a database. One at a time per server: a new one replaces the old."""
+    """Enable a Raft failpoint in one database member. A server supports one failpoint at a time."""
 
     kind: ClassVar[str] = "raft-failpoint"
     stored: ClassVar[tuple[str, ...]] = ("node", "daemon", "scenario", "process")
@@ -43,39 +43,39 @@ class RaftFailpoint(Fault):
     daemon: str
     scenario: str
     process: tuple[int, int] | None = None
-    """pid and start time of the server."""
+    """The pid and start time of the server."""
     _engaged: bool = False
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         return f"failpoint {self.scenario} in {self.daemon} on {self.node}"
 
     def available(self) -> str | None:
-        """Say no when the server does not run or a failpoint is engaged in it already."""
+        """Refuse if the server is not running or already has a failpoint enabled."""
         database(self.daemon)
         if self.scenario not in SCENARIOS:
-            raise UserError(f"no failpoint {self.scenario}", subject=self.node, hint=", ".join(SCENARIOS))
+            raise UserError(f"unknown failpoint {self.scenario}", subject=self.node, hint=", ".join(SCENARIOS))
         server = self.lab.node(self.node).daemon(self.daemon)
         self.process = (server.pid, server.start_ticks)
         mine = {"kind": self.kind, "node": self.node, "process": list(self.process)}
         taken = any(mine.items() <= item.items() for item in self.lab.file.require().faults)
-        return "a failpoint is engaged in it already" if taken else None
+        return "it already has a failpoint enabled" if taken else None
 
     def act(self) -> None:
-        """Engage the failpoint; the server says whether it knows it."""
+        """Enable the failpoint. The server's response shows whether it supports it."""
         self._engaged = "engaged" in self._set_failpoint(self.scenario)
 
     def took_effect(self) -> bool:
-        """Whether the server has engaged the failpoint, and, where it shows at once, its peers see the effect.
+        """Return whether the failpoint is enabled and, for "stop-raft-rpc", whether the peers see its effect.
 
-        A crash waits for its step of the protocol, and two scenarios for an election: there is nothing to see before.
+        The other failpoints have no visible effect until a certain protocol step or an election occurs.
         """
         if self.scenario != "stop-raft-rpc":
             return self._engaged
         return self._engaged and self._is_unreachable_from_leader()
 
     def undo(self) -> None:
-        """Dismiss it in that very process, if it still lives; one that has crashed is its monitor's to start again."""
+        """Clear the failpoint if the same process is still running. A crashed server is restarted by its monitor."""
         if self.process is not None and Process(*self.process).is_alive and self.lab.node(self.node).is_up:
             self._set_failpoint("clear")
 
@@ -86,13 +86,13 @@ class RaftFailpoint(Fault):
         return self.lab.node(self.node).run(command, timeout_s=2 * _TIMEOUT_S).checked(subject=self.node).stdout
 
     def _is_unreachable_from_leader(self) -> bool:
-        """Whether some peer leads and has not heard of this member for longer than an election takes."""
+        """Return whether another leader has had no message from this member for longer than the election timer."""
         mine = raft_status(self.lab.node(self.node), self.daemon)
         if mine is None:
             return False
         peers = [node for node in self.lab.nodes.values() if node.name != self.node and node.is_up]
         for status in (raft_status(peer, self.daemon) for peer in peers):
             if status is not None and status.is_leader:
-                heard = [item.last_message_ms for item in status.members if item.address == mine.address]
-                return all(age is None or age > status.election_timer_ms for age in heard)
+                ages_ms = [item.last_message_ms for item in status.members if item.address == mine.address]
+                return all(age is None or age > status.election_timer_ms for age in ages_ms)
         return False

@@ -1,8 +1,8 @@
-"""What a fault on a lab is: it can be injected, proven to have an effect, healed, and heals itself at its time limit.
+"""The base class of lab faults. A fault can be injected, verified and healed, and heals at its time limit.
 
-A fault that stays is in the lab's state file before it is injected, so that any later command, or the lab's keeper,
-can heal it. A fault that was injected and had no effect is an error: a drill that believes in it would measure nothing.
-This module must never signal anything but a process found by pid, start time and pid file of a node of the lab.
+A fault that needs healing is written to the lab's state file before it is injected, so that any later command or the
+keeper process can heal it. A fault without effect is an error, because a drill would then measure nothing. Faults must
+only signal processes that they have identified by pid, start time and pid file on a lab node.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ VERIFY_TIMEOUT_S = 5.0
 
 
 class NoEffect(OvenbirdError):
-    """A fault was injected and has no effect; whatever is measured now is invalid."""
+    """An injected fault had no effect, so any measurement of it is invalid."""
 
     default_code = "fault_did_not_bite"
 
@@ -36,59 +36,59 @@ class Fault(ABC):
 
     kind: ClassVar[str]
     kept: ClassVar[bool] = False
-    """Whether the lab's keeper has something to do while the fault lasts (`keep`)."""
+    """Whether the keeper process must run `keep` while the fault is active."""
     looked_at_after_s: ClassVar[float] = 0.0
-    """How long a drill waits before it looks for the fault's effect, if looking takes from those who react to it."""
+    """How long a drill delays the verification, if verifying would take CPU time from the failover."""
     stored: ClassVar[tuple[str, ...]] = ()
-    """Fields that the state file must keep to heal the fault later; values are those of JSON, or tuples of them."""
+    """Fields that the state file stores for healing. Their values must be JSON values or tuples of them."""
 
     lab: Lab
     number: int = 0
-    """Given by the state file when it is injected; 0 before."""
+    """Assigned by the state file on injection; 0 before that."""
     limit_s: float | None = None
-    """After this time the fault heals itself, whatever has become of who injected it; None: it stays until healed."""
+    """The fault is healed after this time, even if the injecting process has died. None means no limit."""
     injected_ns: int | None = field(default=None, init=False)
-    """Unix time just before it was made to happen."""
+    """Unix time just before the injection."""
 
     @abstractmethod
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
 
     @abstractmethod
     def available(self) -> str | None:
-        """Return why the fault cannot be injected now, or None if it can; raises `UserError` for nonsense."""
+        """Return why the fault cannot be injected now, or None. Raises `UserError` for invalid parameters."""
 
     @abstractmethod
     def act(self) -> None:
-        """Make it happen; called with the lab held and the fault recorded."""
+        """Apply the fault. Called with the lab locked and the fault already recorded."""
 
     @abstractmethod
     def took_effect(self) -> bool:
-        """Look once whether the fault has its effect."""
+        """Check once whether the fault has taken effect."""
 
     @abstractmethod
     def undo(self) -> None:
-        """Take it back, however much of it was done; called with the lab held and the fault still on record."""
+        """Revert the fault, even if only partly applied. Called with the lab locked and the fault still recorded."""
 
     def is_back(self) -> bool:
-        """Look once whether what the fault ended runs again, as far as that can be told of the host alone."""
+        """Check once whether the killed process is running again, as far as its host alone can show."""
         return True
 
     def keep(self, over: threading.Event) -> None:
-        """Do what the fault does while it lasts, until `over`; runs in a thread of the lab's keeper."""
+        """Do the fault's ongoing work until `over` is set. Runs in a thread of the keeper process."""
         over.wait()
 
     def concerns(self, node: str) -> bool:
-        """Whether the fault is on this node."""
+        """Return whether the fault targets this node."""
         return node == getattr(self, "node", None) or node in getattr(self, "nodes", ())
 
     def parameters(self) -> dict[str, Any]:
-        """Return what the state file keeps."""
+        """Return the parameters that the state file stores."""
         return {name: getattr(self, name) for name in self.stored}
 
     @classmethod
     def restored(cls, lab: Lab, record: Mapping[str, Any]) -> Self:
-        """Return the fault that a record of the state file describes."""
+        """Rebuild a fault from its record in the state file."""
         names = [name for name in cls.stored if name in record and name in cls.__dataclass_fields__]
         values: dict[str, Any] = {name: _tuples(record[name]) for name in names}
         made = cls(lab=lab, **values)
@@ -98,26 +98,26 @@ class Fault(ABC):
 
     @property
     def stays(self) -> bool:
-        """Whether there is something to heal."""
+        """Whether the fault needs healing."""
         return True
 
     @property
     def is_active(self) -> bool:
-        """Whether the fault is on record."""
+        """Whether the fault is recorded in the state file."""
         state = self.lab.file.read()
         return state is not None and any(item["id"] == self.number for item in state.faults)
 
     @property
     def directory(self) -> Path:
-        """Where the fault may put files while it lasts; removed when it is healed."""
+        """A directory for the fault's temporary files, which is removed on healing."""
         return self.lab.file.directory / "faults" / str(self.number)
 
     def inject(self) -> None:
-        """Inject the fault; raises `Refused` if it is not available."""
+        """Inject the fault. Raises `Refused` if it is not available."""
         inject([self])
 
     def verify_injected(self, *, timeout_s: float = VERIFY_TIMEOUT_S) -> None:
-        """Prove that the fault took effect; raises `NoEffect`."""
+        """Verify that the fault took effect. Raises `NoEffect`."""
         deadline = time.monotonic() + timeout_s
         while not self.took_effect():
             if time.monotonic() > deadline:
@@ -125,7 +125,7 @@ class Fault(ABC):
             time.sleep(0.02)
 
     def heal(self) -> None:
-        """Take the fault back; healing what is healed changes nothing."""
+        """Undo the fault and remove it from the state file. Idempotent."""
         with self.lab.file.locked():
             if self.number and not self.is_active:
                 return
@@ -138,7 +138,7 @@ class Fault(ABC):
                     self.directory.parent.rmdir()
 
     def record(self) -> None:
-        """Put the fault on record; called with the lab held."""
+        """Add the fault to the state file. Called with the lab locked."""
         with self.lab.file.change() as state:
             state.last_fault += 1
             self.number = state.last_fault
@@ -151,24 +151,24 @@ class Fault(ABC):
 
 @dataclass(kw_only=True)
 class Act(Fault):
-    """What an operator does on purpose: nothing breaks by it, and it is over once it is done."""
+    """A one-time operator action. It is not a failure and needs no healing."""
 
     def undo(self) -> None:
-        """Nothing to take back."""
+        """Do nothing."""
 
     @property
     def stays(self) -> bool:
-        """Nothing to heal."""
+        """An action needs no healing."""
         return False
 
 
 def _tuples(value: Any) -> Any:
-    """JSON has lists where a fault has tuples."""
+    """Convert a JSON list to the tuple that a fault's field expects."""
     return tuple(value) if isinstance(value, list) else value
 
 
 def inject(faults: Sequence[Fault]) -> None:
-    """Inject faults on one lab as nearly at once as can be: all, or none. Raises `Refused` if one is not available."""
+    """Inject faults on one lab back to back, all or none. Raises `Refused` if one is not available."""
     if not faults:
         return
     lab = faults[0].lab
@@ -178,7 +178,7 @@ def inject(faults: Sequence[Fault]) -> None:
             if reason is not None:
                 raise Refused(f"{fault.describe()}: {reason}", code="fault_unavailable", subject=lab.name)
         staying = [fault for fault in faults if fault.stays]
-        # Started before anything is broken: its start must not fall into what is measured.
+        # Start the keeper before injecting, so that its startup does not affect the measurement.
         if any(fault.kept or fault.limit_s is not None for fault in staying):
             keeper.ensure(lab.file)
         try:
@@ -189,6 +189,6 @@ def inject(faults: Sequence[Fault]) -> None:
                 fault.act()
         except BaseException:
             for fault in reversed(staying):
-                with contextlib.suppress(OvenbirdError):  # it stays on record, for the next one who heals
+                with contextlib.suppress(OvenbirdError):  # it stays recorded, for the next heal
                     fault.heal() if fault.number else None
             raise

@@ -1,8 +1,8 @@
-"""The keeper of a lab: one detached process that heals faults at their time limit, even when nobody else is left.
+"""The keeper: a detached process per lab that heals faults at their time limit, even if their injector has died.
 
-It also does what a fault has to do while it lasts (a link that flaps, a daemon that is killed each time it comes back,
-frames that are held up). It is started by the first fault that needs it, is in the lab's state file with pid and start
-time, and ends by itself when no active fault needs it. This module must never act on a fault that is not on record.
+It also does the ongoing work of faults, such as flapping a link, killing a daemon repeatedly, or delaying frames. The
+first fault that needs it starts it. Its pid and start time are stored in the lab's state file, and it exits when no
+active fault needs it. It must only act on faults that are recorded in the state file.
 """
 
 from __future__ import annotations
@@ -24,20 +24,20 @@ from ovenbird_lab.lab.state import StateFile
 START_TIMEOUT_S = 30.0
 _POLL_S = 0.05
 _RETRY_S = 2.0
-# The shell leaves at once: nobody has to reap the keeper, and it outlives whoever asked for it.
+# The shell exits immediately, so the keeper outlives the process that started it and need not be reaped by it.
 _HAND_OVER = '"$@" & :'
 
 
 def now_s() -> float:
-    """Return seconds since the host's boot: the clock of limits, which nobody can set."""
+    """Return the seconds since the host booted. Time limits use this clock because it cannot be set."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def ensure(file: StateFile) -> None:
-    """Start the lab's keeper if it does not run, and return when it does; the caller holds the lab.
+    """Start the keeper unless it is running, and wait for it. The caller must hold the lab's lock.
 
-    The keeper needs the lab's lock to end itself, so one that runs now sees what the caller records.
-    Raises `Unavailable` with the keeper's own words.
+    The keeper needs that lock to exit, so a running keeper will see the faults that the caller records. Raises
+    `Unavailable` with the keeper's error output.
     """
     keeper = file.require().keeper
     if keeper is not None and keeper.is_alive:
@@ -59,13 +59,13 @@ def ensure(file: StateFile) -> None:
     found = Process.find(int(line)) if line.strip().isdigit() else None
     if found is None:
         words = log.read_text(encoding="utf-8", errors="replace").strip()[-2000:]
-        raise Unavailable("the keeper of the lab's faults does not start", subject=file.name, evidence=words)
+        raise Unavailable("the lab's fault keeper process failed to start", subject=file.name, evidence=words)
     with file.change() as state:
         state.keeper = found
 
 
 class Keeper:
-    """The loop of the process."""
+    """The main loop of the keeper process."""
 
     def __init__(self, file: StateFile, me: Process) -> None:
         self._file = file
@@ -76,8 +76,8 @@ class Keeper:
         self._acting: dict[int, threading.Event] = {}
 
     def run(self) -> None:
-        """Keep the lab's faults until none needs it, or the lab is gone, or another keeper is on record."""
-        with self._file.locked():  # whoever started us has recorded us, and its fault, when it lets go
+        """Run until no fault needs the keeper, the lab is removed, or another keeper is recorded."""
+        with self._file.locked():  # wait until the parent has recorded this process and its fault
             pass
         while self._step():
             time.sleep(_POLL_S)
@@ -122,24 +122,24 @@ class Keeper:
             return
         try:
             fault.heal()
-        except Exception as error:  # a supervisor: one fault that cannot be healed must not keep the others broken
+        except Exception as error:  # one fault that cannot be healed must not block the others
             self._retry[number] = now_s() + _RETRY_S
             log(f"cannot heal yet: {fault.describe()}: {error!r} {getattr(error, 'evidence', '')}")
         else:
-            log(f"healed at its limit: {fault.describe()}")
+            log(f"healed at its time limit: {fault.describe()}")
 
     def _act(self, number: int, over: threading.Event) -> None:
-        # A lab of its own: a state file's lock belongs to one thread.
+        # Use a separate StateFile, because its lock belongs to one thread.
         fault = find(StateFile(self._file.name, root=self._file.root), number)
         if fault is None:
             return
         try:
             fault.keep(over)
-        except Exception as error:  # as above; the fault itself stays on record, with its limit
+        except Exception as error:  # as above; the fault stays recorded with its time limit
             log(f"{fault.describe()}: {error!r} {getattr(error, 'evidence', '')}")
 
     def _leave(self) -> bool:
-        """Take ourselves off the record, unless a fault that needs us has come, or the lab is busy."""
+        """Remove this keeper from the state file, unless a new fault needs it or the lab is locked."""
         try:
             with self._file.locked():
                 state = self._file.read()
@@ -154,7 +154,7 @@ class Keeper:
 
 
 def needs_keeper(item: Mapping[str, Any]) -> bool:
-    """Whether a recorded fault has a limit, or something to do while it lasts."""
+    """Return whether a recorded fault has a time limit or ongoing work."""
     return item.get("heal_at_s") is not None or bool(item.get("kept"))
 
 
@@ -173,7 +173,7 @@ def log(line: str) -> None:
 
 
 def main(name: str, root: str) -> None:
-    """Run as the keeper of a lab."""
+    """Run the keeper process for a lab."""
     import ovenbird_lab.lab.faults  # noqa: F401, PLC0415 - now, not in the middle of a fault
 
     me = Process.find(os.getpid())

@@ -1,4 +1,4 @@
-"""Databases whose leadership an operator moves away from a host: nothing breaks, but writes may wait for a moment."""
+"""A planned leadership transfer away from a host. This is not a failure, but writes may pause briefly."""
 
 from __future__ import annotations
 
@@ -12,35 +12,35 @@ from ovenbird_lab.lab.faults.fault import Fault
 
 @dataclass(kw_only=True)
 class MoveLeader(Fault):
-    """`ovenbird move-leader`; another host keeps them."""
+    """Transfer database leadership to another host (`ovenbird db move-leader`)."""
 
     kind: ClassVar[str] = "move-leader"
     stored: ClassVar[tuple[str, ...]] = ("node",)
     node: str
 
     def describe(self) -> str:
-        """Return one line for people."""
-        return f"the databases are moved away from {self.node}"
+        """Return a one-line description of the fault."""
+        return f"leadership transfer away from {self.node}"
 
     def available(self) -> str | None:
-        """Say no when it leads none, or no other host may take over."""
+        """Refuse if the node leads no database or no other host can take over."""
         try:
             steps = self._client.post("/v1/hosts/move-leader", {"host": self.node, "dry_run": True})["steps"]
         except OvenbirdError as error:
             return error.message
-        return None if steps else "it leads no database"
+        return None if steps else "it is not the leader of any database"
 
     def act(self) -> None:
-        """Move them; returns when another host has them."""
+        """Transfer leadership, and return when another host has taken over."""
         self._client.post("/v1/hosts/move-leader", {"host": self.node})
 
     def took_effect(self) -> bool:
-        """Whether another host leads every database."""
+        """Return whether every database has another host as its leader."""
         leaders = {one.get("leader") for one in self._client.get("/v1/status")["databases"].values()}
         return self.node not in leaders and None not in leaders
 
     def undo(self) -> None:
-        """Leave them where they are."""
+        """Do nothing: leadership is not transferred back."""
 
     @property
     def _client(self) -> Client:

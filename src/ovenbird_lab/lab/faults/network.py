@@ -1,7 +1,7 @@
-"""Faults of the underlay: groups of nodes cut off each other, packets lost, and too little bandwidth.
+"""Underlay faults: network partitions, packet loss and bandwidth limits.
 
-They act in the lab's switch, below anything that runs in a node, and outlast a power cycle of the node.
-This module must never load rules anywhere but in a lab's fabric.
+They are applied in the lab's switch, outside the nodes, and so persist across a power cycle of a node. This module must
+only load rules in a lab's fabric namespace.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ _FULL_PACKET_BYTES = 1200
 
 @dataclass(kw_only=True)
 class Partition(Fault):
-    """Cut groups of nodes off each other on the underlay: wholly, in one direction, or one plane only."""
+    """Partition groups of nodes on the underlay: completely, in one direction, or for one plane."""
 
     kind: ClassVar[str] = "partition"
     looked_at_after_s: ClassVar[float] = 0.4
-    """Looking sends packets from every node and asks nft(8): 10 to 20 ms of the processors on which others react."""
+    """Verification sends packets from every node and runs nft(8), which takes 10 to 20 ms of the shared CPUs."""
     stored: ClassVar[tuple[str, ...]] = ("nodes", "peers", "direction", "plane")
     nodes: tuple[str, ...]
     peers: tuple[str, ...] = ()
@@ -34,7 +34,7 @@ class Partition(Fault):
 
     @property
     def cut(self) -> Cut:
-        """The cut as the fabric's rules have it."""
+        """The fault as a set of nftables rules for the fabric."""
         return Cut(fault=self.number, nodes=self.nodes, peers=self.peers, direction=self.direction, plane=self.plane)
 
     @property
@@ -44,20 +44,20 @@ class Partition(Fault):
 
     @property
     def what(self) -> str:
-        """What is done to the packets."""
+        """Short description of the effect on packets."""
         return "partition"
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         arrow = {"both": "<-x->", "out": "-x->", "in": "<-x-"}[self.direction]
         plane = "" if self.plane == "all" else f", {self.plane} plane only"
         return f"{self.what} {','.join(self.nodes)} {arrow} {','.join(self.peers) or 'all others'}{plane}"
 
     def available(self) -> str | None:
-        """Say no when a side is empty or both share a node."""
+        """Refuse if one side is empty or a node is on both sides."""
         if self.direction not in ("in", "out", "both") or self.plane not in ("control", "data", "all"):
             raise UserError(
-                f"direction {self.direction}, plane {self.plane}",
+                f"invalid direction or plane: direction {self.direction}, plane {self.plane}",
                 subject=",".join(self.nodes),
                 hint="directions: in, out, both; planes: control, data, all",
             )
@@ -67,31 +67,31 @@ class Partition(Fault):
         both = sorted(set(self.nodes) & set(self.peers))
         if both:
             return f"{', '.join(both)} cannot be on both sides"
-        return None if self.nodes and self.far else "nobody is on the other side"
+        return None if self.nodes and self.far else "there is no node on the other side"
 
     def act(self) -> None:
-        """Load the rules of every active fault."""
+        """Load the rules of all active faults."""
         partition.apply(self.lab.fabric.require_init(), self.lab.file.require().faults)
 
     def took_effect(self) -> bool:
-        """Send packets that the cut must drop, and see in the rules' counters that it did, each way that is cut."""
-        for way in self.cut.ways:
-            self._provoke(way)
+        """Send packets that must be dropped, and check the rule counters for each affected direction."""
+        for direction in self.cut.ways:
+            self._provoke(direction)
         counted = partition.dropped(self.lab.fabric.require_init())
-        self._seen |= {way for way in self.cut.ways if counted.get((self.number, way), 0) > 0}
+        self._seen |= {direction for direction in self.cut.ways if counted.get((self.number, direction), 0) > 0}
         return self._seen == set(self.cut.ways)
 
     def undo(self) -> None:
-        """Load the rules of the faults that are left."""
+        """Load the rules of the remaining faults."""
         fabric = self.lab.fabric.init
         if fabric is not None:
             left = [item for item in self.lab.file.require().faults if item["id"] != self.number]
             partition.apply(fabric, left)
 
-    def _provoke(self, way: str, *, count: int = 1, size: int = 1) -> None:
+    def _provoke(self, direction: str, *, count: int = 1, size: int = 1) -> None:
         near = [node for node in map(self.lab.node, self.nodes) if node.is_up]
         far = [node for node in map(self.lab.node, self.far) if node.is_up]
-        sources, targets = (near, far) if way == "out" else (far, near)
+        sources, targets = (near, far) if direction == "out" else (far, near)
         for source in sources:
             addresses = [target.address for target in targets if target.spec]
             probe.send(source.require_init(), addresses, self.plane, count=count, size=size)
@@ -99,7 +99,7 @@ class Partition(Fault):
 
 @dataclass(kw_only=True)
 class Loss(Partition):
-    """Lose a share of the packets, each by chance."""
+    """Drop a percentage of the packets at random."""
 
     kind: ClassVar[str] = "loss"
     stored: ClassVar[tuple[str, ...]] = (*Partition.stored, "percent")
@@ -107,23 +107,23 @@ class Loss(Partition):
 
     @property
     def what(self) -> str:
-        """What is done to the packets."""
+        """Short description of the effect on packets."""
         return f"loss of {self.percent:g}%"
 
     def available(self) -> str | None:
-        """Say no as a partition does."""
+        """Validate the percentage, then check as for a partition."""
         if not 0.01 <= self.percent <= 100:
-            raise UserError(f"a loss of {self.percent:g}% (0.01 to 100)", subject=",".join(self.nodes))
+            raise UserError(f"invalid loss of {self.percent:g}% (must be 0.01 to 100)", subject=",".join(self.nodes))
         return super().available()
 
-    def _provoke(self, way: str, *, count: int = 1, size: int = 1) -> None:
-        """Send enough for a few losses."""
-        super()._provoke(way, count=count * math.ceil(300 / self.percent), size=size)
+    def _provoke(self, direction: str, *, count: int = 1, size: int = 1) -> None:
+        """Send enough packets to expect several drops."""
+        super()._provoke(direction, count=count * math.ceil(300 / self.percent), size=size)
 
 
 @dataclass(kw_only=True)
 class Rate(Partition):
-    """Let no more than a rate through, each way; what exceeds it is dropped (RFC 2475, policing), not queued."""
+    """Limit the bandwidth in each direction; excess packets are dropped, not queued (RFC 2475 policing)."""
 
     kind: ClassVar[str] = "rate"
     stored: ClassVar[tuple[str, ...]] = (*Partition.stored, "kbit_per_s")
@@ -131,12 +131,12 @@ class Rate(Partition):
 
     @property
     def what(self) -> str:
-        """What is done to the packets."""
-        return f"at most {self.kbit_per_s} kbit/s"
+        """Short description of the effect on packets."""
+        return f"rate limit of {self.kbit_per_s} kbit/s"
 
     @property
     def cut(self) -> Cut:
-        """The cut as the fabric's rules have it."""
+        """The fault as a set of nftables rules for the fabric."""
         return Cut(
             fault=self.number,
             nodes=self.nodes,
@@ -147,12 +147,14 @@ class Rate(Partition):
         )
 
     def available(self) -> str | None:
-        """Say no as a partition does."""
+        """Validate the rate, then check as for a partition."""
         if not 8 <= self.kbit_per_s <= 10_000_000:
-            raise UserError(f"a rate of {self.kbit_per_s} kbit/s (8 to 10000000)", subject=",".join(self.nodes))
+            raise UserError(
+                f"invalid rate of {self.kbit_per_s} kbit/s (must be 8 to 10000000)", subject=",".join(self.nodes)
+            )
         return super().available()
 
-    def _provoke(self, way: str, *, count: int = 1, size: int = 1) -> None:
-        """Send twice what may pass at once."""
+    def _provoke(self, direction: str, *, count: int = 1, size: int = 1) -> None:
+        """Send twice the allowed burst size."""
         enough = 2 * self.cut.burst_bytes // _FULL_PACKET_BYTES
-        super()._provoke(way, count=count * enough, size=_FULL_PACKET_BYTES)
+        super()._provoke(direction, count=count * enough, size=_FULL_PACKET_BYTES)

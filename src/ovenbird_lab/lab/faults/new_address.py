@@ -1,4 +1,4 @@
-"""A central node gets another address for a while, by the steps of docs/databases.md."""
+"""Temporarily changes the address of a central node, following the steps in docs/databases.md."""
 
 from __future__ import annotations
 
@@ -13,37 +13,37 @@ from ovenbird_lab.lab.members import apply_cluster_file, await_members, online_m
 
 @dataclass(kw_only=True)
 class NewAddress(Fault):
-    """Switch a central node off, and on again with a free address of the underlay; healed, it moves back."""
+    """Power-cycle a central node with a new underlay address; healing restores the old one."""
 
     kind: ClassVar[str] = "new-address"
     stored: ClassVar[tuple[str, ...]] = ("node",)
     node: str
 
     def describe(self) -> str:
-        """Return one line for people."""
-        return f"a new address for {self.node}"
+        """Return a one-line description of the fault."""
+        return f"address change of {self.node}"
 
     def available(self) -> str | None:
-        """Say no unless the others keep the databases meanwhile."""
+        """Refuse unless the other central nodes keep quorum in the meantime."""
         spec, state = self.lab.node(self.node).spec, self.lab.file.require()
         if spec is None or spec.roles != {Role.CENTRAL}:
-            return "it is for nodes that are central and nothing else"
+            return "it applies only to nodes whose only role is central"
         if self.lab.spec.is_active_backup or len(self.lab.spec.cluster().centrals) < 3:
-            return "it needs RAFT databases on three nodes: the others must be a majority"
+            return "it requires Raft databases on at least three nodes, so that the others keep quorum"
         if state.faults:
-            return "another fault is in force: `ovenbird lab fault heal` first"
+            return "another fault is active; run `ovenbird lab fault heal` first"
         return None if self._free_address() else f"{self.lab.spec.underlay} has no free address"
 
     def act(self) -> None:
-        """Move it, and wait until its members are there."""
+        """Change the address and wait until the node's members are online."""
         self._move({self.node: self._free_address()})
 
     def took_effect(self) -> bool:
-        """Whether the databases have the members of the cluster files, which name another address."""
+        """Return whether the address has changed and all configured members are online."""
         return self.lab.current != self.lab.spec and self._all_members_up()
 
     def undo(self) -> None:
-        """Move it back."""
+        """Restore the original address."""
         self._move({})
 
     def _move(self, moved: dict[str, str]) -> None:
@@ -52,7 +52,7 @@ class NewAddress(Fault):
             state.moved = moved
         apply_cluster_file(self.lab, self.lab.current.cluster(), self.lab.nodes.values())
         self.lab.power_on(self.node)
-        await_members(self.lab, f"{self.node} has not joined anew", self._all_members_up)
+        await_members(self.lab, f"{self.node} did not rejoin the databases", self._all_members_up)
 
     def _all_members_up(self) -> bool:
         return online_members(self.lab) == [{host.name for host in self.lab.spec.cluster().centrals}] * len(Database)

@@ -1,4 +1,4 @@
-"""Routers spread over gateways again by an operator: nothing breaks, but a drill can measure what is seen of it."""
+"""A rebalance of routers over the gateways. This is not a failure, but a drill can measure its impact."""
 
 from __future__ import annotations
 
@@ -12,33 +12,33 @@ from ovenbird_lab.lab.faults.fault import Act
 
 @dataclass(kw_only=True)
 class Rebalance(Act):
-    """Rebalance the routers; there is nothing to heal."""
+    """Rebalance the routers over the gateways; needs no healing."""
 
     kind: ClassVar[str] = "rebalance"
     stored: ClassVar[tuple[str, ...]] = ("node",)
     node: str
-    """Any gateway: all take part."""
+    """Any gateway; the rebalance involves all of them."""
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         return "rebalance of all routers"
 
     def available(self) -> str | None:
-        """Say no when nothing would move."""
+        """Refuse if no router would move."""
         try:
             moves = self._client.post("/v1/gateways/rebalance", {"dry_run": True})["moves"]
         except OvenbirdError as error:
             return error.message
-        return None if moves else "the routers are balanced already"
+        return None if moves else "the routers are already balanced"
 
     def act(self) -> None:
-        """Rebalance."""
+        """Request the rebalance."""
         self._client.post("/v1/gateways/rebalance", {})
 
     def took_effect(self) -> bool:
-        """Whether every router is where it should be, and nothing more would move."""
-        told: dict[str, Any] = self._client.get("/v1/gateways")
-        moved = all(one["active"] == one["order"][0] for one in told["routers"])
+        """Return whether every router is active on its highest-priority gateway and no further move is planned."""
+        response: dict[str, Any] = self._client.get("/v1/gateways")
+        moved = all(one["active"] == one["order"][0] for one in response["routers"])
         return moved and not self._client.post("/v1/gateways/rebalance", {"dry_run": True})["moves"]
 
     @property

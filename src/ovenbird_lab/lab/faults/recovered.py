@@ -1,6 +1,6 @@
-"""The command that an operator types when most central hosts are gone for good.
+"""Disaster recovery after a majority of the central hosts is permanently lost.
 
-Nothing breaks by it, but a drill can measure what workloads see of it, and prove what is left afterwards.
+This is not a failure, but a drill can measure its impact on workloads and verify the data afterwards.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from ovenbird_lab.lab.faults.fault import Act
 
 COMMAND_S = 90.0
 SETTLED_S = 30.0
-"""How long it may be unknown whether a majority lives."""
+"""How long to retry while it is still unknown whether a majority is up."""
 AGAIN_S = 1.0
 UNSETTLED = "unsettled"
 
 
 @dataclass(kw_only=True)
 class Recover(Act):
-    """Make a central node's databases the cluster, without the central nodes that are off (`ovenbird recover`)."""
+    """Recover the databases on one central node, without those that are off (`ovenbird db recover`)."""
 
     kind: ClassVar[str] = "recover"
     stored: ClassVar[tuple[str, ...]] = ("node",)
@@ -31,32 +31,32 @@ class Recover(Act):
     _recovered: tuple[str, ...] = ()
 
     def describe(self) -> str:
-        """Return one line for people."""
-        return f"recovery from what {self.node} has"
+        """Return a one-line description of the fault."""
+        return f"recovery from the databases on {self.node}"
 
     def available(self) -> str | None:
-        """Say no when no central node is off."""
+        """Refuse if no central node is off."""
         self.lab.node(self.node).require_init()
-        return None if self._offline_centrals else "every central node is on"
+        return None if self._offline_centrals else "all central nodes are running"
 
     def act(self) -> None:
-        """Type the command, and again while the members do not know yet that they are alone."""
+        """Run the command, and retry until the surviving members have detected the loss of quorum."""
         without = [word for name in self._offline_centrals for word in ("--without", name)]
         command = ["ovenbird", "recover", *without, "-o", "json"]
         deadline_s = time.monotonic() + SETTLED_S
         while True:
             done = self.lab.node(self.node).run(command, timeout_s=COMMAND_S)
-            told = json.loads(done.stdout)
+            output = json.loads(done.stdout)
             if done.ok:
-                self._recovered = tuple(told["recovered"])
+                self._recovered = tuple(output["recovered"])
                 return
-            error = told["error"]
+            error = output["error"]
             if error["code"] != UNSETTLED or time.monotonic() > deadline_s:
                 raise OvenbirdError(error["message"], subject=self.node, evidence=error["evidence"], hint=error["hint"])
             time.sleep(AGAIN_S)
 
     def took_effect(self) -> bool:
-        """Whether every database was recovered."""
+        """Return whether every database was recovered."""
         return set(self._recovered) == {database.short for database in Database}
 
     @property

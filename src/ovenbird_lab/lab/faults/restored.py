@@ -1,7 +1,7 @@
-"""What an operator does before and after all central hosts have lost everything: a backup, and its return.
+"""Backup and restore, as an operator runs them before and after all central hosts lose their data.
 
-Nothing breaks by it, but a drill can prove what is there afterwards. The backup is kept outside of all nodes, in the
-lab's directory.
+These are not failures, but a drill can verify the restored data. The backup is stored in the lab's directory, outside
+all nodes.
 """
 
 from __future__ import annotations
@@ -19,74 +19,76 @@ from ovenbird_lab.lab.faults.fault import Act
 
 COMMAND_S = 120.0
 BEGIN_S = 60.0
-"""How long new databases may take until they can be written to."""
+"""How long the new databases may take to become writable."""
 AGAIN_S = 1.0
 _INSIDE = "/run/ovenbird/lab-backup.tar.gz"
 
 
 @dataclass(kw_only=True)
 class Backup(Act):
-    """Make a backup on a central node, and copy it to the lab's directory (`ovenbird backup create`)."""
+    """Create a backup on a central node and copy it to the lab's directory (`ovenbird backup create`)."""
 
     kind: ClassVar[str] = "backup"
     stored: ClassVar[tuple[str, ...]] = ("node",)
     node: str
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         return f"backup of the databases on {self.node}"
 
     def available(self) -> str | None:
-        """Say no when the node is off."""
+        """Refuse if the node is off."""
         return None if self.lab.node(self.node).is_up else "the node is off"
 
     def act(self) -> None:
-        """Type the command."""
+        """Create the backup and move it out of the node."""
         node = self.lab.node(self.node)
         node.run(["ovenbird", "backup", "create", _INSIDE], timeout_s=COMMAND_S).checked(subject=self.node)
         self.copy.parent.mkdir(parents=True, exist_ok=True)
         shutil.move(node.path(_INSIDE), self.copy)
 
     def took_effect(self) -> bool:
-        """Whether there is a copy."""
+        """Return whether the backup file exists."""
         return self.copy.exists()
 
     @property
     def copy(self) -> Path:
-        """Where the lab keeps it."""
+        """The path of the backup in the lab's directory."""
         return self.lab.file.directory / "faults" / "backup.tar.gz"
 
 
 @dataclass(kw_only=True)
 class Restore(Backup):
-    """Begin new databases on a central node, none of which has any, and declare there what the last backup holds."""
+    """Create new databases on a central node after total data loss, and restore the last backup."""
 
     kind: ClassVar[str] = "restore"
     _restored: bool = False
 
     def describe(self) -> str:
-        """Return one line for people."""
-        return f"new databases on {self.node}, and the last backup in them"
+        """Return a one-line description of the fault."""
+        return f"restore of the last backup into new databases on {self.node}"
 
     def available(self) -> str | None:
-        """Say no when there is no backup."""
-        return super().available() or (None if self.copy.exists() else "there is no backup; `backup` makes one")
+        """Refuse if there is no backup."""
+        return super().available() or (
+            None if self.copy.exists() else "there is no backup; inject the `backup` fault first"
+        )
 
     def act(self) -> None:
-        """Permit the node to create databases, and type the command until these take it."""
+        """Allow the node to bootstrap new databases, wait until they respond, and restore the backup."""
         node = self.lab.node(self.node)
         node.path(str(Layout().bootstrap_flag)).touch()
         shutil.copyfile(self.copy, node.path(_INSIDE))
         deadline_s = time.monotonic() + BEGIN_S
         while not self._api_is_ready():
             if time.monotonic() > deadline_s:
-                raise OvenbirdError(f"{self.node} has no new databases after {BEGIN_S:g} s", subject=self.node)
+                raise OvenbirdError(f"{self.node} did not create new databases within {BEGIN_S:g} s", subject=self.node)
             time.sleep(AGAIN_S)
         node.run(["ovenbird", "backup", "restore", _INSIDE], timeout_s=COMMAND_S).checked(subject=self.node)
         self._restored = True
 
     def took_effect(self) -> bool:
-        """Whether the command succeeded."""
+        """Return whether the restore command succeeded."""
         return self._restored
 
     def _api_is_ready(self) -> bool:

@@ -1,4 +1,4 @@
-"""A host that stands still as a whole, as a virtual machine does that is suspended, or moved to another machine."""
+"""Freezes a whole host, like a virtual machine that is suspended or being migrated."""
 
 from __future__ import annotations
 
@@ -12,33 +12,33 @@ from ovenbird_lab.lab.process import Process
 
 @dataclass(kw_only=True)
 class StandStill(Fault):
-    """Stop every process of a node (SIGSTOP). The kernel goes on: its clock, and what it does by itself."""
+    """Freeze every process of a node with SIGSTOP; the kernel and its clock keep running."""
 
     kind: ClassVar[str] = "stand-still"
     stored: ClassVar[tuple[str, ...]] = ("node",)
     node: str
 
     def describe(self) -> str:
-        """Return one line for people."""
-        return f"standstill of {self.node}"
+        """Return a one-line description of the fault."""
+        return f"freeze of {self.node}"
 
     def available(self) -> str | None:
-        """Say no when the node is off, or stands still already."""
+        """Refuse if the node is off or already frozen."""
         self.lab.node(self.node).require_init()
-        return "it stands still already" if self.took_effect() else None
+        return "it is already frozen" if self.took_effect() else None
 
     def act(self) -> None:
-        """Stop them; those that were started meanwhile, too."""
+        """Stop all processes, including those that start in the meantime."""
         while running := [each for each in self._processes() if each.state != "T"]:
             for each in running:
                 each.signal(signal.SIGSTOP)
 
     def took_effect(self) -> bool:
-        """Whether none runs."""
+        """Return whether all processes are stopped."""
         return all(each.state == "T" or not each.is_alive for each in self._processes())
 
     def undo(self) -> None:
-        """Have them go on."""
+        """Resume all processes."""
         for each in self._processes():
             each.signal(signal.SIGCONT)
 

@@ -1,6 +1,6 @@
-"""Faults of a node's power and cables: switched off, no carrier, a carrier that comes and goes.
+"""Power and link faults of a node: power off, link down, and link flapping.
 
-This module must never touch a link outside of a lab's fabric.
+This module must only change links in a lab's fabric namespace.
 """
 
 from __future__ import annotations
@@ -16,26 +16,26 @@ from ovenbird_lab.lab.faults.fault import Fault
 
 @dataclass(kw_only=True)
 class PowerOff(Fault):
-    """Take a node's power: every process of it ends at once, nothing is flushed, its disk stays."""
+    """Power off a node: all its processes are killed at once without flushing; its disk is kept."""
 
     kind: ClassVar[str] = "power-off"
     stored: ClassVar[tuple[str, ...]] = ("node",)
     node: str
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         return f"power off of {self.node}"
 
     def available(self) -> str | None:
-        """Say no when it is off already."""
-        return None if self.lab.node(self.node).is_up else "it is off already"
+        """Refuse if the node is already off."""
+        return None if self.lab.node(self.node).is_up else "it is already off"
 
     def act(self) -> None:
-        """Kill the node's init; the kernel kills the rest."""
+        """Kill the node's init, which makes the kernel kill all its other processes."""
         self.lab.power_off(self.node)
 
     def took_effect(self) -> bool:
-        """Whether no process of the node is left."""
+        """Return whether the node has no processes left."""
         return not self.lab.node(self.node).is_up
 
     def undo(self) -> None:
@@ -45,7 +45,7 @@ class PowerOff(Fault):
 
 @dataclass(kw_only=True)
 class LinkDown(Fault):
-    """Switch off the switch's port of one cable: the node's interface loses its carrier."""
+    """Disable the switch port of one link, so that the node's interface loses carrier."""
 
     kind: ClassVar[str] = "link-down"
     stored: ClassVar[tuple[str, ...]] = ("node", "interface", "port")
@@ -53,37 +53,41 @@ class LinkDown(Fault):
     interface: str
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         return f"no carrier on {self.interface} of {self.node}"
 
     @property
     def port(self) -> str:
-        """The switch's port."""
-        cables = self.lab.veth_pairs(self.lab.node(self.node))
-        found = next((cable.port for cable in cables if cable.interface == self.interface), None)
+        """The name of the switch port."""
+        veths = self.lab.veth_pairs(self.lab.node(self.node))
+        found = next((veth.port for veth in veths if veth.interface == self.interface), None)
         if found is None:
-            have = ", ".join(cable.interface for cable in cables)
-            raise UserError(f"{self.node} has no interface {self.interface}", subject=self.node, hint=f"it has {have}")
+            have = ", ".join(veth.interface for veth in veths)
+            raise UserError(
+                f"{self.node} has no interface {self.interface}",
+                subject=self.node,
+                hint=f"available interfaces: {have}",
+            )
         return found
 
     def available(self) -> str | None:
-        """Say no when the port is off already, or gone with its node."""
+        """Refuse if the port is already down, or does not exist because the node is off."""
         state = wiring.ports(self.lab.fabric.require_init()).get(self.port)
-        return {None: "the node is off", False: "it is down already", True: None}[state]
+        return {None: "the node is off", False: "it is already down", True: None}[state]
 
     def act(self) -> None:
-        """Switch the port off."""
+        """Disable the port."""
         wiring.set_port(self.lab.fabric.require_init(), self.port, up=False)
 
     def took_effect(self) -> bool:
-        """Whether the node sees no carrier."""
+        """Return whether the node's interface has no carrier."""
         try:
             return self._statistic("carrier") == 0
-        except OSError:  # an interface that the node itself has taken down has no carrier to speak of
+        except OSError:  # reading the carrier fails if the node itself has set the interface down
             return False
 
     def undo(self) -> None:
-        """Switch the port on."""
+        """Enable the port."""
         self._move(up=True)
 
     def _move(self, *, up: bool) -> None:
@@ -98,7 +102,7 @@ class LinkDown(Fault):
 
 @dataclass(kw_only=True)
 class LinkFlap(LinkDown):
-    """Take the carrier away and give it back, `times` times; then the fault is over by itself."""
+    """Take a link down and up `times` times; the fault then ends automatically."""
 
     kind: ClassVar[str] = "link-flap"
     kept: ClassVar[bool] = True
@@ -109,27 +113,27 @@ class LinkFlap(LinkDown):
     _losses_before: int = 0
 
     def describe(self) -> str:
-        """Return one line for people."""
+        """Return a one-line description of the fault."""
         rhythm = f"{self.times} times {self.down_s:g} s down, {self.up_s:g} s up"
-        return f"flapping carrier on {self.interface} of {self.node}: {rhythm}"
+        return f"link flapping on {self.interface} of {self.node}: {rhythm}"
 
     def available(self) -> str | None:
-        """Say no when the port is off already, or gone with its node."""
+        """Validate the parameters, then check as for a link that goes down."""
         if self.times < 1 or self.down_s <= 0 or self.up_s <= 0:
-            raise UserError("a link flaps at least once, and for more than 0 s", subject=self.node)
+            raise UserError("times must be at least 1, and down_s and up_s must be greater than 0", subject=self.node)
         return super().available()
 
     def act(self) -> None:
-        """Take the carrier for the first time; the keeper does the rest."""
+        """Take the link down for the first time. The keeper process does the remaining flaps."""
         self._losses_before = self._losses()
         super().act()
 
     def took_effect(self) -> bool:
-        """Whether the node's interface has counted a loss of carrier."""
+        """Return whether the interface's carrier loss counter has increased."""
         return self._losses() > self._losses_before
 
     def keep(self, over: threading.Event) -> None:
-        """Move the port up and down until it was down often enough."""
+        """Toggle the port until it has been down `times` times."""
         for last in range(1, self.times + 1):
             for up, pause_s in ((False, self.down_s), (True, self.up_s)):
                 with self.lab.file.locked():
