@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 
 import click
 
+from ovenbird.cli.commands import INTERNAL, OLD_SPELLINGS, SECTIONS
 from ovenbird.cli.main import cli
 
 _END = """.SH FILES
@@ -35,7 +36,7 @@ def man_page(version: str, time: datetime) -> str:
         ".ad l",
         ".nh",
         ".SH NAME",
-        r"ovenbird \- keep an OVN network up",
+        r"ovenbird \- run a highly available OVN network on Linux hosts",
         ".SH SYNOPSIS",
         _usage(root),
         ".SH DESCRIPTION",
@@ -43,22 +44,26 @@ def man_page(version: str, time: datetime) -> str:
         *_paragraphs(cli.epilog),
         ".SH OPTIONS",
         *_options(root),
-        ".SH COMMANDS",
-        *_commands(root),
     ]
+    for heading, section in {**SECTIONS, "Internal commands": INTERNAL}.items():
+        lines += [f".SH {heading.upper()}", *_commands(root, section)]
+    lines += [".SH OLD COMMAND NAMES", "These old spellings still work. Each is followed by its current name."]
+    for old, new in sorted(OLD_SPELLINGS.items()):
+        lines += [".TP", rf"\fBovenbird {_escaped(old)}\fR", f"ovenbird {_escaped(new)}"]
     return "\n".join([*lines, _END])
 
 
-def _commands(parent: click.Context) -> Iterator[str]:
-    group = parent.command
-    if not isinstance(group, click.Group):
-        return
-    for name in group.list_commands(parent):
-        command = group.get_command(parent, name)
+def _commands(parent: click.Context, names: Iterable[str]) -> Iterator[str]:
+    """Yield the sections of these commands of a group, and of their subcommands."""
+    assert isinstance(parent.command, click.Group)
+    for name in names:
+        command = parent.command.get_command(parent, name)
         if command is not None and not command.hidden:
             ctx = click.Context(command, info_name=name, parent=parent)
             yield from (f".SS {_escaped(_path(ctx))}", _usage(ctx))
-            yield from (*_paragraphs(command.help), *_options(ctx), *_paragraphs(command.epilog), *_commands(ctx))
+            yield from (*_paragraphs(command.help), *_options(ctx), *_paragraphs(command.epilog))
+            if isinstance(command, click.Group):
+                yield from _commands(ctx, command.list_commands(ctx))
 
 
 def _path(ctx: click.Context) -> str:
@@ -79,13 +84,13 @@ def _options(ctx: click.Context) -> Iterator[str]:
 def _paragraphs(text: str | None) -> Iterator[str]:
     for paragraph in filter(None, inspect.cleandoc(text or "").split("\n\n")):
         yield ".PP"
-        if paragraph.startswith("\b\n"):  # click's mark for text that keeps its lines
+        if paragraph.startswith("\b\n"):  # click's marker for text that keeps its line breaks
             yield from (".nf", *map(_escaped, paragraph.splitlines()[1:]), ".fi")
         else:
             yield _escaped(" ".join(paragraph.split()))
 
 
 def _escaped(line: str) -> str:
-    """Return a line so that it is printed, and can be copied to a shell, as it is."""
+    """Escape a line so that it is printed verbatim and can be pasted into a shell."""
     line = line.translate({ord("\\"): r"\e", ord("-"): r"\-", ord("'"): r"\(aq", ord("`"): r"\(ga", ord("~"): r"\(ti"})
     return rf"\&{line}" if line.startswith(".") else line

@@ -124,7 +124,14 @@ def test_commands_work_on_a_bundle(host: Layout, tmp_path: Path) -> None:
     ovenbird("bundle", file, "--root", host.root)
     status = ovenbird("--bundle", file, "status")
     assert "cluster test, as seen from c1" in status.out
-    for words in (("check",), ("events", "--since", "1h"), ("get", "hosts"), ("graph", "-o", "svg"), ("host", "list")):
+    for words in (
+        ("check",),
+        ("events", "--since", "1h"),
+        ("get", "hosts"),
+        ("graph", "-o", "svg"),
+        ("host", "list"),
+        ("db", "members"),
+    ):
         done = ovenbird("--bundle", file, *words)
         assert (done.status in (0, 4), done.err) == (True, ""), done
     assert "read-only" in ovenbird("--bundle", file, "gateway", "drain", "g1").err

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 import json
 import os
 import socket
@@ -10,63 +9,30 @@ import subprocess
 import sys
 import threading
 
-import click
 import pytest
 import yaml
 from tests.faces.command import PROGRAM, ovenbird
 
 from ovenbird.cli.kinds import ALIASES, kind_of
-from ovenbird.cli.main import LazyGroup, cli
 from ovenbird.cli.output import table
 from ovenbird.cli.servers import no_server_hint
 from ovenbird.model.errors import UserError
 from ovenbird.model.objects import KINDS
 from ovenbird.model.schema import json_schema
 
-OURS = [name for name in LazyGroup.TABLE if name not in ("lab", "drill", "agent")]
 
-
-def commands(group: click.Group, ctx: click.Context):
-    """Yield every command below a group."""
-    for name in group.list_commands(ctx):
-        command = group.get_command(ctx, name)
-        assert command is not None
-        yield command
-        if isinstance(command, click.Group):
-            yield from commands(command, ctx)
-
-
-def test_help_lists_every_command_and_the_exit_codes():
+def test_help_lists_the_exit_codes():
     done = ovenbird("--help")
     assert done.status == 0
-    for name, (_, text) in LazyGroup.TABLE.items():
-        assert f"  {name} " in done.out
-        assert text in done.out
     for code in ("2 ", "3 ", "4 ", "5 ", "69 ", "70 ", "75 "):
         assert f"\n    {code}" in done.out
-
-
-@pytest.mark.parametrize("name", OURS)
-def test_table_summary_matches_the_commands_own(name):
-    where, text = LazyGroup.TABLE[name]
-    module, attribute = where.split(":")
-    command = getattr(importlib.import_module(module), attribute)
-    assert command.help.splitlines()[0] == text
-
-
-@pytest.mark.parametrize("name", OURS)
-def test_every_help_has_an_example(name):
-    command = cli.get_command(click.Context(cli), name)
-    assert command is not None
-    leaves = list(commands(command, click.Context(command))) if isinstance(command, click.Group) else [command]
-    for leaf in leaves:
-        assert "Example" in (leaf.epilog or ""), leaf.name
 
 
 def test_help_imports_nothing_heavy():
     code = "import sys, ovenbird.cli.main as m; m.run(['--help']); print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=30, check=True)
     loaded = set(done.stdout.splitlines()[-1].split())
+    assert not loaded & {"ovenbird.cli.db", "ovenbird.cli.host", "ovenbird_lab"}
     assert not loaded & {"pydantic", "starlette", "uvicorn", "yaml", "asyncio", "http.client", "ovenbird.ovsdb"}
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from ovenbird.cli.reference import page
 
-PAGE = Path(__file__).parents[2] / "docs/cli.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/cli.md"
 
 
 def test_reference_is_up_to_date():

@@ -15,8 +15,6 @@ from ovenbird.client.client import Client
 from ovenbird.model.errors import Unavailable, UserError
 from ovenbird.process.archive import MIB, BadArchive, members
 
-COMMANDS = frozenset({"status", "check", "events", "get", "graph", "gateway", "host"})
-"""The commands that work with a bundle."""
 MAX_RESPONSE_BYTES = 64 * MIB
 """`ovenbird bundle` omits responses of more than 16 Mi characters."""
 _MANIFEST = "manifest.json"

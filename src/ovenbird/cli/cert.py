@@ -10,6 +10,7 @@ import click
 
 from ovenbird.cli.ca_options import ca_options, read_ca_options
 from ovenbird.cli.completion import complete_kind
+from ovenbird.cli.help_text import example_list
 from ovenbird.cli.output import emit, output_option, say, table
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.steps import take_steps
@@ -38,7 +39,7 @@ def list_(servers: Servers, output: str) -> None:
     emit(response, output, lambda: as_text(response))
 
 
-@cert.command(epilog="Examples: ovenbird cert renew h2 · ovenbird cert renew")
+@cert.command(epilog=example_list("ovenbird cert renew h2", "ovenbird cert renew"))
 @click.argument("host", type=WORD, default="", shell_complete=complete_kind("Host"))
 @output_option
 @click.pass_obj

@@ -9,6 +9,7 @@ import click
 
 from ovenbird.cli.completion import complete_hosts
 from ovenbird.cli.connectivity import connectivity
+from ovenbird.cli.help_text import example_list
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.tables import wrapped_table
@@ -19,7 +20,7 @@ from ovenbird.model.errors import Degraded, Unavailable
 CHECK_TIMEOUT_S = 12.0
 
 
-@click.group(invoke_without_command=True, epilog="Examples: ovenbird check · ovenbird check --without c2")
+@click.group(invoke_without_command=True, epilog=example_list("ovenbird check", "ovenbird check --without c2"))
 @click.option(
     "--without",
     "host",

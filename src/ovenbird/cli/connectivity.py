@@ -8,6 +8,7 @@ from typing import IO, Any
 import click
 
 from ovenbird.cli.completion import complete_attached
+from ovenbird.cli.help_text import example_list
 from ovenbird.cli.kinds import port_name
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
@@ -33,7 +34,7 @@ RESULT_TEXTS = {
 
 
 @click.command(
-    epilog="Examples: ovenbird check connectivity --list · ovenbird check connectivity vm1 --to 9.9.9.9 --udp 53"
+    epilog=example_list("ovenbird check connectivity --list", "ovenbird check connectivity vm1 --to 9.9.9.9 --udp 53")
 )
 @click.argument("ports", metavar="[PORT]...", nargs=-1, type=WORD, callback=port_name, shell_complete=complete_attached)
 @click.option("--tcp", type=L4_PORT, metavar="PORT", help="Open TCP connections to this port instead of pinging.")

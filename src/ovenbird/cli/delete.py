@@ -10,6 +10,7 @@ import click
 from ovenbird.cli.apply import APPLY_TIMEOUT_S
 from ovenbird.cli.changes import as_lines, summary
 from ovenbird.cli.force import force_option
+from ovenbird.cli.help_text import example_list
 from ovenbird.cli.kinds import named, objects_argument
 from ovenbird.cli.manifests import FilesCommand, documents, files_option
 from ovenbird.cli.output import emit, output_option, say
@@ -22,7 +23,7 @@ Wanted = Sequence[tuple[str, str]]
 
 @click.command(
     cls=FilesCommand,
-    epilog="Examples: ovenbird delete port vm1 vm2 · ovenbird delete port/vm1 · ovenbird delete -f networks.yaml",
+    epilog=example_list("ovenbird delete port vm1 vm2", "ovenbird delete port/vm1", "ovenbird delete -f networks.yaml"),
 )
 @objects_argument(required=False)
 @files_option(required=False)

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from ovenbird.cli.help_text import example_list
 from ovenbird.cli.kinds import named, objects_argument
 from ovenbird.cli.output import emit, outline, output_option, scalar
 from ovenbird.cli.servers import Servers
@@ -29,7 +30,7 @@ _FIRST = (
 )
 
 
-@click.command(epilog="Examples: ovenbird describe router r1 · ovenbird describe port/web")
+@click.command(epilog=example_list("ovenbird describe router r1", "ovenbird describe port/web"))
 @objects_argument(required=True)
 @output_option
 @click.pass_obj

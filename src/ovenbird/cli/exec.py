@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from ovenbird.cli.help_text import example_list
 from ovenbird.model.errors import UserError
 
 TOOLS = {"ovn-nbctl": "NB", "ovn-sbctl": "SB"}
@@ -16,7 +17,7 @@ TOOLS = {"ovn-nbctl": "NB", "ovn-sbctl": "SB"}
 @click.command(
     "exec",
     context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False},
-    epilog="Examples: ovenbird db exec ovn-nbctl show · ovenbird db exec ovn-sbctl --no-leader-only list Chassis",
+    epilog=example_list("ovenbird db exec ovn-nbctl show", "ovenbird db exec ovn-sbctl --no-leader-only list Chassis"),
 )
 @click.argument("tool", type=click.Choice(list(TOOLS)))
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)

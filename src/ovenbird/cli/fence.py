@@ -24,7 +24,8 @@ def _pairs(_ctx: click.Context, _param: click.Parameter, values: tuple[str, ...]
 
 
 @click.command(
-    epilog="Example: ovenbird host fencing h2 --address 10.1.0.2 --user ha --password-file /root/bmc-password"
+    "fencing",
+    epilog="Example: ovenbird host fencing h2 --address 10.1.0.2 --user ha --password-file /root/bmc-password",
 )
 @click.argument("host", type=WORD, shell_complete=complete_kind("Host"))
 @click.option("--address", type=WORD, default="", help="Address of HOST's BMC.")

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from ovenbird.cli.completion import complete_kind
+from ovenbird.cli.help_text import example_list
 from ovenbird.cli.kinds import ALIASES, named, objects_argument
 from ovenbird.cli.output import emit, say, scalar, table
 from ovenbird.cli.servers import Servers
@@ -163,10 +164,8 @@ def tables(objects: Sequence[Mapping[str, Any]], *, wide: bool = False) -> str:
 
 
 @click.command(
-    epilog=(
-        f"Kinds: {', '.join(ALIASES)}. Plurals and short forms (net, extnet, fip, lb, sg) work too.\n\nExamples: "
-        "ovenbird get ports · ovenbird get port/web · ovenbird get ports --network blue -o wide"
-    )
+    epilog=f"Kinds: {', '.join(ALIASES)}. Plurals and the short forms net, extnet, fip, lb and sg work too.\n\n"
+    + example_list("ovenbird get ports", "ovenbird get port/web", "ovenbird get ports --network blue -o wide")
 )
 @objects_argument(required=False)
 @click.option(

@@ -1,28 +1,31 @@
-"""`ovenbird host add|list|remove|replace|restart`."""
+"""`ovenbird host add|remove|replace|witness|fencing|uninstall`."""
 
 from __future__ import annotations
-
-from collections.abc import Mapping
-from typing import Any
 
 import click
 
 from ovenbird.cli.completion import complete_kind
+from ovenbird.cli.fence import fence
 from ovenbird.cli.force import force_option
+from ovenbird.cli.groups import AliasGroup, check_global_options
 from ovenbird.cli.init import parse_roles
-from ovenbird.cli.output import emit, output_option, say, table
+from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.removal import remove_host, removed_text
 from ovenbird.cli.replace import replace
 from ovenbird.cli.servers import Servers
+from ovenbird.cli.uninstall import uninstall
+from ovenbird.cli.witness import witness as witness_command
 from ovenbird.cli.words import WORD
 
-WORK_TIMEOUT_S = 600.0
-"""Covers three databases. The API times out much earlier if there is no progress."""
 
+@click.group(cls=AliasGroup)
+@click.pass_context
+def host(ctx: click.Context) -> None:
+    """Add, remove and replace hosts, and configure fencing.
 
-@click.group()
-def host() -> None:
-    """Add, remove and replace hosts, and configure fencing."""
+    To list the hosts, use `ovenbird get hosts`. To list their database members, use `ovenbird db members`.
+    """
+    check_global_options(ctx)
 
 
 @host.command(epilog="Example: ovenbird host add h2 --roles gateway,compute")
@@ -46,19 +49,7 @@ def add(servers: Servers, name: str, roles: tuple[str, ...], valid_hours: int, w
     """
     body = {"host": name, "valid_s": valid_hours * 3600, "roles": list(roles), "witness": witness}
     answer = servers.client().post("/v1/hosts/invite", body)
-    emit(answer, output, lambda: f"ovenbird {'witness' if witness else 'join'} {answer['token']}")
-
-
-@host.command("list", epilog="Example: ovenbird db members -o json")
-@output_option
-@click.pass_obj
-def list_(servers: Servers, output: str) -> None:
-    """List each database's members and its failure tolerance.
-
-    A write needs a majority of the members in the database's own member list, including those that are down.
-    """
-    response = servers.client().get("/v1/hosts")
-    emit(response, output, lambda: as_text(response))
+    emit(answer, output, lambda: f"ovenbird {'host witness' if witness else 'join'} {answer['token']}")
 
 
 @host.command(epilog="Example: ovenbird host remove c3 --dry-run")
@@ -89,58 +80,6 @@ def remove(servers: Servers, name: str, dry_run: bool, force: bool, output: str)
 
 
 host.add_command(replace)
-
-
-@host.command(epilog="Example: ovenbird db restart c2 --dry-run")
-@click.argument("name", type=WORD, shell_complete=complete_kind("Host"))
-@click.option("--dry-run", is_flag=True, help="Show the quorum check without changing anything.")
-@output_option
-@click.pass_obj
-def restart(servers: Servers, name: str, dry_run: bool, output: str) -> None:
-    """Restart the database servers and ovn-northd on a host.
-
-    Use this after updating their packages on a central host. The databases restart one at a time, each after
-    transferring leadership, so neither traffic nor changes are interrupted. The command is refused if a database would
-    lose quorum.
-
-    The host itself, Open vSwitch and ovn-controller are not restarted. To restart those, reboot the host, which first
-    moves its routers to other gateways.
-    """
-    body = {"host": name, "dry_run": dry_run}
-    answer = servers.client().post("/v1/hosts/restart", body, timeout_s=WORK_TIMEOUT_S)
-    emit(answer, output, lambda: maintenance_text(answer))
-
-
-def maintenance_text(answer: Mapping[str, Any]) -> str:
-    """Return the outcome for each database of a restart or leadership transfer, with its quorum check."""
-    host = answer["host"]
-    done = f"restarted the server on {host}" if answer["restarts"] else f"{host} is not the leader"
-    would = f"would restart the server on {host}" if answer["restarts"] else f"would move leadership away from {host}"
-    lines = []
-    for step in answer["steps"]:
-        now = would if answer["dry_run"] else f"{done}, the leader is {step['leader']}"
-        lines.append(f"{step['database']}: {now}: {step['arithmetic']}")
-    return "\n".join(lines)
-
-
-def as_text(response: Mapping[str, Any]) -> str:
-    """Return the members as a table, followed by each database's quorum."""
-    rows = []
-    for name, database in response["databases"].items():
-        for member in database["members"]:
-            why = f" ({member['why']})" if member["why"] else ""
-            rows.append([name, member["host"] or "-", member["address"], member["sid"], f"{member['life']}{why}"])
-    sums = [
-        (
-            f"{name}: {database['living']} of {database['counted']} members are up, quorum is "
-            f"{database['majority']}: {_may_fail(database)}"
-        )
-        for name, database in response["databases"].items()
-    ]
-    return "\n".join([table(["database", "host", "address", "id", "state"], rows), "", *sums])
-
-
-def _may_fail(database: Mapping[str, Any]) -> str:
-    if database["living"] < database["majority"]:
-        return "no quorum"
-    return f"can tolerate {database['may_fail'] or 'no'} more failure{'' if database['may_fail'] == 1 else 's'}"
+host.add_command(witness_command)
+host.add_command(fence)
+host.add_command(uninstall)

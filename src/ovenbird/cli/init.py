@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ovenbird.cli.accept_risk import accept_risk_option
 from ovenbird.cli.ca_options import ca_options, read_ca_options
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.words import WORD
@@ -100,11 +101,7 @@ def host_options(function: Any) -> Any:
     help="With active-backup: the address at which other hosts reach this host.  [default: detected]",
 )
 @click.option("--load-balancer", is_flag=True, help="With active-backup: --address belongs to your own load balancer.")
-@click.option(
-    "--accept-risk",
-    type=click.Choice(["two-actives"]),
-    help="Allow active-backup on two hosts even though both could become active.",
-)
+@accept_risk_option
 @click.option(
     "--print",
     "prints",

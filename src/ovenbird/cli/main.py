@@ -1,4 +1,4 @@
-"""The `ovenbird` command: global options, the table of subcommands, and the conversion of errors to exit codes.
+"""The `ovenbird` command: global options, lazy loading of subcommands, and the conversion of errors to exit codes.
 
 Subcommands are imported only when they are called, so that `ovenbird --help` and shell completion are fast. This module
 must never import a subcommand, pydantic, starlette or yaml at the top level.
@@ -17,7 +17,10 @@ import click
 from click.core import ParameterSource
 
 from ovenbird import __version__
+from ovenbird.cli.commands import INTERNAL, SECTIONS, Entry
 from ovenbird.cli.completion import complete_contexts, complete_labs
+from ovenbird.cli.groups import AliasGroup, check_global_options
+from ovenbird.cli.help_text import use_full_summaries
 from ovenbird.cli.output import report_bug, report_error
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.words import WORD
@@ -28,26 +31,6 @@ INTERRUPTED = 130
 STDOUT = 1
 BROKEN_PIPE = 141
 """Exit status when the reader of our output has exited, by shell convention (128 + SIGPIPE)."""
-
-LOCAL_ONLY = frozenset(
-    {
-        "init",
-        "join",
-        "witness",
-        "fence",
-        "uninstall",
-        "backup",
-        "import",
-        "export",
-        "recover",
-        "lab",
-        "drill",
-        "agent",
-        "bundle",
-        "exec",
-    }
-)
-"""Commands that need the local machine's files, daemons or root privileges."""
 
 EPILOG = """\b
 Exit codes:
@@ -71,90 +54,34 @@ Getting started:
 """
 
 
-class LazyGroup(click.Group):
-    """A group whose commands are imported when they are called."""
+class LazyGroup(AliasGroup):
+    """The top-level group, which imports a command only when it is needed."""
 
-    TABLE: ClassVar[dict[str, tuple[str, str]]] = {
-        "init": ("ovenbird.cli.init:init", "Create a new cluster with this host as its first member."),
-        "join": ("ovenbird.cli.init:join", "Join this host to an existing cluster."),
-        "witness": ("ovenbird.cli.witness:witness", "Make this machine the witness for two central hosts."),
-        "fence": ("ovenbird.cli.fence:fence", "Configure fencing (STONITH) of HOST through its BMC."),
-        "uninstall": (
-            "ovenbird.cli.uninstall:uninstall",
-            "Undo the system setup of a host installed without the .deb.",
-        ),
-        "apply": ("ovenbird.cli.apply:apply", "Create or update the objects in manifest files."),
-        "plan": ("ovenbird.cli.plan:plan", "Show what apply would change."),
-        "get": ("ovenbird.cli.get:get", "List declared objects."),
-        "describe": ("ovenbird.cli.describe:describe", "Show the details and status of objects."),
-        "delete": ("ovenbird.cli.delete:delete", "Delete declared objects."),
-        "wait": ("ovenbird.cli.wait:wait", "Wait until changes are realised or the cluster is healthy."),
-        "status": ("ovenbird.cli.status:status", "Show the health of the cluster and what to do about problems."),
-        "page": ("ovenbird.cli.page:page", "Serve the read-only web UI on this machine."),
-        "check": ("ovenbird.cli.check:check", "Check for single points of failure and misconfiguration."),
-        "trace": ("ovenbird.cli.trace:trace", "Trace a packet's path and show where and why it is dropped."),
-        "graph": ("ovenbird.cli.graph:graph", "Draw the network topology as Mermaid, SVG or Graphviz."),
-        "bundle": ("ovenbird.cli.bundle:bundle", "Collect logs and cluster state into a support bundle."),
-        "exec": ("ovenbird.cli.exec:exec_", "Run ovn-nbctl or ovn-sbctl against this cluster."),
-        "upgrade": ("ovenbird.cli.upgrade:upgrade", "Plan and run a rolling upgrade of the hosts."),
-        "metrics": ("ovenbird.cli.metrics:metrics", "Print the Prometheus metrics."),
-        "gateway": ("ovenbird.cli.gateway:gateway", "List and drain gateways, and move routers between them."),
-        "host": ("ovenbird.cli.host:host", "Add, remove and replace hosts, and configure fencing."),
-        "pause": ("ovenbird.cli.pause:pause", "Suspend reconciliation for a time (maintenance mode)."),
-        "resume": ("ovenbird.cli.pause:resume", "End a pause and resume reconciliation."),
-        "access": ("ovenbird.cli.access:access", "Grant, list and revoke remote access for users."),
-        "login": ("ovenbird.cli.login:login", "Log in to a cluster from this machine."),
-        "context": (
-            "ovenbird.cli.login:context",
-            "Switch between the clusters that you have logged in to.",
-        ),
-        "events": ("ovenbird.cli.events:events", "Show the event log, newest first."),
-        "cert": ("ovenbird.cli.cert:cert", "Manage host certificates, the CA and TLS."),
-        "move-leader": ("ovenbird.cli.move_leader:move_leader", "Transfer database leadership away from HOST."),
-        "backup": ("ovenbird.cli.backup:backup", "Create, list, verify and restore backups."),
-        "import": ("ovenbird.cli.transfer:import_", "Import the networks of another OVN deployment."),
-        "export": ("ovenbird.cli.transfer:export", "Export NB and SB as standalone database files."),
-        "recover": ("ovenbird.cli.recover:recover", "Recover the databases after a permanent loss of quorum."),
-        "databases": ("ovenbird.cli.databases:databases", "Convert the databases between Raft and active-backup."),
-        "port": ("ovenbird.cli.port:port", "Attach, detach and list workloads, and run commands in them."),
-        "schema": ("ovenbird.cli.schema:schema", "Print the JSON Schema of manifests."),
-        "lab": ("ovenbird_lab.cli.lab:lab", "Run a whole cluster on this machine."),
-        "drill": ("ovenbird_lab.cli.drill:drill", "Break things on purpose and measure."),
-        "agent": ("ovenbird.cli.agent:agent", "Run this host's agent in the foreground."),
-        "docs": ("ovenbird.cli.docs:docs", "Print a page of the documentation; without PAGE, list them."),
-        "example": ("ovenbird.cli.example:example", "Print an example file, or list the examples."),
-        "completion": (
-            "ovenbird.cli.completion_script:completion",
-            "Print the completion script for bash, zsh or fish.",
-        ),
-        "version": ("ovenbird.cli.version:version", "Print the version."),
+    TABLE: ClassVar[dict[str, Entry]] = {
+        name: entry for section in (*SECTIONS.values(), INTERNAL) for name, entry in section.items()
     }
-    """Name -> (module:attribute, summary). A test keeps each summary equal to the command's own."""
+    """Every command by its current name."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return every name, in the order of the table."""
-        return list(self.TABLE)
+        """Return the names that the help lists, in its order."""
+        return [name for section in SECTIONS.values() for name in section]
 
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+    def current_command(self, ctx: click.Context, name: str) -> click.Command | None:
         """Import and return a command."""
-        if cmd_name not in self.TABLE:
+        if name not in self.TABLE:
             return None
-        module, attribute = self.TABLE[cmd_name][0].split(":")
+        module, attribute = self.TABLE[name].target.split(":")
         command = getattr(importlib.import_module(module), attribute)
         assert isinstance(command, click.Command)
+        use_full_summaries(command)
         return command
 
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command, and suggest a similar one after a typo."""
-        if args[0] not in self.TABLE and not args[0].startswith("-"):
-            import difflib
-
-            near = difflib.get_close_matches(args[0], self.TABLE, n=1)
-            hint = f'; did you mean "{near[0]}"?' if near else ""
-            ctx.fail(f'no such command "{args[0]}"{hint}')
-        return super().resolve_command(ctx, args)
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the commands under their headings, without importing them."""
+        width = max(map(len, self.TABLE))
+        for heading, section in SECTIONS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(name.ljust(width), entry.summary) for name, entry in section.items()])
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command. On a broken pipe, exit as shells expect before click turns it into status 1."""
@@ -163,11 +90,6 @@ class LazyGroup(click.Group):
         except BrokenPipeError:
             silence_stdout()
             ctx.exit(BROKEN_PIPE)
-
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the listing from the table, without importing anything."""
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, text) for name, (_, text) in self.TABLE.items()])
 
 
 @click.group(
@@ -204,10 +126,7 @@ class LazyGroup(click.Group):
     "--bundle",
     type=click.Path(path_type=Path, dir_okay=False),
     metavar="FILE",
-    help=(
-        "Read from a support bundle instead of a cluster. Works with status, check, events, get, graph, gateway "
-        "and host."
-    ),
+    help="Read a support bundle instead of a cluster. Works with status, check, events, get, graph, gateway and db.",
 )
 @click.version_option(__version__, message="ovenbird %(version)s")
 @click.pass_context
@@ -222,32 +141,14 @@ def cli(
     if os.environ.get("NO_COLOR"):
         ctx.color = False
     if bundle is not None:
-        _check_bundle(ctx)
-        ctx.obj = Servers(bundle=bundle)
-        return
+        servers, lab, context = (), None, None
     if context and ctx.get_parameter_source("context") is ParameterSource.COMMANDLINE:
         given = [name for name in ("servers", "lab") if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE]
         if given:
             raise click.UsageError(f"--context and --{given[0].removesuffix('s')} are mutually exclusive", ctx)
         servers, lab = (), None  # the command line overrides the environment
-    if context and not servers and not lab and ctx.invoked_subcommand in LOCAL_ONLY:
-        raise UserError(
-            f"`ovenbird {ctx.invoked_subcommand}` acts on the local machine and cannot be used with a context",
-            code="of_this_host",
-            subject=context,
-            hint="run it on the target host, without --context or OVENBIRD_CONTEXT",
-        )
-    ctx.obj = Servers(given=servers, lab=lab or "", context=context or "")
-
-
-def _check_bundle(ctx: click.Context) -> None:
-    from ovenbird.cli.bundle_reading import COMMANDS
-
-    if ctx.invoked_subcommand not in COMMANDS:
-        hint = f"supported commands: {', '.join(sorted(COMMANDS))}"
-        raise UserError(
-            f"`ovenbird {ctx.invoked_subcommand}` cannot be used with --bundle", code="is_bundle", hint=hint
-        )
+    ctx.obj = Servers(given=servers, lab=lab or "", context=context or "", bundle=bundle)
+    check_global_options(ctx)
 
 
 def run(args: Sequence[str] | None = None) -> int:

@@ -9,6 +9,7 @@ import click
 
 from ovenbird.cli.completion import complete_attached, complete_hosts, complete_kind
 from ovenbird.cli.force import force_option
+from ovenbird.cli.help_text import example_list
 from ovenbird.cli.kinds import port_name
 from ovenbird.cli.namespace_exec import exec_in_namespace
 from ovenbird.cli.output import emit, outline, output_option, say
@@ -29,7 +30,7 @@ def port() -> None:
 
 
 @port.command(
-    epilog="Examples: ovenbird port attach vm1 vm2 --node n1 · ovenbird port attach v3 --node h3 --interface tap7"
+    epilog=example_list("ovenbird port attach vm1 vm2 --node n1", "ovenbird port attach v3 --node h3 --interface tap7")
 )
 @click.argument(
     "names",
@@ -122,7 +123,7 @@ def detach(servers: Servers, names: tuple[str, ...], output: str) -> None:
     emit(answer, output, lambda: "\n".join(f"Port/{name} detached" for name in names))
 
 
-@port.command("list", epilog="Examples: ovenbird port list · ovenbird port list -o wide")
+@port.command("list", epilog=example_list("ovenbird port list", "ovenbird port list -o wide"))
 @wide_output_option
 @click.pass_obj
 def list_(servers: Servers, output: str) -> None:

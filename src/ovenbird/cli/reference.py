@@ -1,77 +1,113 @@
-"""Generates docs/cli.md from the commands' help: `python -m ovenbird.cli.reference`.
+"""Generates docs/reference/cli.md from the commands' help: `python -m ovenbird.cli.reference`.
 
 Never edit that page by hand: a test compares it with this module's output.
 """
 
 from __future__ import annotations
 
+import inspect
+import re
+import textwrap
 from collections.abc import Iterator
 
 import click
 
+from ovenbird.cli.commands import INTERNAL, OLD_SPELLINGS, SECTIONS
 from ovenbird.cli.main import cli
 
-HEAD = """# Commands
+WIDTH = 120
+HEAD = """# Command-line reference
 
-Written by `scripts/reference-cli` from the commands' own help; do not edit.
+This page lists every `ovenbird` command with its options. `scripts/reference-cli` generates it from the commands' help,
+so do not edit it by hand. The Debian package installs the same reference as `man ovenbird`.
 
-Data goes to stdout, talk to stderr. With `-o json` or `-o yaml`, stdout holds exactly one document; if the command
-fails, that document is `{"error": {code, message, subject, evidence, hint, exit_status, problems}}`. Usage errors are
-always text on stderr. Colours are used on terminals only, and not with `NO_COLOR` set.
+## Output
 
-The Debian package installs this reference as `man ovenbird`, and completion for bash, zsh and fish. Without it:
-`eval "$(ovenbird completion bash)"`.
-"""
+Commands print data on stdout and messages on stderr. With `-o json` or `-o yaml`, stdout holds exactly one document.
+If the command fails, that document is `{"error": {code, message, subject, evidence, hint, exit_status, problems}}`. A
+usage error that is found before `-o` has been parsed is printed as text on stderr. Colors are used only on terminals,
+and never if `NO_COLOR` is set.
+
+## Shell completion
+
+The Debian package installs completion for bash, zsh and fish. For other installations, add
+`eval "$(ovenbird completion bash)"` to `~/.bashrc`.
+
+## Global options and exit codes"""
+OLD_HEAD = """## Old command names
+
+These old spellings still work and mean the same as the current ones. The help and shell completion do not show them."""
 
 
 def page() -> str:
     """Return the whole page."""
     root = click.Context(cli, info_name="ovenbird")
-    lines = [HEAD, *_options(cli, root), "", "```", click.unstyle(_epilog(cli)), "```"]
-    for name in cli.list_commands(root):
-        command = cli.get_command(root, name)
-        assert command is not None
-        lines += _section(command, f"ovenbird {name}", root)
-    return "\n".join(lines).rstrip() + "\n"
+    blocks = [HEAD, *_body(root)]
+    for heading, section in {**SECTIONS, "Internal commands": INTERNAL}.items():
+        blocks.append(f"## {heading}")
+        for name in section:
+            blocks += _command(root, name, level=3)
+    old_names = [(f"`ovenbird {old}`", f"`ovenbird {new}`") for old, new in sorted(OLD_SPELLINGS.items())]
+    blocks += [OLD_HEAD, _table(("Old name", "Current name"), old_names)]
+    return "\n\n".join(blocks) + "\n"
 
 
-def _section(command: click.Command, path: str, parent: click.Context) -> Iterator[str]:
-    ctx = click.Context(command, info_name=path.rsplit(" ", 1)[-1], parent=parent)
-    if isinstance(command, click.Group):
-        yield from ("", f"## {path}", "", _text(command))
-        if command.invoke_without_command:
-            yield from _options(command, ctx)
-            yield from ("", _epilog(command))
-        for name in command.list_commands(ctx):
-            inner = command.get_command(ctx, name)
-            if inner is not None and not inner.hidden:
-                yield from _section(inner, f"{path} {name}", ctx)
+def _command(parent: click.Context, name: str, *, level: int) -> Iterator[str]:
+    """Yield the Markdown blocks of a command and its subcommands."""
+    assert isinstance(parent.command, click.Group)
+    command = parent.command.get_command(parent, name)
+    if command is None or command.hidden:
         return
-    level = "##" if path.count(" ") == 1 else "###"
-    yield from ("", f"{level} {path}", "", "```", " ".join([path, *command.collect_usage_pieces(ctx)]), "```", "")
-    yield _text(command)
-    yield from _options(command, ctx)
-    if command.epilog:
-        yield from ("", _epilog(command))
+    ctx = click.Context(command, info_name=name, parent=parent)
+    yield f"{'#' * level} {_path(ctx)}"
+    yield from _body(ctx)
+    if isinstance(command, click.Group):
+        for subcommand in command.list_commands(ctx):
+            yield from _command(ctx, subcommand, level=level + 1)
 
 
-def _text(command: click.Command) -> str:
-    paragraphs = (command.help or "").replace("\b", "").split("\n\n")
-    return "\n\n".join(" ".join(paragraph.split()) for paragraph in paragraphs)
+def _path(ctx: click.Context) -> str:
+    return f"{_path(ctx.parent)} {ctx.info_name}" if ctx.parent else str(ctx.info_name)
 
 
-def _epilog(command: click.Command) -> str:
-    return (command.epilog or "").replace("\b\n", "").strip("\n")
+def _body(ctx: click.Context) -> Iterator[str]:
+    """Yield a command's usage, description, options and examples."""
+    command = ctx.command
+    yield _code("text", " ".join([_path(ctx), *command.collect_usage_pieces(ctx)]))
+    yield from _paragraphs(command.help)
+    records = [one.get_help_record(ctx) for one in command.params if isinstance(one, click.Option)]
+    if options := [(f"`{names}`", _escaped(text)) for names, text in filter(None, records)]:
+        yield _table(("Option", "Description"), options)
+    yield from _paragraphs(command.epilog)
 
 
-def _options(command: click.Command, ctx: click.Context) -> Iterator[str]:
-    told = [record for parameter in command.get_params(ctx) if (record := parameter.get_help_record(ctx))]
-    records = [(names, text) for names, text in told if text and "--help" not in names]
-    if records:
-        yield from ("", "| option | |", "|---|---|")
-    for names, text in records:
-        # GitHub treats a vertical bar as a column separator even inside code.
-        yield "| `{}` | {} |".format(names.replace("|", "\\|"), " ".join(text.split()).replace("|", "\\|"))
+def _paragraphs(text: str | None) -> Iterator[str]:
+    for paragraph in filter(None, inspect.cleandoc(text or "").split("\n\n")):
+        title, _, lines = paragraph.removeprefix("\b\n").partition("\n")
+        if example := re.fullmatch(r"(Examples?:) (ovenbird .*)", paragraph):
+            yield from (example[1], _code("sh", example[2]))
+        elif not paragraph.startswith("\b\n"):  # click's marker for text that keeps its line breaks
+            yield textwrap.fill(_escaped(paragraph), WIDTH, break_long_words=False, break_on_hyphens=False)
+        elif title.endswith(":"):
+            lines = textwrap.dedent(lines)
+            yield from (title, _code("sh" if lines.startswith("ovenbird") else "text", lines))
+        else:
+            yield _code("text", f"{title}\n{lines}")
+
+
+def _code(language: str, text: str) -> str:
+    return f"```{language}\n{text.rstrip()}\n```"
+
+
+def _table(headers: tuple[str, str], rows: list[tuple[str, str]]) -> str:
+    # GitHub treats a vertical bar as a column separator even inside code.
+    lines = [" | ".join(cell.replace("|", "\\|") for cell in row) for row in (headers, ("---", "---"), *rows)]
+    return "\n".join(f"| {line} |" for line in lines)
+
+
+def _escaped(text: str) -> str:
+    """Return help text as one line of Markdown, with the markup characters outside code escaped."""
+    return re.sub(r"(`[^`]*`)|[*<]", lambda found: found[1] or f"\\{found[0]}", " ".join(text.split()))
 
 
 if __name__ == "__main__":

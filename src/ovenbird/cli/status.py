@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from ovenbird.cli.gateway import since
+from ovenbird.cli.help_text import example_list
 from ovenbird.cli.output import ago, emit, say, table
 from ovenbird.cli.pause import as_text as paused
 from ovenbird.cli.servers import Servers
@@ -26,7 +27,7 @@ CLEAR = "\x1b[H\x1b[2J"
 Status = Mapping[str, Any]
 
 
-@click.command(epilog="Examples: ovenbird status · ovenbird status -o json · ovenbird status --watch")
+@click.command(epilog=example_list("ovenbird status", "ovenbird status -o json", "ovenbird status --watch"))
 @click.option("--watch", is_flag=True, help="Refresh repeatedly until Ctrl-C.")
 @click.option(
     "--interval",

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from ovenbird.cli.completion import complete_kind
+from ovenbird.cli.help_text import example_list
 from ovenbird.cli.kinds import kind_of
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
@@ -22,7 +23,7 @@ COLOURS = {"arrives": "green", "leaves": "green", "unknown": "yellow", "dropped"
 L4_PORT = click.IntRange(1, 65535)
 
 
-@click.command(epilog="Examples: ovenbird trace vm1 8.8.8.8 --tcp 443 · ovenbird trace 192.0.2.7 fip/web --tcp 80")
+@click.command(epilog=example_list("ovenbird trace vm1 8.8.8.8 --tcp 443", "ovenbird trace 192.0.2.7 fip/web --tcp 80"))
 @click.argument("source", type=WORD, metavar="FROM", shell_complete=complete_kind("Port"))
 @click.argument("target", type=WORD, metavar="TO", shell_complete=complete_kind("Port"))
 @click.option("--tcp", type=L4_PORT, metavar="PORT", help="Trace a TCP connection to this port.")

@@ -63,7 +63,8 @@ def status(servers: Servers, output: str) -> None:
 @click.option("--dry-run", is_flag=True, help="Check whether the upgrade can start without changing anything.")
 @click.option("--again", is_flag=True, help="Start a new upgrade even if NAME was upgraded within the last hour.")
 @click.option("--force", is_flag=True, help="Allow an OVN release to which a rolling upgrade is untested.")
-@click.option("--call-off", is_flag=True, help="Abort the upgrade and return NAME to service as it is.")
+@click.option("--abort", is_flag=True, help="Abort the upgrade and return NAME to service as it is.")
+@click.option("--call-off", is_flag=True, hidden=True)  # the old name of --abort
 @click.option(
     "--timeout",
     "timeout_s",
@@ -84,7 +85,8 @@ def host(ctx: click.Context, /, name: str, timeout_s: float, output: str, **opti
     to service automatically; the command only waits. At any other stage, it prints the next step.
     """
     servers: Servers = ctx.obj
-    if options.pop("call_off"):
+    abort, call_off = options.pop("abort"), options.pop("call_off")
+    if abort or call_off:
         if any(options.values()):
             raise UserError(
                 "--abort cannot be combined with other options", code="usage", hint="omit the other options"

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from ovenbird.cli.help_text import example_list
 from ovenbird.cli.output import emit, output_option, table
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.status import fetch_status
@@ -109,7 +110,7 @@ def _unmet(seen: Mapping[str, Any], what: str) -> list[str]:
     return [f"{name} has no known leader" for name, one in seen["databases"].items() if one["leader"] is None]
 
 
-@click.command(epilog="Examples: ovenbird wait --timeout 10 · ovenbird wait --for healthy")
+@click.command(epilog=example_list("ovenbird wait --timeout 10", "ovenbird wait --for healthy"))
 @click.option(
     "--for",
     "what",

@@ -25,7 +25,7 @@ PORT = 8660
     help="Directory of drill reports to show.  [default: reports]",
 )
 @click.pass_obj
-def page(servers: Servers, port: int | None, reports: Path | None) -> None:
+def ui(servers: Servers, port: int | None, reports: Path | None) -> None:
     """Serve the read-only web UI on this machine.
 
     Prints a URL to open in a browser, and runs until you press Ctrl-C. The UI listens only on the loopback address, and

@@ -1,0 +1,123 @@
+"""The command tree: the top-level commands with their help sections, and the old names that still work.
+
+This module holds only data, so that `ovenbird --help` can list the commands without importing them.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class Entry(NamedTuple):
+    """A top-level command."""
+
+    target: str
+    """Where it is defined: `module:attribute`."""
+    summary: str
+    """The first line of its help. A test keeps the two equal."""
+
+
+SECTIONS: dict[str, dict[str, Entry]] = {
+    "Networks and workloads": {
+        "apply": Entry("ovenbird.cli.apply:apply", "Create or update the objects in manifest files."),
+        "plan": Entry("ovenbird.cli.plan:plan", "Show what apply would change."),
+        "get": Entry("ovenbird.cli.get:get", "List declared objects."),
+        "describe": Entry("ovenbird.cli.describe:describe", "Show the details and status of objects."),
+        "delete": Entry("ovenbird.cli.delete:delete", "Delete declared objects."),
+        "wait": Entry("ovenbird.cli.wait:wait", "Wait until changes are realised or the cluster is healthy."),
+        "port": Entry("ovenbird.cli.port:port", "Attach, detach and list workloads, and run commands in them."),
+    },
+    "Monitoring and troubleshooting": {
+        "status": Entry("ovenbird.cli.status:status", "Show the health of the cluster and what to do about problems."),
+        "ui": Entry("ovenbird.cli.ui:ui", "Serve the read-only web UI on this machine."),
+        "events": Entry("ovenbird.cli.events:events", "Show the event log, newest first."),
+        "check": Entry("ovenbird.cli.check:check", "Check for single points of failure and misconfiguration."),
+        "trace": Entry("ovenbird.cli.trace:trace", "Trace a packet's path and show where and why it is dropped."),
+        "graph": Entry("ovenbird.cli.graph:graph", "Draw the network topology as Mermaid, SVG or Graphviz."),
+        "metrics": Entry("ovenbird.cli.metrics:metrics", "Print the Prometheus metrics."),
+        "bundle": Entry("ovenbird.cli.bundle:bundle", "Collect logs and cluster state into a support bundle."),
+    },
+    "Cluster setup and maintenance": {
+        "init": Entry("ovenbird.cli.init:init", "Create a new cluster with this host as its first member."),
+        "join": Entry("ovenbird.cli.init:join", "Join this host to an existing cluster."),
+        "host": Entry("ovenbird.cli.host:host", "Add, remove and replace hosts, and configure fencing."),
+        "gateway": Entry("ovenbird.cli.gateway:gateway", "List and drain gateways, and move routers between them."),
+        "db": Entry("ovenbird.cli.db:db", "Inspect, maintain, convert and recover the databases."),
+        "backup": Entry("ovenbird.cli.backup:backup", "Create, list, verify and restore backups."),
+        "upgrade": Entry("ovenbird.cli.upgrade:upgrade", "Plan and run a rolling upgrade of the hosts."),
+        "pause": Entry("ovenbird.cli.pause:pause", "Suspend reconciliation for a time (maintenance mode)."),
+        "resume": Entry("ovenbird.cli.pause:resume", "End a pause and resume reconciliation."),
+    },
+    "Access and security": {
+        "login": Entry("ovenbird.cli.login:login", "Log in to a cluster from this machine."),
+        "context": Entry("ovenbird.cli.login:context", "Switch between the clusters that you have logged in to."),
+        "access": Entry("ovenbird.cli.access:access", "Grant, list and revoke remote access for users."),
+        "cert": Entry("ovenbird.cli.cert:cert", "Manage host certificates, the CA and TLS."),
+    },
+    "Labs and failure drills": {
+        "lab": Entry("ovenbird_lab.cli.lab:lab", "Run a whole cluster on this machine."),
+        "drill": Entry("ovenbird_lab.cli.drill:drill", "Inject faults and measure the outage."),
+    },
+    "Help and tools": {
+        "docs": Entry("ovenbird.cli.docs:docs", "Print a page of the manual, or list the pages."),
+        "example": Entry("ovenbird.cli.example:example", "Print an example file, or list the examples."),
+        "schema": Entry("ovenbird.cli.schema:schema", "Print the JSON Schema of manifests."),
+        "completion": Entry(
+            "ovenbird.cli.completion_script:completion", "Print the completion script for bash, zsh or fish."
+        ),
+        "version": Entry("ovenbird.cli.version:version", "Print the version."),
+    },
+}
+"""The commands that `ovenbird --help` lists, by heading, with the most frequently used ones first."""
+
+INTERNAL = {"agent": Entry("ovenbird.cli.agent:agent", "Run this host's agent in the foreground.")}
+"""Commands that systemd runs. They are documented in the reference, but not listed in the help."""
+
+OLD_NAMES = {
+    "databases": "db convert",
+    "exec": "db exec",
+    "export": "db export",
+    "fence": "host fencing",
+    "host list": "db members",
+    "host restart": "db restart",
+    "import": "db import",
+    "move-leader": "db move-leader",
+    "page": "ui",
+    "recover": "db recover",
+    "uninstall": "host uninstall",
+    "witness": "host witness",
+}
+"""Old name -> current name. An old name runs the same command, but is hidden from help and completion."""
+
+OLD_SPELLINGS = {
+    **OLD_NAMES,
+    "lab destroy": "lab down",
+    "lab ls": "lab list",
+    "upgrade host --call-off": "upgrade host --abort",
+    "init --accept-risk two-actives": "init --accept-risk split-brain",
+    "databases --accept-risk two-actives": "db convert --accept-risk split-brain",
+}
+"""All old spellings, for the reference. Those that are not in `OLD_NAMES` are handled by their own commands."""
+
+LOCAL_ONLY = frozenset(
+    {
+        "agent",
+        "backup",
+        "bundle",
+        "db exec",
+        "db export",
+        "db import",
+        "db recover",
+        "drill",
+        "host fencing",
+        "host uninstall",
+        "host witness",
+        "init",
+        "join",
+        "lab",
+    }
+)
+"""Commands that need the local machine's files, daemons or root privileges, and so refuse --context and --bundle."""
+
+BUNDLE_COMMANDS = ("status", "check", "events", "get", "graph", "gateway", "db", "host")
+"""The top-level commands that accept --bundle. Their subcommands that change something still fail."""
