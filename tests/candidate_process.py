@@ -1,11 +1,10 @@
-"""A controller candidate in a process of its own, that a test can stop and continue as an operator's machine would.
+"""A controller candidate in its own process, so that a test can suspend and resume it.
 
     python -m tests.candidate_process NODE STUBBORN FENCED NB_REMOTES OVENBIRD_REMOTES
 
-It writes a row of its own to NB every 20 ms as long as it believes that it leads, through the controller's own commit.
-It says when it lost its place and why, and each heartbeat of another that it sees.
-A stubborn one believes so for ever, whatever it hears; an unfenced one leaves the wait on the epoch out. Both are there
-to show what keeps it from writing.
+While it believes that it is the leader, it writes a row to NB every 20 ms through the controller's `commit`. It prints
+when and why it loses leadership, and each heartbeat of another leader that it sees. A stubborn candidate never resigns,
+and an unfenced one omits the epoch check. Together they show which mechanism prevents stale writes.
 """
 
 from __future__ import annotations
@@ -69,16 +68,16 @@ async def main(node: str, stubborn: str, fenced: str, nb: str, ovenbird: str) ->
     remotes = {Database.NB: nb.split(","), Database.OVENBIRD: ovenbird.split(","), Database.SB: ["tcp:127.0.0.1:9"]}
     async with ControllerService(CLUSTER, node, remotes=remotes) as service:
 
-        def tell_heard() -> None:
+        def print_heartbeat() -> None:
             if (pulse := service.pulses.pulse) is not None and not service.leadership.is_leader:
                 say(f"heard {pulse.beat}")
 
-        def tell_lost() -> None:
+        def print_lost() -> None:
             if not service.leadership.is_leader:
                 say(f"lost {service.events.named(LEADERSHIP_LOST)[-1].fields}")
 
-        service.pulses.subscribe(tell_heard)
-        service.leadership.on_change(tell_lost)
+        service.pulses.subscribe(print_heartbeat)
+        service.leadership.on_change(print_lost)
         await scribble(service)
 
 

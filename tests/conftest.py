@@ -1,15 +1,15 @@
-"""What all tests have in common: settings of Hypothesis, and how two processes share the tests (`pytest -n 2`)."""
+"""Settings for all tests: the Hypothesis profile, and how `pytest -n 2` distributes the tests."""
 
 from hypothesis import HealthCheck, settings
 from xdist.scheduler import LoadScopeScheduling
 
-# No deadline of its own, because a busy machine must not make a test fail.
+# No Hypothesis deadline, because a busy machine must not make a test fail.
 settings.register_profile("ovenbird", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("ovenbird")
 
 
 class ByFile(LoadScopeScheduling):
-    """Leaves the tests of a file together, which share a lab, and those of the folder that shares a cluster."""
+    """Keeps together the tests of one file, which share a lab, and all tests of the folder that shares a cluster."""
 
     def _split_scope(self, nodeid):
         file = nodeid.partition("::")[0]

@@ -1,4 +1,4 @@
-"""A cluster's databases with controller candidates on loopback, for tests and benchmarks of the controller."""
+"""A cluster's databases and controller candidates on loopback, for controller tests and benchmarks."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class Databases:
 
     @property
     def remotes(self) -> dict[Database, tuple[str, ...]]:
-        # Nobody listens where a database was left out: its clients just do not connect.
+        # Omitted databases get a remote where nothing listens, so their clients simply do not connect.
         return {
             database: self.rafts[database].remotes if database in self.rafts else ("tcp:127.0.0.1:9",)
             for database in Database
@@ -76,20 +76,20 @@ class Databases:
         return ControllerService(cluster, node, remotes=self.remotes, **options)
 
     async def nbctl(self, *command: str) -> str:
-        """Run ovn-nbctl beside the event loop, which serves connections of its own meanwhile."""
+        """Run ovn-nbctl in a thread, so that the event loop keeps serving its own connections."""
         return await asyncio.to_thread(
             run, "ovn-nbctl", "-t", "8", f"--db={','.join(self.remotes[Database.NB])}", *command
         )
 
     async def column(self, table: str, column: str) -> list[str]:
-        """Return a column of all rows of a table of NB, sorted."""
+        """Return the sorted values of one column of an NB table."""
         text = await self.nbctl("--bare", f"--columns={column}", "list", table)
         return sorted(line for line in text.splitlines() if line)
 
 
 @contextlib.contextmanager
 def databases(directory: Path, **options: Any) -> Iterator[Databases]:
-    """Start the databases of a cluster, and end them."""
+    """Start the databases of a cluster, and stop them on exit."""
     found = Databases(directory, **options)
     with contextlib.ExitStack() as stack:
         for raft in found.rafts.values():
@@ -126,7 +126,7 @@ async def scribbler(dbs: Databases, *traits: str) -> AsyncIterator[asyncio.subpr
 
 
 async def wait_for_line(process: asyncio.subprocess.Process, word: str) -> str:
-    """Wait until that candidate says a line that begins with this word; return it."""
+    """Wait until the candidate prints a line that starts with this word, and return the line."""
     assert process.stdout is not None
     async with asyncio.timeout(20):
         while not (line := (await process.stdout.readline()).decode()).startswith(word):

@@ -1,4 +1,4 @@
-"""Chassis that exist in the databases only, so that tests can say which is good and which carries a router."""
+"""Simulated chassis that exist only in the databases, so that tests control their health and their active routers."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ HEALTHY: dict[str, Any] = {
 
 
 class Chassis:
-    """Writes what northd, ovn-controller and agents would. `async with Chassis(dbs, "r1", ...) as chassis`."""
+    """Writes what ovn-northd, ovn-controller and agents would. Use `async with Chassis(dbs, "r1", ...) as chassis`."""
 
     def __init__(self, dbs: Databases | Central, *bindings: str) -> None:
         self._bindings = bindings
@@ -50,7 +50,7 @@ class Chassis:
             await client.__aexit__(None, None, None)
 
     async def register(self, *names: str) -> None:
-        """Let chassis exist and have confirmed everything."""
+        """Register chassis that have confirmed the current nb_cfg."""
         txn = Transaction("as ovn-controller")
         for name in names:
             self._registered += 1
@@ -62,27 +62,27 @@ class Chassis:
         await self._sb.transact(txn, timeout_s=5)
 
     async def claim(self, binding: str, name: str | None) -> None:
-        """Let a chassis carry a router."""
+        """Make a chassis the active gateway of a port binding."""
         txn = Transaction("as ovn-controller")
         chassis = None if name is None else row_uuid("Chassis", name)
         txn.update("Port_Binding", {"chassis": chassis}, uuid=row_uuid("Port_Binding", binding))
         await self._sb.transact(txn, timeout_s=5)
 
     async def confirm(self, name: str, nb_cfg: int) -> None:
-        """Let a chassis have done what NB asked for up to a number."""
+        """Make a chassis confirm an nb_cfg value."""
         txn = Transaction("as ovn-controller")
         txn.update("Chassis_Private", {"nb_cfg": nb_cfg}, where=[("name", "==", name)])
         await self._sb.transact(txn, timeout_s=5)
 
     async def refer(self, group: str, *names: str) -> None:
-        """Let these have workloads that send through a group's gateways."""
+        """Give these chassis workloads that send through a group's gateways."""
         txn = Transaction("as northd")
         refs = frozenset(row_uuid("Chassis", name) for name in names)
         txn.insert("HA_Chassis_Group", {"name": group, "ref_chassis": refs})
         await self._sb.transact(txn, timeout_s=5)
 
     async def group(self, binding: str, gateways: Sequence[str], behind: Sequence[str]) -> None:
-        """Let a router have these gateways, and workloads on those hosts."""
+        """Give a router these gateways, and workloads on the hosts in `behind`."""
         txn = Transaction("as northd")
         rows = ({"chassis": row_uuid("Chassis", name), "priority": 100 - at} for at, name in enumerate(gateways))
         members = frozenset(txn.insert("HA_Chassis", row) for row in rows)
@@ -92,7 +92,7 @@ class Chassis:
         await self._sb.transact(txn, timeout_s=5)
 
     async def report(self, *names: str, **facts: Any) -> None:
-        """Let agents say that all is well but for `facts`."""
+        """Write healthy host reports, with `facts` overriding individual fields."""
         txn = Transaction("as an agent")
         for name in names:
             row = {"name": name, "heartbeat_s": int(time.time()), "facts": json.dumps({**HEALTHY, **facts})}

@@ -1,9 +1,9 @@
-"""An acting controller in a process of its own that stores a great change and gets no further than a test wants.
+"""An active controller in its own process that stores a large change and stops at a point chosen by the test.
 
     python -m tests.packing_process NODE PARTS NB_REMOTES OVENBIRD_REMOTES
 
-It declares `wide` with `PORTS` ports, says "stored", unpacks so many parts of the change, says "unpacked", and waits to
-be ended. What it does is the controller's own doing; it is only held up between two steps.
+It declares `wide` with `PORTS` ports, prints "stored", unpacks PARTS parts of the change, prints "unpacked", and waits
+to be killed. It runs the real controller code, paused between two steps.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from ovenbird.controller.service import ControllerService
 from ovenbird.model.cluster import Database
 
 PORTS = PART_OBJECTS + MIN_OBJECTS
-"""Two parts."""
+"""Enough for two parts."""
 
 
 def declaration(first: int = 0, count: int = PORTS) -> list[str]:
-    """Return the texts of so many ports of `wide`."""
+    """Return the manifests of `count` ports on `wide`."""
     return [port(f"vm{number}", "wide") for number in range(first, first + count)]
 
 

@@ -1,7 +1,7 @@
 """Real clustered ovsdb-servers on loopback, in the foreground, for tests and benchmarks.
 
-Every member is a child process of ours with its files in a directory of its own, so ending the children and removing
-the directory leaves nothing behind.
+Every member is a child process with its own directory, so killing the children and removing the directory leaves
+nothing behind.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ COMMAND_DEADLINE_S = 10.0
 
 
 def free_ports(count: int) -> list[int]:
-    """Return TCP ports that nobody on loopback listens on just now."""
+    """Return loopback TCP ports that are currently free."""
     sockets = [socket.socket() for _ in range(count)]
     try:
         for each in sockets:
@@ -36,14 +36,14 @@ def free_ports(count: int) -> list[int]:
 
 
 def run(*command: str) -> str:
-    """Run a command to its end within a deadline; its output, or CalledProcessError."""
+    """Run a command with a timeout and return its output. Raises CalledProcessError."""
     done = subprocess.run(command, capture_output=True, text=True, timeout=COMMAND_DEADLINE_S, check=True)
     return done.stdout
 
 
 @dataclass
 class Member:
-    """One member of a RAFT database."""
+    """One member of a Raft database."""
 
     directory: Path
     database: str
@@ -79,7 +79,7 @@ class Member:
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
     def status(self) -> str:
-        """Answer of cluster/status, or "" when the member does not answer."""
+        """Return the output of cluster/status, or "" if the member does not respond."""
         if self.process is None or self.process.poll() is not None:
             return ""
         try:
@@ -101,7 +101,7 @@ class Member:
         self.process.send_signal(number)
 
     def kill(self) -> None:
-        """End it as kill -9 does."""
+        """Kill it with SIGKILL."""
         if self.process is not None:
             if self.process.poll() is None:
                 self.process.send_signal(signal.SIGCONT)
@@ -111,7 +111,7 @@ class Member:
 
 
 class RaftDatabase:
-    """One database as a RAFT cluster of `size` members."""
+    """One database as a Raft cluster of `size` members."""
 
     def __init__(
         self, directory: Path, name: str, schema: Path, *, size: int = 3, election_timer_ms: int = 1000
@@ -151,7 +151,7 @@ class RaftDatabase:
         self.stop()
 
     def wait_settled(self, members: Sequence[Member], *, within_s: float = 30.0) -> None:
-        """Wait until every one of the members is a member of the cluster and knows a leader."""
+        """Wait until each of these members has joined the cluster and knows the leader."""
 
         def settled() -> bool:
             unsettled = [member.status() for member in members if not member.is_settled]
@@ -161,7 +161,7 @@ class RaftDatabase:
         eventually_sync(settled, within_s=within_s)
 
     def leader(self, *, within_s: float = 20.0) -> Member:
-        """Return the member that leads; waits for one."""
+        """Wait for a leader and return it."""
 
         def leading() -> Member:
             found = next((member for member in self.members if member.is_leader), None)

@@ -1,9 +1,9 @@
-"""Runs the few tests of real daemons that failed a second time, and says which needed it.
+"""Reruns a few failed tests that use real daemons, and reports the flaky ones.
 
-A lab of real daemons on a busy machine can miss a deadline for reasons that nobody can repeat. So a whole run in which
-at most three tests of labs, daemons or hosts failed is not thrown away: they run once more, on fresh labs; what fails
-then has failed. What passed only then is told at the end of the output: it is a bug, of the test or of the product,
-that has to be found. Must never forgive a test of pure logic, of the client or of the faces: those have no such excuse.
+On a busy machine, a lab can miss a deadline for reasons that cannot be reproduced. So if at most three tests of labs,
+daemons or hosts failed, they are run once more on fresh labs, and that result counts. A test that passes only on the
+second run is reported at the end of the output, because it indicates a bug in the test or the product. Tests of pure
+logic, of the OVSDB client, and of the CLI and API must never be retried.
 """
 
 from __future__ import annotations
@@ -24,14 +24,14 @@ def say(line: str) -> None:
 
 
 def main() -> int:
-    """Return 0 when all that failed in the last run passes now."""
+    """Return 0 if all tests that failed in the last run pass now."""
     failed = sorted(json.loads(FAILED.read_text())) if FAILED.exists() else []
     if not failed or len(failed) > MAX_FAILURES or not all(name.startswith(RETRIED_FOLDERS) for name in failed):
         return 1
-    say(f"{len(failed)} failed; once more, on fresh labs: {', '.join(failed)}")
+    say(f"{len(failed)} failed; rerunning on fresh labs: {', '.join(failed)}")
     again = subprocess.run([sys.executable, "-m", "pytest", *failed], check=False, timeout=1800)
     if again.returncode == 0:
-        say(f"UNSTEADY: failed first and passed then, look into it: {', '.join(failed)}")
+        say(f"FLAKY: failed and then passed, please investigate: {', '.join(failed)}")
     return again.returncode
 
 

@@ -1,4 +1,4 @@
-"""Waiting for a result instead of sleeping: poll with a deadline, and say what was seen last when it passes."""
+"""Polls for a result with a deadline instead of sleeping, and reports the last result on a timeout."""
 
 from __future__ import annotations
 
@@ -11,11 +11,14 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 DEADLINE_FACTOR = 3.0
-"""What a busy machine may take, in parts of a deadline: only what fails waits longer for it."""
+"""Deadlines are multiplied by this for busy machines. Only failing checks wait that long."""
 
 
 async def eventually(check: Callable[[], T | Awaitable[T]], *, within_s: float, every_s: float = 0.05) -> T:
-    """Return the first truthy result of `check`; a result that stays falsy, or an AssertionError that stays, fails."""
+    """Return the first truthy result of `check`.
+
+    Fails if it is still falsy or raises AssertionError at the deadline.
+    """
     deadline_s = time.monotonic() + DEADLINE_FACTOR * within_s
     while True:
         last: Any = None
@@ -27,12 +30,12 @@ async def eventually(check: Callable[[], T | Awaitable[T]], *, within_s: float, 
         except AssertionError as error:
             last = error
         if time.monotonic() > deadline_s:
-            raise AssertionError(f"not so within {DEADLINE_FACTOR * within_s} s; last: {last!r}")
+            raise AssertionError(f"condition not met within {DEADLINE_FACTOR * within_s} s; last: {last!r}")
         await asyncio.sleep(every_s)
 
 
 def eventually_sync(check: Callable[[], T], *, within_s: float, every_s: float = 0.05) -> T:
-    """As `eventually`, for code without an event loop."""
+    """Like `eventually`, for code without an event loop."""
     deadline_s = time.monotonic() + DEADLINE_FACTOR * within_s
     while True:
         last: Any = None
@@ -43,5 +46,5 @@ def eventually_sync(check: Callable[[], T], *, within_s: float, every_s: float =
         except AssertionError as error:
             last = error
         if time.monotonic() > deadline_s:
-            raise AssertionError(f"not so within {DEADLINE_FACTOR * within_s} s; last: {last!r}")
+            raise AssertionError(f"condition not met within {DEADLINE_FACTOR * within_s} s; last: {last!r}")
         time.sleep(every_s)

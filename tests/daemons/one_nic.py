@@ -1,6 +1,6 @@
-"""A host in a network namespace that the test's own thread enters: real interfaces, and Open vSwitch in userspace.
+"""A host in a network namespace that the test's thread enters, with real interfaces and userspace Open vSwitch.
 
-eth0, eth1 of the host --- far0, far1 in a second namespace, which has the gateways
+The host's eth0 and eth1 are connected to far0 and far1 in a second namespace, which has the default gateways.
 """
 
 from __future__ import annotations
@@ -48,12 +48,12 @@ def sh(script: str, *, check: bool = True) -> str:
 
 
 def answers(address: str) -> bool:
-    """Whether the host reaches an address."""
+    """Whether the host can ping an address."""
     return "1 received" in sh(f"ping -c 1 -W 0.5 {address}", check=False)
 
 
 def ip_state(renamed: str = "eth0") -> list[str]:
-    """Return all addresses, routes, rules and neighbours, as if that link were eth0; not those that every link has."""
+    """Return all addresses, routes, rules and neighbors, with `renamed` shown as eth0, except link-local ones."""
     lines = (
         " ".join(re.sub(r"^\d+: (?=\S+ +inet)|\\|\d+(?=sec)", "", line).split()) for line in sh(_DUMP).splitlines()
     )
@@ -62,7 +62,7 @@ def ip_state(renamed: str = "eth0") -> list[str]:
 
 
 def link_state() -> object:
-    """Return the rest of what a move changes or copies."""
+    """Return the other interface settings that a move changes or copies."""
     shown = sh("ip -o -d link show eth0; ethtool -k eth0; nft list chains | grep 'chain ' || true")
     return shown, read_sysctls("eth0")
 
@@ -75,7 +75,7 @@ class OneNic:
         self._far_pid = far_pid
 
     def far(self, script: str) -> str:
-        """Run commands on the gateways' side."""
+        """Run commands in the namespace of the default gateways."""
         return sh(f"nsenter -t {self._far_pid} -n sh -e <<'EOF'\n{script}\nEOF")
 
     def vsctl(self, words: str) -> str:
@@ -83,7 +83,7 @@ class OneNic:
         return sh(f"ovs-vsctl --timeout=20 --db={self.layout.ovs_socket} {words}").strip()
 
     def plug(self) -> None:
-        """Make the links."""
+        """Create the links and bridges."""
         for number, mac in enumerate((MAC, "02:00:00:00:01:02")):
             sh(f"ip link add eth{number} address {mac} up type veth peer name far{number} netns {self._far_pid}")
             self.far(f"ip address add 10.0.{number}.1/24 dev far{number}; ip link set far{number} up")
@@ -99,7 +99,7 @@ class OneNic:
         self.far(f"{sys.executable} -Sc '{_ADVERTISE}' {(header + prefix).hex()}")
 
     async def agent(self, address: str = ADDRESS, **uplinks: str) -> HostAddresses:
-        """Return the addresses as an agent has them after its start."""
+        """Return the host's addresses as a freshly started agent has them."""
         host = Host(name="h1", address=address, roles=frozenset({Role.GATEWAY}), uplinks=uplinks)
         made = await HostAddresses.prepare(Cluster(name="t", hosts=(host,)), host, self.layout, Datapath.NETDEV)
         await made.take_over()
@@ -118,7 +118,7 @@ def _process(*words: str, rundir: Path) -> Iterator[int]:
 
 @contextmanager
 def one_nic(root: Path) -> Iterator[OneNic]:
-    """Enter a new host, and leave it afterwards."""
+    """Enter the namespace of a new host, and leave it on exit."""
     layout = Layout(root)
     run = layout.ovs_run
     run.mkdir(parents=True)

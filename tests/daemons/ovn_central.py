@@ -20,7 +20,7 @@ DEADLINE_S = 15.0
 
 
 class OvnCentral:
-    """NB, SB, northd, a client and a replica of NB. Everything ends with the `async with`."""
+    """NB, SB, ovn-northd, and a client and replica of NB. All of them stop at the end of the `async with`."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -32,7 +32,7 @@ class OvnCentral:
         try:
             for database in ("nb", "sb"):
                 self._serve(database)
-                # ovn-nbctl gives up at once where there is no socket yet.
+                # ovn-nbctl fails immediately if the socket does not exist yet.
                 await eventually((self._directory / f"{database}.sock").exists, within_s=DEADLINE_S)
             self._start(
                 "ovn-northd",
@@ -91,23 +91,23 @@ class OvnCentral:
         return done.stdout.strip()
 
     def trace(self, switch: str, packet: str) -> str:
-        """What the logical flows do with a new connection's packet; a flow that cannot be parsed fails the test."""
+        """Trace the first packet of a connection through the logical flows. An unparsable flow fails the test."""
         command = ["ovn-trace", f"--db=unix:{self._directory}/sb.sock", "--summary", "--ct=new", switch, packet]
         done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=True)
         assert done.stderr == ""
         return done.stdout
 
     def realise(self) -> None:
-        """Return when northd has written all of NB to SB."""
+        """Wait until ovn-northd has translated all of NB to SB."""
         self.nbctl("--wait=sb", "sync")
 
     def complaints(self) -> list[str]:
-        """Lines of northd's log that are worse than information; that the machine is busy says nothing of our rows."""
+        """Return the warnings and errors in the ovn-northd log, except those that only mean the machine is busy."""
         log = (self._directory / "northd.log").read_text()
         return [line for line in log.splitlines() if re.search(r"(?<!\|timeval)\|(WARN|ERR|EMER)\|", line)]
 
     def binding(self, port: str, column: str) -> str:
-        """A column of a SB Port_Binding; "" when there is no such binding or value."""
+        """Return a column of an SB Port_Binding, or "" if there is no such binding or value."""
         return self.sbctl("--bare", f"--columns={column}", "find", "Port_Binding", f"logical_port={port}")
 
     async def execute(self, plan: Plan) -> None:
@@ -117,7 +117,7 @@ class OvnCentral:
         await self.client.transact(transaction, timeout_s=DEADLINE_S)
 
     def index(self) -> NbIndex:
-        """NB as it is, as the replica has it."""
+        """Return an index of the NB replica's current content."""
         index = NbIndex()
         for table in WATCHED_COLUMNS:
             for uuid, row in self.replica.table(table).items():

@@ -1,6 +1,6 @@
-"""A site of central hosts on one machine: each host is a directory and a loopback address, all in namespaces.
+"""Several central hosts on one machine. Each is a directory and a loopback address inside shared namespaces.
 
-Ending the site's first process makes the kernel end every process of the site, whatever state a test left it in.
+Killing the site's init process makes the kernel kill all its processes, whatever state a test left them in.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def cluster_of(size: int) -> Cluster:
 
 
 class Site:
-    """Central hosts c1, c2, ... below one directory. `power_cut` ends everything; the files stay."""
+    """Central hosts c1, c2, ... under one directory. `power_cut` kills all processes and keeps the files."""
 
     def __init__(self, directory: Path, cluster: Cluster, *, permitted: tuple[str, ...] = ("c1",)) -> None:
         self.cluster = cluster
@@ -76,16 +76,16 @@ class Site:
 
     def agent_argv(self, name: str) -> list[str]:
         command = [str(Path(sys.prefix, "bin/ovenbird")), "agent", "--root", str(self._directory / name)]
-        # A session of its own, as systemd gives it one: a kernel with autogroups shares processors among sessions.
+        # Use a separate session, as systemd does, because a kernel with autogroups shares the CPU among sessions.
         return ["setsid", *command, "--node", name]
 
     def agent_pid(self, name: str) -> int:
-        """Return the pid of an agent itself, the only child of our nsenter."""
+        """Return the PID of an agent, which is the only child of our nsenter."""
         parent = self.agents[name].pid
         return int(Path(f"/proc/{parent}/task/{parent}/children").read_text())
 
     def stop_agent(self, name: str) -> float:
-        """End an agent with SIGTERM (to the one process whose parent is our nsenter); return its seconds to end."""
+        """Stop an agent with SIGTERM, and return how many seconds it took to exit."""
         import time
 
         pid, agent = self.agent_pid(name), self.agents.pop(name)
@@ -98,12 +98,12 @@ class Site:
         return self._directory / name / "agent.log"
 
     def events(self, name: str, event: str) -> list[dict[str, Any]]:
-        """Events of that name in the agent's log."""
+        """Return the events with this name in the agent's log."""
         lines = self.log(name).read_text().splitlines() if self.log(name).exists() else []
         return [line for line in map(json.loads, lines) if line["event"] == event]
 
     def pids(self, name: str) -> dict[str, int]:
-        """Pids of the host's daemons as their pid files have them."""
+        """Return the PIDs of the host's daemons from their PID files."""
         root = self._directory / name
         return {path: int((root / path).read_text()) for path in DAEMONS if (root / path).exists()}
 
@@ -111,7 +111,7 @@ class Site:
         subprocess.run(self.enter("kill", "-9", str(self.pids(name)[path])), check=True, timeout=5)
 
     async def status(self, name: str, database: Database) -> RaftStatus | None:
-        """What a member says of itself; None when it cannot be asked."""
+        """Return a member's Raft status, or None if it cannot be queried."""
         control = f"{self.layout(name).database_run(database)}.ctl"
         try:
             return parse_raft_status(await unixctl(control, "cluster/status", database.value, timeout_s=2))
@@ -119,7 +119,7 @@ class Site:
             return None
 
     async def is_whole(self) -> bool:
-        """Whether every member of every database serves, and knows of all the others."""
+        """Whether every member of every database is serving and lists all other members."""
         for database in Database:
             for host in self.cluster.hosts:
                 status = await self.status(host.name, database)

@@ -1,4 +1,4 @@
-"""Active-backup databases of two hosts, with the OCF agent's own actions in place of Pacemaker's orders."""
+"""Active-backup databases on two hosts. The tests call the OCF agent directly instead of running Pacemaker."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ STARTED, NOT_RUNNING, PROMOTED = 0, 7, 8
 
 
 class Attributes:
-    """What Pacemaker's attributes are to the hosts: each hears how those stand that are there."""
+    """A stand-in for Pacemaker's node attributes, through which online hosts see each other's state."""
 
     def __init__(self) -> None:
         self.there: dict[str, ReplicaStatus] = {}
@@ -68,7 +68,7 @@ class Peers:
 
 
 class Machine:
-    """One host: a directory, and its address on loopback."""
+    """One host: a directory and a loopback address."""
 
     def __init__(self, cluster: Cluster, name: str, root: Path, room: Attributes) -> None:
         self.name = name
@@ -98,10 +98,10 @@ class Machine:
         self._room.there.pop(self.name, None)
 
     async def order(self, action: str) -> int:
-        """Have the OCF agent do something, as Pacemaker does."""
-        told = {"OCF_RESKEY_root": str(self.layout.root), "OCF_RESKEY_CRM_meta_on_node": self.name}
+        """Run an action of the OCF agent, as Pacemaker would."""
+        variables = {"OCF_RESKEY_root": str(self.layout.root), "OCF_RESKEY_CRM_meta_on_node": self.name}
         done = await asyncio.to_thread(
-            subprocess.run, [AGENT, action], env=os.environ | told, timeout=60, capture_output=True, text=True
+            subprocess.run, [AGENT, action], env=os.environ | variables, timeout=60, capture_output=True, text=True
         )
         return done.returncode
 
@@ -112,12 +112,12 @@ class Machine:
         return self._room.scores.get(self.name)
 
     async def switches(self) -> int:
-        """Count what its own copy of NB has."""
+        """Count the switches in this host's copy of NB."""
         return await count(f"unix:{self.layout.database_run(Database.NB)}.sock")
 
 
 class FailsOnce(Peers):
-    """Pacemaker has ended when it is asked for the first time."""
+    """Simulates a Pacemaker that is down at the first query."""
 
     asked = 0
 
@@ -129,7 +129,7 @@ class FailsOnce(Peers):
 
 
 class Idle:
-    """A server that follows nobody."""
+    """A server that does not replicate."""
 
     file = Path("none")
     followed = 0
@@ -175,7 +175,7 @@ async def hosts(tmp_path: Path):
         await machine.lose_power()
 
 
-async def test_another_host_goes_on_with_all_that_was_written_and_the_first_follows(hosts: list[Machine]) -> None:
+async def test_standby_is_promoted_with_all_data_and_the_old_active_becomes_a_standby(hosts: list[Machine]) -> None:
     first, second = hosts
     active = f"tcp:{first._cluster.address}:{Database.NB.client_port}"
     assert [await one.order("monitor") for one in hosts] == [NOT_RUNNING, NOT_RUNNING]
@@ -189,11 +189,14 @@ async def test_another_host_goes_on_with_all_that_was_written_and_the_first_foll
     await write(active, "one")
     await eventually(lambda: second.score() == 50, within_s=20)
     assert await second.switches() == 1
-    assert [await second.order(action) for action in ("stop", "start")] == [0, 0]  # as after a failure, or by a person
+    assert [await second.order(action) for action in ("stop", "start")] == [
+        0,
+        0,
+    ]  # as after a failure or a manual restart
     await write(active, "meanwhile")
 
     server = first.tier.members[Database.NB].spec
-    await daemon.kill(server)  # the agent is quicker than Pacemaker
+    await daemon.kill(server)  # the agent restarts it before Pacemaker notices
     assert await first.order("monitor") == PROMOTED
     await write(active, "two")
 
@@ -213,7 +216,7 @@ async def test_another_host_goes_on_with_all_that_was_written_and_the_first_foll
     assert (first.layout.database_file(Database.NB).parent / "ovnnb_db.db.former-2").stat().st_mode & 0o777 == 0o600
 
 
-async def test_a_host_that_stood_still_takes_nothing_before_it_knows_that_it_is_active(hosts: list[Machine]) -> None:
+async def test_frozen_host_rejects_writes_until_it_is_promoted_again(hosts: list[Machine]) -> None:
     first, _ = hosts
     active = f"tcp:{first._cluster.address}:{Database.NB.client_port}"
     assert await first.order("start") == 0
@@ -223,7 +226,7 @@ async def test_a_host_that_stood_still_takes_nothing_before_it_knows_that_it_is_
     await write(active, "before")
     guard = daemon.find(first.tier.guard.spec)
     assert guard is not None
-    os.kill(guard.pid, signal.SIGSTOP)  # as the whole host would stand
+    os.kill(guard.pid, signal.SIGSTOP)  # simulates a frozen host
 
     async def is_refused() -> bool:
         try:
@@ -233,7 +236,7 @@ async def test_a_host_that_stood_still_takes_nothing_before_it_knows_that_it_is_
         return False
 
     await eventually(is_refused, within_s=10)
-    assert await first.order("monitor") == PROMOTED  # nothing but the lease keeps it from writing
+    assert await first.order("monitor") == PROMOTED  # only the expired lease blocks the writes
     os.kill(guard.pid, signal.SIGCONT)
 
     async def follows() -> bool:
@@ -244,7 +247,7 @@ async def test_a_host_that_stood_still_takes_nothing_before_it_knows_that_it_is_
     await write(active, "after")
 
 
-async def test_a_copy_goes_on_when_the_active_database_gets_a_newer_form(
+async def test_replica_keeps_replicating_after_a_schema_upgrade(
     hosts: list[Machine], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     first, second = hosts
@@ -264,7 +267,7 @@ async def test_a_copy_goes_on_when_the_active_database_gets_a_newer_form(
     async with Client(Database.NB.value, [active]) as controller:
         await controller.wait_connected(timeout_s=10)
         assert controller.schema.version == "5.0.0"
-        await eventually(lambda: not first.tier.northd_is_wanted, within_s=10)  # it could not write that
+        await eventually(lambda: not first.tier.northd_is_wanted, within_s=10)  # the schema is too old
         await controller.call("convert", [Database.NB.value, packaged_schema(Database.NB)], timeout_s=10)
     await write(active, "after")
 
@@ -276,7 +279,7 @@ async def test_a_copy_goes_on_when_the_active_database_gets_a_newer_form(
     await eventually(first.tier.northd.up.is_set, within_s=20)
 
 
-async def test_a_host_that_comes_back_says_what_only_it_had(
+async def test_returning_host_reports_its_unreplicated_changes(
     hosts: list[Machine], caplog: pytest.LogCaptureFixture
 ) -> None:
     first, second = hosts
@@ -290,7 +293,7 @@ async def test_a_host_that_comes_back_says_what_only_it_had(
     await eventually(lambda: lag.behind_s == dict.fromkeys(Database, 0), within_s=10)
     copy = second.tier.members[Database.OVENBIRD].spec
     await daemon.appctl(copy, "ovsdb-server/set-active-ovsdb-server", "unix:/nobody")
-    await daemon.appctl(copy, "ovsdb-server/connect-active-ovsdb-server")  # what comes now does not reach it
+    await daemon.appctl(copy, "ovsdb-server/connect-active-ovsdb-server")  # stops replication
     await declare(first, revision=2, name="lost")
     await eventually(lambda: lag.behind_s[Database.OVENBIRD] >= 2, within_s=10)
     await first.lose_power()
@@ -300,9 +303,9 @@ async def test_a_host_that_comes_back_says_what_only_it_had(
     first.boot()
     repairs = RepairCollector()
     with caplog.at_level("INFO"):
-        told = await eventually(lambda: [one for one in caplog.records if one.msg == FORMER_KEPT], within_s=20)
-    assert (told[0].changes_lost, told[0].objects) == (1, ["Network/lost"])
-    repairs.emit(told[0])
+        records = await eventually(lambda: [one for one in caplog.records if one.msg == FORMER_KEPT], within_s=20)
+    assert (records[0].changes_lost, records[0].objects) == (1, ["Network/lost"])
+    repairs.emit(records[0])
     (event,) = repairs.latest()
     assert event.is_loss
     assert event.text.startswith("1 acknowledged change of Network/lost had reached no other host")
@@ -321,7 +324,7 @@ async def declare(host: Machine, *, revision: int, name: str) -> None:
         await client.transact(txn)
 
 
-async def test_a_host_tells_anew_how_it_stands_when_pacemaker_comes_back(tmp_path: Path):
+async def test_state_is_published_again_when_pacemaker_returns(tmp_path: Path):
     layout, room = Layout(tmp_path), Attributes()
     for file in (layout.term_file, layout.databases_held):
         file.parent.mkdir(parents=True, exist_ok=True)

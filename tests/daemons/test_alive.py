@@ -1,4 +1,4 @@
-"""What systemd hears of an agent: a sign of life for as long as its event loop runs."""
+"""The agent notifies the systemd watchdog for as long as its event loop runs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from ovenbird.agent.watchdog import run_with_watchdog
 
 
-async def test_systemd_hears_of_a_loop_that_runs_and_not_of_one_that_stands_still(tmp_path) -> None:
+async def test_watchdog_is_notified_only_while_the_event_loop_runs(tmp_path) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))
         systemd.settimeout(10)
@@ -21,7 +21,7 @@ async def test_systemd_hears_of_a_loop_that_runs_and_not_of_one_that_stands_stil
             for _ in range(3):
                 assert await asyncio.to_thread(systemd.recv, 100) == b"WATCHDOG=1"
             systemd.setblocking(False)
-            time.sleep(0.5)  # noqa: ASYNC251 - the loop stands still on purpose
+            time.sleep(0.5)  # noqa: ASYNC251 - blocks the loop on purpose
             with pytest.raises(BlockingIOError):
                 systemd.recv(100)
             return "done"
@@ -29,5 +29,5 @@ async def test_systemd_hears_of_a_loop_that_runs_and_not_of_one_that_stands_stil
         assert await run_with_watchdog(work(), environ) == "done"
 
 
-async def test_without_systemd_the_work_is_done_all_the_same() -> None:
+async def test_work_runs_without_systemd() -> None:
     assert await run_with_watchdog(asyncio.sleep(0, "done"), {}) == "done"

@@ -1,4 +1,4 @@
-"""A dry audit: what the acting controller would still change in NB, told and not done."""
+"""A dry-run audit reports what the active controller would change in NB, without changing it."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ def dbs(tmp_path: Path) -> Iterator[Databases]:
         yield found
 
 
-async def test_an_audit_tells_and_does_nothing(dbs: Databases) -> None:
+async def test_audit_reports_differences_without_repairing_them(dbs: Databases) -> None:
     async with dbs.candidate("c1") as service:
         await service.store.ready(10)
         await service.store.apply(documents(network("blue", "10.0.0.0/24"), port("vm1", "blue"), port("vm2", "blue")))
         await eventually(lambda: service.nb.last_control.revision == 1, within_s=10)
         clean = await audit_json(service)
         assert (clean["steps"], clean["conflicts"], clean["revision"], clean["holder"]) == (0, 0, 1, "c1")
-        # Without its loop nobody repairs what is done to NB now.
+        # With the reconcile loop stopped, nothing repairs changes to NB.
         loop = next(task for task in service._tasks if task.get_name() == "reconcile")
         loop.cancel()
         await asyncio.gather(loop, return_exceptions=True)
@@ -44,7 +44,7 @@ async def audit_with_steps(service) -> dict | None:
     return answer if answer["steps"] else None
 
 
-async def test_only_the_acting_controller_can_tell(dbs: Databases) -> None:
+async def test_audit_requires_the_active_controller(dbs: Databases) -> None:
     async with dbs.candidate("c1") as one, dbs.candidate("c2") as two:
         await eventually(lambda: one.reconciler._epoch or two.reconciler._epoch, within_s=15)
         standby = two if one.leadership.is_leader else one

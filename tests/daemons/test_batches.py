@@ -1,4 +1,4 @@
-"""Great changes on real RAFT clusters: declared at once, unpacked once, by whoever is left, and never half."""
+"""Large changes on real Raft clusters are declared atomically and unpacked exactly once, even after a crash."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def dbs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Databases]:
 
 @pytest.fixture
 async def store(dbs: Databases) -> AsyncIterator[Store]:
-    """An API server's copy of what is declared; nothing is when a test begins."""
+    """An API server's store, which is empty at the start of each test."""
     async with store_of(dbs) as found:
         with contextlib.suppress(UserError):
             await found.delete([each.key for each in found.inventory], timeout_s=TIMEOUT_S)
@@ -55,7 +55,7 @@ async def store_of(dbs: Databases, node: str = "c1") -> AsyncIterator[Store]:
 
 @contextlib.asynccontextmanager
 async def controller(dbs: Databases, parts: int, *, until: str) -> AsyncIterator[asyncio.subprocess.Process]:
-    """Run `packing_process` until it says so."""
+    """Run `packing_process` until it prints `until`."""
     remotes = [",".join(dbs.remotes[database]) for database in (Database.NB, Database.OVENBIRD)]
     command = [sys.executable, "-m", "tests.packing_process", "old", str(parts), *remotes]
     process = await asyncio.create_subprocess_exec(
@@ -64,8 +64,8 @@ async def controller(dbs: Databases, parts: int, *, until: str) -> AsyncIterator
     try:
         assert process.stdout is not None
         async with asyncio.timeout(3 * TIMEOUT_S):
-            while (said := (await process.stdout.readline()).decode().strip()) != until:
-                assert said, "it ended"
+            while (line := (await process.stdout.readline()).decode().strip()) != until:
+                assert line, "the process exited"
         yield process
     finally:
         with contextlib.suppress(ProcessLookupError):
@@ -74,14 +74,14 @@ async def controller(dbs: Databases, parts: int, *, until: str) -> AsyncIterator
 
 
 async def rows(store: Store, table: str, *columns: str) -> list[dict[str, Any]]:
-    """Return what the database itself holds."""
+    """Return rows read directly from the database."""
     txn = Transaction()
     txn.select(table, columns=columns)
     return [dict(row) for row in (await store.client.transact(txn, timeout_s=TIMEOUT_S)).rows(0)]
 
 
 async def assert_unpacked(store: Store, count: int) -> None:
-    """Every object has exactly one row, which says what is declared; nothing is left packed."""
+    """Assert that every object has exactly one row, that it matches the desired state, and that no batch is left."""
     found = await rows(store, "Object", "kind", "name", "spec", "assigned", "revision")
     assert len(found) == count == len(store.inventory)
     for row in found:
@@ -98,7 +98,7 @@ async def in_nb(service: ControllerService) -> None:
 
 
 @pytest.mark.parametrize(("parts", "until"), [(0, "stored"), (1, "unpacked")])
-async def test_what_a_killed_controller_has_not_unpacked_the_next_one_unpacks(
+async def test_next_controller_unpacks_what_a_killed_controller_left(
     dbs: Databases, store: Store, parts: int, until: str
 ) -> None:
     async with controller(dbs, parts, until=until) as process:
@@ -107,7 +107,7 @@ async def test_what_a_killed_controller_has_not_unpacked_the_next_one_unpacks(
         assert len(left) == 2 - parts
         process.kill()
         await process.wait()
-    # Everything is declared, whatever is in rows; also to one who comes only now.
+    # All objects are declared whether or not they are unpacked, also for a reader that starts now.
     assert len(store.inventory) == PORTS + 1
     async with dbs.candidate("c2") as service:
         await service.store.ready(30)
@@ -124,8 +124,8 @@ async def declared_revision(store: Store) -> int:
     return store.revision
 
 
-async def test_one_who_comes_late_unpacks_nothing_a_second_time(dbs: Databases, store: Store) -> None:
-    """A controller that was stopped for a while sends what it was about to send; others have gone on."""
+async def test_late_writer_does_not_unpack_a_batch_again(dbs: Databases, store: Store) -> None:
+    """A suspended controller sends its pending transactions after other writers have moved on."""
     await store.apply(documents(WIDE, *declaration()), timeout_s=TIMEOUT_S)
     late = [unpack(batch) for batch in store.state.batches]
     async with store_of(dbs, "c2") as other:
@@ -141,8 +141,8 @@ async def test_one_who_comes_late_unpacks_nothing_a_second_time(dbs: Databases, 
         await eventually(lambda: store.inventory.get(Key("Port", "vm1")) == port_1, within_s=10)
 
 
-async def test_a_change_right_behind_a_great_one_builds_upon_it(dbs: Databases, store: Store) -> None:
-    """Whatever host is asked, whether a controller acts or not."""
+async def test_change_right_after_a_large_one_builds_on_it(dbs: Databases, store: Store) -> None:
+    """This holds on any host, with or without an active controller."""
     async with store_of(dbs, "c2") as other:
         await store.apply(documents(WIDE, *declaration()), timeout_s=TIMEOUT_S)
         taken = store.inventory.get(Key("Port", "vm7"))
@@ -152,7 +152,7 @@ async def test_a_change_right_behind_a_great_one_builds_upon_it(dbs: Databases, 
         assert "vm7" in error.value.problems[0].message
         with pytest.raises(Refused):
             await other.delete([Key("Network", "wide")])
-        # Told without anything being written.
+        # The refusals did not write anything.
         assert len(await rows(store, "Batch", "part")) == 2
         shown = await other.apply(documents(*declaration(0, 2), port("more", "wide")), dry_run=True)
         assert [change.action for change in shown.changes] == ["unchanged", "unchanged", "create"]
@@ -167,8 +167,8 @@ async def test_a_change_right_behind_a_great_one_builds_upon_it(dbs: Databases, 
         await store.detach("vm3")
 
 
-async def test_great_changes_upon_each_other(dbs: Databases, store: Store) -> None:
-    """New, changed and deleted objects; the second is stored when the first has become rows."""
+async def test_consecutive_large_changes(dbs: Databases, store: Store) -> None:
+    """Creates, updates and deletes. Each change is stored after the previous one has been unpacked."""
     half = PORTS // 2
     await store.apply(documents(WIDE, *declaration()), timeout_s=TIMEOUT_S)
     changed = [port(f"vm{number}", "wide, port_security: false") for number in range(half)]
@@ -184,7 +184,7 @@ async def test_great_changes_upon_each_other(dbs: Databases, store: Store) -> No
         assert not other.inventory.get(Key("Port", "vm0")).spec.port_security  # type: ignore[union-attr]
 
 
-async def test_a_database_of_an_older_version_gets_rows(tmp_path: Path) -> None:
+async def test_older_schema_gets_rows_instead_of_batches(tmp_path: Path) -> None:
     schema = json.loads(OVENBIRD_SCHEMA.read_text())
     del schema["tables"]["Batch"]
     older = tmp_path / "older.ovsschema"

@@ -1,4 +1,4 @@
-"""BIRD's control socket, against a BIRD that runs here, without a neighbor that answers."""
+"""BIRD's control socket, tested against a local BIRD without a responding neighbor."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ protocol bgp n1 { local as 64601; neighbor 127.0.0.9 as 64600; multihop; passive
 def bird(tmp_path: Path) -> Iterator[subprocess.Popen[bytes]]:
     (tmp_path / "bird.conf").write_text(CONFIGURATION, encoding="ascii")
     socket = tmp_path / "bird.ctl"
-    # In a network namespace of its own: it must not meet whatever speaks BGP on this host.
+    # A separate network namespace keeps it away from any BGP daemon on this host.
     command = ["unshare", "--net", "bird", "-f", "-c", str(tmp_path / "bird.conf"), "-s", str(socket)]
     process = subprocess.Popen([*command, "-P", str(tmp_path / "bird.pid")], stderr=subprocess.DEVNULL)
     try:
@@ -41,7 +41,7 @@ def asked(path: Path, words: str, timeout_s: float = 10.0) -> tuple[tuple[str, s
     return asyncio.run(send_command(path, words, timeout_s=timeout_s))
 
 
-def test_protocols_are_told_with_their_details(bird: subprocess.Popen[bytes], tmp_path: Path) -> None:
+def test_protocols_are_listed_with_details(bird: subprocess.Popen[bytes], tmp_path: Path) -> None:
     lines = asked(tmp_path / "bird.ctl", PROTOCOLS)
     of_n1 = [text.split() for code, text in lines if code == "1002" and text.startswith("n1")]
     assert [words[1] for words in of_n1] == ["BGP"]
@@ -50,7 +50,7 @@ def test_protocols_are_told_with_their_details(bird: subprocess.Popen[bytes], tm
     assert lines[-1][0] == "0000"
 
 
-def test_a_new_configuration_is_taken_and_a_bad_one_refused_with_its_line(
+def test_new_configuration_is_loaded_and_a_bad_one_is_rejected_with_its_line(
     bird: subprocess.Popen[bytes], tmp_path: Path
 ) -> None:
     socket, file = tmp_path / "bird.ctl", tmp_path / "bird.conf"
@@ -64,7 +64,7 @@ def test_a_new_configuration_is_taken_and_a_bad_one_refused_with_its_line(
     assert any(text.startswith("n2 ") for _, text in asked(socket, PROTOCOLS))
 
 
-def test_a_bird_that_hangs_or_is_not_there_cannot_be_asked(bird: subprocess.Popen[bytes], tmp_path: Path) -> None:
+def test_hung_or_missing_bird_is_unavailable(bird: subprocess.Popen[bytes], tmp_path: Path) -> None:
     socket = tmp_path / "bird.ctl"
     with pytest.raises(Unavailable, match="cannot be asked"):
         asked(tmp_path / "none.ctl", PROTOCOLS)

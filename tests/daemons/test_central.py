@@ -1,4 +1,4 @@
-"""The database tier of central hosts, with real servers: one cluster per database, whatever happens at the start."""
+"""The database tier with real servers: every startup scenario results in one cluster per database."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ WHOLE_WITHIN_S = 20
 
 @pytest.fixture
 def sites() -> Iterator[list[Site]]:
-    """Sites that a test makes; ended whatever happens."""
+    """Collects the sites that a test creates, and always stops them."""
     made: list[Site] = []
     yield made
     for site in made:
@@ -78,7 +78,7 @@ async def test_a_power_cut_of_all_hosts_keeps_cluster_and_data(site: Site):
         assert len((await client.transact(txn)).rows(0)) == 1
 
 
-async def test_a_second_permission_does_not_make_a_second_cluster(site: Site):
+async def test_second_bootstrap_permission_does_not_create_a_second_cluster(site: Site):
     site.start("c1")
     await eventually(lambda: len(site.events("c1", "database.ready")) == 3, within_s=WHOLE_WITHIN_S)
     site.layout("c2").bootstrap_flag.touch()
@@ -89,7 +89,9 @@ async def test_a_second_permission_does_not_make_a_second_cluster(site: Site):
     assert site.events("c2", "database.created") == []
 
 
-async def test_without_permission_nothing_is_created_and_the_log_says_why(tmp_path: Path, sites: list[Site]):
+async def test_nothing_is_created_without_bootstrap_permission_and_the_reason_is_logged(
+    tmp_path: Path, sites: list[Site]
+):
     site = Site(tmp_path, cluster_of(3), permitted=())
     sites.append(site)
     site.start()
@@ -98,7 +100,7 @@ async def test_without_permission_nothing_is_created_and_the_log_says_why(tmp_pa
     assert not any(site.layout(name).database_file(Database.NB).exists() for name in ("c1", "c2", "c3"))
 
 
-async def test_a_host_that_cannot_be_asked_stops_creation(tmp_path: Path, sites: list[Site]):
+async def test_unreachable_host_blocks_cluster_creation(tmp_path: Path, sites: list[Site]):
     away = Host(name="c3", address="192.0.2.3", roles=frozenset({Role.CENTRAL}))
     site = Site(tmp_path, Cluster(name="site", hosts=(*cluster_of(2).hosts, away)))
     sites.append(site)
@@ -108,7 +110,7 @@ async def test_a_host_that_cannot_be_asked_stops_creation(tmp_path: Path, sites:
     assert not site.layout("c1").database_file(Database.NB).exists()
 
 
-async def test_who_waits_for_a_change_when_the_agent_ends_is_told_that_it_may_have_been_made(site: Site):
+async def test_pending_apply_reports_unknown_outcome_when_the_agent_stops(site: Site):
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     api = Api([site.layout("c1").api_socket])
@@ -137,7 +139,7 @@ async def test_daemons_outlive_the_agent_and_are_adopted(site: Site):
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     await eventually(lambda: set(site.pids("c1")) == set(DAEMONS), within_s=WHOLE_WITHIN_S)
     before = site.pids("c1")
-    assert site.stop_agent("c1") < 10, "no daemon was waited for"
+    assert site.stop_agent("c1") < 10, "the agent must not wait for its daemons"
     assert await site.is_whole()
     site.start("c1")
     await eventually(lambda: len(site.events("c1", "daemon.adopted")) == len(DAEMONS), within_s=10)
@@ -145,7 +147,7 @@ async def test_daemons_outlive_the_agent_and_are_adopted(site: Site):
     assert len(site.events("c1", "daemon.started")) == len(DAEMONS)
 
 
-async def test_a_killed_daemon_comes_back_and_the_others_stay(site: Site):
+async def test_killed_daemon_is_restarted_and_the_others_keep_running(site: Site):
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     await eventually(lambda: set(site.pids("c1")) == set(DAEMONS), within_s=WHOLE_WITHIN_S)
@@ -181,13 +183,13 @@ async def test_each_host_reports_itself(site: Site):
     async with Client("Ovenbird", [unix_remote(site, "c1")], leader_only=False) as client:
         await client.wait_connected(timeout_s=WHOLE_WITHIN_S)
 
-        async def told() -> dict[str, tuple[str, int]]:
+        async def reports() -> dict[str, tuple[str, int]]:
             txn = Transaction()
             txn.select("Node", columns=["name", "facts", "heartbeat_s"])
             return {row["name"]: (row["facts"], row["heartbeat_s"]) for row in (await client.transact(txn)).rows(0)}
 
         async def settled() -> bool:
-            facts = [facts for facts, _ in (await told()).values()]
+            facts = [facts for facts, _ in (await reports()).values()]
             actives = sum('"northd": "active"' in text for text in facts)
             return len(facts) == 3 and actives == 1 and all('"servers": 3' in text for text in facts)
 
@@ -195,8 +197,8 @@ async def test_each_host_reports_itself(site: Site):
         beats: list[tuple[str, int]] = []
 
         async def quiet() -> bool:
-            """Once nothing happens any more, nothing but the heartbeat is new, and that comes every 5 s only."""
-            now = (await told())["c2"]
+            """In an idle cluster only the heartbeat changes, and only every 5 s."""
+            now = (await reports())["c2"]
             if not beats or now != beats[-1]:
                 beats.append(now)
             return len(beats) > 1 and beats[-1][0] == beats[-2][0] and beats[-1][1] - beats[-2][1] >= 4
@@ -209,7 +211,7 @@ def agent_says(site: Site, node: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(site.enter(*argv), capture_output=True, text=True, timeout=20, check=False)
 
 
-def test_a_host_that_the_description_does_not_name_refuses_to_start(site: Site):
+def test_host_missing_from_the_configuration_refuses_to_start(site: Site):
     refused = agent_says(site, "stranger")
     assert refused.returncode == 2
     assert "stranger" in refused.stderr
@@ -235,7 +237,7 @@ def test_a_host_without_its_address_refuses_to_start(tmp_path: Path, sites: list
     assert not site.layout("c1").database_file(Database.NB).exists()
 
 
-async def test_servers_have_the_allocator_of_this_host(site: Site):
+async def test_servers_use_the_configured_allocator(site: Site):
     site.start("c1")
     await eventually(lambda: len(site.events("c1", "database.ready")) == 3, within_s=WHOLE_WITHIN_S)
     loaded = allocator.environment().get("LD_PRELOAD", "libc.so")

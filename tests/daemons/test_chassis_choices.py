@@ -1,4 +1,4 @@
-"""What a host finds out about itself before anything is started, in a network namespace with real interfaces."""
+"""What a host detects about itself before it starts any daemon, in a network namespace with real interfaces."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ asyncio.run(play())
 
 @pytest.fixture(scope="module")
 def found(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
-    """What was chosen or refused, by case."""
+    """The choice or refusal in each case."""
     command = ["unshare", "--net", sys.executable, "-c", SCRIPT, str(tmp_path_factory.mktemp("hosts"))]
     ran = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert ran.returncode == 0, ran.stderr
@@ -62,16 +62,18 @@ def found(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("datapath", ["system", "netdev"])
-def test_an_uplink_may_have_the_host_s_own_address(found: dict[str, Any], datapath: str) -> None:
+def test_uplink_may_have_the_host_address(found: dict[str, Any], datapath: str) -> None:
     assert found[f"shared {datapath}"] == {"datapath": datapath, "taken": "own0"}
 
 
-def test_the_userspace_datapath_finds_the_interface_of_the_host_s_address(found: dict[str, Any]) -> None:
+def test_userspace_datapath_finds_the_interface_with_the_host_address(found: dict[str, Any]) -> None:
     assert found["found"] == {"datapath": "netdev", "taken": "own0"}
-    assert found["on loopback"] == {"datapath": "netdev", "taken": ""}, "Open vSwitch could not take that one"
+    assert found["on loopback"] == {"datapath": "netdev", "taken": ""}, (
+        "Open vSwitch cannot take over the loopback interface"
+    )
 
 
 def test_a_running_host_keeps_its_datapath_until_the_next_boot(found: dict[str, Any]) -> None:
-    assert found["only looked at"]["datapath"] == "system", "nothing had been switched yet"
+    assert found["only looked at"]["datapath"] == "system", "no datapath was in use yet"
     assert found["running"]["datapath"] == "netdev"
     assert found["booted"]["datapath"] == "system"

@@ -1,4 +1,4 @@
-"""What real ovsdb-server and ovn-northd make of our plans: judged by what is in SB and in northd's log."""
+"""Runs compiled plans against a real ovsdb-server and ovn-northd, and checks SB and the ovn-northd log."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ async def ovn(tmp_path: Path) -> AsyncIterator[OvnCentral]:
 
 
 async def declare(ovn: OvnCentral, *objects: Declared, context: CompileContext = CONTEXT) -> Plan:
-    """Bring NB to these objects, wait for northd, and see that nothing is left to do."""
+    """Reconcile NB with these objects, wait for ovn-northd, and assert that nothing is left to do."""
     inventory = Inventory(objects)
     plan = audit(inventory, context, ovn.index())
     await ovn.execute(plan)
@@ -43,7 +43,7 @@ def flows(ovn: OvnCentral, datapath: str, *words: str) -> list[str]:
     return [flow for flow in ovn.sbctl("lflow-list", datapath).splitlines() if all(word in flow for word in words)]
 
 
-async def test_the_external_leg_is_a_gateway_port_over_the_group(ovn):
+async def test_external_port_is_a_gateway_port_with_an_ha_chassis_group(ovn):
     await declare(ovn, *SAMPLE)
     assert ovn.binding("cr-r1_public", "type") == "chassisredirect"
     members = ovn.sbctl("--bare", "--columns=priority,external_ids", "list", "HA_Chassis").split()
@@ -55,7 +55,7 @@ async def test_the_external_leg_is_a_gateway_port_over_the_group(ovn):
     assert ovn.complaints() == []
 
 
-async def test_a_key_that_others_write_between_plan_and_commit_stays(ovn):
+async def test_foreign_key_written_between_plan_and_commit_is_kept(ovn):
     await declare(ovn, *SAMPLE)
     ovn.nbctl("set", "Logical_Switch_Port", "public_localnet", "options:network_name=wrong", "options:a=1")
     plan = await eventually(lambda: audit(Inventory(SAMPLE), CONTEXT, ovn.index()).steps, within_s=DEADLINE_S)
@@ -96,13 +96,13 @@ async def test_a_gateway_that_takes_over_announces_all_addresses(ovn):
 
 
 def normal(announced: str) -> str:
-    """Put the addresses before each condition in order."""
+    """Sort the addresses that precede each condition."""
     mac, *rest = announced.split()
     addresses = [word for word in rest if word.startswith("172.16.0.") and word != "172.16.0.101"]
     return " ".join((mac, *sorted(set(addresses)), *(word for word in rest if word not in addresses)))
 
 
-async def test_workloads_are_told_address_router_mtu_and_dns(ovn):
+async def test_dhcp_offers_address_router_mtu_and_dns(ovn):
     await declare(ovn, *SAMPLE)
     (offer, *_) = flows(ovn, "blue", "ls_in_dhcp_options", '"vm1"', "put_dhcp_opts")
     for words in ("offerip = 192.168.1.11", "mtu = 1442", "router = 192.168.1.1", "dns_server = {10.9.9.9, 10.9.9.8}"):
@@ -112,7 +112,7 @@ async def test_workloads_are_told_address_router_mtu_and_dns(ovn):
 
 
 @pytest.mark.parametrize("dns", [(), ("10.9.9.9",), ("10.9.9.9", "10.9.9.8")])
-async def test_the_dhcp_answer_is_understood(ovn, dns):
+async def test_dhcp_options_are_valid(ovn, dns):
     blue = replace(BLUE, spec=BLUE.spec.model_copy(update={"dns": dns}))
     await declare(ovn, PUBLIC, R1, blue, VM1)
     discover = "ip4.src == 0.0.0.0 && ip4.dst == 255.255.255.255 && udp.src == 68 && udp.dst == 67 && ip.ttl == 64"
@@ -125,7 +125,7 @@ FROM_VM1 = 'inport == "vm1" && eth.src == 0a:00:00:00:00:11'
 
 
 @pytest.mark.parametrize(("translations", "source"), [((), "172.16.0.1"), ((FIP1,), "172.16.0.101")])
-async def test_packets_to_the_world_leave_by_the_physical_network(ovn, translations, source):
+async def test_outbound_packets_leave_through_the_physical_network(ovn, translations, source):
     await declare(ovn, PUBLIC, R1, BLUE, VM1, *translations)
     ports = ovn.replica.table("Logical_Router_Port").values()
     (mac,) = (port["mac"] for port in ports if port["name"] == "r1_blue")
@@ -133,7 +133,7 @@ async def test_packets_to_the_world_leave_by_the_physical_network(ovn, translati
     known = {"logical_port": "r1_public", "ip": "172.16.0.254", "mac": "0e:00:00:00:00:fe"}
     datapath = ovn.sbctl("--bare", "--columns=_uuid", "find", "Datapath_Binding", "external_ids:name=r1")
     columns = [f'{column}="{value}"' for column, value in known.items()]
-    # One of long ago would be forgotten at once.
+    # An old entry would expire immediately.
     columns.append(f"timestamp={round(1000 * time.time())}")
     ovn.sbctl("create", "MAC_Binding", *columns, f"datapath={datapath}")
     trace = ovn.trace("blue", f"{FROM_VM1} && {packet}")
@@ -141,16 +141,18 @@ async def test_packets_to_the_world_leave_by_the_physical_network(ovn, translati
     assert 'output to "public_localnet"' in trace
 
 
-async def test_too_big_packets_are_answered(ovn):
+async def test_oversized_packets_get_icmp_errors(ovn):
     small = declared("small", Network(cidr="192.168.2.0/24", router="r1", mtu=1400))
     await declare(ovn, *SAMPLE, small)
     answers = flows(ovn, "r1", "icmp4_error", "frag_mtu = 1442", 'inport == "r1_public"')
-    assert any("ip4.dst == 172.16.0.101" in flow for flow in answers), "to a distributed address, from its own chassis"
+    assert any("ip4.dst == 172.16.0.101" in flow for flow in answers), (
+        "a distributed floating IP is handled on its own chassis"
+    )
     assert flows(ovn, "r1", "lr_in_larger_pkts", "frag_mtu = 1400", 'inport == "r1_blue" && outport == "r1_small"')
     assert flows(ovn, "r1", "lr_in_chk_pkt_len", 'outport == "r1_blue"') == []
 
 
-async def test_vlan_comes_and_goes(ovn):
+async def test_vlan_is_added_changed_and_removed(ovn):
     for vlan, tag in ((42, "42"), (43, "43"), (None, "")):
         public = replace(PUBLIC, spec=PUBLIC.spec.model_copy(update={"vlan": vlan}))
         await declare(ovn, public)
@@ -159,7 +161,7 @@ async def test_vlan_comes_and_goes(ovn):
         assert after_northd.split() == [tag or "[]"] * 2
 
 
-async def test_a_vlan_of_an_older_version_gets_its_request_in_place(ovn):
+async def test_vlan_from_an_older_version_gets_tag_request_in_place(ovn):
     tagged = [replace(PUBLIC, spec=PUBLIC.spec.model_copy(update={"vlan": 42})), R1, BLUE]
     await declare(ovn, *tagged)
     older = "clear Logical_Switch_Port public_localnet tag_request -- set Logical_Router_Port r1_public"
@@ -192,7 +194,7 @@ async def test_moves_between_networks_and_routers(ovn):
     assert ovn.complaints() == []
 
 
-async def test_everything_goes_and_only_ours(ovn):
+async def test_deleting_everything_keeps_foreign_rows(ovn):
     ovn.nbctl("ls-add", "theirs", "--", "lsp-add", "theirs", "their-port", "--", "lr-add", "their-router")
     await declare(ovn, *SAMPLE)
     await declare(ovn)
@@ -202,7 +204,7 @@ async def test_everything_goes_and_only_ours(ovn):
     assert ovn.sbctl("--bare", "--columns=logical_port", "list", "Port_Binding") == "their-port"
 
 
-async def test_a_name_that_someone_else_has(ovn):
+async def test_name_taken_by_a_foreign_row_is_a_conflict(ovn):
     ovn.nbctl("ls-add", "theirs", "--", "lsp-add", "theirs", "vm1", "--", "ha-chassis-group-add", "r1")
     await ovn.replica.wait_until(lambda nb: len(nb.table("HA_Chassis_Group")) == 1, timeout_s=DEADLINE_S)
     plan = await declare(ovn, *SAMPLE)
@@ -216,7 +218,7 @@ async def test_a_name_that_someone_else_has(ovn):
     assert ovn.binding("cr-r1_public", "type") == "chassisredirect"
 
 
-async def test_damage_by_hand_is_mended(ovn):
+async def test_manual_damage_is_repaired(ovn):
     await declare(ovn, *SAMPLE)
     version = ovn.replica.version
     ovn.nbctl(
@@ -230,11 +232,11 @@ async def test_damage_by_hand_is_mended(ovn):
     await declare(ovn, *SAMPLE)
     assert ovn.binding("cr-r1_public", "type") == "chassisredirect"
     assert ovn.binding("vm1", "logical_port") == "vm1"
-    assert ovn.nbctl("lrp-get-gateway-chassis", "r1_public") == "", "one form of list, and it is the group's"
+    assert ovn.nbctl("lrp-get-gateway-chassis", "r1_public") == "", "only the HA chassis group may list gateways"
     assert flows(ovn, "r1", "lr_out_snat", "ip4.src == 192.168.1.0/24")
 
 
-async def test_the_index_kept_by_deltas_finds_what_to_repair(ovn):
+async def test_incremental_index_finds_the_objects_to_repair(ovn):
     await declare(ovn, *SAMPLE)
     index = ovn.index()
     changes = ovn.replica.changes()
@@ -248,15 +250,15 @@ async def test_the_index_kept_by_deltas_finds_what_to_repair(ovn):
     assert audit(inventory, CONTEXT, ovn.index()) == Plan()
 
 
-async def test_without_gateways_northd_has_nothing_to_complain_about(ovn):
+async def test_router_without_gateways_causes_no_northd_warnings(ovn):
     await declare(ovn, *SAMPLE)
     await declare(ovn, *SAMPLE, context=replace(CONTEXT, placement=Placement()))
     assert ovn.sbctl("--bare", "--columns=logical_port", "find", "Port_Binding", "type=chassisredirect") == ""
     assert ovn.complaints() == []
 
 
-async def test_one_name_for_everything(ovn):
-    """Names are unique per kind only; northd must not meet two ports of one name."""
+async def test_objects_of_different_kinds_may_share_a_name(ovn):
+    """Names are unique only per kind, but ovn-northd must never see two ports with the same name."""
     objects = (
         declared("x", ExternalNetwork(physnet="ext", cidr="172.16.0.0/24", gateway="172.16.0.254")),
         declared("x", Router(external=RouterExternal(network="x")), address="172.16.0.1"),

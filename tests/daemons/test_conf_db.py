@@ -1,4 +1,4 @@
-"""Open vSwitch's own database, as it is before its server starts."""
+"""Preparation of the Open vSwitch database before its server starts."""
 
 import json
 import subprocess

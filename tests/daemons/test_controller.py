@@ -1,4 +1,4 @@
-"""The controller on real RAFT clusters: what is declared is in NB, nothing else is touched, and problems stay apart."""
+"""The controller on real Raft clusters: it reconciles NB, leaves foreign rows alone, and isolates problems."""
 
 from __future__ import annotations
 
@@ -68,14 +68,14 @@ async def test_applied_objects_are_in_nb_and_deleted_ones_are_gone(dbs: Database
     assert not service.problems
 
 
-async def test_a_great_change_is_written_once(dbs: Databases, service: ControllerService) -> None:
+async def test_large_change_is_written_once(dbs: Databases, service: ControllerService) -> None:
     await service.store.apply(documents(network("wide", "10.60.0.0/16")))
     await in_nb(service)
     ports = [port(f"vm{number}", "wide") for number in range(BULK_OPERATIONS)]
     await service.store.apply(documents(*ports))
     await in_nb(service)
     assert len(await dbs.column("Logical_Switch_Port", "name")) == BULK_OPERATIONS
-    # Several audits later nothing was found to write.
+    # Several audits later, nothing else has been written.
     beat = service.nb.last_control.beat
     await eventually(lambda: service.nb.last_control.beat > beat, within_s=10)
     written = [one.fields["steps"] for one in service.events.named(NB_COMMITTED) if one.fields["steps"]]
@@ -83,7 +83,7 @@ async def test_a_great_change_is_written_once(dbs: Databases, service: Controlle
     assert service.events.counts[DRIFT_REPAIRED] == 0
 
 
-async def test_the_same_again_writes_nothing(dbs: Databases, service: ControllerService) -> None:
+async def test_repeated_apply_writes_nothing(dbs: Databases, service: ControllerService) -> None:
     text = documents(BLUE, port("vm1", "blue"), *ROUTED.split("---"))
     first = await service.store.apply(text)
     await in_nb(service)
@@ -93,7 +93,7 @@ async def test_the_same_again_writes_nothing(dbs: Databases, service: Controller
     assert {change.action for change in again.changes} == {"unchanged"}
     dry = await service.store.apply(documents(port("vm9", "blue")), dry_run=True)
     assert (dry.revision, dry.changes[0].action) == (first.revision, "create")
-    # Several audits later nothing was found to write.
+    # Several audits later, nothing else has been written.
     beat = service.nb.last_control.beat
     await eventually(lambda: service.nb.last_control.beat > beat, within_s=10)
     assert service.events.counts[NB_COMMITTED] == commits
@@ -120,8 +120,8 @@ async def test_foreign_rows_are_not_touched(dbs: Databases, service: ControllerS
 FOREIGN = [("Logical_Switch", "theirs"), ("Logical_Switch_Port", "p1"), ("Logical_Router", "lr")]
 
 
-async def test_drift_is_repaired_at_once_and_told(dbs: Databases, service: ControllerService) -> None:
-    service.reconciler._audit_every_s = 1e9  # so that it is the change stream that sees it
+async def test_drift_is_repaired_immediately_and_logged(dbs: Databases, service: ControllerService) -> None:
+    service.reconciler._audit_every_s = 1e9  # so that only the change stream can detect it
     await service.store.apply(documents(BLUE, port("vm1", "blue"), port("vm2", "blue")))
     await in_nb(service)
     before = await dbs.nbctl("--columns=addresses", "list", "Logical_Switch_Port", "vm1")
@@ -137,7 +137,7 @@ async def test_drift_is_repaired_at_once_and_told(dbs: Databases, service: Contr
     assert service.reconciler.drift_repaired == 2
 
 
-async def test_a_new_leader_finds_drift_that_nobody_saw(dbs: Databases) -> None:
+async def test_new_leader_finds_drift_from_before_its_election(dbs: Databases) -> None:
     async with dbs.candidate("c1") as first:
         await first.store.ready(10)
         await first.store.apply(documents(BLUE, port("vm1", "blue"), port("vm2", "blue")))
@@ -149,7 +149,7 @@ async def test_a_new_leader_finds_drift_that_nobody_saw(dbs: Databases) -> None:
         assert await dbs.column("Logical_Switch_Port", "name") == ["vm1", "vm2"]
 
 
-async def test_a_taken_name_is_a_problem_of_that_object_alone(dbs: Databases, service: ControllerService) -> None:
+async def test_name_conflict_affects_only_that_object(dbs: Databases, service: ControllerService) -> None:
     await dbs.nbctl("ls-add", "theirs", "--", "lsp-add", "theirs", "vm1")
     await service.store.apply(documents(BLUE, port("vm1", "blue"), port("vm2", "blue")))
     await in_nb(service)
@@ -163,7 +163,7 @@ async def test_a_taken_name_is_a_problem_of_that_object_alone(dbs: Databases, se
     assert await dbs.column("Logical_Switch_Port", "name") == ["vm1", "vm2"]
 
 
-async def test_an_object_that_nb_refuses_does_not_hold_up_the_others(
+async def test_object_rejected_by_nb_does_not_block_the_others(
     dbs: Databases, service: ControllerService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     compile_object = reconcile.compile_object
@@ -185,7 +185,7 @@ async def test_an_object_that_nb_refuses_does_not_hold_up_the_others(
     assert len(await dbs.column("Logical_Switch_Port", "name")) == 8
 
 
-async def test_a_router_is_placed_on_gateways_and_stays_where_it_is(dbs: Databases) -> None:
+async def test_router_is_placed_on_gateways_and_keeps_its_priorities(dbs: Databases) -> None:
     async def order() -> str:
         return await dbs.nbctl("--bare", "--columns=chassis_name,priority", "list", "HA_Chassis")
 
@@ -194,7 +194,7 @@ async def test_a_router_is_placed_on_gateways_and_stays_where_it_is(dbs: Databas
         await first.store.apply(documents(*ROUTED.split("---")))
         await in_nb(first)
         assert await dbs.column("HA_Chassis", "chassis_name") == ["g1", "g2"]
-    # A person turned the order round while nobody acted: traffic follows it, so it stays.
+    # An operator reversed the priorities while no controller was active. Traffic follows them, so they are kept.
     g2 = (await dbs.nbctl("--bare", "--columns=_uuid", "find", "HA_Chassis", "chassis_name=g2")).strip()
     await dbs.nbctl("set", "HA_Chassis", g2, "priority=200")
     before = await order()
@@ -206,8 +206,10 @@ async def test_a_router_is_placed_on_gateways_and_stays_where_it_is(dbs: Databas
         assert await order() == before
 
 
-async def test_bfd_timers_are_written_beside_other_options(dbs: Databases, service: ControllerService) -> None:
-    # northd makes this row in a real cluster.
+async def test_bfd_timers_are_written_without_touching_other_options(
+    dbs: Databases, service: ControllerService
+) -> None:
+    # In a real cluster, ovn-northd creates this row.
     await dbs.nbctl("init", "--", "set", "NB_Global", ".", "options:theirs=1", "options:bfd-mult=9")
     options = ("get", "NB_Global", ".", "options")
     wanted = '{bfd-min-rx="200", bfd-min-tx="200", bfd-mult="3", theirs="1"}'
@@ -218,7 +220,7 @@ async def test_bfd_timers_are_written_beside_other_options(dbs: Databases, servi
     await eventually(written, within_s=10)
 
 
-async def test_deleting_what_is_used_or_attached_is_refused(service: ControllerService) -> None:
+async def test_deleting_used_or_attached_objects_is_refused(service: ControllerService) -> None:
     store = service.store
     await store.apply(documents(BLUE, port("vm1", "blue")))
     with pytest.raises(Refused, match="Network/blue"):
@@ -243,19 +245,19 @@ async def test_deleting_what_is_used_or_attached_is_refused(service: ControllerS
     assert store.inventory.get(Key("Port", "vm1")) is None
 
 
-async def test_a_port_is_not_deleted_while_somebody_else_attaches_it(dbs: Databases) -> None:
+async def test_port_attached_through_another_host_is_not_deleted(dbs: Databases) -> None:
     async with dbs.candidate("c1") as one, dbs.candidate("c2") as two:
         await one.store.ready(10)
         await two.store.ready(10)
         await one.store.apply(documents(BLUE, port("vm1", "blue")))
         await eventually(lambda: two.store.revision == 1, within_s=5)
         await two.store.attach("vm1", "h1", {})
-        # `one` may not have heard of it yet: the database must say no.
+        # `one` may not have seen the attachment yet, so the database must reject the delete.
         with pytest.raises(Refused, match="on h1"):
             await one.store.delete([Key("Port", "vm1")])
 
 
-async def test_what_cannot_be_read_keeps_this_version_from_acting(dbs: Databases, service: ControllerService) -> None:
+async def test_unreadable_object_makes_the_controller_resign(dbs: Databases, service: ControllerService) -> None:
     await service.store.apply(documents(BLUE))
     await in_nb(service)
     txn = Transaction("a newer version")
@@ -271,7 +273,7 @@ async def test_what_cannot_be_read_keeps_this_version_from_acting(dbs: Databases
     assert await dbs.column("Logical_Switch", "name") == switches
 
 
-async def test_a_part_that_fails_starts_again_from_scratch(
+async def test_failed_task_restarts_from_scratch(
     dbs: Databases, service: ControllerService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await service.store.apply(documents(BLUE, port("vm1", "blue")))
@@ -284,7 +286,7 @@ async def test_a_part_that_fails_starts_again_from_scratch(
         return feed(self, changes)
 
     monkeypatch.setattr(DeclaredState, "feed", failing)
-    # Committed, but its change is lost on the way into the state.
+    # The change is committed, but applying it to the local state fails.
     await service.store.apply(documents(port("vm2", "blue")), timeout_s=20)
     await in_nb(service)
     await eventually(lambda: service.store.inventory.get(Key("Port", "vm2")), within_s=10)

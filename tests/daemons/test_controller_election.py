@@ -1,4 +1,4 @@
-"""One controller acts at a time, whatever happens to candidates and servers; who was superseded cannot write."""
+"""Only one controller is active at a time, whatever fails, and a deposed controller cannot write."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def leaders(candidates: list[ControllerService]) -> list[ControllerService]:
     return [each for each in candidates if each.leadership.is_leader]
 
 
-async def test_of_three_candidates_one_acts_and_another_takes_over(dbs: Databases) -> None:
+async def test_one_of_three_candidates_is_active_and_another_takes_over(dbs: Databases) -> None:
     async with contextlib.AsyncExitStack() as stack:
         candidates, stacks = [], {}
         for node in ("c1", "c2", "c3"):
@@ -44,7 +44,7 @@ async def test_of_three_candidates_one_acts_and_another_takes_over(dbs: Database
             candidates.append(await own.enter_async_context(dbs.candidate(node)))
             stacks[node] = own
         await eventually(lambda: leaders(candidates), within_s=30)
-        # Declared through any of them, realised by the one that leads, known to all.
+        # Any candidate accepts changes, the leader realises them, and all candidates see the result.
         for number, each in enumerate(candidates):
             await each.store.ready(10)
             await each.store.apply(documents(network(f"n{number}", f"10.{number}.0.0/24")))
@@ -61,8 +61,8 @@ async def test_of_three_candidates_one_acts_and_another_takes_over(dbs: Database
         assert len(await dbs.column("Logical_Switch", "name")) == 4
 
 
-async def test_a_candidate_acts_when_nb_comes_back_as_it_was(dbs: Databases) -> None:
-    """It has the lock before it sees NB, and nothing that is in NB or declared changes any more."""
+async def test_candidate_becomes_active_when_nb_returns_unchanged(dbs: Databases) -> None:
+    """It gets the lock before it sees NB, and neither NB nor the desired state changes afterwards."""
     async with dbs.candidate("c1") as one:
         await eventually(lambda: one.leadership.is_leader, within_s=30)
         for member in dbs[Database.NB].members:
@@ -76,7 +76,7 @@ async def test_a_candidate_acts_when_nb_comes_back_as_it_was(dbs: Databases) -> 
         await eventually(lambda: one.leadership.is_leader, within_s=20)
 
 
-async def test_a_leader_that_beats_but_reconciles_no_more_gives_its_place_up_and_stands_again_when_it_can(
+async def test_leader_with_a_stuck_reconciler_resigns_and_runs_again_after_recovery(
     dbs: Databases,
 ) -> None:
     timers = Timers(stuck_s=3.0, backoff_s=0.1)
@@ -95,17 +95,17 @@ async def test_a_leader_that_beats_but_reconciles_no_more_gives_its_place_up_and
             await eventually(lambda: other.nb.last_control.revision == 1, within_s=20)
             assert other.leadership.is_leader
             assert [event.fields["why"] for event in hung.events.named(LEADERSHIP_LOST)] == [ResignReason.STUCK.value]
-        assert not hung.leadership.is_leader, "the other one has left, and this one cannot act yet"
+        assert not hung.leadership.is_leader, "the other candidate has left, but this one is still stuck"
         over.set()
         await eventually(lambda: hung.leadership.is_leader, within_s=20)
 
 
-async def test_a_leader_whose_nb_hangs_gives_up_and_another_may_try(dbs: Databases) -> None:
+async def test_leader_resigns_when_nb_hangs(dbs: Databases) -> None:
     async with dbs.candidate("c1") as service:
         await eventually(lambda: service.leadership.is_leader, within_s=30)
         members = dbs[Database.NB].members
         try:
-            # Connections stay and the lock is held, but no write can be confirmed.
+            # The connections and the lock remain, but no write can be confirmed.
             for member in members:
                 member.signal(signal.SIGSTOP)
             await eventually(lambda: not service.leadership.is_leader, within_s=9)
@@ -118,7 +118,7 @@ async def test_a_leader_whose_nb_hangs_gives_up_and_another_may_try(dbs: Databas
         assert service.leadership.epoch == 2
 
 
-async def test_losing_the_ovenbird_leader_moves_the_election_along(dbs: Databases) -> None:
+async def test_losing_the_ovenbird_database_leader_causes_a_new_election(dbs: Databases) -> None:
     async with dbs.candidate("c1") as one, dbs.candidate("c2") as two:
         await eventually(lambda: leaders([one, two]), within_s=30)
         await one.store.ready(10)
@@ -131,7 +131,7 @@ async def test_losing_the_ovenbird_leader_moves_the_election_along(dbs: Database
         assert len(leaders([one, two])) == 1
 
 
-async def test_a_deleted_control_row_fences_and_is_made_again(dbs: Databases) -> None:
+async def test_deleted_control_row_fences_the_leader_and_is_recreated(dbs: Databases) -> None:
     async with dbs.candidate("c1") as service:
         await eventually(lambda: service.leadership.is_leader, within_s=30)
         await dbs.nbctl("destroy", "Address_Set", CONTROL_UUID)
@@ -142,10 +142,10 @@ async def test_a_deleted_control_row_fences_and_is_made_again(dbs: Databases) ->
 
 
 @pytest.mark.parametrize("fenced", ["fenced", "unfenced"])
-async def test_a_leader_that_slept_cannot_write_when_it_wakes(dbs: Databases, fenced: str) -> None:
-    """The stubborn leader ignores everything that it hears, so that the fence alone stands between it and NB.
+async def test_suspended_leader_cannot_write_after_it_resumes(dbs: Databases, fenced: str) -> None:
+    """The stubborn leader never resigns, so only the epoch check keeps it from writing to NB.
 
-    Unfenced, the same leader does write: that is what the fence prevents, and shows that this test can tell.
+    Without that check the same leader does write, which shows that the test can detect the failure.
     """
     async with scribbler(dbs, "stubborn", fenced) as old:
         await wait_for_line(old, "wrote")
@@ -176,14 +176,14 @@ async def test_a_leader_that_slept_cannot_write_when_it_wakes(dbs: Databases, fe
                 await eventually(lambda: scribbles() > before, within_s=20)
 
 
-async def test_a_leader_that_hangs_is_robbed_by_one_candidate_and_steps_down_when_it_wakes(dbs: Databases) -> None:
+async def test_hung_leader_is_preempted_by_one_candidate_and_resigns_when_it_resumes(dbs: Databases) -> None:
     async with scribbler(dbs, "obedient", "fenced") as old:
         await wait_for_line(old, "wrote")
         async with dbs.candidate("one") as one, dbs.candidate("two") as two:
             await eventually(lambda: all(each.pulses.pulse is not None for each in (one, two)), within_s=20)
             old.send_signal(signal.SIGSTOP)
             (new,) = await eventually(lambda: leaders([one, two]), within_s=20)
-            # Not by the database server's own probe, which gives a silent client up after 10 s.
+            # The takeover must not come from the server's inactivity probe, which drops a client after 10 s.
             assert "from old: beat" in new.events.named(LEADERSHIP_TAKEN)[0].fields["evidence"]
             epoch = new.leadership.epoch
             assert epoch is not None and epoch >= 2
@@ -192,14 +192,14 @@ async def test_a_leader_that_hangs_is_robbed_by_one_candidate_and_steps_down_whe
             await eventually(lambda: new.nb.last_control.revision == 1, within_s=10)
             old.send_signal(signal.SIGCONT)
             assert "'epoch': 1" in await wait_for_line(old, "lost")
-            # It hears the new one's heartbeats, and does not rob it in turn.
+            # It sees the new leader's heartbeats and does not preempt it in turn.
             for _ in range(4):
                 await wait_for_line(old, "heard")
             assert not takeovers_by("old", one, two)
 
 
-async def test_a_candidate_that_slept_does_not_rob_a_leader_that_went_on(dbs: Databases) -> None:
-    """When it wakes, the last heartbeat that it has seen is an old one, and its clock says so."""
+async def test_suspended_candidate_does_not_preempt_a_healthy_leader(dbs: Databases) -> None:
+    """When it resumes, the last heartbeat that it has seen looks stale by its clock."""
     async with dbs.candidate("new") as leader:
         await eventually(lambda: leader.leadership.is_leader, within_s=30)
         async with scribbler(dbs, "obedient", "fenced") as sleeper:
@@ -213,8 +213,8 @@ async def test_a_candidate_that_slept_does_not_rob_a_leader_that_went_on(dbs: Da
             assert not takeovers_by("old", leader)
 
 
-async def test_a_heartbeat_that_moved_after_all_leaves_its_leader_everything(dbs: Databases) -> None:
-    """Whoever robs by an old view is refused by the database itself: neither epoch nor lock change."""
+async def test_takeover_fails_if_the_heartbeat_has_advanced(dbs: Databases) -> None:
+    """The database rejects a takeover that is based on a stale view. Neither the epoch nor the lock changes."""
     async with dbs.candidate("one") as service:
         await eventually(lambda: service.leadership.is_leader and beats(service) >= 1, within_s=30)
         seen, control = service.pulses.pulse, service.nb.control
@@ -224,14 +224,14 @@ async def test_a_heartbeat_that_moved_after_all_leaves_its_leader_everything(dbs
         with pytest.raises(WaitFailed):
             await service.store.client.transact(raise_epoch(claim, "thief", beats=True), timeout_s=10)
         assert service.pulses.last is not None and service.pulses.last.holder == "one"
-        # The same without that wait is what a theft is.
+        # Without the heartbeat condition, the same transaction succeeds.
         now = replace(claim, preempted=None)
         await service.store.client.transact(raise_epoch(now, "thief", beats=True, taken="from one"), timeout_s=10)
         await eventually(lambda: service.events.counts[LEADERSHIP_LOST], within_s=10)
 
 
-async def test_while_the_databases_have_no_leader_nobody_is_robbed(dbs: Databases) -> None:
-    """Nobody can beat meanwhile; afterwards the one that comes first acts, by the lock alone."""
+async def test_no_takeover_while_the_database_has_no_leader(dbs: Databases) -> None:
+    """No controller can send heartbeats during the outage. Afterwards the lock alone decides which one is active."""
     async with dbs.candidate("one") as one, dbs.candidate("two") as two:
         await eventually(lambda: leaders([one, two]) and one.pulses.pulse and two.pulses.pulse, within_s=30)
         members = dbs[Database.OVENBIRD].members
@@ -248,7 +248,7 @@ async def test_while_the_databases_have_no_leader_nobody_is_robbed(dbs: Database
         assert not one.events.counts[LEADERSHIP_TAKEN] and not two.events.counts[LEADERSHIP_TAKEN]
 
 
-async def test_time_counts_only_in_sight_of_the_database_and_thefts_only_of_who_had_hardly_begun(
+async def test_heartbeat_age_resets_on_reconnect_and_only_early_takeovers_are_counted(
     tmp_path: Path,
 ) -> None:
     with databases(tmp_path, size=1, only=(Database.OVENBIRD,)) as found:
@@ -287,10 +287,10 @@ async def test_time_counts_only_in_sight_of_the_database_and_thefts_only_of_who_
             assert after.since_s > before.since_s
 
 
-def takeovers_by(thief: str, *services: ControllerService) -> list[Event]:
-    """Return when these lost their place to that one by theft."""
+def takeovers_by(successor: str, *services: ControllerService) -> list[Event]:
+    """Return the events in which these candidates were preempted by the named one."""
     lost = [event for each in services for event in each.events.named(LEADERSHIP_LOST)]
-    return [event for event in lost if event.fields.get("by") == thief and event.fields["taken"]]
+    return [event for event in lost if event.fields.get("by") == successor and event.fields["taken"]]
 
 
 def beats(service: ControllerService) -> int:
@@ -298,7 +298,7 @@ def beats(service: ControllerService) -> int:
 
 
 async def silence(service: ControllerService, for_s: float) -> None:
-    """Return when this candidate has not seen a heartbeat for so long."""
+    """Wait until this candidate has seen no heartbeat for this long."""
     clock = asyncio.get_running_loop().time
     while (last := service.pulses.last) is None or clock() - last.since_s < for_s:
         await asyncio.sleep(0.1)

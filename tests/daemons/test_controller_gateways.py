@@ -1,4 +1,4 @@
-"""Drain, move, rebalance and failback by the controller, on real databases whose chassis the test plays."""
+"""Drain, move, rebalance and failback by the controller, on real databases with simulated chassis."""
 
 from __future__ import annotations
 
@@ -59,14 +59,14 @@ async def service(dbs: Databases) -> AsyncIterator[ControllerService]:
 
 
 async def declare(service: ControllerService, **routers: str) -> None:
-    """Routers of these names with `gateways` as given."""
+    """Declare routers with these names and `gateways` settings."""
     texts = (ROUTER.format(name=name, gateways=gateways) for name, gateways in routers.items())
     await service.store.apply(documents(PUBLIC, *texts))
     await eventually(lambda: service.nb.last_control.revision == service.store.revision > 0, within_s=15)
 
 
 def order(service: ControllerService, router: str) -> list[str]:
-    """The router's gateways in NB, most wanted first."""
+    """Return the router's gateways in NB, highest priority first."""
     rows = [row for row in service.nb.index.rows_of(Key("Router", router)) if row.table == "HA_Chassis"]
     return [row.columns["chassis_name"] for row in sorted(rows, key=lambda row: -row.columns["priority"])]
 
@@ -80,7 +80,7 @@ def history(service: ControllerService) -> list[tuple[str, str, str, str]]:
     return [(change.router, change.before, change.after, change.cause) for change in changes]
 
 
-async def test_after_a_failover_the_carrier_is_first_and_the_home_gets_it_back_when_good(
+async def test_active_gateway_gets_top_priority_after_failover_and_fails_back_when_healthy(
     service: ControllerService, chassis: Chassis
 ) -> None:
     await declare(service, r1="{failback_delay_s: 1}")
@@ -102,7 +102,7 @@ async def test_after_a_failover_the_carrier_is_first_and_the_home_gets_it_back_w
     ]
 
 
-async def test_a_drained_gateway_is_last_and_stays_so_for_the_next_controller(
+async def test_drained_gateway_has_lowest_priority_also_for_the_next_controller(
     dbs: Databases, service: ControllerService, chassis: Chassis
 ) -> None:
     await declare(service, r1="{failback: manual}", r2="{failback: manual}")
@@ -135,7 +135,9 @@ async def test_a_drained_gateway_is_last_and_stays_so_for_the_next_controller(
     assert (await operations.rebalance()).moves == ()
 
 
-async def test_a_move_makes_a_home_and_the_history_says_so(service: ControllerService, chassis: Chassis) -> None:
+async def test_move_sets_the_preferred_gateway_and_is_recorded_in_the_history(
+    service: ControllerService, chassis: Chassis
+) -> None:
     await declare(service, r1="{failback_delay_s: 1}")
     await chassis.claim(LEG.format("r1"), "g1")
     operations = GatewayOperations(service)
@@ -152,7 +154,7 @@ async def test_a_move_makes_a_home_and_the_history_says_so(service: ControllerSe
     await eventually(lambda: service.store.state.homes == {}, within_s=5)
 
 
-async def test_a_move_to_one_that_is_not_good_just_now_is_made_when_it_is(
+async def test_move_to_an_unhealthy_gateway_happens_once_it_is_healthy(
     service: ControllerService, chassis: Chassis
 ) -> None:
     await declare(service, r1="{failback: manual}")
@@ -172,7 +174,7 @@ async def test_a_move_to_one_that_is_not_good_just_now_is_made_when_it_is(
     await ordered(service, "r1", "g2", "g1")
 
 
-async def test_a_claim_that_did_not_last_is_no_change(service: ControllerService, chassis: Chassis) -> None:
+async def test_transient_claim_is_not_recorded_as_a_change(service: ControllerService, chassis: Chassis) -> None:
     await declare(service, r1="{failback: manual}", r2="{failback: manual}")
     await chassis.claim(LEG.format("r1"), "g1")
     await eventually(lambda: len(history(service)) == 1, within_s=5)
@@ -184,7 +186,7 @@ async def test_a_claim_that_did_not_last_is_no_change(service: ControllerService
     assert [change for change in history(service) if change[0] == "r1"] == [("r1", "", "g1", "placed")]
 
 
-async def test_what_is_not_known_moves_nothing(service: ControllerService, chassis: Chassis) -> None:
+async def test_unknown_gateway_health_causes_no_move(service: ControllerService, chassis: Chassis) -> None:
     await declare(service, r1="{failback_delay_s: 1}")
     await chassis.claim(LEG.format("r1"), "g1")
     await chassis.report("g2", controller="unknown")
@@ -214,7 +216,7 @@ async def say(service: ControllerService, what: str, *requests: tuple[str, int])
 
 
 @pytest.mark.parametrize("turns", [True, False])
-async def test_who_loses_a_router_and_who_sends_to_it_wait_until_each_may_go_on(
+async def test_handover_holds_the_old_gateway_and_the_senders_until_each_step_is_confirmed(
     service: ControllerService, chassis: Chassis, monkeypatch: pytest.MonkeyPatch, turns: bool
 ) -> None:
     monkeypatch.setattr(planned_move, "PAUSE_TIMEOUT_S", 30.0)
@@ -232,7 +234,7 @@ async def test_who_loses_a_router_and_who_sends_to_it_wait_until_each_may_go_on(
     await GatewayOperations(service).move("r1", "g2")
     asked = service.store.state.handovers
     await eventually(lambda: sorted(name for name, _ in asked) == ["g1", "h1"], within_s=15)
-    assert order(service, "r1") == ["g1", "g2"], "NB is changed only when both wait"
+    assert order(service, "r1") == ["g1", "g2"], "NB must change only after both are held"
     gateway, host = sorted(asked)
     await say(service, "held", gateway, host)
     await ordered(service, "r1", "g2", "g1")
@@ -248,11 +250,11 @@ async def test_who_loses_a_router_and_who_sends_to_it_wait_until_each_may_go_on(
         return await number() > 7
 
     await eventually(is_raised, within_s=15)
-    assert set(asked) == {gateway, host}, "it has claimed it, and does not say yet that it forwards"
+    assert set(asked) == {gateway, host}, "g2 has claimed the router but not confirmed its flows"
     await chassis.confirm("g2", await number())
     await eventually(lambda: set(asked) <= {gateway}, within_s=15)
     if turns:
-        assert set(asked) == {gateway}, "the host does not say yet that it sends there"
+        assert set(asked) == {gateway}, "h1 has not confirmed that it sends to g2"
         await chassis.confirm("h1", await number())
     look_closer = Transaction("as its agent")
     look_closer.select("Handover", columns=("gateway", "silence"))
@@ -262,7 +264,7 @@ async def test_who_loses_a_router_and_who_sends_to_it_wait_until_each_may_go_on(
         return [(row["gateway"], row["silence"]) for row in rows] == [("g1", {service.gateways.macs()["r1"]})]
 
     await eventually(is_asked_for_silence, within_s=15)
-    assert set(asked) == {gateway}, "it does not say yet that it is silent"
+    assert set(asked) == {gateway}, "g1 has not confirmed that it stopped announcing"
     await say(service, "silent", gateway)
     await eventually(lambda: not asked, within_s=15)
 
@@ -271,7 +273,7 @@ async def test_who_loses_a_router_and_who_sends_to_it_wait_until_each_may_go_on(
 async def active_routers(
     dbs: Databases, service: ControllerService, monkeypatch: pytest.MonkeyPatch, *, routers: int, at_once: int
 ) -> AsyncIterator[tuple[Chassis, list[str]]]:
-    """Two gateways that carry so many routers, and those of g1, which leave so many at once when it is drained."""
+    """Yield two gateways with this many routers, and the routers on g1. A drain moves `at_once` of them at a time."""
     monkeypatch.setattr(waiting_moves, "BATCH_SIZE", at_once)
     monkeypatch.setattr(planned_move, "PAUSE_TIMEOUT_S", 0.1)
     monkeypatch.setattr(planned_move, "CLAIM_TIMEOUT_S", 60.0)
@@ -290,7 +292,7 @@ async def active_routers(
         yield chassis, [name for name in names if at[name] == "g1"]
 
 
-async def test_many_planned_moves_are_made_a_few_at_a_time(
+async def test_many_planned_moves_are_done_in_groups(
     dbs: Databases, service: ControllerService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with active_routers(dbs, service, monkeypatch, routers=20, at_once=8) as (chassis, leaving):
@@ -305,7 +307,7 @@ async def test_many_planned_moves_are_made_a_few_at_a_time(
         assert groups == [8, 2]
 
 
-async def test_what_is_declared_meanwhile_waits_for_no_other_routers_move(
+async def test_new_declarations_do_not_wait_for_moves_of_other_routers(
     dbs: Databases, service: ControllerService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def moves(name: str) -> None:
@@ -326,15 +328,13 @@ async def test_what_is_declared_meanwhile_waits_for_no_other_routers_move(
         await service.store.apply(documents(ROUTER.format(name=last, gateways="{failback_delay_s: 600}")))
         await chassis.claim(LEG.format(second), "g2")
         await moves(third)
-        assert not is_written(), "the last router is not in NB as it is declared now"
+        assert not is_written(), "NB does not have the last router's new spec yet"
         await chassis.claim(LEG.format(third), "g2")
         await eventually(is_written, within_s=15)
         assert order(service, last)[0] == "g2"
 
 
-async def test_the_history_is_completed_with_what_agents_tell_of_a_change(
-    service: ControllerService, chassis: Chassis
-) -> None:
+async def test_history_includes_the_outage_that_agents_report(service: ControllerService, chassis: Chassis) -> None:
     await declare(service, r1="{failback: manual}")
     mac = service.gateways.macs()["r1"]
     await chassis.claim(LEG.format("r1"), "g1")
@@ -349,11 +349,15 @@ async def test_the_history_is_completed_with_what_agents_tell_of_a_change(
 
     await eventually(lambda: latest()["outside"] == "answered", within_s=15)
     detect_ms = service.gateways.detect_ms
-    told = latest()
-    assert (told["cause"], told["detected_ms"], told["outage_ms"]) == ("failover", detect_ms, detect_ms + 12 + 9)
-    # An agent that has been started again knows nothing of it; the history does.
+    recorded = latest()
+    assert (recorded["cause"], recorded["detected_ms"], recorded["outage_ms"]) == (
+        "failover",
+        detect_ms,
+        detect_ms + 12 + 9,
+    )
+    # A restarted agent has forgotten the change, but the history keeps it.
     await chassis.report("g2", outside={"claims": {}, "released": {}})
     await chassis.claim(LEG.format("r1"), "g1")
     await chassis.report("g1", outside={"claims": {mac: {"taken_ms": claim["taken_ms"], "state": "waiting"}}})
     await eventually(lambda: latest()["outside"] == "waiting", within_s=15)
-    assert told in [change.to_json() for change in service.store.state.gateway_changes.values()]
+    assert recorded in [change.to_json() for change in service.store.state.gateway_changes.values()]

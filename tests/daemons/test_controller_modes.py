@@ -1,4 +1,4 @@
-"""Gateway routers and shared lists by the controller, on real databases whose chassis the test plays."""
+"""Gateway routers and shared gateway lists, on real databases with simulated chassis."""
 
 from __future__ import annotations
 
@@ -67,19 +67,19 @@ async def activate_on_g1(service: ControllerService, chassis: Chassis) -> None:
 
 
 async def lost(chassis: Chassis, *watchers: str) -> None:
-    """Let these see g1 down, and everything else up."""
+    """Make these hosts report g1 as down and all other hosts as up."""
     for name in watchers:
         await chassis.report(name, bfd=sees(g1="down", **{each: "up" for each in ("g2", "h1", "h2") if each != name}))
 
 
-async def test_a_gateway_router_leaves_a_gateway_that_a_majority_sees_dead_and_goes_home(
+async def test_gateway_router_fails_over_when_a_majority_sees_its_gateway_down_and_fails_back(
     service: ControllerService, chassis: Chassis
 ) -> None:
     await activate_on_g1(service, chassis)
     await lost(chassis, "g2")
     await chassis.report("g1", controller="not connected", bfd=sees(g2="up", h1="up", h2="up"))
     await eventually(lambda: "g1" not in service.gateways.observe()[0].healthy_since_s, within_s=5)
-    assert pinned_to(service) == "g1", "one of three says so"
+    assert pinned_to(service) == "g1", "only one of three hosts sees g1 down"
     await lost(chassis, "h1")
     await eventually(lambda: pinned_to(service) == "g2", within_s=5)
     assert order(service, "r1") == ["g2", "g1"]
@@ -87,10 +87,10 @@ async def test_a_gateway_router_leaves_a_gateway_that_a_majority_sees_dead_and_g
     await eventually(lambda: history(service)[-1:] == [("r1", "g1", "g2", "failover")], within_s=5)
 
     def deciders() -> set[object]:
-        told = service.events.named(GATEWAY_CHANGED)
-        return {event.fields["decided_by"] for event in told if event.fields["cause"] == "failover"}
+        changes = service.events.named(GATEWAY_CHANGED)
+        return {event.fields["decided_by"] for event in changes if event.fields["cause"] == "failover"}
 
-    # OVN moves no gateway router.
+    # OVN never moves a gateway router.
     await eventually(lambda: deciders() == {"controller"}, within_s=5)
     for name, peer in (("g1", "g2"), ("g2", "g1")):
         await chassis.report(name, bfd=sees(**{peer: "up"}, h1="up", h2="up"))
@@ -99,7 +99,7 @@ async def test_a_gateway_router_leaves_a_gateway_that_a_majority_sees_dead_and_g
     await eventually(lambda: pinned_to(service) == "g1", within_s=5)
 
 
-async def test_nobody_moves_while_sb_does_not_say_who_is_good(
+async def test_no_failover_without_a_known_healthy_gateway_in_sb(
     dbs: Databases, service: ControllerService, chassis: Chassis
 ) -> None:
     await activate_on_g1(service, chassis)
@@ -112,11 +112,11 @@ async def test_nobody_moves_while_sb_does_not_say_who_is_good(
     await eventually(lambda: set(service.gateways.observe()[0].healthy_since_s) == {"g1"}, within_s=5)
     await lost(chassis, "g2", "h1", "h2")
     await eventually(lambda: service.gateways.observe()[0].dead == {"g1"}, within_s=5)
-    await declare(service, other="{}")  # the controller has looked at everything once more
+    await declare(service, other="{}")  # forces another full placement check
     assert (pinned_to(service), order(service, "r1")) == ("g1", ["g1", "g2"])
 
 
-async def test_shared_routers_follow_one_order(service: ControllerService, chassis: Chassis) -> None:
+async def test_shared_routers_use_the_same_priorities(service: ControllerService, chassis: Chassis) -> None:
     await declare(service, s1="{mode: shared, failback_delay_s: 1}", s2="{mode: shared, failback_delay_s: 1}")
     assert order(service, "s1") == order(service, "s2") == ["g1", "g2"]
     for name in ("s1", "s2"):

@@ -1,4 +1,4 @@
-"""Waiting for chassis, with a real northd: done, lagging or dead, always with an answer in time."""
+"""Waiting for chassis with a real ovn-northd: the result is done, lagging or dead, and always arrives in time."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ NO_CHASSIS = replace(CLUSTER, hosts=CLUSTER.centrals)
 
 @pytest.fixture
 def dbs(tmp_path: Path) -> Iterator[Databases]:
-    # One member each: what is tested here is not RAFT.
+    # One member each, because Raft is not under test here.
     with databases(tmp_path, size=1, only=tuple(Database)) as found:
         nb, sb = (found[database].members[0].remote for database in (Database.NB, Database.SB))
         command = ["ovn-northd", f"--ovnnb-db={nb}", f"--ovnsb-db={sb}", f"--unixctl={tmp_path / 'northd.ctl'}"]
@@ -52,7 +52,7 @@ async def add_chassis(dbs: Databases, name: str) -> str:
 
 
 async def report_node(dbs: Databases, name: str, *, alive: bool) -> None:
-    """Write what that host's agent would."""
+    """Write the host report that an agent would write."""
     async with Client("Ovenbird", dbs.remotes[Database.OVENBIRD]) as client:
         await client.wait_connected(timeout_s=5)
         txn = Transaction("the agent of the test")
@@ -62,7 +62,7 @@ async def report_node(dbs: Databases, name: str, *, alive: bool) -> None:
         await client.transact(txn)
 
 
-async def test_without_chassis_it_is_done_when_sb_has_it(dbs: Databases) -> None:
+async def test_without_chassis_the_wait_ends_when_sb_is_current(dbs: Databases) -> None:
     async with dbs.candidate("c1", NO_CHASSIS) as service:
         await service.store.ready(10)
         outcome = await service.store.apply(documents(network("blue", "10.0.0.0/24")))
@@ -90,7 +90,7 @@ async def test_a_lagging_chassis_is_named_and_then_done(dbs: Databases) -> None:
         assert done.to_json()["chassis"][0]["state"] == "done"
 
 
-async def test_a_dead_chassis_does_not_hold_up_the_answer(dbs: Databases) -> None:
+async def test_dead_chassis_does_not_delay_the_result(dbs: Databases) -> None:
     async with dbs.candidate("c1", ONE_CHASSIS) as service:
         await service.store.ready(10)
         await add_chassis(dbs, "h1")
@@ -103,7 +103,7 @@ async def test_a_dead_chassis_does_not_hold_up_the_answer(dbs: Databases) -> Non
         assert "ovn-controller does not run" in report.chassis[0].detail
 
 
-async def test_who_wait_together_share_a_raise(dbs: Databases) -> None:
+async def test_concurrent_waiters_share_an_nb_cfg_increment(dbs: Databases) -> None:
     async with dbs.candidate("c1", NO_CHASSIS) as service:
         await service.store.ready(10)
         await service.store.apply(documents(network("blue", "10.0.0.0/24")))
@@ -113,13 +113,13 @@ async def test_who_wait_together_share_a_raise(dbs: Databases) -> None:
         assert max(report.nb_cfg for report in reports) <= first.nb_cfg + 2
 
 
-async def test_a_revision_that_nobody_realises_is_explained(dbs: Databases) -> None:
+async def test_unknown_revision_is_explained(dbs: Databases) -> None:
     async with dbs.candidate("c1", NO_CHASSIS) as service:
         await service.store.ready(10)
         report = await service.realisation.wait(99, 1)
         assert report.state is Realised.LAGGING
         assert "not yet 99" in report.detail
-        assert "only 0 is declared" in report.detail
+        assert "the latest revision is 0" in report.detail
         dbs[Database.OVENBIRD].stop()
         await eventually(lambda: not service.store.synced, within_s=5)
         with pytest.raises(Unavailable):

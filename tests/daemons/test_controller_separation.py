@@ -1,4 +1,4 @@
-"""Gateways that must not be in one group, by the controller, on real databases whose chassis the test plays."""
+"""The controller separates partitioned gateways, on real databases with simulated chassis."""
 
 from __future__ import annotations
 
@@ -35,17 +35,17 @@ async def chassis(dbs: Databases) -> AsyncIterator[Chassis]:
 
 
 async def sees(chassis: Chassis, name: str, **states: bool) -> None:
-    """Let a host's agent tell its BFD sessions."""
+    """Report a host's BFD sessions as its agent would."""
     await chassis.report(name, bfd=[{"chassis": peer, "state": "up" if up else "down"} for peer, up in states.items()])
 
 
 def members(service: ControllerService, key: Key) -> list[str]:
-    """The gateways of an object's group in NB, most wanted first."""
+    """Return the gateways in an object's HA chassis group, highest priority first."""
     rows = [row for row in service.nb.index.rows_of(key) if row.table == "HA_Chassis"]
     return [row.columns["chassis_name"] for row in sorted(rows, key=lambda row: -row.columns["priority"])]
 
 
-async def test_a_parted_pair_is_parted_for_the_next_controller_too(dbs: Databases, chassis: Chassis) -> None:
+async def test_partitioned_gateways_stay_separated_under_the_next_controller(dbs: Databases, chassis: Chassis) -> None:
     async with dbs.candidate("c1") as service:
         await service.store.ready(10)
         await sees(chassis, "h1", g1=True, g2=True)
@@ -57,19 +57,19 @@ async def test_a_parted_pair_is_parted_for_the_next_controller_too(dbs: Database
         assert members(service, NETWORK) == []
         await sees(chassis, "g1", h1=True, g2=False)
         await sees(chassis, "g2", h1=True, g1=False)
-        # They claim it in turn: it is no failover.
+        # They claim the router alternately, which is not a failover.
         await chassis.claim(LEG.format("r1"), "g2")
         await chassis.claim(LEG.format("r1"), "g1")
         await eventually(lambda: members(service, ROUTER) == ["g1", VACANT], within_s=10)
-        assert members(service, NETWORK) == ["g1", "g2"], "BFD goes on among them"
-        # Now the other one's session with the compute host is gone, too: it is in no group with it.
+        assert members(service, NETWORK) == ["g1", "g2"], "BFD keeps running between them"
+        # The BFD session between g2 and the compute host ends too, because they no longer share a group.
         await sees(chassis, "g2", g1=False)
     async with dbs.candidate("c2") as service:
         await service.store.ready(10)
         await eventually(lambda: service.leadership.is_leader and service.reconciler.first_gateway("r1"), within_s=20)
-        assert not (await service.reconciler.audit()).steps, "the next controller would have it as it is"
+        assert not (await service.reconciler.audit()).steps, "the next controller must not change anything"
         assert members(service, ROUTER) == ["g1", VACANT]
-        # The one that was kept dies: whoever saw it says so.
+        # The remaining gateway dies, and its BFD peer reports it.
         await sees(chassis, "h1", g1=False)
         await eventually(lambda: members(service, ROUTER) == ["g1", "g2"], within_s=5)
         assert members(service, NETWORK) == []

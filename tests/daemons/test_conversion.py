@@ -1,4 +1,4 @@
-"""The databases of one host become active-backup ones and a RAFT cluster again, with equal content each time."""
+"""One host's databases are converted to active-backup and back to Raft without changing their content."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ pytestmark = pytest.mark.daemons
 
 
 def rows(layout: Layout) -> dict[str, dict[str, object]]:
-    """Return all switches of this host's file of NB by their ids."""
+    """Return all switches in this host's NB file by UUID."""
     query = ["OVN_Northbound", {"op": "select", "table": "Logical_Switch", "where": []}]
     file, alone = layout.database_file(Database.NB), layout.root / "alone.db"
     alone.unlink(missing_ok=True)
@@ -41,7 +41,7 @@ async def clustered(layout: Layout) -> list[bool | None]:
 
 
 async def serve(cluster: Cluster, layout: Layout) -> None:
-    """Have all members of a new cluster run."""
+    """Start all members of a new cluster."""
     layout.bootstrap_flag.parent.mkdir(parents=True, exist_ok=True)
     layout.bootstrap_flag.touch()
     members = [Member(cluster, cluster.hosts[0], database, layout) for database in Database]
@@ -52,14 +52,14 @@ async def serve(cluster: Cluster, layout: Layout) -> None:
         each.cancel()
 
 
-async def test_content_is_the_same_after_each_change(tmp_path: Path) -> None:
+async def test_content_is_unchanged_by_each_conversion(tmp_path: Path) -> None:
     raft, layout = cluster_of(1), Layout(tmp_path)
     host = raft.hosts[0]
-    backups = replace(raft, databases="active-backup", address="127.0.0.100")
-    let_go = []
+    active_backup = replace(raft, databases="active-backup", address="127.0.0.100")
+    released = []
 
     async def leave() -> None:
-        let_go.append(1)
+        released.append(1)
 
     try:
         await serve(raft, layout)
@@ -67,15 +67,19 @@ async def test_content_is_the_same_after_each_change(tmp_path: Path) -> None:
         words = ["ovsdb-client", "transact", f"unix:{layout.database_run(Database.NB)}.sock"]
         subprocess.run([*words, json.dumps(["OVN_Northbound", *change])], check=True, timeout=20, capture_output=True)
         before = rows(layout)
-        assert (len(before), needs_conversion(raft, layout), needs_conversion(backups, layout)) == (9, False, True)
+        assert (len(before), needs_conversion(raft, layout), needs_conversion(active_backup, layout)) == (
+            9,
+            False,
+            True,
+        )
 
-        await convert(backups, host, layout, leave)
+        await convert(active_backup, host, layout, leave)
         assert rows(layout) == before
         assert layout.term_file.read_text() == f"1 {host.name} {host.name}\n"
-        assert (let_go, needs_conversion(backups, layout)) == ([], False)
+        assert (released, needs_conversion(active_backup, layout)) == ([], False)
 
         await convert(raft, host, layout, leave)
-        assert (rows(layout), let_go, layout.term_file.exists()) == (before, [1], False)
+        assert (rows(layout), released, layout.term_file.exists()) == (before, [1], False)
         assert await clustered(layout) == [True] * 3
         assert len(list(layout.database_file(Database.NB).parent.glob("ovnnb_db.db.*-2*"))) == 2
     finally:
@@ -83,7 +87,7 @@ async def test_content_is_the_same_after_each_change(tmp_path: Path) -> None:
             await daemon.kill(server_spec(raft, host, database, layout))
 
 
-async def test_a_database_with_members_elsewhere_stays_as_it_is(tmp_path: Path) -> None:
+async def test_database_with_other_members_is_not_converted(tmp_path: Path) -> None:
     raft = cluster_of(2)
     layouts = {host.name: Layout(tmp_path / host.name) for host in raft.hosts}
     layouts["c1"].bootstrap_flag.parent.mkdir(parents=True)
@@ -93,9 +97,9 @@ async def test_a_database_with_members_elsewhere_stays_as_it_is(tmp_path: Path) 
     try:
         for member in members:
             await asyncio.wait_for(member.ready.wait(), 60)
-        backups = replace(raft, databases="active-backup", address="127.8.0.100", hosts=raft.hosts[:1])
-        with pytest.raises(Refused, match="has members elsewhere"):
-            await convert(backups, raft.hosts[0], layouts["c1"])
+        active_backup = replace(raft, databases="active-backup", address="127.8.0.100", hosts=raft.hosts[:1])
+        with pytest.raises(Refused, match="still has other members"):
+            await convert(active_backup, raft.hosts[0], layouts["c1"])
         assert await clustered(layouts["c1"]) == [True] * 3
     finally:
         for each in running:

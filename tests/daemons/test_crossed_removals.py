@@ -35,7 +35,7 @@ async def stores() -> AsyncIterator[dict[str, Store]]:
         yield found
 
 
-async def test_only_one_of_two_crossed_removals_begins(stores: dict[str, Store]) -> None:
+async def test_only_one_of_two_mutual_removals_starts(stores: dict[str, Store]) -> None:
     events = len(stores["c1"].state.events)
     async with AsyncExitStack() as stack:
         crossed = (removing(stores[by], target, by) for target, by in (("c2", "c3"), ("c3", "c2")))
@@ -50,6 +50,6 @@ async def test_only_one_of_two_crossed_removals_begins(stores: dict[str, Store])
     assert len(stores["c1"].state.events) == events
 
 
-async def test_removals_that_do_not_cross_run_together(stores: dict[str, Store]) -> None:
+async def test_independent_removals_run_concurrently(stores: dict[str, Store]) -> None:
     async with removing(stores["c1"], "c2", "c1"), removing(stores["c1"], "c3", "c1"):
         pass

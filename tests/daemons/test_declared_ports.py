@@ -1,4 +1,4 @@
-"""What a host's agent reads of its ports from the Ovenbird database, odd rows among them."""
+"""How an agent reads its ports from the Ovenbird database, including malformed rows."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ async def store(tmp_path: Path) -> AsyncIterator[Store]:
             yield store
 
 
-async def test_an_odd_row_is_an_error_of_its_port_alone(store: Store) -> None:
-    """Text of a row is never more than data: a line break in an address must not begin a line of a command."""
+async def test_malformed_row_affects_only_its_port(store: Store) -> None:
+    """Row content is only ever data: a newline in an address must not start a new line of a command."""
     assigned = {"address": "10.0.0.2", "mac": "0a:00:00:00:00:02"}
     odd = {
         "vm1": json.dumps({**assigned, "mac": "0a:00:00:00:00:02\n"}),
@@ -46,14 +46,14 @@ async def test_an_odd_row_is_an_error_of_its_port_alone(store: Store) -> None:
     await store.client.transact(txn, timeout_s=10)
     found = await read_ports(store.client, {"vm1", "vm2", "vm3", "nobody"}, 1500)
     assert found["vm3"] == declared_settings("vm3", store.inventory, 1500)
-    said = {name: str(error) for name, error in found.items() if isinstance(error, OvenbirdError)}
-    assert sorted(said) == ["nobody", "vm1", "vm2"]
-    assert "is not a MAC address" in said["vm1"]
-    assert "is not an IPv4 address" in said["vm2"]
-    assert "is not declared" in said["nobody"]
+    errors = {name: str(error) for name, error in found.items() if isinstance(error, OvenbirdError)}
+    assert sorted(errors) == ["nobody", "vm1", "vm2"]
+    assert "is not a MAC address" in errors["vm1"]
+    assert "is not an IPv4 address" in errors["vm2"]
+    assert "is not declared" in errors["nobody"]
 
 
-async def test_ports_are_read_again_only_when_something_was_declared(store: Store) -> None:
+async def test_ports_are_reread_only_after_the_desired_state_changes(store: Store) -> None:
     ports = DeclaredPorts(store.client, lambda: {"vm1", "vm2"}, 1500)
     before = await ports.settings("vm1")
     await store.apply(documents("{kind: Network, name: blue, spec: {cidr: 10.0.0.0/24, mtu: 1300}}"))

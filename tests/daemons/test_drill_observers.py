@@ -1,4 +1,4 @@
-"""Observers of a drill tell what they see of a database: its rows, that nobody serves it, or that they do not know."""
+"""A drill's observers report each database member as seen, off or unknown."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def sights(events: list[Event]) -> dict[str, str]:
     return {event.subject: event.data["sight"] for event in events if event.kind == MEMBER_WATCHED}
 
 
-async def test_a_member_that_is_gone_is_off_and_one_that_hangs_is_unknown(dbs: Databases) -> None:
+async def test_killed_member_is_off_and_hung_member_is_unknown(dbs: Databases) -> None:
     async with watched(dbs) as events:
         await eventually(lambda: sights(events) == dict.fromkeys(("nb@c1", "nb@c2", "nb@c3"), "seen"), within_s=15)
         _, second, third = dbs[Database.NB].members

@@ -1,4 +1,4 @@
-"""What a drill's observers see of real RAFT databases, and that they catch a controller which does not fence."""
+"""A drill's observers on real Raft databases, and their detection of an unfenced controller."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def dbs(tmp_path: Path) -> Iterator[Databases]:
 
 @contextlib.asynccontextmanager
 async def watched(dbs: Databases) -> AsyncIterator[list[Event]]:
-    """The events of all members of these databases, as they come."""
+    """Collect the events of all members of these databases as they occur."""
     places = [
         MemberEndpoint(
             database=database,
@@ -57,8 +57,8 @@ def violations(events: list[Event], name: str) -> list[str]:
 
 
 @pytest.mark.parametrize("fenced", ["fenced", "unfenced"])
-async def test_a_controller_that_does_not_fence_is_caught(dbs: Databases, fenced: str) -> None:
-    """The planted bug: a leader that slept through its succession and writes on, with and without the fence."""
+async def test_unfenced_controller_is_detected(dbs: Databases, fenced: str) -> None:
+    """The planted bug is a leader that was suspended, got replaced, and keeps writing, with or without fencing."""
     async with watched(dbs) as events, scribbler(dbs, "stubborn", fenced) as old:
         await wait_for_line(old, "wrote")
         old.send_signal(signal.SIGSTOP)
@@ -76,13 +76,13 @@ async def test_a_controller_that_does_not_fence_is_caught(dbs: Databases, fenced
                 )
                 assert violations(events, "one-controller") == []
                 holders = [event.data["holder"] for event in events if event.kind == EPOCH_CHANGED]
-                assert holders == ["old", "new", "new"], "each state of the row once, though three members told it"
+                assert holders == ["old", "new", "new"], "each state appears once, although three members report it"
             else:
                 found = await eventually(lambda: violations(events, "one-controller"), within_s=20)
                 assert "old wrote to NB under epoch 1 after epoch 2 had begun" in found
 
 
-async def test_a_leader_that_hangs_is_unknown_and_its_successor_has_a_term_of_its_own(dbs: Databases) -> None:
+async def test_hung_leader_is_unknown_and_its_successor_has_a_new_term(dbs: Databases) -> None:
     def leaders() -> dict[int, str]:
         return {
             event.data["term"]: event.data["node"]

@@ -1,6 +1,6 @@
-"""Election timers of real members: longer before a great change reaches them, and short again some time after it.
+"""Election timers of real members increase before a large change arrives, and decrease some time after it.
 
-Clients may be silent for longer, too.
+The inactivity timeout of clients increases with them.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from ovenbird.ovsdb import Client, Transaction
 
 pytestmark = pytest.mark.daemons
 BYTES = 1_500_000
-"""What 10,000 ports add to a log upstream."""
+"""The growth of an upstream log caused by 10,000 ports."""
 
 
 @pytest.fixture
@@ -31,7 +31,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
     made.power_cut()
 
 
-async def test_a_timer_is_long_before_much_comes_and_short_again_after_it(
+async def test_timer_increases_before_a_large_change_and_decreases_afterwards(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     site.start()
@@ -56,7 +56,7 @@ async def test_a_timer_is_long_before_much_comes_and_short_again_after_it(
 
     await eventually(lambda: silences() == [16_000, 16_000], within_s=20)
 
-    # Another agent's memory of it, which has passed.
+    # A new ElectionTimer has no samples, which simulates their expiry.
     site.stop_agent("c1")
     monkeypatch.setattr(election_timer, "QUERY_INTERVAL_S", 0.1)
     member = Member(site.cluster, site.cluster.hosts[0], Database.SB, layout)

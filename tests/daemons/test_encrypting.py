@@ -1,4 +1,4 @@
-"""The only central host encrypts its databases, which keep what they hold; nobody else gets its keys meanwhile."""
+"""A single central host enables TLS without losing data, and then refuses unauthenticated certificate requests."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ try:
 except Exception as error:
     print(error.code)
 """
-"""What a host of the cluster does, from another address."""
+"""Requests a certificate as a cluster host would, but from another address."""
 
 
-async def test_the_only_central_host_is_encrypted_with_all_that_it_holds(tmp_path: Path) -> None:
+async def test_single_central_host_enables_tls_and_keeps_its_data(tmp_path: Path) -> None:
     site = Site(tmp_path, cluster_of(1))
     layout = site.layout("c1")
 
@@ -52,12 +52,12 @@ async def test_the_only_central_host_is_encrypted_with_all_that_it_holds(tmp_pat
         assert status is not None
         assert [one.address for one in status.members] == ["ssl:127.8.0.1:6643"]
 
-        # A host without a certificate proves itself by its address only while that goes on.
+        # A host without a certificate is authenticated by its address only while TLS is being enabled.
         words = site.enter(sys.executable, "-c", FOLLOW, "c1", str(layout.keys / "ca.pem"))
-        said = subprocess.run(words, capture_output=True, text=True, check=True, timeout=20).stdout
-        assert said.strip() == "no_certificate"
+        output = subprocess.run(words, capture_output=True, text=True, check=True, timeout=20).stdout
+        assert output.strip() == "no_certificate"
 
-        # A cluster file that comes back leads nobody back to plain TCP.
+        # Restoring the cluster file does not bring back plain TCP.
         layout.cluster_file.write_text(render_cluster(site.cluster))
         site.stop_agent("c1")
         site.start()

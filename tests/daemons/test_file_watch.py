@@ -1,4 +1,4 @@
-"""What becomes of a database file that is deleted under its server, or that no server can read any more."""
+"""Handling of a database file that is deleted while its server runs, or that is corrupt."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def reports(**leaders: bool) -> Reports:
 
 @pytest.fixture
 async def kept(tmp_path: Path) -> AsyncIterator[DaemonSupervisor]:
-    """The only member of a cluster, and what keeps its server."""
+    """The supervisor of a single-member cluster's server."""
     file = tmp_path / "nb.db"
     await run("ovsdb-tool", "create-cluster", str(file), str(SCHEMAS[Database.NB]), "tcp:127.9.9.1:26643")
     spec = DaemonSpec(
@@ -53,9 +53,7 @@ async def kept(tmp_path: Path) -> AsyncIterator[DaemonSupervisor]:
         await daemon.stop(spec)
 
 
-async def test_a_deleted_file_is_written_anew_with_all_that_its_server_has(
-    kept: DaemonSupervisor, tmp_path: Path
-) -> None:
+async def test_deleted_file_is_rewritten_with_all_data(kept: DaemonSupervisor, tmp_path: Path) -> None:
     file = tmp_path / "nb.db"
     sid = await run("ovsdb-tool", "db-sid", str(file))
     watching = asyncio.create_task(FileWatch(HOST, Database.NB, file, kept, lambda: reports(c1=True)).run())
@@ -70,7 +68,7 @@ async def test_a_deleted_file_is_written_anew_with_all_that_its_server_has(
     assert await run("ovsdb-tool", "db-sid", str(file)) == sid
 
 
-async def test_a_damaged_file_is_given_up_only_while_another_host_leads(
+async def test_damaged_file_is_abandoned_only_if_another_host_is_the_leader(
     kept: DaemonSupervisor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(file_watch, "FRESH_S", 3.0)
@@ -82,9 +80,9 @@ async def test_a_damaged_file_is_given_up_only_while_another_host_leads(
     file.write_bytes(whole)
     await daemon.kill(kept.spec)
     await eventually(lambda: "SHA-# hash" in kept.failure, within_s=10)
-    damaged = file.read_bytes()  # the server may have added something before it ended
+    damaged = file.read_bytes()  # the server may have appended to it before it exited
     done, _ = await asyncio.wait([watching], timeout=6)
-    assert not done, "nobody else has what this member had"
+    assert not done, "no other member has this data"
     leaders["c2"] = True
     with pytest.raises(Damaged):
         await asyncio.wait_for(watching, 20)

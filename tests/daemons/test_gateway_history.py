@@ -1,4 +1,4 @@
-"""What the history of gateways knows of a change stays, whatever becomes of the router and its gateways afterwards."""
+"""The gateway history keeps the details of a change, whatever happens to the router and its gateways later."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ __all__ = ["chassis", "dbs", "service"]
 pytestmark = pytest.mark.daemons
 
 
-async def test_when_the_outside_answered_stays_known_after_the_router_has_moved_on(
+async def test_upstream_response_time_is_kept_after_the_router_moves_again(
     service: ControllerService,
     chassis: Chassis,
 ) -> None:

@@ -1,4 +1,4 @@
-"""The agent sets `iface-id` in a real Open vSwitch database that other managers of OVN write to as well."""
+"""The agent sets `iface-id` in a real Open vSwitch database that other OVN managers also write to."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class Host:
         await eventually(is_so, within_s=WITHIN_S)
 
     async def caught_up(self) -> None:
-        """Return when the agent has seen all that was plugged in before."""
+        """Wait until the agent has processed all interfaces plugged in so far."""
         for name in ("first", "second"):
             await self.plug(name)
             await self.has(name, {"iface-id": name})
@@ -86,10 +86,8 @@ async def host(tmp_path: Path) -> AsyncIterator[Host]:
         await asyncio.gather(guests, return_exceptions=True)
 
 
-async def test_what_another_manager_writes_between_the_agents_read_and_write_stays(
-    host: Host, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Incus adds a port first and names it next. Here its second write always comes just before the agent's."""
+async def test_concurrent_write_by_another_manager_is_kept(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Incus adds a port and then names it. Here its second write always comes just before the agent's."""
     transact = Client.transact
     theirs = {"web1": "external_ids:iface-id=theirs", "web2": "external_ids:note=theirs"}
 

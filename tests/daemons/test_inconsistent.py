@@ -1,4 +1,4 @@
-"""Members that cannot apply a change of their log: their servers skip it, refuse writes, and call themselves well."""
+"""Inconsistent members: a server that cannot apply a log entry skips it, rejects writes, and reports itself healthy."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ async def site(tmp_path: Path) -> AsyncIterator[Site]:
 
 
 async def corrupt_log(site: Site, database: Database, table: str, *hosts: str, is_last: bool = False) -> None:
-    """Have the change that made `skipped` delete a row that is not there, too, with checksums that are right."""
+    """Make the log entry that created `skipped` also delete a nonexistent row, with valid checksums."""
     files = [site.layout(host).database_file(database) for host in hosts]
     await eventually(lambda: all(b'"skipped"' in file.read_bytes() for file in files), within_s=WITHIN_S)
     for host, file in zip(hosts, files, strict=True):
@@ -48,7 +48,7 @@ async def corrupt_log(site: Site, database: Database, table: str, *hosts: str, i
         records[place]["data"][1][table][NO_ROW] = None
         records = records[: place + 1] if is_last else records
         lines = [f"{json.dumps(one)}\n" for one in records]
-        file.unlink()  # its server may still be dying
+        file.unlink()  # its server may still be exiting
         file.write_text(
             "".join(f"OVSDB CLUSTER {len(line)} {hashlib.sha1(line.encode()).hexdigest()}\n{line}" for line in lines)
         )
@@ -60,7 +60,7 @@ async def control(site: Site, host: str, *words: str) -> str:
 
 
 async def wait_for_status(site: Site, text: str, on: str = "c1") -> str:
-    """Return what `ovenbird status` says, once it says that."""
+    """Wait until the output of `ovenbird status` contains the text, and return the output."""
 
     def says() -> str:
         out = ask(site, "status", on=on).out
@@ -80,12 +80,12 @@ async def declare(site: Site, name: str, number: int) -> None:
     await eventually(lambda: ask(site, "apply", "-f", "-", given=text).status == 0, within_s=WITHIN_S, every_s=0.5)
 
 
-async def test_one_is_named_and_replaced_though_its_server_forgets_it(site: Site) -> None:
+async def test_inconsistent_member_is_reported_and_replaced_even_after_compaction(site: Site) -> None:
     await add_switch(site, "skipped")
     await corrupt_log(site, Database.NB, "Logical_Switch", "c3")
     assert "replaced by itself" in await wait_for_status(site, "nb on c3 lacks a change")
     assert await switches(site, "c3") == []
-    with pytest.raises(Refused, match="lacks a change"):
+    with pytest.raises(Refused, match="is inconsistent"):
         await Backups("site", "c3", site.layout("c3")).make()
     await control(site, "c3", "ovsdb-server/compact", Database.NB.value)
     end(site, "c3")
@@ -100,7 +100,7 @@ async def test_one_is_named_and_replaced_though_its_server_forgets_it(site: Site
     assert archived(site, Database.NB) == {"c3"}
 
 
-async def test_one_that_comes_to_lead_hands_that_on(site: Site) -> None:
+async def test_inconsistent_leader_transfers_leadership(site: Site) -> None:
     await add_switch(site, "skipped")
     await add_switch(site, "later")
     bad = max(await trading_pair(site, Database.NB))
@@ -122,7 +122,7 @@ async def test_one_that_comes_to_lead_hands_that_on(site: Site) -> None:
     await add_switch(site, "taken")
 
 
-async def test_all_wait_for_a_person_who_goes_on_without_the_change(site: Site) -> None:
+async def test_all_members_inconsistent_requires_recovery_by_an_operator(site: Site) -> None:
     await add_switch(site, "skipped")
     await add_switch(site, "kept")
     began_s = time.monotonic()
@@ -138,10 +138,10 @@ async def test_all_wait_for_a_person_who_goes_on_without_the_change(site: Site) 
     assert sorted(await switches(site, "c2")) == ["kept", "new"]
     assert archived(site, Database.NB) == set(HOSTS)
     epoch = ask(site, "status", "-o", "json").json["controller"]["epoch"]
-    assert epoch < len(HOSTS) * (time.monotonic() - began_s), "controllers that were refused tried without a pause"
+    assert epoch < len(HOSTS) * (time.monotonic() - began_s), "rejected controllers retried without a delay"
 
 
-async def test_the_only_consistent_copy_of_what_is_declared_becomes_the_cluster(site: Site) -> None:
+async def test_only_consistent_copy_of_the_desired_state_becomes_the_new_cluster(site: Site) -> None:
     await declare(site, "skipped", 1)
     await corrupt_log(site, Database.OVENBIRD, "Object", "c2", "c3")
     await wait_for_status(site, "lacks a change", on="c3")
@@ -155,7 +155,7 @@ async def test_the_only_consistent_copy_of_what_is_declared_becomes_the_cluster(
         await eventually(lambda: ask(site, "get", "network", name, on="c3").status == 0, within_s=WITHIN_S)  # noqa: B023
 
 
-async def test_nobody_can_tell_of_it_where_all_have_skipped_the_last_declaration(site: Site) -> None:
+async def test_recovery_works_without_host_reports_when_all_members_skipped_the_last_change(site: Site) -> None:
     await declare(site, "kept", 1)
     await declare(site, "skipped", 2)
     await corrupt_log(site, Database.OVENBIRD, "Object", *HOSTS, is_last=True)

@@ -1,4 +1,4 @@
-"""The small database that says where a server listens is there at any moment: systemd may start the server at any."""
+"""The listener database must exist at all times, because systemd may start the server at any moment."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.daemons
 TARGETS = f'["{NAME}", {{"op": "select", "table": "Remote", "where": [], "columns": ["target"]}}]'
 
 
-async def test_the_database_is_there_while_it_is_made_anew(tmp_path: Path) -> None:
+async def test_listener_database_is_replaced_atomically(tmp_path: Path) -> None:
     stem = tmp_path / "db"
     files = {"pidfile": tmp_path / "pid", "control": str(tmp_path / "ctl"), "log": tmp_path / "log"}
     spec = DaemonSpec(name="db", argv=("ovsdb-server",), **files)

@@ -1,6 +1,6 @@
-"""Databases of central hosts are led elsewhere and restarted on purpose, and no write is lost meanwhile.
+"""Leadership transfers and restarts of the databases lose no writes.
 
-`pytest -rP` shows the longest times without an acknowledged write: on a busy machine they say nothing.
+`pytest -rP` shows the longest gaps between acknowledged writes. On a busy machine they are meaningless.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ NOTES = {
     Database.SB: ("SB_Global", "external_ids"),
     Database.OVENBIRD: ("Cluster", "marks"),
 }
-"""Where anybody may leave a note."""
+"""A map column in each database that the test can write to."""
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
 
 @dataclass(frozen=True)
 class Centrals:
-    """The site as the drills' writer takes it."""
+    """Adapts the site to the interface that the drills' writer expects."""
 
     site: Site
 
@@ -56,12 +56,12 @@ class Centrals:
 
 
 def longest_ms(acknowledged_ns: list[int]) -> float:
-    """Return the longest time without an acknowledged write."""
+    """Return the longest gap between acknowledged writes."""
     return max(after - before for before, after in pairwise(sorted(acknowledged_ns))) / 1e6
 
 
 async def write_raw(site: Site, database: Database, times: list[int]) -> None:
-    """Write to whoever leads, every 10 ms, trying again as often."""
+    """Write to the leader every 10 ms, and reconnect at the same interval."""
     remotes = [f"unix:{site.layout(name).database_run(database)}.sock" for name in NAMES]
     patience = Backoff(first_ms=10, cap_ms=10)
     table, column = NOTES[database]
@@ -78,17 +78,17 @@ async def write_raw(site: Site, database: Database, times: list[int]) -> None:
 
 @dataclass
 class Written:
-    """What was written while something happened."""
+    """The writes made during an operation."""
 
     times: dict[str, list[int]] = field(default_factory=lambda: {database.short: [] for database in Database})
-    """When writes were acknowledged: those of raw clients by database, and those through the APIs."""
+    """Acknowledgment times: of direct clients by database, and of writes through the APIs."""
     acknowledged: set[str] = field(default_factory=set)
-    """Objects that the APIs have taken."""
+    """Objects that the APIs accepted."""
 
 
 @asynccontextmanager
 async def written(site: Site) -> AsyncIterator[Written]:
-    """Write through the APIs, and by raw clients beside them."""
+    """Write continuously through the APIs and directly to the databases."""
     found, writer = Written(), Writer(Centrals(site), per_s=30)
     tasks = [asyncio.create_task(write_raw(site, database, found.times[database.short])) for database in Database]
     writer.start()
@@ -118,7 +118,7 @@ async def leaders(site: Site) -> dict[str, str]:
     return found
 
 
-async def test_leaders_move_and_every_host_restarts_while_writes_go_on(site: Site) -> None:
+async def test_leadership_transfers_and_restarts_lose_no_writes(site: Site) -> None:
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     declared = f"{{kind: Network, name: {NETWORK}, spec: {{cidr: {CIDR}}}}}"
@@ -134,7 +134,9 @@ async def test_leaders_move_and_every_host_restarts_while_writes_go_on(site: Sit
         for name in NAMES:
             done = await ask(site, "c2", "host", "restart", name, "-o", "json")
             assert done.status == 0, done
-            assert [step["leader"] != name for step in done.json["steps"]] == [True] * 3, "others lead before"
+            assert [step["leader"] != name for step in done.json["steps"]] == [True] * 3, (
+                "leadership must be transferred first"
+            )
             assert all(step["arithmetic"].endswith(f"without {name} 2 of 3") for step in done.json["steps"])
     for name in NAMES:
         await eventually(lambda: not set(pids[name].values()) & set(site.pids(name).values()), within_s=10)  # noqa: B023
@@ -144,9 +146,9 @@ async def test_leaders_move_and_every_host_restarts_while_writes_go_on(site: Sit
 
 
 def all_agents_report(site: Site) -> bool:
-    """Whether c2's API is there, and has heard all hosts' agents."""
-    told = ovenbird("status", "-o", "json", server=site.layout("c2").api_socket).json
-    return len(told.get("northd", {"standbys": ()})["standbys"]) == len(NAMES) - 1
+    """Whether c2's API is up and has reports from all agents."""
+    status = ovenbird("status", "-o", "json", server=site.layout("c2").api_socket).json
+    return len(status.get("northd", {"standbys": ()})["standbys"]) == len(NAMES) - 1
 
 
 def ovenbird_apply(site: Site, declared: str) -> bool:

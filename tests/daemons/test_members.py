@@ -1,4 +1,4 @@
-"""Who is on the databases' lists of members after hosts lost their files: only those that live or can come back."""
+"""Raft membership after hosts lose their files: only members that are up or can return stay listed."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
 
 @pytest.fixture
 def sites() -> Iterator[list[Site]]:
-    """Sites of a test's own making; all of them are ended."""
+    """Collects the sites that a test creates, and stops them all."""
     made: list[Site] = []
     yield made
     for each in made:
@@ -44,21 +44,21 @@ def four(tmp_path: Path) -> Iterator[Site]:
 
 
 def end(site: Site, name: str) -> None:
-    """End a host's agent and all its daemons."""
+    """Stop a host's agent and kill all its daemons."""
     site.stop_agent(name)
-    # A pid file may be that of a daemon which was not started again yet.
+    # A PID file may belong to a daemon that has not been restarted yet.
     subprocess.run(site.enter("kill", "-9", *map(str, site.pids(name).values())), check=False, timeout=5)
 
 
 def kick(site: Site, name: str, database: Database, sid: str) -> None:
-    """Have a member removed, as `ovenbird host remove` does."""
+    """Remove a member, as `ovenbird host remove` does."""
     control = f"{site.layout(name).database_run(database)}.ctl"
     words = ["ovs-appctl", "-T", "5", "-t", control, "cluster/kick", database.value, sid]
     subprocess.run(site.enter(*words), check=True, timeout=10, capture_output=True)
 
 
 def lose_disk(site: Site, name: str) -> None:
-    """End a host's daemons and take its database files away, as a replaced disk does."""
+    """Kill a host's daemons and delete its database files, as a disk replacement does."""
     end(site, name)
     for database in Database:
         site.layout(name).database_file(database).unlink()
@@ -72,9 +72,11 @@ async def test_a_host_that_lost_its_files_leaves_no_dead_member_behind(site: Sit
     site.start("c2")
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     waited = [event for event in site.events("c2", "database.waiting") if "former member" in event["reason"]]
-    assert {event["database"] for event in waited} == {database.value for database in Database}, "it goes first"
+    assert {event["database"] for event in waited} == {database.value for database in Database}, (
+        "the old member is removed first"
+    )
 
-    # Another host's files are deleted under its living agent. With a dead member left, this would cost the quorum.
+    # Delete another host's files while its agent runs. If a dead member had been left, this would lose quorum.
     for database in Database:
         site.layout("c1").database_file(database).unlink()
     for path in site.pids("c1"):
@@ -87,13 +89,13 @@ async def test_a_host_that_lost_its_files_leaves_no_dead_member_behind(site: Sit
         events = [event for name in ("c1", "c2", "c3") for event in site.events(name, "database.member_removed")]
         return sorted((event["database"], event["host"]) for event in events)
 
-    # A host may join beside its former member while nobody can tell of it; that one goes then.
+    # Without host reports, a host may join while its former member is still listed. That member is removed afterwards.
     each_once = sorted((database.value, name) for database in Database for name in ("c1", "c2"))
     await eventually(lambda: removed() == each_once, within_s=WHOLE_WITHIN_S)
 
 
-async def test_a_long_election_timer_keeps_no_host_from_joining_anew(tmp_path: Path, sites: list[Site]) -> None:
-    site = Site(tmp_path, replace(cluster_of(3), election_timer_ms=64_000))  # as of a great database
+async def test_long_election_timer_does_not_prevent_rejoining(tmp_path: Path, sites: list[Site]) -> None:
+    site = Site(tmp_path, replace(cluster_of(3), election_timer_ms=64_000))  # as for a large database
     sites.append(site)
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
@@ -101,16 +103,16 @@ async def test_a_long_election_timer_keeps_no_host_from_joining_anew(tmp_path: P
     site.start("c2")
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     removing = [event["why"] for name in ("c1", "c3") for event in site.events(name, "database.member_removing")]
-    assert removing == ["c2 has lost its file"] * len(Database), "not after it had joined beside its former member"
+    assert removing == ["c2 has lost its file"] * len(Database), "the old member must be removed before the join"
 
 
 async def members(site: Site, name: str) -> dict[Database, int]:
-    """How many members each database counts, by that host's word."""
+    """Return the member count of each database according to this host."""
     found = {database: await site.status(name, database) for database in Database}
     return {database: len(status.members) for database, status in found.items() if status is not None}
 
 
-async def test_a_host_that_was_removed_while_it_was_off_joins_anew_and_keeps_its_old_files(site: Site) -> None:
+async def test_host_removed_while_down_rejoins_and_archives_its_old_files(site: Site) -> None:
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     end(site, "c3")
@@ -126,7 +128,7 @@ async def test_a_host_that_was_removed_while_it_was_off_joins_anew_and_keeps_its
         assert len(list(file.parent.glob(f"{file.name}.removed-*"))) == 1
 
 
-async def test_a_dead_member_that_no_cluster_file_names_is_removed_by_itself(site: Site) -> None:
+async def test_dead_member_missing_from_all_cluster_files_is_removed_automatically(site: Site) -> None:
     site.start()
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     end(site, "c3")
@@ -141,14 +143,14 @@ async def test_a_dead_member_that_no_cluster_file_names_is_removed_by_itself(sit
     await eventually(are_two, within_s=30)
 
 
-async def test_a_host_joins_while_another_one_is_silent(four: Site) -> None:
+async def test_host_joins_while_another_is_unresponsive(four: Site) -> None:
     async def count(wanted: int, *names: str) -> bool:
         return [list((await members(four, name)).values()) for name in names] == [[wanted] * 3] * len(names)
 
     first = ("c1", "c2", "c3")
     four.start(*first)
     await eventually(lambda: count(3, *first), within_s=WHOLE_WITHIN_S)
-    # Not ovn-northd: its agent would put another in its place.
+    # Do not stop ovn-northd, because its agent would replace it.
     servers = [str(pid) for path, pid in four.pids("c3").items() if path.endswith("db.pid")]
     subprocess.run(four.enter("kill", "-STOP", *servers), check=True, timeout=10)
     four.start("c4")
@@ -157,7 +159,7 @@ async def test_a_host_joins_while_another_one_is_silent(four: Site) -> None:
     await eventually(four.is_whole, within_s=WHOLE_WITHIN_S)
 
 
-async def test_a_host_joins_anew_though_at_first_nobody_answers_who_is_listed(site: Site) -> None:
+async def test_host_rejoins_although_the_member_list_is_unavailable_at_first(site: Site) -> None:
     def waits() -> list[str]:
         return [one["reason"] for one in site.events("c1", "database.waiting") if "former member" in one["reason"]]
 

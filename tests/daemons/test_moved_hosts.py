@@ -1,4 +1,4 @@
-"""Central hosts that get a new address, or a successor: their members change one at a time, and everybody follows."""
+"""Central hosts that change their address or are replaced: members change one at a time, and all clients follow."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ word, name, address, root = sys.argv[1:]
 host = ThisHost(name=name, address=address, interface="lo", mtu=1500, uplinks={})
 join_cluster(JoinClient(read_token(word)), host, [Role.CENTRAL], Layout(Path(root)))
 """
-"""`ovenbird join` without what it looks for on a machine of its own."""
+"""`ovenbird join` without its preflight checks of the machine."""
 
 
 def address_of(number: int) -> str:
@@ -83,7 +83,7 @@ def ask(site: Site, *words: str, given: str = "", on: str = "c1") -> Done:
 
 
 def members(site: Site, on: str = "c1") -> dict[str, list[str]]:
-    """Return the address of each database's living members, if all live."""
+    """Return the member addresses of each database, asserting that all members are up."""
     done = ask(site, "host", "list", "-o", "json", on=on)
     assert done.status == 0, done.err
     found = done.json["databases"]
@@ -115,7 +115,7 @@ async def test_central_hosts_move_and_are_replaced(site: Site) -> None:
     await eventually(lambda: members(site) == on_all(1, 2, 3), within_s=30)
     before = {database: await site.cids(database) for database in Database}
 
-    # c3 comes back with another address, which nobody has declared yet.
+    # c3 comes back with a new address that has not been declared yet.
     switch_off(site, "c3")
     change_address(site, "del", address_of(3))
     change_address(site, "add", address_of(13))
@@ -126,7 +126,7 @@ async def test_central_hosts_move_and_are_replaced(site: Site) -> None:
     assert {database: await site.cids(database) for database in Database} == before
     await eventually(lambda: all(address_of(13) in northd(site, name) for name in ("c1", "c2", "c3")), within_s=20)
 
-    # A living host goes when its successor is in.
+    # A running host is removed after its replacement has joined.
     change_address(site, "add", address_of(4))
     command = [*PROGRAM, "--server", f"unix:{site.layout('c1').api_socket}", "host", "replace", "c3", "c4"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as replacing:
@@ -138,7 +138,7 @@ async def test_central_hosts_move_and_are_replaced(site: Site) -> None:
     assert "4 of 4 members live, a majority is 3; after this step 3 of 3, a majority is 2" in out
     await eventually(lambda: members(site) == on_all(1, 2, 4), within_s=30)
 
-    # A dead one goes first.
+    # A dead host is removed first.
     switch_off(site, "c2")
     done = eventually_sync(lambda: (one := ask(site, "host", "replace", "c2", "c5")).status == 0 and one, within_s=30)
     assert "2 of 3 members live, a majority is 2; after this step 2 of 2, a majority is 2" in done.out
@@ -152,7 +152,7 @@ async def leader(site: Site, database: Database, but: str = "") -> str:
     return next((name for name, status in found.items() if status and status.is_leader and name != but), "")
 
 
-async def test_a_host_that_leads_without_an_agent_is_removed_only_when_it_is_off(site: Site) -> None:
+async def test_leader_without_an_agent_is_removed_only_when_it_is_down(site: Site) -> None:
     site.start()
     await eventually(lambda: members(site) == on_all(1, 2, 3), within_s=30)
     name = await eventually(lambda: leader(site, Database.NB), within_s=10)
@@ -167,9 +167,9 @@ async def test_a_host_that_leads_without_an_agent_is_removed_only_when_it_is_off
 
     await eventually(lambda: "leaves nb: 3 of 3 members live" in without_role("plan", name).err, within_s=20)
     site.stop_agent(name)
-    await eventually(lambda: f"{name} leads" in remove("--dry-run").err, within_s=20, every_s=1)
-    assert "or switch it off" in remove().err
-    assert "or switch it off" in without_role("apply", name).err
+    await eventually(lambda: f"{name} is the leader" in remove("--dry-run").err, within_s=20, every_s=1)
+    assert "or power it off" in remove().err
+    assert "or power it off" in without_role("apply", name).err
     for path in site.pids(name):
         site.kill_daemon(name, path)
     await eventually(lambda: f"bring back first: {name}" in without_role("apply", other).err, within_s=20)
@@ -178,9 +178,9 @@ async def test_a_host_that_leads_without_an_agent_is_removed_only_when_it_is_off
 
 
 async def trading_pair(site: Site, database: Database) -> set[str]:
-    """Return two hosts that hand a database's lead to each other, and of which one has it now.
+    """Return two hosts that transfer a database's leadership to each other, one of which is the current leader.
 
-    OVS 3.1 hands it to the first other member of its table; a newer one, which draws lots, finds such a pair by chance.
+    OVS 3.1 transfers to the first other member in its table. Newer versions choose randomly, so the pair is by chance.
     """
     led = [await eventually(lambda: leader(site, database), within_s=10)]
     while len(led) < 3 or (led[-1] != led[-3] and len(led) < 10):
@@ -191,14 +191,14 @@ async def trading_pair(site: Site, database: Database) -> set[str]:
 
 
 @pytest.mark.parametrize("size", [3, 5])
-async def test_two_hosts_leave_together_that_would_hand_the_lead_to_each_other(site: Site, size: int) -> None:
+async def test_two_hosts_that_transfer_leadership_to_each_other_can_leave_together(site: Site, size: int) -> None:
     site.start()
     await eventually(lambda: members(site) == on_all(*range(1, size + 1)), within_s=30)
     await eventually(lambda: ask(site, "get", "host", "c3").status == 0, within_s=10)
     leaving = await trading_pair(site, Database.NB)
     staying = [number for number in range(1, size + 1) if host(number).name not in leaving]
     here = host(staying[0]).name
-    txn = Transaction("both at once, as `ovenbird databases` has it; these hosts can have no other role")
+    txn = Transaction("remove both at once, as `ovenbird db convert` does; these hosts can have no other role")
     for name in leaving:
         txn.delete("Object", where=[("kind", "==", "Host"), ("name", "==", name)])
     socket = f"unix:{site.layout(here).database_run(Database.OVENBIRD)}.sock"

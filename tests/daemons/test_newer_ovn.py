@@ -1,4 +1,4 @@
-"""Databases of an older OVN get the newer one's form, whole, once every host runs it; its ovn-northd waits for that."""
+"""Databases of an older OVN are converted to the new schema once every host runs it, and ovn-northd waits for that."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from ovenbird.process.schemas import packaged_schema, packaged_version
 NEW = {"ovn": "25.03.0", "ovs": "3.5.0"}
 OLD = {"ovn": "23.03.1", "ovs": "3.1.0"}
 ADDED = {Database.NB: ("Logical_Switch", "copp"), Database.SB: ("Chassis", "transport_zones")}
-"""Columns that the older form lacks."""
+"""Columns that the older schema lacks."""
 
 
 def older(database: Database, directory: Path) -> Path:
-    """Return a file with the schema as an older OVN would have it."""
+    """Return a schema file as an older OVN would have it."""
     schema = json.loads(json.dumps(packaged_schema(database)))
     table, column = ADDED[database]
     del schema["tables"][table]["columns"][column]
@@ -39,7 +39,7 @@ def older(database: Database, directory: Path) -> Path:
     return file
 
 
-async def test_the_databases_follow_when_the_last_host_has_the_newer_ovn(tmp_path: Path) -> None:
+async def test_schemas_are_converted_when_the_last_host_has_the_newer_ovn(tmp_path: Path) -> None:
     schemas = SCHEMAS | {database: older(database, tmp_path) for database in ADDED}
     with databases(tmp_path, size=1, schemas=schemas, only=tuple(Database)) as dbs:
         remotes = dbs.remotes[Database.OVENBIRD]
@@ -64,7 +64,7 @@ async def test_the_databases_follow_when_the_last_host_has_the_newer_ovn(tmp_pat
             assert list(service.upgrade.blockers()) == ["h1 runs OVN 23.03.1"]
             assert forms() == {"5.0.0"}
             northd = await StatusReporter(service, Layout(tmp_path)).local_northd()
-            assert northd.state is NorthdState.STANDBY, "it waits, and nothing is wrong with it"
+            assert northd.state is NorthdState.STANDBY, "waiting for the schema is not a failure"
             await report("h1", **NEW)
             await eventually(lambda: service.events.counts[DATABASE_CONVERTED] == 2, within_s=30)
             wanted = {packaged_version(Database.NB), packaged_version(Database.SB)}
@@ -73,7 +73,7 @@ async def test_the_databases_follow_when_the_last_host_has_the_newer_ovn(tmp_pat
             await eventually(lambda: {"blue", "green"} <= {key.name for key in service.nb.index.owners()}, within_s=30)
 
 
-async def test_an_untried_jump_is_refused_unless_forced(tmp_path: Path) -> None:
+async def test_untested_version_jump_is_refused_unless_forced(tmp_path: Path) -> None:
     with databases(tmp_path, size=1, only=tuple(Database)) as dbs:
         async with dbs.candidate("c1") as service, Client("Ovenbird", dbs.remotes[Database.OVENBIRD]) as agents:
             await service.store.ready(30)
@@ -91,7 +91,7 @@ async def test_an_untried_jump_is_refused_unless_forced(tmp_path: Path) -> None:
             assert (await upgrades.advance("h1", again=False, dry_run=True, force=True))["stage"] == "ready"
 
 
-async def test_ovn_northd_begins_once_the_databases_have_what_it_writes(tmp_path: Path) -> None:
+async def test_ovn_northd_starts_once_the_schemas_are_converted(tmp_path: Path) -> None:
     site = Site(tmp_path / "site", cluster_of(1))
     try:
         file = site.layout("c1").database_file(Database.NB)
@@ -108,5 +108,5 @@ async def test_ovn_northd_begins_once_the_databases_have_what_it_writes(tmp_path
 
 
 def begun(site: Site, daemon: str) -> str:
-    """Return when a daemon was started, by the agent's log."""
+    """Return the start time of a daemon from the agent's log."""
     return next((one["at"] for one in site.events("c1", "daemon.started") if one["daemon"] == daemon), "")

@@ -1,4 +1,4 @@
-"""What status says of an ovn-northd that calls itself active and writes nothing to SB."""
+"""How `status` reports an ovn-northd that claims to be active but writes nothing to SB."""
 
 from __future__ import annotations
 
@@ -54,8 +54,8 @@ def declare(site: Site, name: str, cidr: str) -> None:
     api(site).post("/v1/apply", {"documents": [{"file": "x", "text": text}]})
 
 
-def test_a_northd_whose_commits_fail_is_told_of_after_the_next_change(site: Site) -> None:
-    # Both make northd write an Address_Set of this name to SB, which has an index on it: every commit fails.
+def test_northd_with_failing_commits_is_reported_after_the_next_change(site: Site) -> None:
+    # Both rows make ovn-northd write an Address_Set with this name. SB has a unique index on it, so every commit fails.
     nbctl(site, "pg-add", "twice", "--", "create", "Address_Set", "name=twice_ip4")
     declare(site, "blue", "10.1.0.0/24")
     found = eventually_sync(lambda: reasons(site).get("northd.behind"), within_s=40)
@@ -65,7 +65,7 @@ def test_a_northd_whose_commits_fail_is_told_of_after_the_next_change(site: Site
     eventually_sync(lambda: rules(site) == set(), within_s=30)
 
 
-def test_a_northd_that_hangs_is_ended_and_changes_go_on(site: Site) -> None:
+def test_hung_northd_is_killed_and_changes_resume(site: Site) -> None:
     hung = site.pids("c1")[NORTHD]
     subprocess.run(site.enter("kill", "-STOP", str(hung)), check=True, timeout=5)
     ended = eventually_sync(lambda: site.events("c1", "northd.hung_ended"), within_s=10)

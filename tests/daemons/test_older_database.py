@@ -1,4 +1,4 @@
-"""A cluster whose Ovenbird database an older version made: what it has no place for is left out, all else as ever."""
+"""An Ovenbird database with an older schema: features that it cannot store are skipped, and everything else works."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ pytestmark = pytest.mark.daemons
 
 
 def schema_1_6() -> dict[str, Any]:
-    """The schema before hosts had rights of their own."""
+    """The schema before RBAC for hosts."""
     schema: dict[str, Any] = json.loads(SCHEMAS[Database.OVENBIRD].read_text(encoding="utf-8"))
     for table in ("RBAC_Role", "RBAC_Permission", "Access", "Event"):
         del schema["tables"][table]
@@ -56,14 +56,14 @@ def schema_1_6() -> dict[str, Any]:
 
 
 def schema_1_5() -> dict[str, Any]:
-    """The schema before hosts were invited."""
+    """The schema before join tokens."""
     schema = schema_1_6()
     del schema["tables"]["Invitation"]
     return {**schema, "version": "1.5.0"}
 
 
 def schema_1_4() -> dict[str, Any]:
-    """The schema before changes left marks."""
+    """The schema before `Cluster.marks`."""
     schema = schema_1_5()
     del schema["tables"]["Cluster"]["columns"]["marks"]
     return {**schema, "version": "1.4.0"}
@@ -78,7 +78,7 @@ def schema_1_1() -> dict[str, Any]:
 
 
 def schema_1_3() -> dict[str, Any]:
-    """The schema before old gateways were asked for silence."""
+    """The schema before handovers could stop the old gateway's announcements."""
     schema = schema_1_4()
     columns = schema["tables"]["Handover"]["columns"]
     del columns["silence"], columns["silent"]
@@ -95,7 +95,7 @@ def schema() -> dict[str, Any]:
 async def old(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, schema: dict[str, Any]
 ) -> AsyncIterator[tuple[ControllerService, Chassis, tuple[str, ...]]]:
-    """A controller and two good gateways on databases of which ours is an old one, and its remotes."""
+    """A controller, two healthy gateways and the remotes of an Ovenbird database with an old schema."""
     monkeypatch.setattr(gateway_estimates, "POLL_S", 0.01)
     file = tmp_path / "old.ovsschema"
     file.write_text(json.dumps(schema), encoding="utf-8")
@@ -129,13 +129,15 @@ async def test_planned_moves_and_history_work_without_handovers_and_estimates(
         await eventually(lambda: history(service)[-1][2:] == (gateway, "move"), within_s=30)  # noqa: B023
     await operations.drain("g1")
     await ordered(service, "r1", "g2", "g1")
-    told = [change.to_json() for change in service.store.state.gateway_changes.values()]
-    assert all(one["outage_ms"] is None and one["outside"] == "" for one in told), "nowhere to keep them"
-    assert service.events.counts[GATEWAY_NOT_HELD] == 3, "each planned move says that nobody was asked to wait"
+    changes = [change.to_json() for change in service.store.state.gateway_changes.values()]
+    assert all(one["outage_ms"] is None and one["outside"] == "" for one in changes), (
+        "the schema cannot store estimates"
+    )
+    assert service.events.counts[GATEWAY_NOT_HELD] == 3, "each planned move logs that no host was held"
     assert service.events.counts[GATEWAY_CHANGE_UNTOLD] == service.events.counts[TASK_FAILED] == 0
 
 
-async def test_an_agent_finds_nobody_who_asks_it_to_wait(
+async def test_agent_sees_no_handover_requests(
     old: tuple[ControllerService, Chassis, tuple[str, ...]],
 ) -> None:
     _service, _chassis, remotes = old
@@ -144,11 +146,11 @@ async def test_an_agent_finds_nobody_who_asks_it_to_wait(
         assert dict(replica.table("Handover")) == {}
         async with asyncio.timeout(30):
             async for _ in replica.changes():
-                break  # told once, of nothing: its watch goes on
+                break  # one empty change set arrives, and the watch keeps running
 
 
 @pytest.mark.parametrize("schema", [schema_1_3()], ids=["1.3.0"])
-async def test_a_planned_move_is_held_where_nobody_can_be_asked_for_silence(
+async def test_planned_move_is_held_without_the_silence_columns(
     old: tuple[ControllerService, Chassis, tuple[str, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("HELD_S", "MOVED_S", "SILENT_S"):
@@ -164,8 +166,8 @@ async def test_a_planned_move_is_held_where_nobody_can_be_asked_for_silence(
         await replica.ready(timeout_s=30)
         await GatewayOperations(service).move("r1", "g2")
         await eventually(lambda: [name for name, _ in asked] == ["g1"], within_s=30)
-        assert order(service, "r1") == ["g1", "g2"], "NB is changed only when it waits"
-        # What its agent reads: the request, and that this database knows of no silence.
+        assert order(service, "r1") == ["g1", "g2"], "NB must change only after the gateway is held"
+        # The agent sees the request, and sees that the schema has no `silent` column.
         await replica.wait_until(lambda nb: len(nb.table("Handover")) == 1, timeout_s=30)
         ((gateway, held),) = ((row["gateway"], row["held"]) for row in replica.table("Handover").values())
         assert (gateway, held, replica.has("Handover", "silent")) == ("g1", False, False)
@@ -175,12 +177,12 @@ async def test_a_planned_move_is_held_where_nobody_can_be_asked_for_silence(
         await chassis.confirm("g2", 1000)
         await eventually(lambda: not asked, within_s=30)
     await eventually(lambda: history(service)[-1][2:] == ("g2", "move"), within_s=30)
-    (told,) = await eventually(lambda: service.events.named(GATEWAY_HANDED_OVER), within_s=30)
-    assert told.fields["not_waited_for"] == []
+    (event,) = await eventually(lambda: service.events.named(GATEWAY_HANDED_OVER), within_s=30)
+    assert event.fields["not_waited_for"] == []
     assert service.events.counts[GATEWAY_NOT_HELD] == service.events.counts[TASK_FAILED] == 0
 
 
-async def test_changes_are_made_where_nobody_can_be_told_who_made_them(
+async def test_changes_work_without_an_event_log(
     old: tuple[ControllerService, Chassis, tuple[str, ...]],
 ) -> None:
     service, _chassis, _remotes = old
@@ -188,14 +190,14 @@ async def test_changes_are_made_where_nobody_can_be_told_who_made_them(
     await service.store.apply(documents("kind: Network\nname: blue\nspec: {cidr: 192.168.1.0/24}\n"))
     assert service.store.state.events == []
     (listed,) = (call for call in event_calls(EventCalls(service)) if call.path == "/v1/events")
-    told = json.loads(bytes((await listed.respond(Request({"type": "http", "query_string": b""}))).body))
-    assert (told["error"]["code"], "schema 1.7.0" in told["error"]["hint"]) == ("older_database", True)
+    response = json.loads(bytes((await listed.respond(Request({"type": "http", "query_string": b""}))).body))
+    assert (response["error"]["code"], "schema 1.7.0" in response["error"]["hint"]) == ("older_database", True)
 
 
 @pytest.mark.parametrize(
     "schema", [schema_1_3(), schema_1_4(), schema_1_5(), schema_1_6()], ids=lambda one: one["version"]
 )
-async def test_it_is_converted_whole_once_every_central_host_can_read_the_new_one(
+async def test_schema_is_converted_without_data_loss_once_every_central_host_supports_it(
     tmp_path: Path, schema: dict[str, Any]
 ) -> None:
     file = tmp_path / "old.ovsschema"

@@ -1,4 +1,4 @@
-"""The limit on open files of daemons, by what the kernel says of them."""
+"""The open-file limit of daemons, as the kernel reports it."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ asyncio.run(play())
 """
 
 
-def test_a_daemon_may_have_as_many_as_open_vswitch_s_own_start_script_gives_it(tmp_path: Path) -> None:
+def test_daemon_gets_the_same_limit_as_from_the_open_vswitch_start_script(tmp_path: Path) -> None:
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    most = 65535 if hard == resource.RLIM_INFINITY else min(65535, hard)  # some containers may not have more
+    most = 65535 if hard == resource.RLIM_INFINITY else min(65535, hard)  # some containers have a lower hard limit
     few = ["prlimit", "--nofile=1024:", sys.executable, "-c", SCRIPT, str(tmp_path)]
     ran = subprocess.run(few, capture_output=True, text=True, timeout=60, check=False)
     assert ran.returncode == 0, ran.stderr

@@ -1,4 +1,4 @@
-"""Hosts of the first version and of this one work together, while one host after the other gets this one."""
+"""Hosts that run the first version and the current one work together during a rolling upgrade."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from ovenbird.process.schemas import packaged_version
 pytestmark = pytest.mark.daemons
 
 FIRST = "37447cf"
-"""What it offered and stored is kept (docs/development.md)."""
+"""The oldest commit whose interfaces and stored state stay supported (docs/development.md)."""
 
 
 class OldSite(Site):
-    """One whose hosts begin with an older version, of which the code lies in a folder."""
+    """A site whose hosts start with an older version, loaded from a folder."""
 
     def __init__(self, directory: Path, code: Path) -> None:
         super().__init__(directory, cluster_of(3))
@@ -34,7 +34,7 @@ class OldSite(Site):
         return [*older, *super().agent_argv(name)]
 
     async def declare_everywhere(self, when: str) -> set[str]:
-        """Declare a network by each host's own API; return their names once all were taken."""
+        """Declare a network through each host's API, and return the names once all were accepted."""
         names = {host.name: f"{host.name}-{when}" for host in self.cluster.hosts}
         for host, name in names.items():
             await eventually(partial(self._declare, host, name), within_s=60, every_s=0.2)
@@ -53,12 +53,12 @@ class OldSite(Site):
         return Client([self.layout(host).api_socket])
 
 
-async def test_one_host_after_the_other_gets_this_version(tmp_path: Path) -> None:
+async def test_rolling_upgrade_from_the_first_version(tmp_path: Path) -> None:
     code = tmp_path / "first"
     code.mkdir()
     packed = subprocess.run(["git", "archive", FIRST, "src"], capture_output=True, check=False, timeout=60)
     if packed.returncode:
-        pytest.skip(f"git knows no {FIRST} here: the history was not fetched")
+        pytest.skip(f"commit {FIRST} is missing: the git history was not fetched")
     subprocess.run(["tar", "-x", "-C", str(code)], input=packed.stdout, check=True, timeout=60)
     site = OldSite(tmp_path / "site", code / "src")
     try:
@@ -76,7 +76,7 @@ async def test_one_host_after_the_other_gets_this_version(tmp_path: Path) -> Non
             assert {each["name"] for each in found} == declared
         wanted = packaged_version(Database.OVENBIRD)
         await eventually(lambda: site.api("c1").get("/v1/upgrade")["schemas"]["ovenbird"] == wanted, within_s=60)
-        acting = await eventually(lambda: site.api("c1").get("/v1/status")["controller"]["leader"], within_s=30)
-        assert site.api(acting).get("/v1/audit")["steps"] == 0
+        active = await eventually(lambda: site.api("c1").get("/v1/status")["controller"]["leader"], within_s=30)
+        assert site.api(active).get("/v1/audit")["steps"] == 0
     finally:
         site.power_cut()

@@ -1,4 +1,4 @@
-"""Threads that wait for no other process: which ones, judged by what the kernel says of them."""
+"""Which threads get real-time scheduling, as the kernel reports it."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ sys.stdin.read()
 
 @contextmanager
 def process(*names: str) -> Iterator[tuple[int, dict[str, int]]]:
-    """A process with threads of these names: its pid, and each one's own id."""
+    """Yield the PID of a process with threads of these names, and each thread's ID."""
     argv = [sys.executable, "-c", NAMED, *names]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as running:
         assert running.stdout is not None
@@ -42,14 +42,14 @@ def process(*names: str) -> Iterator[tuple[int, dict[str, int]]]:
 
 
 @pytest.fixture
-def on_one_processor() -> Iterator[None]:
+def on_one_cpu() -> Iterator[None]:
     before = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {min(before)})
     yield
     os.sched_setaffinity(0, before)
 
 
-def test_where_the_kernel_forwards_only_what_sends_bfd_waits_for_nobody():
+def test_only_bfd_and_userspace_forwarding_threads_are_real_time():
     wanted = {datapath: daemons.vswitchd(Layout(), datapath).realtime_threads for datapath in Datapath}
     with process("monitor7", "handler3", "revalidator12", "pmd-c01") as (pid, threads):
         assert cpu_priority.set_realtime(pid, wanted[Datapath.SYSTEM])
@@ -62,13 +62,13 @@ def test_where_the_kernel_forwards_only_what_sends_bfd_waits_for_nobody():
         assert hastened == {"ovs-vswitchd", "monitor7"}
 
 
-def test_on_a_host_with_one_processor_everybody_waits(on_one_processor: None):
+def test_no_real_time_threads_on_a_single_cpu(on_one_cpu: None):
     with process("monitor7") as (pid, threads):
         assert not cpu_priority.set_realtime(pid, frozenset({"monitor"}))
         assert os.sched_getscheduler(threads["monitor7"]) == os.SCHED_OTHER
 
 
-def test_what_an_operator_has_chosen_stays():
+def test_scheduling_policy_set_by_an_operator_is_kept():
     with process("monitor7") as (pid, threads):
         os.sched_setscheduler(threads["monitor7"], os.SCHED_BATCH, os.sched_param(0))
         assert cpu_priority.set_realtime(pid, frozenset({"monitor"}))

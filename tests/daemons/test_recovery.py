@@ -1,4 +1,4 @@
-"""Most central hosts are gone for good: one copy becomes the cluster, and hosts that come back after all join it."""
+"""Most central hosts are permanently lost: one copy becomes the new cluster, and hosts that return later join it."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
 
 
 def recover(site: Site, name: str, *words: str) -> dict:
-    """Type the command on a host, and return its answer or its error."""
+    """Run the recovery command on a host, and return its JSON result or error."""
     command = [str(Path(sys.prefix, "bin/ovenbird")), "recover", "--root", str(site.layout(name).root), "--node", name]
     entered = site.enter(*command, *words, "-o", "json")
     done = subprocess.run(entered, capture_output=True, text=True, timeout=120, check=False)
@@ -38,7 +38,7 @@ def recover(site: Site, name: str, *words: str) -> dict:
 
 
 async def switches(site: Site, name: str) -> list[str]:
-    """Return the names of the logical switches that a host's member of NB has."""
+    """Return the names of the logical switches in a host's NB member."""
     remote = f"unix:{site.layout(name).database_run(Database.NB)}.sock"
     async with Client(Database.NB.value, [remote], leader_only=False) as client:
         await client.wait_connected(timeout_s=10)
@@ -56,7 +56,7 @@ async def add_switch(site: Site, name: str) -> None:
         await client.transact(txn, timeout_s=10)
 
 
-async def test_one_host_of_three_is_left(site: Site) -> None:
+async def test_recovery_from_one_of_three_hosts(site: Site) -> None:
     site.start()
     await eventually(site.is_whole, within_s=20)
     await add_switch(site, "kept")
@@ -69,16 +69,16 @@ async def test_one_host_of_three_is_left(site: Site) -> None:
     assert "c1 is not gone" in recover(site, "c1", "--without", "c1")["error"]["message"]
     with pytest.raises(OvenbirdError) as refused:
         await asyncio.wait_for(Backups("site", "c1", site.layout("c1")).make(), 10)
-    assert "no majority" in refused.value.evidence
-    told = recover(site, "c1", "--without", "c2", "--without", "c3")
-    assert told.get("recovered") == ["nb", "sb", "ovenbird"]
+    assert "not connected to a majority" in refused.value.evidence
+    result = recover(site, "c1", "--without", "c2", "--without", "c3")
+    assert result.get("recovered") == ["nb", "sb", "ovenbird"]
 
     async def count(name: str, wanted: int) -> bool:
         return list((await members(site, name)).values()) == [wanted] * 3
 
     await eventually(lambda: count("c1", 1), within_s=20)
     assert await switches(site, "c1") == ["kept"]
-    site.start("c2")  # with its old disk, after all
+    site.start("c2")  # it returns with its old disk
     await eventually(lambda: count("c2", 2), within_s=60)
     site.start("c3")
     await eventually(site.is_whole, within_s=60)

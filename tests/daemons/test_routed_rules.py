@@ -1,4 +1,4 @@
-"""Rules of policy routing in a kernel: the wanted ones, however many networks there are, and nobody else's."""
+"""Policy routing rules in a real kernel: exactly the wanted rules for any number of networks, and no others touched."""
 
 import subprocess
 import sys
@@ -30,7 +30,7 @@ asyncio.run(play())
 """
 
 
-def test_every_network_has_its_rule_once_and_goes_without_taking_another() -> None:
+def test_each_network_has_one_rule_and_foreign_rules_are_kept() -> None:
     ran = subprocess.run(
         ["unshare", "--net", sys.executable, "-c", SCRIPT], capture_output=True, text=True, timeout=60, check=False
     )

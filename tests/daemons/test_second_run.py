@@ -1,6 +1,6 @@
-"""A slow RAFT leader runs transactions again by itself, and refuses what it has committed: users hear the truth.
+"""A slow Raft leader reruns transactions and rejects what it has already committed. Callers get the real outcome.
 
-Its followers stop for longer than two election timers while it holds an entry that is not committed yet.
+The tests suspend the followers for longer than two election timers while the leader has an uncommitted entry.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from ovenbird.ovsdb import ConnectionLost, NotConnected, Transaction
 pytestmark = pytest.mark.daemons
 ELECTION_TIMER_MS = 200
 SLOW_S = 0.6
-"""The leader's patience with an entry is two thirds of it."""
+"""The leader reruns an entry after two thirds of this time."""
 
 
 @pytest.fixture(scope="module")
@@ -42,7 +42,7 @@ def dbs(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Databases]:
 
 @pytest.fixture
 def old_dbs(tmp_path: Path) -> Iterator[Databases]:
-    """An Ovenbird database that an older version has made: changes leave no marks there."""
+    """An Ovenbird database with an older schema, which cannot store write IDs."""
     schema = tmp_path / "old.ovsschema"
     schema.write_text(json.dumps(schema_1_4()), encoding="utf-8")
     schemas = {Database.OVENBIRD: schema}
@@ -52,31 +52,31 @@ def old_dbs(tmp_path: Path) -> Iterator[Databases]:
 
 @contextlib.asynccontextmanager
 async def slow(raft: RaftDatabase) -> AsyncIterator[None]:
-    """Keep what is sent inside from being committed for so long that the leader runs it again."""
+    """Delay the commits of the block for long enough that the leader reruns them."""
     leader = await asyncio.to_thread(raft.leader)
     followers = [member for member in raft.members if member is not leader]
     for follower in followers:
         follower.signal(signal.SIGSTOP)
 
-    async def go_on() -> None:
+    async def resume() -> None:
         try:
             await asyncio.sleep(SLOW_S)
         finally:
             for follower in followers:
                 follower.signal(signal.SIGCONT)
 
-    going_on = asyncio.create_task(go_on())
+    resuming = asyncio.create_task(resume())
     try:
         yield
     finally:
-        await going_on
+        await resuming
 
 
 def store_of(dbs: Databases, node: str) -> Store:
     return Store(CLUSTER, Events(node), remotes=dbs.remotes[Database.OVENBIRD])
 
 
-async def test_users_hear_what_happened(dbs: Databases) -> None:
+async def test_callers_get_the_real_outcome(dbs: Databases) -> None:
     raft, fixed = dbs[Database.OVENBIRD], port("vm", "blue").replace("blue", "blue, address: 10.0.0.9")
     async with store_of(dbs, "c1") as store:
         await store.ready(10)
@@ -99,7 +99,7 @@ async def test_users_hear_what_happened(dbs: Databases) -> None:
         assert store.events.counts[APPLY_OUTCOME_RESOLVED] >= 5, "the leader was not slow enough"
 
 
-async def test_users_hear_what_happened_in_an_older_database(old_dbs: Databases) -> None:
+async def test_callers_get_the_real_outcome_with_an_older_schema(old_dbs: Databases) -> None:
     async with store_of(old_dbs, "c1") as store:
         await store.ready(10)
         async with slow(old_dbs[Database.OVENBIRD]):
@@ -109,21 +109,21 @@ async def test_users_hear_what_happened_in_an_older_database(old_dbs: Databases)
         assert [outcome.changes[0].action for outcome in (created, deleted)] == ["create", "delete"]
 
 
-async def test_of_two_who_delete_the_same_one_has(dbs: Databases) -> None:
+async def test_only_one_of_two_concurrent_deletes_succeeds(dbs: Databases) -> None:
     async with store_of(dbs, "c1") as one, store_of(dbs, "c2") as two:
         await one.ready(10)
         await two.ready(10)
         await one.apply(documents(network("red", "10.1.0.0/24")))
         async with slow(dbs[Database.OVENBIRD]):
-            wishes = (store.delete([Key("Network", "red")], timeout_s=30) for store in (one, two))
-            found = await asyncio.gather(*wishes, return_exceptions=True)
+            deletes = (store.delete([Key("Network", "red")], timeout_s=30) for store in (one, two))
+            found = await asyncio.gather(*deletes, return_exceptions=True)
         refused = [each for each in found if isinstance(each, OvenbirdError)]
         assert len(refused) == 1
         assert "does not exist" in str(refused[0])
 
 
-async def test_a_refusal_of_a_row_that_exists_is_looked_into(dbs: Databases) -> None:
-    """No `wait` comes first here: the second run says "duplicate uuid"."""
+async def test_duplicate_uuid_from_a_rerun_is_resolved(dbs: Databases) -> None:
+    """There is no `wait` before the insert, so the second run fails with "duplicate uuid"."""
     async with store_of(dbs, "c1") as store:
         await store.ready(10)
         drained = store.state.drained
@@ -139,7 +139,7 @@ async def test_a_refusal_of_a_row_that_exists_is_looked_into(dbs: Databases) -> 
             assert await store.write(propose, timeout_s=30) == "drained"
 
 
-async def test_what_nb_has_committed_is_not_refused(dbs: Databases) -> None:
+async def test_committed_nb_transaction_is_not_reported_as_rejected(dbs: Databases) -> None:
     async with dbs.candidate("c1") as service:
         await eventually(lambda: service.leadership.is_leader, within_s=30)
 
@@ -151,7 +151,7 @@ async def test_what_nb_has_committed_is_not_refused(dbs: Databases) -> None:
                 async with slow(dbs[Database.NB]):
                     await service.leadership.commit("a row", fill)
             except (ConnectionLost, NotConnected, LeadershipLost):
-                return False  # RAFT's own leader went: then nobody says that the row was refused
+                return False  # the Raft leader changed, so the outcome is unknown rather than rejected
             return True
 
         await eventually(committed, within_s=30)

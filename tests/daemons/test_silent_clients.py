@@ -1,4 +1,4 @@
-"""Real database servers beside clients that compute: silence that ends a connection, or does not."""
+"""The inactivity timeout of real database servers, for clients that are busy computing."""
 
 from __future__ import annotations
 
@@ -43,23 +43,23 @@ async def server(tmp_path: Path) -> Iterator[tuple[daemon.DaemonSpec, int, Path]
 
 
 async def silent_for(connection: socket.socket) -> float:
-    """Say nothing, and return the seconds until the server ends the connection."""
+    """Send nothing, and return the seconds until the server closes the connection."""
     began = time.monotonic()
     while await asyncio.to_thread(connection.recv, 4096):
         pass
     return time.monotonic() - began
 
 
-async def test_a_client_is_dropped_after_the_silence_that_it_may_have_and_no_sooner(server) -> None:
+async def test_client_is_dropped_after_the_configured_inactivity_and_no_earlier(server) -> None:
     spec, port, stem = server
     clients = Listening(spec, stem, [Listener(f"ptcp:{port}:127.0.0.1")])
     await clients.keep(10_000)
-    assert "Listening" not in await daemon.appctl(spec, "ovsdb-server/list-dbs")  # the server does so by itself
+    assert "Listening" not in await daemon.appctl(spec, "ovsdb-server/list-dbs")  # this is the server's default
 
     async with Client("OVN_Northbound", [f"tcp:127.0.0.1:{port}"]) as other:
         await other.wait_connected(timeout_s=10)
         connected = other.state
-        # As OVN's daemons do: the others are asked to come again when the server has another database.
+        # Be change-aware like OVN's daemons. Other clients are disconnected when the server adds a database.
         with socket.create_connection(("127.0.0.1", port), timeout=40) as northd:
             northd.sendall(b'{"method":"set_db_change_aware","params":[true],"id":1}')
             assert northd.recv(4096)
@@ -67,12 +67,12 @@ async def test_a_client_is_dropped_after_the_silence_that_it_may_have_and_no_soo
             assert 15 < await silent_for(northd) < 30
         assert other.state == connected
 
-    await clients.keep(4_000)  # there is no way to the server's own time but by another one
+    await clients.keep(4_000)  # a value other than the default
     with socket.create_connection(("127.0.0.1", port), timeout=40) as northd:
         assert 3 < await silent_for(northd) < 10
 
 
-async def test_another_agent_finds_what_the_one_before_it_has_set(server) -> None:
+async def test_restarted_agent_resets_the_previous_timeout(server) -> None:
     spec, port, stem = server
     listener = Listener(f"ptcp:{port}:127.0.0.1")
     await Listening(spec, stem, [listener]).keep(60_000)

@@ -1,4 +1,4 @@
-"""What happens by itself is in the journal once, with its cause, also across a change of the acting controller."""
+"""System events are logged once, with their cause, even when the active controller changes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.daemons
 
 
 def logged(service: ControllerService) -> list[str]:
-    """What the journal tells, oldest first."""
+    """Return the texts of the system events, oldest first."""
     events = sorted(service.store.state.events, key=lambda each: each.at_ms)
     return [each.text for each in events if each.kind != CHANGE]
 
@@ -26,7 +26,7 @@ def nb(role: str, term: int) -> dict[str, object]:
     return {"databases": {"nb": {"status": MEMBER, "role": role, "term": term}}}
 
 
-async def test_elections_and_failovers_are_told_once_whoever_acts(
+async def test_elections_and_failovers_are_logged_once_across_controllers(
     dbs: Databases, service: ControllerService, chassis: Chassis
 ) -> None:
     await chassis.report("c1", **nb("leader", 1), northd="active")
@@ -58,4 +58,4 @@ async def test_elections_and_failovers_are_told_once_whoever_acts(
             return True
 
         await eventually(last, within_s=20, every_s=1)
-        assert len(logged(other)) == len(set(logged(other))), "nothing is told twice"
+        assert len(logged(other)) == len(set(logged(other))), "no event is logged twice"

@@ -1,4 +1,4 @@
-"""The declared state on a real RAFT cluster: all or nothing, once, and a clear word when nobody can be asked."""
+"""The store on a real Raft cluster: changes are atomic, applied once, and fail clearly when there is no quorum."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ async def stored(dbs: Databases) -> list[str]:
     command = ("ovsdb-client", "-t", "8", "dump", remotes, "Ovenbird", "Object", "name")
 
     async def dumped() -> str:
-        # One that has just woken up may have no leader to answer for.
+        # A member that has just resumed may not have a leader yet.
         with contextlib.suppress(subprocess.CalledProcessError):
             return await asyncio.to_thread(run, *command)
         return ""
@@ -72,8 +72,8 @@ async def test_two_writers_never_overwrite_each_other(dbs: Databases) -> None:
         assert len(ports) == len(set(ports)) == 20
 
 
-async def test_nothing_is_refused_because_of_what_another_host_has_just_changed(dbs: Databases) -> None:
-    """What one host acknowledged is known to the next call, whichever host is asked."""
+async def test_change_acknowledged_by_one_host_is_visible_on_another(dbs: Databases) -> None:
+    """The next call sees an acknowledged change, whichever host handles it."""
     async with store_of(dbs, "c1") as one, store_of(dbs, "c2") as two:
         await one.ready(10)
         await two.ready(10)
@@ -96,7 +96,7 @@ async def test_a_file_with_one_bad_object_changes_nothing(store: Store) -> None:
     assert len(store.inventory) == 0
 
 
-async def test_without_a_majority_the_answer_comes_soon_and_says_why(dbs: Databases, store: Store) -> None:
+async def test_without_quorum_a_write_fails_quickly_with_the_reason(dbs: Databases, store: Store) -> None:
     await store.apply(documents(network("blue", "10.0.0.0/24")))
     members = dbs[Database.OVENBIRD].members
     leader = await asyncio.to_thread(dbs[Database.OVENBIRD].leader)
@@ -113,14 +113,14 @@ async def test_without_a_majority_the_answer_comes_soon_and_says_why(dbs: Databa
         assert f"{member.remote}: " in error.value.evidence
     assert "disconnected" in error.value.evidence or "not the leader" in error.value.evidence
     assert "not tried yet" not in error.value.evidence
-    # Reading goes on with what is known; writing does when the majority is back.
+    # Reads continue from the replica. Writes resume when quorum is back.
     assert store.inventory.get(Key("Network", "blue")) is not None
     leader.start()
     await eventually(lambda: store.synced, within_s=20)
     assert (await store.apply(documents(port("vm1", "blue")))).revision == 2
 
 
-async def test_a_hung_server_leaves_the_outcome_unknown_and_says_so(dbs: Databases, store: Store) -> None:
+async def test_hung_server_reports_an_unknown_outcome(dbs: Databases, store: Store) -> None:
     await store.apply(documents(network("blue", "10.0.0.0/24")))
     members = dbs[Database.OVENBIRD].members
     try:
@@ -133,17 +133,17 @@ async def test_a_hung_server_leaves_the_outcome_unknown_and_says_so(dbs: Databas
         for member in members:
             member.signal(signal.SIGCONT)
     await eventually(lambda: store.synced, within_s=30)
-    # Applying again is right whether it was committed or not.
+    # Applying again is correct whether or not the first attempt was committed.
     await store.apply(documents(port("vm1", "blue")), timeout_s=20)
     assert store.revision == 2
     assert await stored(dbs) == ["blue", "vm1"]
 
 
 @pytest.mark.parametrize("committed", [True, False])
-async def test_a_lost_answer_is_found_out_and_never_doubled(
+async def test_lost_reply_is_resolved_without_a_duplicate_write(
     dbs: Databases, store: Store, monkeypatch: pytest.MonkeyPatch, committed: bool
 ) -> None:
-    """The connection ends before the answer comes: once after the commit, once before the request arrived."""
+    """The connection ends before the reply: either after the commit, or before the request arrived."""
     await store.apply(documents(network("blue", "10.0.0.0/24")))
     transact, losses = Client.transact, iter([True])
 
@@ -176,7 +176,7 @@ async def test_another_clusters_database_is_refused(dbs: Databases, store: Store
     assert store.revision == 0
 
 
-async def test_everybody_founds_and_there_is_one_cluster(dbs: Databases) -> None:
+async def test_concurrent_stores_create_one_cluster_row(dbs: Databases) -> None:
     async with contextlib.AsyncExitStack() as stack:
         stores = [await stack.enter_async_context(store_of(dbs, f"c{n}")) for n in range(4)]
         await asyncio.gather(*(each.ready(10) for each in stores))
@@ -184,10 +184,10 @@ async def test_everybody_founds_and_there_is_one_cluster(dbs: Databases) -> None
 
 
 @pytest.mark.timeout(60)
-async def test_a_server_that_is_lost_right_after_it_told_everything_stops_nobody(
+async def test_server_lost_right_after_the_initial_load_does_not_block_the_event_loop(
     dbs: Databases, store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Central hosts that start together see leaders that step down at once; one that waits then must let others run."""
+    """When central hosts start together, leaders can step down at once. A store that then waits must yield."""
     ready, losses = Replica.ready, iter([True])
 
     async def losing(self: Replica, *, timeout_s: float) -> None:
@@ -207,7 +207,7 @@ async def test_a_server_that_is_lost_right_after_it_told_everything_stops_nobody
 
 
 async def test_no_acknowledged_change_is_lost_or_doubled_when_leaders_are_killed(tmp_path: Path) -> None:
-    """Applies go on while the leader of each database is killed with -9 in turn."""
+    """Applies continue while the leader of each database is killed with SIGKILL in turn."""
     with databases(tmp_path) as dbs:
         async with dbs.candidate("c1") as one, dbs.candidate("c2") as two:
             await one.store.ready(10)
@@ -233,7 +233,7 @@ async def test_no_acknowledged_change_is_lost_or_doubled_when_leaders_are_killed
                 group.create_task(kill(Database.NB, 10))
                 group.create_task(kill(Database.OVENBIRD, 30))
             assert len(acknowledged) == 80
-            # One revision per acknowledged change, none used twice, none made on the way.
+            # Each acknowledged change has exactly one revision, and there are no other revisions.
             assert sorted(acknowledged.values()) == list(range(2, 82))
             assert await stored(dbs) == sorted([*acknowledged, "blue"])
             await eventually(lambda: one.nb.last_control.revision == 81, within_s=30)

@@ -1,4 +1,4 @@
-"""Who writes what in Open vSwitch's database, with the kernel's datapath, which rows can ask for without its module."""
+"""Ownership of settings in the Open vSwitch database. Rows can select the kernel datapath without its module."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.daemons
 
 
 class Switch:
-    """One host with all of its daemons, and an operator who uses ovs-vsctl there."""
+    """One host with all its daemons, on which an operator runs ovs-vsctl."""
 
     def __init__(self, site: Site) -> None:
         self.site = site
@@ -32,7 +32,7 @@ class Switch:
         return done.stdout.strip().replace('"', "")
 
     def repairs(self) -> list[list[str]]:
-        """Steps of each transaction with which the agent corrected the settings."""
+        """Return the steps of each transaction in which the agent corrected the settings."""
         return [event["steps"] for event in self.site.events(NAME, "switch.set")]
 
 
@@ -55,11 +55,11 @@ def test_the_agent_and_ovn_controller_agree_on_the_datapath(switch: Switch) -> N
     before = len(switch.repairs())
     switch.vsctl("remove", "Open_vSwitch", ".", "external_ids", "ovn-encap-ip")
     eventually_sync(lambda: len(switch.repairs()) > before, within_s=10)
-    assert switch.repairs()[before] == ["SetKeys"], "nothing else is to be corrected"
+    assert switch.repairs()[before] == ["SetKeys"], "nothing else needs correcting"
     assert switch.vsctl("get", "Bridge", "br-int", "datapath_type") == "system"
 
 
-def test_what_an_operator_has_set_stays_when_the_agent_corrects_its_own(switch: Switch) -> None:
+def test_operator_settings_are_kept_when_the_agent_corrects_its_own(switch: Switch) -> None:
     theirs = (
         ("Open_vSwitch", ".", "external_ids", "rack"),
         ("Open_vSwitch", ".", "other_config", "max-idle"),

@@ -1,4 +1,4 @@
-"""The block of the kernel's tunnels, by real datagrams in a network namespace."""
+"""The firewall block of kernel tunnels, tested with real datagrams in a network namespace."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""A host's addresses on a bridge of Open vSwitch: the move, its rollback, and what happens later."""
+"""Moving a host's addresses to an Open vSwitch bridge: the move, its rollback, and later changes."""
 
 from __future__ import annotations
 
@@ -64,13 +64,16 @@ CONFIGURATIONS = {
 
 @pytest.fixture
 def host() -> Iterator[OneNic]:
-    with tempfile.TemporaryDirectory(prefix="nic") as root, one_nic(Path(root)) as made:  # short: it has sockets
+    with (
+        tempfile.TemporaryDirectory(prefix="nic") as root,
+        one_nic(Path(root)) as made,
+    ):  # a short path, for the sockets
         yield made
 
 
 @asynccontextmanager
 async def running(addresses: HostAddresses) -> AsyncIterator[HostAddresses]:
-    """Run an agent's part until all moves are confirmed or given up, and for the block."""
+    """Run the agent's address task, wait until all moves are confirmed or rolled back, and keep it running."""
     await addresses.place_own(lambda: None)
     task = asyncio.create_task(addresses.run(lambda: None))
     try:
@@ -95,7 +98,7 @@ async def test_everything_moves_and_the_watchdog_restores_it_without_the_agent(h
     sh(CONFIGURATIONS[name])
     before, link, sysctls = ip_state(), link_state(), read_sysctls("eth0")
     first = sh("ip route show default").partition("\n")[0]
-    await (await host.agent(ext="eth0")).place_own(lambda: None)  # and then it dies
+    await (await host.agent(ext="eth0")).place_own(lambda: None)  # the agent then dies
     assert all_abandoned_moves(host.layout) == []
     assert ip_state("br-ext") == before
     assert not on("eth0")
@@ -112,7 +115,7 @@ async def test_everything_moves_and_the_watchdog_restores_it_without_the_agent(h
     ]
 
 
-async def test_an_error_rolls_back_at_once_and_no_agent_tries_again(
+async def test_error_rolls_back_immediately_and_the_move_is_not_retried(
     host: OneNic, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sh(f"{ONLINK}; ip address add fd00::2/64 dev eth0 valid_lft 900 preferred_lft 800 nodad")
@@ -147,7 +150,7 @@ async def test_a_restarted_agent_does_not_confirm_a_move_that_cut_the_host_off(
         assert ip_state("br-phy") == before, "tunnels work without the uplink"
 
 
-async def test_what_the_network_manager_adds_later_joins_what_was_moved(host: OneNic) -> None:
+async def test_configuration_added_later_by_the_network_manager_is_moved_too(host: OneNic) -> None:
     sh(f"{PLAIN}; ip route add 10.5.0.0/16 via {GATEWAY}")
     sh("ip address add 10.0.0.3/24 dev eth0 valid_lft 99 preferred_lft 90")
     async with running(await host.agent(ext="eth0")) as addresses:
@@ -162,7 +165,7 @@ async def test_what_the_network_manager_adds_later_joins_what_was_moved(host: On
     host.vsctl("del-br br-ext")
     host.vsctl(f"add-br br-ext -- set Bridge br-ext datapath_type=netdev other_config:hwaddr={MAC}")
     await addresses.place_own(lambda: None)
-    assert ip_state() == moved, "a bridge that is created again gets all of it"
+    assert ip_state() == moved, "a recreated bridge gets the whole configuration"
 
 
 @pytest.mark.parametrize("processed_by", ["kernel", "network manager"])
@@ -223,7 +226,7 @@ async def test_an_uplink_with_other_addresses_keeps_them_and_gets_them_back(host
         assert answers(GATEWAY)
 
 
-async def test_a_boot_waits_for_the_routes_that_the_interface_had(host: OneNic) -> None:
+async def test_boot_waits_for_the_previous_routes_of_the_interface(host: OneNic) -> None:
     sh(PLAIN)
     before = ip_state()
     async with running(await host.agent(ext="eth0")):
@@ -243,7 +246,7 @@ async def test_a_boot_waits_for_the_routes_that_the_interface_had(host: OneNic) 
 
 
 @pytest.mark.parametrize("bridge_has_it", [True, False])
-async def test_a_move_of_an_earlier_version_is_taken_over(host: OneNic, bridge_has_it: bool) -> None:
+async def test_move_made_by_an_earlier_version_is_adopted(host: OneNic, bridge_has_it: bool) -> None:
     host.vsctl(f"add-port br-ext eth0 -- set Bridge br-ext other_config:hwaddr={MAC}")
     await give_to_userspace("eth0")
     if bridge_has_it:
@@ -258,13 +261,13 @@ async def test_a_move_of_an_earlier_version_is_taken_over(host: OneNic, bridge_h
         assert answers(GATEWAY)
 
 
-async def test_a_new_address_takes_the_place_of_the_old_one(host: OneNic) -> None:
+async def test_new_address_replaces_the_old_one(host: OneNic) -> None:
     remembered = host.layout.state_dir / "underlay.json"
     sh(f"ip address add {ADDRESS}/24 dev eth0")
     async with running(await host.agent()):
         assert (on("eth0"), on("br-phy"), was_moved(ADDRESS, remembered)) == ([], [ADDRESS], True)
     sh(f"ip address add {ADDRESS}/24 dev eth0")
-    assert await find_interface(ADDRESS, remembered) == "eth0", "given back by the network service"
+    assert await find_interface(ADDRESS, remembered) == "eth0", "the network manager added it back"
     sh("ip -4 address flush dev eth0; ip address add 169.254.7.7/16 dev eth0")
     assert was_moved(ADDRESS, remembered)
     sh("ip -4 address flush dev eth0; ip address add 10.0.0.3/24 dev eth0")
@@ -274,7 +277,7 @@ async def test_a_new_address_takes_the_place_of_the_old_one(host: OneNic) -> Non
     assert json.loads(remembered.read_text())["addresses"] == ["10.0.0.3/24"]
 
 
-async def test_what_cannot_move_is_refused_before_any_change(host: OneNic) -> None:
+async def test_unmovable_configuration_is_refused_before_any_change(host: OneNic) -> None:
     sh(f"""{PLAIN}; ip route add 10.6.0.0/16 encap ip id 1 dst 10.0.0.9 dev eth0
         ip link add vx0 up type vxlan id 4 dev eth0 dstport 4789
         nft 'table inet guard {{ chain input {{ iifname "eth0" tcp dport 22 accept; }}; }}'""")

@@ -31,7 +31,7 @@ async def cluster() -> AsyncIterator[OvsdbCluster]:
 
 @pytest.fixture(autouse=True)
 async def _no_task_is_left() -> AsyncIterator[None]:
-    """Every test shows that the client cleans up: nothing that it started may outlive it."""
+    """Assert after every test that the client has left no tasks running."""
     before = asyncio.all_tasks()
     yield
     left = {task for task in asyncio.all_tasks() - before if not task.done() and task is not asyncio.current_task()}

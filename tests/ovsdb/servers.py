@@ -2,10 +2,10 @@
 
     async with OvsdbServer() as server:            # standalone, NB schema, unix socket and loopback TCP
         Client("OVN_Northbound", [server.remote])
-    async with OvsdbCluster(3) as cluster:         # RAFT over loopback
+    async with OvsdbCluster(3) as cluster:         # Raft over loopback
         Client("OVN_Northbound", cluster.remotes)
 
-Servers are children of the test process and are killed by their handle; the directory goes with them.
+The servers are children of the test process. On exit they are killed and their directories are removed.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class OvsdbServer:
         host: str = "127.0.0.1",
         extra: Sequence[str] = (),
     ) -> None:
-        """`create`: how ovsdb-tool makes the file, for instance ("create-cluster", address); `extra`: more options."""
+        """`create` is the ovsdb-tool command, such as ("create-cluster", address). `extra` has more server options."""
         self._own_directory = directory is None
         self.directory = directory or Path(tempfile.mkdtemp(prefix="ovsdb-"))
         self.schema = schema
@@ -98,7 +98,7 @@ class OvsdbServer:
             shutil.rmtree(self.directory, ignore_errors=True)
 
     def make_file(self) -> None:
-        """Create the database file unless it is there."""
+        """Create the database file unless it exists."""
         if self.file.exists():
             return
         if self._create is None:
@@ -109,7 +109,7 @@ class OvsdbServer:
             tool(self._create[0], self.file, *self._create[1:])
 
     async def start(self) -> None:
-        """Start the process and wait until it answers on its unix socket."""
+        """Start the process and wait until it responds on its unix socket."""
         command = [
             "ovsdb-server",
             f"--remote=punix:{self.socket}",
@@ -145,7 +145,7 @@ class OvsdbServer:
         return self._process
 
     async def kill(self, how: signal.Signals = signal.SIGKILL) -> None:
-        """End the process as a crash would (or by another signal) and reap it."""
+        """Kill the process, with SIGKILL by default, and reap it."""
         process, self._process = self._process, None
         if process is not None and process.returncode is None:
             process.send_signal(how)
@@ -155,11 +155,11 @@ class OvsdbServer:
                 await process.communicate()
 
     async def stop(self) -> None:
-        """End the process in an orderly way."""
+        """Stop the process cleanly."""
         await self.kill(signal.SIGTERM)
 
     def pause(self) -> None:
-        """Freeze the process: its sockets stay open, and nothing answers."""
+        """Freeze the process. Its sockets stay open, but it does not respond."""
         self.process.send_signal(signal.SIGSTOP)
 
     def resume(self) -> None:
@@ -172,7 +172,7 @@ class OvsdbServer:
 
 
 class OvsdbCluster:
-    """A RAFT cluster on loopback ports; `members[0]` creates it and the others join."""
+    """A Raft cluster on loopback ports. `members[0]` creates it, and the others join."""
 
     def __init__(self, size: int = 3, *, schema: Path = NB_SCHEMA) -> None:
         self.directory = Path(tempfile.mkdtemp(prefix="raft-"))
@@ -219,7 +219,7 @@ class OvsdbCluster:
     async def _serves(member: OvsdbServer) -> bool:
         try:
             return any(row.connected and row.has_schema for row in await probe_server(member.unix, timeout_s=5))
-        except OvsdbError:  # it drops its clients when the database comes
+        except OvsdbError:  # it drops its clients when it finishes joining
             return False
 
     async def cluster_id(self) -> str:
@@ -229,7 +229,7 @@ class OvsdbCluster:
         return row.cid
 
     async def leader(self, *, within_s: float = 15.0, besides: OvsdbServer | None = None) -> OvsdbServer:
-        """Wait for a running member that says it leads (and is not `besides`)."""
+        """Wait for a running member other than `besides` that reports itself as the leader."""
         async with asyncio.timeout(within_s):
             while True:
                 for member in self.members:
@@ -245,7 +245,7 @@ class OvsdbCluster:
             return False
 
     async def term(self, member: OvsdbServer) -> int:
-        """A member's RAFT term."""
+        """Return a member's Raft term."""
         status = await member.appctl("cluster/status", self.database)
         found = re.search(r"^Term: (\d+)$", status, re.MULTILINE)
         assert found is not None, status

@@ -1,4 +1,4 @@
-"""Great transactions have a connection of their own, and everything else stays on the one with the monitors."""
+"""Large transactions use their own connection, and everything else uses the one with the monitors."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def large(name: str) -> Transaction:
     return txn
 
 
-async def test_a_great_transaction_is_committed_and_comes_to_the_replica(server: OvsdbServer) -> None:
+async def test_large_transaction_is_committed_and_reaches_the_replica(server: OvsdbServer) -> None:
     async with (
         Client(server.database, [server.unix], bulk_operations=BULK) as client,
         Replica(client, {"Logical_Switch": ["name"]}) as replica,
@@ -33,10 +33,10 @@ async def test_a_great_transaction_is_committed_and_comes_to_the_replica(server:
         small = Transaction()
         row = small.insert("Logical_Switch", {"name": "small"})
         await client.transact(small)
-        assert replica.table("Logical_Switch")[row]["name"] == "small", "a small one is there before its reply"
+        assert replica.table("Logical_Switch")[row]["name"] == "small", "a small update precedes its reply"
 
 
-async def test_a_lock_can_be_asserted_however_great_the_transaction(server: OvsdbServer) -> None:
+async def test_large_transaction_can_assert_a_lock(server: OvsdbServer) -> None:
     async with Client(server.database, [server.unix], bulk_operations=BULK) as client:
         await client.wait_connected(timeout_s=5)
         await client.lock("mine").acquire(timeout_s=5)
@@ -45,7 +45,7 @@ async def test_a_lock_can_be_asserted_however_great_the_transaction(server: Ovsd
         await client.transact(txn)
 
 
-async def test_when_either_connection_ends_both_are_made_anew(server: OvsdbServer) -> None:
+async def test_both_connections_are_reopened_when_either_ends(server: OvsdbServer) -> None:
     async with (
         Client(server.database, [server.unix], bulk_operations=BULK) as client,
         Replica(client, {"Logical_Switch": ["name"]}) as replica,
@@ -61,7 +61,7 @@ async def test_when_either_connection_ends_both_are_made_anew(server: OvsdbServe
         await eventually(lambda: len(replica.table("Logical_Switch")) == 2 * BULK, within_s=10)
 
 
-async def test_news_can_be_held_while_great_transactions_are_answered(server: OvsdbServer) -> None:
+async def test_updates_can_be_held_while_large_transactions_get_replies(server: OvsdbServer) -> None:
     async with (
         Client(server.database, [server.unix], bulk_operations=BULK) as client,
         Replica(client, {"Logical_Switch": ["name"]}) as replica,
@@ -75,7 +75,7 @@ async def test_news_can_be_held_while_great_transactions_are_answered(server: Ov
         await eventually(lambda: len(replica.table("Logical_Switch")) == 2 * BULK, within_s=10)
 
 
-async def test_one_operation_with_a_great_value_is_great(server: OvsdbServer) -> None:
+async def test_single_operation_with_a_large_value_uses_the_bulk_connection(server: OvsdbServer) -> None:
     async with (
         Client(server.database, [server.unix], bulk_operations=BULK) as client,
         Replica(client, {"Logical_Switch": ["name", "external_ids"]}) as replica,
@@ -90,7 +90,7 @@ async def test_one_operation_with_a_great_value_is_great(server: OvsdbServer) ->
         await eventually(lambda: row in replica.table("Logical_Switch"), within_s=10)
 
 
-async def test_held_news_comes_by_itself_when_nobody_releases_it(server: OvsdbServer) -> None:
+async def test_held_updates_are_released_after_the_timeout(server: OvsdbServer) -> None:
     async with (
         Client(server.database, [server.unix], bulk_operations=BULK) as client,
         Replica(client, {"Logical_Switch": ["name"]}) as replica,

@@ -75,7 +75,7 @@ async def test_update_mutate_and_delete_count_the_rows_that_they_touch(client):
     assert row["other_config"] == {"vlan": "1"}
 
 
-async def test_the_fence_holds_while_its_row_matches_and_fails_at_once_when_it_does_not(client):
+async def test_fence_passes_while_its_row_matches_and_fails_immediately_otherwise(client):
     row = await add_switch(client, "fence", external_ids={"epoch": "7"})
     txn = Transaction()
     txn.wait_exists("Logical_Switch", uuid=row, where=[("external_ids", "includes", {"epoch": "7"})])
@@ -107,7 +107,7 @@ async def test_wait_compares_columns_with_rows(client):
         await client.transact(txn)
 
 
-async def test_every_refusal_is_typed_and_names_its_operation(client):
+async def test_every_rejection_is_typed_and_names_its_operation(client):
     chosen = str(uuid.uuid4())
     txn = Transaction()
     txn.insert("Logical_Switch", {"name": "first"}, uuid=chosen)
@@ -150,15 +150,15 @@ async def test_a_duplicate_index_is_found_at_commit(client):
     [
         ("Nope", {}, "no table Nope"),
         ("Logical_Switch", {"nope": 1}, "no column nope"),
-        ("Logical_Switch", {"name": 5}, "wants string"),
-        ("Logical_Switch", {"external_ids": ["a"]}, "wants a mapping"),
-        ("Logical_Switch", {"ports": ["not-a-uuid"]}, "wants uuid"),
+        ("Logical_Switch", {"name": 5}, "expected string"),
+        ("Logical_Switch", {"external_ids": ["a"]}, "expected a mapping"),
+        ("Logical_Switch", {"ports": ["not-a-uuid"]}, "expected uuid"),
         ("Logical_Switch_Port", {"tag": [1, 2]}, "2 values"),
-        ("Logical_Switch_Port", {"enabled": 1}, "wants boolean"),
-        ("Logical_Switch_Port", {"tag": True}, "wants integer"),
+        ("Logical_Switch_Port", {"enabled": 1}, "expected boolean"),
+        ("Logical_Switch_Port", {"tag": True}, "expected integer"),
     ],
 )
-async def test_what_the_schema_lacks_is_refused_before_anything_is_sent(client, table, row, words):
+async def test_schema_violations_are_rejected_before_sending(client, table, row, words):
     txn = Transaction()
     txn.insert(table, row)
     with pytest.raises(SchemaError, match=words):
@@ -212,7 +212,7 @@ async def test_a_transaction_in_flight_when_the_server_dies_has_an_unknown_outco
     assert await switches(client) <= {"who knows"}, "never sent twice"
 
 
-async def test_who_is_connected_can_tell_the_schema_also_in_the_moment_in_which_the_server_dies(server, client):
+async def test_schema_is_available_whenever_the_client_reports_connected(server, client):
     killing = asyncio.create_task(server.kill())
     async with asyncio.timeout(5):
         while client.connected:
@@ -221,7 +221,7 @@ async def test_who_is_connected_can_tell_the_schema_also_in_the_moment_in_which_
         await killing
 
 
-async def test_waiting_for_a_server_that_is_not_there_says_per_remote_why():
+async def test_connection_timeout_gives_the_reason_for_each_remote():
     async with Client("OVN_Northbound", ["tcp:127.0.0.1:1", "unix:/nonexistent/sock"]) as client:
         with pytest.raises(DeadlineExceeded) as caught:
             await client.wait_connected(timeout_s=0.5)
@@ -235,13 +235,13 @@ async def test_a_server_without_the_database_is_refused_with_that_reason(server)
             await client.wait_connected(timeout_s=0.5)
 
 
-async def test_a_silent_server_is_given_up_and_used_again_when_it_wakes(server):
+async def test_unresponsive_server_is_dropped_and_used_again_when_it_resumes(server):
     async with Client(server.database, [server.remote], probe_interval_ms=200) as client:
         await client.wait_connected(timeout_s=5)
         server.pause()
         try:
             await eventually(lambda: not client.connected, within_s=5)
-            assert "no answer to probes" in client.state.reason
+            assert "no response to probes" in client.state.reason
         finally:
             server.resume()
         await client.wait_connected(timeout_s=10)
@@ -249,7 +249,7 @@ async def test_a_silent_server_is_given_up_and_used_again_when_it_wakes(server):
 
 
 @pytest.mark.parametrize("ending", ["abort", "end"])
-async def test_state_and_errors_have_the_reason_in_the_moment_that_a_session_ends(server, ending):
+async def test_reason_is_available_as_soon_as_a_session_ends(server, ending):
     async with Client(server.database, [server.remote]) as client:
         await client.wait_connected(timeout_s=5)
         getattr(client.session, ending)("enough")
@@ -261,7 +261,7 @@ async def test_state_and_errors_have_the_reason_in_the_moment_that_a_session_end
 
 
 async def test_an_idle_server_is_kept_because_it_answers_probes(server):
-    """A unix socket: this server itself never probes."""
+    """Uses a unix socket, on which the server sends no probes of its own."""
     async with Client(server.database, [server.unix], probe_interval_ms=100) as client:
         await client.wait_connected(timeout_s=5)
         states = client.state_changes()
@@ -274,7 +274,7 @@ async def test_an_idle_server_is_kept_because_it_answers_probes(server):
 
 
 async def test_the_servers_own_probes_are_answered(server):
-    """The server probes after 1 s of silence and would drop a client that does not answer."""
+    """The server probes after 1 s of inactivity and would drop a client that does not respond."""
     async with Client(server.database, [server.remote], probe_interval_ms=0) as client:
         await client.wait_connected(timeout_s=5)
         txn = Transaction()
@@ -306,13 +306,13 @@ async def _reconfigured_port(server: OvsdbServer) -> int:
     return port
 
 
-async def test_calls_run_side_by_side_and_get_their_own_answers(client):
+async def test_concurrent_calls_get_their_own_replies(client):
     names = {f"s{number}" for number in range(50)}
     await asyncio.gather(*(add_switch(client, name) for name in names))
     assert await switches(client) == names
 
 
-async def test_a_database_that_is_taken_away_ends_the_connection(server, client):
+async def test_removing_the_database_ends_the_session(server, client):
     await server.appctl("ovsdb-server/remove-db", server.database)
     await eventually(lambda: not client.connected, within_s=5)
     with pytest.raises(DeadlineExceeded, match="does not serve"):
@@ -321,7 +321,7 @@ async def test_a_database_that_is_taken_away_ends_the_connection(server, client)
     await client.wait_connected(timeout_s=5)
 
 
-async def test_probing_a_server_tells_its_databases_without_choosing(server):
+async def test_probe_server_returns_the_status_of_its_databases(server):
     (row,) = await probe_server(server.remote, timeout_s=5)
     assert (row.name, row.model, row.connected, row.leader, row.cid) == (
         server.database,
@@ -341,7 +341,7 @@ async def test_raw_calls_return_results_and_raise_the_servers_error(server, clie
         await client.call("no_such_method", [], timeout_s=5)
 
 
-async def test_unixctl_runs_commands_and_tells_refusal_from_absence(server, tmp_path):
+async def test_unixctl_runs_commands_and_distinguishes_rejection_from_a_missing_socket(server, tmp_path):
     assert "ovsdb-server" in await unixctl(server.ctl, "version", timeout_s=5)
     with pytest.raises(UnixctlError, match="not a valid command"):
         await unixctl(server.ctl, "no/such", timeout_s=5)
@@ -355,7 +355,7 @@ async def test_unixctl_runs_commands_and_tells_refusal_from_absence(server, tmp_
         server.resume()
 
 
-async def test_who_closes_a_connection_is_not_cancelled_with_another_who_waited_for_it(server):
+async def test_close_survives_the_cancellation_of_another_waiter(server):
     connection = await Connection.open(parse_remote(server.remote), None, probe_interval_ms=0, timeout_s=5)
     impatient = asyncio.create_task(connection._writer.wait_closed())
     await asyncio.sleep(0)

@@ -27,7 +27,7 @@ async def add_switch(client: Client, name: str) -> None:
     await client.transact(txn)
 
 
-async def test_a_client_finds_the_leader_follows_it_and_its_replica_goes_on_by_deltas(cluster):
+async def test_client_follows_the_leader_and_its_replica_resumes_incrementally(cluster):
     async with (
         Client(cluster.database, cluster.remotes) as client,
         Replica(client, {"Logical_Switch": ["name"]}) as replica,
@@ -51,11 +51,11 @@ async def test_a_client_finds_the_leader_follows_it_and_its_replica_goes_on_by_d
         await add_switch(client, "after")
         change_set = await anext(changes)
         assert [change.new["name"] for change in change_set.rows if change.new] == ["after"]
-        assert not change_set.resync, "ids are those of the RAFT log: any member knows what we missed"
+        assert not change_set.resync, "transaction IDs come from the Raft log, so any member can send the delta"
         assert {row["name"] for row in replica.table("Logical_Switch").values()} == {"s0", "s1", "s2", "after"}
 
 
-async def test_a_leader_that_wakes_up_deposed_is_left_at_once_by_those_who_want_the_leader(cluster):
+async def test_leader_only_client_leaves_a_deposed_leader_immediately(cluster):
     leader = await cluster.leader()
     async with (
         Client(cluster.database, cluster.remotes, probe_interval_ms=0) as client,
@@ -75,14 +75,14 @@ async def test_a_leader_that_wakes_up_deposed_is_left_at_once_by_those_who_want_
         await add_switch(loyal, "a follower forwards")
 
 
-async def test_a_silent_leader_is_left_as_soon_as_another_leads(cluster):
-    """Long before its probes would tell; what was under way there does not have to wait for its own deadline either."""
+async def test_unresponsive_leader_is_left_as_soon_as_another_is_elected(cluster):
+    """This happens long before the probes time out, and outstanding requests fail before their own deadlines."""
     leader = await cluster.leader()
     async with Client(cluster.database, cluster.remotes, probe_interval_ms=60_000) as client:
         await client.wait_connected(timeout_s=10)
         leader.pause()
         try:
-            with pytest.raises(ConnectionLost, match="will do"):
+            with pytest.raises(ConnectionLost, match="is available"):
                 await client.call("echo", [], timeout_s=30)
             second = await cluster.leader(besides=leader)
             await eventually(lambda: client.remote == second.remote, within_s=5)
@@ -91,8 +91,8 @@ async def test_a_silent_leader_is_left_as_soon_as_another_leads(cluster):
             leader.resume()
 
 
-async def test_a_silent_leader_is_kept_while_nobody_else_leads(cluster):
-    """It may be busy, and to leave it would cost its locks."""
+async def test_unresponsive_leader_is_kept_while_there_is_no_other(cluster):
+    """It may only be busy, and disconnecting would lose the locks."""
     leader = await cluster.leader()
     follower = next(member for member in cluster.members if member is not leader)
     async with Client(cluster.database, cluster.remotes, probe_interval_ms=60_000) as client:
@@ -109,8 +109,8 @@ async def test_a_silent_leader_is_kept_while_nobody_else_leads(cluster):
             follower.resume()
 
 
-async def test_a_leader_that_hangs_does_not_keep_its_clients_from_the_next_one(cluster):
-    """Like a host that lost its power: connections to it neither succeed nor fail."""
+async def test_hung_leader_does_not_delay_connecting_to_the_next_one(cluster):
+    """Like a host that lost power, it neither completes nor refuses connections."""
     leader = await cluster.leader()
     async with Client(cluster.database, cluster.remotes, probe_interval_ms=200) as client:
         await client.wait_connected(timeout_s=10)
@@ -124,7 +124,7 @@ async def test_a_leader_that_hangs_does_not_keep_its_clients_from_the_next_one(c
             leader.resume()
 
 
-async def test_only_the_leader_will_do_and_the_reasons_are_told(cluster):
+async def test_leader_only_client_rejects_followers_with_the_reason(cluster):
     leader = await cluster.leader()
     followers = [member.remote for member in cluster.members if member is not leader]
     async with Client(cluster.database, followers) as client:
@@ -134,7 +134,7 @@ async def test_only_the_leader_will_do_and_the_reasons_are_told(cluster):
         assert f"{remote}: not the leader" in str(caught.value)
 
 
-async def test_who_waits_for_a_leader_is_told_by_the_follower_that_becomes_it(cluster):
+async def test_waiting_client_is_notified_when_a_follower_becomes_the_leader(cluster):
     leader = await cluster.leader()
     followers = [member.remote for member in cluster.members if member is not leader]
     a_minute = Backoff(first_ms=60_000, cap_ms=60_000, jitter=0)
@@ -156,7 +156,7 @@ async def test_another_cluster_is_refused(cluster):
         await eventually(lambda: not client.connected, within_s=5)
 
 
-async def test_a_server_that_was_set_back_is_refused_until_the_operator_knows():
+async def test_server_with_an_older_log_is_rejected_until_expect_cluster_is_called():
     create = ("create-cluster", f"tcp:127.0.0.1:{free_port()}")
     async with OvsdbServer(create=create) as server, Client(server.database, [server.remote]) as client:
         await client.wait_connected(timeout_s=10)
@@ -181,7 +181,7 @@ async def test_a_server_that_was_set_back_is_refused_until_the_operator_knows():
         assert client.server.index < newest.index
 
 
-async def test_a_member_without_its_majority_is_refused(cluster):
+async def test_member_without_quorum_is_rejected(cluster):
     leader = await cluster.leader()
     followers = [member for member in cluster.members if member is not leader]
     async with Client(cluster.database, [leader.remote], leader_only=False) as client:
@@ -192,7 +192,7 @@ async def test_a_member_without_its_majority_is_refused(cluster):
 
 
 async def test_acknowledged_writes_survive_a_killed_leader_and_retries_make_no_second_row(cluster):
-    """At-least-once made harmless: the row's UUID is the client's choice."""
+    """At-least-once delivery is harmless, because the client chooses the row's UUID."""
     wanted = {str(uuid.uuid4()): f"n{number}" for number in range(60)}
     leader = await cluster.leader()
     async with Client(cluster.database, cluster.remotes) as client:

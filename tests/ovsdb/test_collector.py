@@ -11,6 +11,6 @@ def test_the_collector_pauses_until_the_last_load_has_ended():
     one.end()
     assert not gc.isenabled()
     one.end()
-    assert not gc.isenabled(), "a load ends once"
+    assert not gc.isenabled(), "a repeated end has no effect"
     other.end()
     assert gc.isenabled()

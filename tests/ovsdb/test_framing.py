@@ -37,14 +37,14 @@ def decoded(data: bytes, cuts: list[int], stream: JsonStream) -> list[dict[str, 
 
 @pytest.fixture(params=[0, 32 * 1024], ids=["walked", "whole"])
 def whole_chars(request, monkeypatch):
-    """Both ways through a message: in one go when it is small, and level by level."""
+    """Covers both decoding paths: a single call for small messages, and level by level."""
     monkeypatch.setattr("ovenbird.ovsdb.framing._WHOLE_CHARS", request.param)
 
 
 @pytest.mark.usefixtures("whole_chars")
 class TestAnyCut:
     @given(messages, layouts, st.booleans(), st.sampled_from(["", "\n", " \r\n\t"]), st.lists(st.integers(0, 10**6)))
-    def test_documents_arrive_whole_however_the_bytes_were_cut(self, documents, layout, ascii_only, glue, cuts):
+    def test_documents_are_decoded_however_the_bytes_are_split(self, documents, layout, ascii_only, glue, cuts):
         stream = JsonStream()
         assert decoded(encoded(documents, layout, ascii_only, glue), cuts, stream) == documents
         assert stream.idle
@@ -66,7 +66,7 @@ class TestAnyCut:
         message = {"id": 7, "result": [False, "0", tables], "error": None}
 
         def converter_for(so_far: dict[str, Any], table: str):
-            assert so_far["id"] == 7, "what came before is known"
+            assert so_far["id"] == 7, "earlier fields are available"
             return lambda rows: {uuid: ("typed", table, uuid, row) for uuid, row in rows.items()}
 
         (found,) = decoded(encoded([message], layout, False, ""), cuts, JsonStream(converter_for)) or [message]
@@ -79,7 +79,7 @@ class TestAnyCut:
             assert found == message
 
     @given(st.lists(st.one_of(st.dictionaries(texts, values, max_size=2), values)), layouts, st.lists(st.integers(0)))
-    def test_answers_arrive_whole_however_the_bytes_were_cut(self, answers, layout, cuts):
+    def test_results_are_decoded_however_the_bytes_are_split(self, answers, layout, cuts):
         message = {"id": 7, "result": answers, "error": None}
         assert decoded(encoded([message], layout, False, ""), cuts, JsonStream()) == [message]
 
@@ -88,7 +88,7 @@ def _was_walked(message: dict[str, Any]) -> bool:
     return any(type(row) is tuple for rows in message["result"][2].values() for row in rows.values())
 
 
-def test_one_huge_value_is_walked_and_not_tried_again_with_every_piece(monkeypatch):
+def test_huge_value_is_parsed_incrementally_instead_of_retried(monkeypatch):
     monkeypatch.setattr("ovenbird.ovsdb.framing._DESCEND_CHARS", 1000)
     row = {"initial": {"ports": ["set", [["uuid", f"{number:036}"] for number in range(2000)]], "name": 'x,]}\\"'}}
     message = {"id": 1, "result": [True, "0", {"T": {"u": row}}], "error": None}
@@ -99,7 +99,7 @@ def test_one_huge_value_is_walked_and_not_tried_again_with_every_piece(monkeypat
 
 
 class TestRowsAtOnce:
-    """Rows as ovsdb-server writes them; what looks like the end of one may be in a string, or end the table."""
+    """Rows as ovsdb-server writes them. An apparent end of a row may be inside a string or at the end of the table."""
 
     TABLES: ClassVar = {
         "A": {"1": {"initial": {"name": "x}}", "ids": ["map", [["k", '}},"']]]}}, "2": {"initial": {"name": "}},"}}},
@@ -146,7 +146,7 @@ class TestRowsAtOnce:
     ],
 )
 @pytest.mark.usefixtures("whole_chars")
-def test_what_is_not_json_is_refused(data):
+def test_invalid_json_is_rejected(data):
     stream = JsonStream()
     with pytest.raises(ProtocolError):
         stream.feed(data + b" " * 100)
@@ -157,6 +157,6 @@ def test_bytes_that_are_not_utf8_are_refused():
         JsonStream().feed(b'{"a":"\xff"}')
 
 
-def test_hopelessly_deep_nesting_is_refused_not_a_crash():
+def test_excessive_nesting_is_rejected_without_a_crash():
     with pytest.raises(ProtocolError, match="nested"):
         JsonStream().feed(b'{"a":' + b"[" * 200_000)

@@ -32,7 +32,7 @@ def asserting(name: str) -> Transaction:
     return txn
 
 
-async def test_the_first_holds_the_second_gets_it_on_release(two):
+async def test_second_client_gets_the_lock_on_release(two):
     first, second = two[0].lock("L"), two[1].lock("L")
     await first.acquire(timeout_s=5)
     assert not await second.request()
@@ -46,7 +46,7 @@ async def test_the_first_holds_the_second_gets_it_on_release(two):
     await two[1].transact(asserting("L"))
 
 
-async def test_a_stolen_lock_is_told_to_its_victim_and_comes_back(two):
+async def test_holder_is_notified_of_a_steal_and_gets_the_lock_back(two):
     first, second = two[0].lock("L"), two[1].lock("L")
     await first.acquire(timeout_s=5)
     waiting = asyncio.create_task(first.changed())
@@ -68,7 +68,7 @@ async def test_stealing_works_while_queueing_too(two):
     await eventually(lambda: not first.held, within_s=5)
 
 
-async def test_giving_up_the_wait_gives_up_the_place_in_the_queue(two):
+async def test_abandoned_acquire_leaves_the_queue(two):
     first, second = two[0].lock("L"), two[1].lock("L")
     await first.acquire(timeout_s=5)
     with pytest.raises(DeadlineExceeded):
@@ -85,7 +85,7 @@ async def test_giving_up_the_wait_gives_up_the_place_in_the_queue(two):
         await two[1].transact(asserting("L"))
 
 
-async def test_a_lock_is_lost_with_the_connection_and_asked_for_again(server, two):
+async def test_lock_is_lost_with_the_connection_and_requested_again(server, two):
     first = two[0].lock("L")
     await first.acquire(timeout_s=5)
     lost = asyncio.create_task(first.changed())
@@ -96,7 +96,7 @@ async def test_a_lock_is_lost_with_the_connection_and_asked_for_again(server, tw
     await two[0].transact(asserting("L"))
 
 
-async def test_a_released_lock_is_not_asked_for_after_a_reconnect(server, two):
+async def test_released_lock_is_not_requested_after_a_reconnect(server, two):
     first = two[0].lock("L")
     await first.acquire(timeout_s=5)
     await first.release()
@@ -109,7 +109,7 @@ async def test_a_released_lock_is_not_asked_for_after_a_reconnect(server, two):
     assert not first.held
 
 
-async def test_a_lock_can_be_wanted_before_there_is_a_server():
+async def test_lock_can_be_requested_before_the_server_is_up():
     async with OvsdbServer() as server:
         await server.kill()
         async with Client(server.database, [server.unix]) as client:

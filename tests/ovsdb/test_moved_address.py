@@ -1,4 +1,4 @@
-"""An address that goes to another host: those who were connected are told nothing, and follow it all the same."""
+"""An address moves to another host. Connected clients get no notice, but still follow it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ovenbird.ovsdb import Client, ConnectionLost
 
 
 class Address:
-    """Leads to a server; what was open when it moves leads nowhere, as with an address that left a host."""
+    """A proxy to one server. When it moves, open connections are blackholed, as with a virtual IP."""
 
     def __init__(self, server: OvsdbServer) -> None:
         self.server = server
@@ -49,15 +49,15 @@ async def connected(address: Address) -> AsyncIterator[Client]:
         yield client
 
 
-async def test_it_is_followed_while_a_request_waits() -> None:
+async def test_move_is_detected_while_a_request_is_pending() -> None:
     async with OvsdbServer() as first, OvsdbServer() as second:
         address = Address(first)
         async with connected(address) as client:
             address.server = second
             began_s = time.monotonic()
-            with pytest.raises(ConnectionLost, match="another server has its address"):
+            with pytest.raises(ConnectionLost, match="the address has moved"):
                 await client.echo(timeout_s=30)
-            assert time.monotonic() - began_s < 5, "its own probes take 10 s"
+            assert time.monotonic() - began_s < 5, "the regular probes would take 10 s"
             await client.wait_connected(timeout_s=5)
             await client.echo(timeout_s=5)
 

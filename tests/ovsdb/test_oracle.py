@@ -1,4 +1,4 @@
-"""python-ovs as the oracle: both follow one server through random transactions and must agree on everything."""
+"""python-ovs as a test oracle: both clients follow one server through random transactions and must agree."""
 
 from __future__ import annotations
 
@@ -78,13 +78,13 @@ class Oracle:
         self.idl = ovs.db.idl.Idl(remote, helper)
 
     def content(self, settled: int) -> dict[str, dict[str, dict[str, Any]]]:
-        """Read until the marker row says that everything up to that step was seen."""
+        """Read until the marker row of that step has arrived, and return the content."""
         deadline_s = time.monotonic() + 20
         while True:
             self.idl.run()
             if any(row.name == f"step {settled}" for row in self.idl.tables["Leaf"].rows.values()):
                 break
-            assert time.monotonic() < deadline_s, "the oracle is late"
+            assert time.monotonic() < deadline_s, "the oracle timed out"
             poller = ovs.poller.Poller()
             self.idl.wait(poller)
             poller.timer_wait(100)

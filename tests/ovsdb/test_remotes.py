@@ -19,13 +19,13 @@ from ovenbird.ovsdb.remotes import describe
         ("unix:/run/ovn/db.sock", Remote("unix:/run/ovn/db.sock", "unix", path="/run/ovn/db.sock")),
     ],
 )
-def test_remotes_are_read_as_ovs_writes_them(text, remote):
+def test_remotes_are_parsed_in_ovs_syntax(text, remote):
     assert parse_remote(text) == remote
 
 
 @pytest.mark.parametrize("text", ["", "tcp:", "tcp:1.2.3.4", "tcp:1.2.3.4:x", "tcp:::1:6641", "udp:1.2.3.4:1", "unix:"])
-def test_what_is_no_remote_is_refused_at_once(text):
-    with pytest.raises(RemoteError, match="cannot read remote"):
+def test_invalid_remote_is_rejected_immediately(text):
+    with pytest.raises(RemoteError, match="invalid remote"):
         Client("OVN_Northbound", [text])
 
 
@@ -45,5 +45,5 @@ async def test_ipv6():
         (OSError("Multiple exceptions: a, b"), "Multiple exceptions: a, b"),
     ],
 )
-def test_connection_errors_are_told_in_an_operators_words(error, words):
+def test_connection_errors_have_plain_descriptions(error, words):
     assert describe(error).startswith(words)

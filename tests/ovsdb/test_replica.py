@@ -31,7 +31,7 @@ def brief(change_set: ChangeSet) -> set[tuple[str | None, str | None]]:
     return {(c.old["name"] if c.old else None, c.new["name"] if c.new else None) for c in change_set.rows}
 
 
-async def test_ones_own_write_is_in_the_replica_before_the_reply(client):
+async def test_own_write_is_in_the_replica_before_the_reply(client):
     async with Replica(client, SWITCHES) as replica:
         await replica.ready(timeout_s=5)
         for number in range(20):
@@ -60,7 +60,7 @@ async def test_rows_follow_every_kind_of_change(client):
         assert dict(row) == {"name": "s", "ports": frozenset({ports[1]}), "external_ids": {"b": "3", "c": "4"}}
         assert set(replica.table("Logical_Switch_Port")) == {ports[1]}, "the unreferenced port is collected"
         assert dict(replica.table("Logical_Switch_Port")[ports[1]]) == {"name": "p2", "options": {}, "tag": None}
-        assert before["external_ids"] == {"a": "1", "b": "2"}, "a row that was handed out does not change"
+        assert before["external_ids"] == {"a": "1", "b": "2"}, "a row that was returned earlier is immutable"
 
         txn = Transaction()
         txn.delete("Logical_Switch", uuid=switch)
@@ -69,7 +69,7 @@ async def test_rows_follow_every_kind_of_change(client):
         assert not replica.table("Logical_Switch_Port")
 
 
-async def test_a_transaction_shows_in_all_its_tables_at_once(client):
+async def test_transaction_appears_in_all_tables_atomically(client):
     async with Replica(client, SWITCHES) as replica:
         await replica.ready(timeout_s=5)
         changes = replica.changes()
@@ -85,7 +85,7 @@ async def test_a_transaction_shows_in_all_its_tables_at_once(client):
         }
 
 
-async def test_a_slow_subscriber_gets_changes_merged_and_nothing_that_undid_itself(client):
+async def test_slow_subscriber_gets_merged_changes_without_reverted_ones(client):
     async with Replica(client, SWITCHES) as replica:
         await replica.ready(timeout_s=5)
         row = await add_switch(client, "start")
@@ -126,7 +126,7 @@ async def test_the_stream_ends_with_the_replica(client):
     assert [change_set.initial async for change_set in changes] == [True]
 
 
-async def test_what_the_schema_lacks_is_an_absent_capability(client):
+async def test_tables_and_columns_missing_from_the_schema_are_omitted(client):
     wanted = {"Logical_Switch": ["name", "from_the_future"], "Also_From_The_Future": None}
     async with Replica(client, wanted) as replica:
         await replica.ready(timeout_s=5)
@@ -142,7 +142,7 @@ async def test_what_the_schema_lacks_is_an_absent_capability(client):
             replica.table("Never_Asked_For")
 
 
-async def test_conditions_choose_rows_and_rows_come_and_go_with_them(client):
+async def test_conditions_add_and_remove_rows(client):
     where = {"Logical_Switch": [("external_ids", "includes", {"mine": "1"})]}
     async with Replica(client, {"Logical_Switch": ["name"]}, where=where) as replica:
         await replica.ready(timeout_s=5)
@@ -155,7 +155,7 @@ async def test_conditions_choose_rows_and_rows_come_and_go_with_them(client):
         assert names(replica) == set()
 
 
-async def test_a_replica_waits_for_a_predicate_and_says_what_is_wrong_when_it_does_not_come(server, client):
+async def test_wait_until_waits_for_a_predicate_and_explains_a_timeout(server, client):
     async with Replica(client, SWITCHES) as replica:
         waiting = asyncio.create_task(replica.wait_until(lambda r: "late" in names(r), timeout_s=5))
         await add_switch(client, "late")
@@ -167,7 +167,7 @@ async def test_a_replica_waits_for_a_predicate_and_says_what_is_wrong_when_it_do
             await replica.ready(timeout_s=0.3)
 
 
-async def test_after_a_restart_of_a_standalone_server_everything_comes_again_and_only_differences_are_reported(server):
+async def test_resync_after_a_standalone_restart_reports_only_differences(server):
     async with Client(server.database, [server.unix]) as client, Replica(client, SWITCHES) as replica:
         await client.wait_connected(timeout_s=5)
         kept, lost = await add_switch(client, "kept"), await add_switch(client, "lost")
@@ -188,18 +188,18 @@ async def test_after_a_restart_of_a_standalone_server_everything_comes_again_and
         assert change_set.resync
         assert brief(change_set) == {("lost", None), (None, "new")}
         assert replica.synced
-        assert replica.table("Logical_Switch")[kept] is kept_row, "an unchanged row is not made anew"
+        assert replica.table("Logical_Switch")[kept] is kept_row, "an unchanged row is not recreated"
 
 
-async def test_a_clustered_server_sends_only_what_was_missed(cluster: OvsdbCluster):
-    """Two clients: one is cut off while the other writes; where it stood, it knows from the monitor's reply alone."""
+async def test_clustered_server_sends_only_the_missed_changes(cluster: OvsdbCluster):
+    """One client is disconnected while another writes. It knows its position only from the monitor reply."""
     async with (
         Client(cluster.database, cluster.remotes) as writer,
         Client(cluster.database, cluster.remotes) as client,
     ):
         await writer.wait_connected(timeout_s=10)
         row = await add_switch(writer, "s", external_ids={"a": "1"})
-        for number in range(20):  # the history may hold no more than the database does
+        for number in range(20):  # the server's history cannot be larger than the database
             await add_switch(writer, f"padding{number}")
         await client.wait_connected(timeout_s=10)
         async with Replica(client, SWITCHES) as replica:
@@ -249,8 +249,8 @@ async def test_a_new_schema_is_noticed_and_its_columns_appear(server):
 @pytest.mark.parametrize(
     "missing", [["monitor_cond_since"], ["monitor_cond_since", "monitor_cond"]], ids=["update2", "update"]
 )
-async def test_older_monitor_versions_serve_as_well(client, monkeypatch, missing):
-    """The server is asked for methods that it does not know, as an older one would be."""
+async def test_older_monitor_versions_work_too(client, monkeypatch, missing):
+    """Requests methods that the server does not know, to simulate an older server."""
     monkeypatch.setattr(
         "ovenbird.ovsdb.replica._METHODS",
         tuple(f"{name}_unknown" for name in missing)
@@ -278,7 +278,7 @@ async def test_older_monitor_versions_serve_as_well(client, monkeypatch, missing
 
 
 async def test_a_large_load_keeps_the_event_loop_and_both_probes_alive():
-    """12,000 ports, about 4 MB in one reply, with a server that drops silent clients after a second."""
+    """12,000 ports, about 4 MB in one reply, from a server that drops inactive clients after a second."""
     async with OvsdbServer() as server, Client(server.database, [server.remote], probe_interval_ms=500) as client:
         await client.wait_connected(timeout_s=5)
         for batch in range(12):
@@ -314,14 +314,14 @@ async def test_the_collector_runs_again_after_a_load(client):
         assert gc.isenabled()
 
 
-def test_loads_may_overlap_and_break_off():
+def test_loads_may_overlap_and_be_interrupted():
     first, second = BulkLoad(), BulkLoad()
     first.begin()
     second.begin()
     second.begin()
     assert not gc.isenabled()
     second.end()
-    assert not gc.isenabled(), "the first still runs"
+    assert not gc.isenabled(), "the first load is still running"
     first.end()
     first.end()
     assert gc.isenabled()

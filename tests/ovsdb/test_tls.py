@@ -36,7 +36,7 @@ async def why_not(server: OvsdbServer, tls: Tls | None, remote: str | None = Non
         return str(caught.value)
 
 
-async def test_both_sides_prove_who_they_are(tls_server, tmp_path, authority):
+async def test_mutual_authentication(tls_server, tmp_path, authority):
     mine = identity(tmp_path / "client", authority, "client")
     for tls in (mine, replace(mine, check_hostname=True)):
         async with Client(tls_server.database, [tls_server.remote], tls=tls) as client:
@@ -47,7 +47,7 @@ async def test_both_sides_prove_who_they_are(tls_server, tmp_path, authority):
     assert await probe_server(tls_server.remote, tls=mine, timeout_s=5)
 
 
-async def test_strangers_are_refused_on_either_side(tls_server, tmp_path, authority):
+async def test_untrusted_certificates_are_rejected_on_either_side(tls_server, tmp_path, authority):
     mine = identity(tmp_path / "client", authority, "client")
     stranger = identity(tmp_path / "stranger", trustme.CA(), "client")
     assert "TLS" in await why_not(tls_server, replace(mine, ca_certificate=stranger.ca_certificate))
@@ -57,7 +57,7 @@ async def test_strangers_are_refused_on_either_side(tls_server, tmp_path, author
         await probe_server(tls_server.remote, tls=untrusted, timeout_s=2)
 
 
-async def test_the_host_name_is_checked_when_asked_for(tmp_path, authority):
+async def test_host_name_is_checked_on_request(tmp_path, authority):
     mine = identity(tmp_path / "client", authority, "client")
     async with OvsdbServer(tls=identity(tmp_path / "server", authority, "elsewhere.example")) as server:
         assert "TLS" in await why_not(server, replace(mine, check_hostname=True))

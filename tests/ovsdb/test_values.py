@@ -52,7 +52,7 @@ def column_with_values(draw, count: int) -> tuple[ColumnType, list[Any]]:
 
 
 @given(column_with_values(1))
-def test_what_is_written_is_what_is_read(case):
+def test_encoding_round_trips(case):
     column, (value,) = case
     wire = json.loads(json.dumps(encode(column, value, "T.c")))
     found = decoder(column)(wire)
@@ -61,7 +61,7 @@ def test_what_is_written_is_what_is_read(case):
 
 
 def difference(column: ColumnType, old: Any, new: Any) -> Any:
-    """What a server would send: the specification, written once more in another way."""
+    """Return the difference that a server would send. This is an independent implementation of the specification."""
     if column.maximum == 1:
         return new
     if column.is_map:
@@ -71,13 +71,13 @@ def difference(column: ColumnType, old: Any, new: Any) -> Any:
 
 
 @given(column_with_values(2))
-def test_a_difference_leads_from_the_old_value_to_the_new(case):
+def test_merging_a_difference_yields_the_new_value(case):
     column, (old, new) = case
     assert merger(column)(old, difference(column, old, new)) == new
 
 
 @given(column_with_values(3))
-def test_a_row_follows_its_modifications_and_forgets_defaults(case):
+def test_row_applies_modifications_and_omits_defaults(case):
     column, history = case
     layout = Layout(TableSchema("T", {"c": column}, True), ("c",))
     uuid = str(uuids.UUID(int=1))
@@ -92,7 +92,7 @@ def _wire_difference(column: ColumnType, old: Any, new: Any) -> Any:
     return encode(column, difference(column, old, new), "T.c")
 
 
-def test_a_row_is_a_read_only_mapping_with_defaults_for_what_was_never_set():
+def test_row_is_a_read_only_mapping_with_defaults_for_unset_columns():
     schema = parse_schema(json.loads(NB_SCHEMA.read_text(encoding="ascii")))
     table = schema.table("Logical_Switch_Port")
     layout = Layout(table, ("name", "tag", "options", "addresses", "up", "ha_chassis_group"))
@@ -106,7 +106,7 @@ def test_a_row_is_a_read_only_mapping_with_defaults_for_what_was_never_set():
         "ha_chassis_group": None,
     }
     row["options"]["mine"] = "1"
-    assert row["options"] == {}, "an empty default is nobody's in particular"
+    assert row["options"] == {}, "the empty default is not shared between readers"
     with pytest.raises(KeyError):
         row["type"]
     assert row.get("type") is None
@@ -117,7 +117,7 @@ def test_a_row_is_a_read_only_mapping_with_defaults_for_what_was_never_set():
 
 @pytest.mark.parametrize("kind", sorted(ATOMS))
 @given(value=st.one_of(*ATOMS.values(), st.none(), st.binary(), st.lists(st.integers(), min_size=2)))
-def test_a_value_of_another_type_is_refused_never_converted(kind, value):
+def test_value_of_another_type_is_rejected_instead_of_converted(kind, value):
     """Booleans are not integers here, and text is not a UUID."""
     types = {"integer": int, "real": (int, float), "boolean": bool, "string": str, "uuid": str}
     fits = isinstance(value, types[kind]) and (kind == "boolean" or not isinstance(value, bool))
@@ -139,6 +139,6 @@ def _is_uuid(text: str) -> bool:
 
 @pytest.mark.parametrize("kind", ["string", "integer", "real"])
 @pytest.mark.parametrize("value", ["a\0b", "\ud800", 2**63, -(2**63) - 1, float("nan"), float("inf")])
-def test_what_would_make_the_server_drop_the_connection_is_refused(kind, value):
+def test_values_that_would_make_the_server_disconnect_are_rejected(kind, value):
     with pytest.raises(SchemaError):
         encode(ColumnType(kind), value, "T.c")

@@ -1,4 +1,4 @@
-"""corosync.conf: the same on all hosts, and who counts for the majority."""
+"""corosync.conf is identical on all hosts and has the right quorum settings."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from ovenbird.plan.pacemaker.corosync import corosync_conf, is_ours, is_unconfig
 SAMPLE = "nodelist {\n\tnode {\n\t\tname: node1\n\t\tnodeid: 1\n\t\tring0_addr: 127.0.0.1\n\t}\n}\n"
 
 
-def test_all_hosts_write_the_same_text_whatever_the_order():
+def test_configuration_does_not_depend_on_host_order():
     assert corosync_conf(TWO) == corosync_conf(replace(TWO, hosts=dict(reversed(TWO.hosts.items()))))
 
 
-def test_a_host_keeps_its_number_when_others_come():
+def test_node_ids_are_stable_when_hosts_join():
     there = corosync_conf(TWO).partition("nodelist {\n")[2].removesuffix("}\n")
     assert there in corosync_conf(THREE)
 
 
-def test_two_hosts_wait_for_each_other_once_and_a_witness_takes_the_place_of_two_node():
+def test_two_hosts_use_wait_for_all_and_a_witness_replaces_two_node():
     two = corosync_conf(TWO)
     assert "two_node: 1" in two
     assert "wait_for_all: 1" in two
@@ -31,13 +31,13 @@ def test_two_hosts_wait_for_each_other_once_and_a_witness_takes_the_place_of_two
     assert "wait_for_all" not in corosync_conf(THREE)
 
 
-def test_only_two_hosts_without_a_witness_need_not_agree_with_anybody():
+def test_consensus_is_shortened_only_for_two_hosts_without_a_witness():
     assert "consensus: 500" in corosync_conf(TWO)
     assert "consensus" not in corosync_conf(replace(TWO, witness="10.0.0.9"))
     assert "consensus" not in corosync_conf(THREE)
 
 
-def test_a_cluster_of_others_is_told_from_the_packages_sample():
+def test_external_cluster_is_distinguished_from_the_package_sample():
     assert is_ours(corosync_conf(TWO))
     assert not is_unconfigured(corosync_conf(TWO))
     assert is_unconfigured(SAMPLE)

@@ -1,4 +1,4 @@
-"""A Pacemaker of others gets the databases only if it can keep them on one host."""
+"""An externally managed Pacemaker is accepted only if it prevents split brain."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ REPORT = PacemakerReport(
 )  # fmt: skip
 
 
-def test_fencing_or_a_quorum_device_or_a_third_host_will_do():
+def test_fencing_a_quorum_device_or_a_third_host_is_sufficient():
     check_external_pacemaker(TWO, REPORT, "")
     unfenced = replace(REPORT, is_fencing=False)
     check_external_pacemaker(TWO, unfenced, "quorum {\n  device {\n")
@@ -29,7 +29,7 @@ def test_fencing_or_a_quorum_device_or_a_third_host_will_do():
     assert "no fencing and no quorum device" in error.value.problems[0].message
 
 
-def test_hosts_that_it_does_not_know_are_named():
+def test_hosts_unknown_to_pacemaker_are_named():
     with pytest.raises(Refused) as error:
         check_external_pacemaker(TWO, replace(REPORT, offline=()), "")
     assert "does not know h2" in error.value.problems[0].message

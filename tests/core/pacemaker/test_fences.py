@@ -1,4 +1,4 @@
-"""Fences count once every central host has one, and never before."""
+"""Fencing is enabled once every central host has a fencing device, and never earlier."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def both() -> str:
     return fenced(fenced(merged(EMPTY, TWO, alone=True), TWO, FIRST), TWO, SECOND)
 
 
-def test_hosts_are_fenced_once_each_can_be() -> None:
+def test_fencing_is_enabled_once_every_host_has_a_device() -> None:
     before = merged(EMPTY, TWO, alone=True)
     half = fenced(before, TWO, FIRST)
     assert (fenced_hosts(half), value(half, "stonith-enabled")) == ({"h1"}, "false")
@@ -32,18 +32,18 @@ def test_hosts_are_fenced_once_each_can_be() -> None:
     assert "secret" not in repr(FIRST)
 
 
-def test_no_host_is_to_end_itself() -> None:
+def test_fencing_device_never_runs_on_its_target() -> None:
     away = {each.get("rsc"): each.get("node") for each in fromstring(both()).iter("rsc_location")}
     assert away == {"ovenbird-fence-h1": "h1", "ovenbird-fence-h2": "h2"}
 
 
-def test_without_a_witness_the_active_host_is_shot_later() -> None:
+def test_fencing_of_the_active_host_is_delayed_without_a_witness() -> None:
     assert value(both(), "priority-fencing-delay") == "3s"
     witnessed = merged(both(), replace(TWO, witness="10.0.0.9"), alone=True)
     assert value(witnessed, "priority-fencing-delay") == "0s"
 
 
-def test_twice_changes_nothing_and_a_new_card_takes_the_place_of_the_former() -> None:
+def test_configuration_is_idempotent_and_a_new_bmc_replaces_the_old_one() -> None:
     once = both()
     assert fenced(once, TWO, FIRST) == merged(once, TWO, alone=True) == once
     moved = fenced(once, TWO, replace(FIRST, options={"ip": "10.1.0.77"}))
@@ -51,7 +51,7 @@ def test_twice_changes_nothing_and_a_new_card_takes_the_place_of_the_former() ->
     assert "10.1.0.1" not in moved
 
 
-def test_the_fence_of_a_host_goes_with_it() -> None:
+def test_fencing_device_is_removed_with_its_host() -> None:
     left = merged(both(), ALONE, alone=True)
     assert fenced_hosts(left) == {"h1"}
     back = merged(left, TWO, alone=True)
@@ -59,7 +59,7 @@ def test_the_fence_of_a_host_goes_with_it() -> None:
     assert not any("h2" in name for name in ids(back))
 
 
-def test_fences_of_others_go_on_counting() -> None:
+def test_operator_fencing_devices_keep_fencing_enabled() -> None:
     theirs = '<resources><primitive id="f" class="stonith" type="fence_apc"/>'
     cib = merged(EMPTY, TWO, alone=True).replace('"stonith-enabled" value="false"', '"stonith-enabled" value="true"')
     cib = fenced(cib.replace("<resources>", theirs), TWO, FIRST)
@@ -72,18 +72,18 @@ def test_aliases_of_the_ipmi_agent_need_its_package_and_ipmitool(agent: str) -> 
     assert packages_of(agent, "13") == {agent: "fence-agents-ipmilan", "ipmitool": "ipmitool"}
 
 
-def test_debian_13_has_a_package_for_each_kind_of_card() -> None:
+def test_debian_13_has_a_package_per_fence_agent() -> None:
     assert packages_of("fence_apc_snmp", "13") == {"fence_apc_snmp": "fence-agents-apc-snmp"}
     assert packages_of("fence_ilo5_ssh", "13") == {"fence_ilo5_ssh": "fence-agents-ilo-ssh"}
     assert packages_of("fence_xvm", "13") == {"fence_xvm": "fence-virt"}
 
 
-def test_all_that_is_in_the_way_is_told_at_once_and_nothing_is_asked() -> None:
+def test_all_preflight_problems_are_reported_before_the_bmc_is_queried() -> None:
     with pytest.raises(UserError) as error:
         asyncio.run(configure_fencing(TWO, "h1", Fence(host="h1", agent="rm", options={})))
-    told = "; ".join(problem.message for problem in error.value.problems)
-    assert "h1 is this host, which cannot end itself" in told
-    assert "'rm' is no fence agent" in told
+    messages = "; ".join(problem.message for problem in error.value.problems)
+    assert "h1 is this host" in messages
+    assert "'rm' is not a fence agent" in messages
     with pytest.raises(UserError) as error:
         asyncio.run(configure_fencing(TWO, "h1", Fence(host="h9", options={})))
-    assert "h9 is no central host" in error.value.problems[-1].message
+    assert "h9 is not a central host" in error.value.problems[-1].message

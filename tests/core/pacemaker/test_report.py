@@ -1,4 +1,4 @@
-"""What crm_mon 2.1.5 says, read."""
+"""Parsing the output of crm_mon 2.1.5."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ ANSWER = """<pacemaker-result api-version="2.25" request="crm_mon -1 --output-as
 </pacemaker-result>"""
 
 
-def test_who_is_active_and_what_is_wrong():
+def test_active_host_and_failures_are_parsed():
     report = read_report(ANSWER)
     assert (report.online, report.offline, report.unclean, report.standby) == (("h2",), ("h1",), ("h1",), ("h2",))
     assert (report.promoted, report.address_at) == (("h2",), "h2")
@@ -56,26 +56,26 @@ def test_who_is_active_and_what_is_wrong():
     )
 
 
-def test_a_fence_that_worked_again_is_no_failure():
+def test_later_successful_fencing_clears_the_failure():
     later = '<fence_event status="success" action="reboot" target="h1" completed="2026-12-21 23:05:00Z"/><fence_event'
     assert not read_report(ANSWER.replace("<fence_event", later, 1)).failed_fencing
 
 
-def test_another_attempt_does_not_hide_that_the_last_one_failed():
+def test_pending_fencing_attempt_does_not_hide_the_last_failure():
     again = '<fence_event status="pending" action="reboot" target="h1"/><fence_event'
     assert read_report(ANSWER.replace("<fence_event", again, 1)).failed_fencing
 
 
-def test_without_a_coordinator_there_is_no_quorum_and_nonsense_is_no_answer():
+def test_no_dc_means_no_quorum_and_invalid_output_is_rejected():
     start = ANSWER.index("<current_dc")
     alone = ANSWER[:start] + '<current_dc present="false"/>' + ANSWER[ANSWER.index("/>", start) + 2 :]
     assert not read_report(alone).has_quorum
     for text in ("", "crm_mon: Error: cluster is not available", "<pacemaker-result/>"):
-        with pytest.raises(ValueError, match="no answer of crm_mon"):
+        with pytest.raises(ValueError, match="invalid crm_mon output"):
             read_report(text)
 
 
-def test_votes_that_are_missing_are_counted() -> None:
-    said = "Votequorum information\n----\nExpected votes:   3\nHighest expected: 3\nTotal votes:      2\nQuorum:  2\n"
-    assert read_missing_votes(said) == 1
+def test_missing_votes_are_counted() -> None:
+    output = "Votequorum information\n----\nExpected votes:   3\nHighest expected: 3\nTotal votes:      2\nQuorum:  2\n"
+    assert read_missing_votes(output) == 1
     assert read_missing_votes("Cannot initialize CMAP service") == 0

@@ -1,4 +1,4 @@
-"""Our resources in Pacemaker's database, beside those of others."""
+"""Ovenbird's resources in a CIB that also contains other resources."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def test_applying_twice_changes_nothing():
         assert merged(once, site, alone=True) == once
 
 
-def test_what_others_have_is_never_touched():
+def test_other_resources_are_never_modified():
     cib = merged(OTHERS, TWO, alone=False)
     assert ids(cib) - ids(OTHERS) == {
         "ovenbird-databases-clone", "ovenbird-address", "ovenbird-address-with-active", "ovenbird-address-after-active",
@@ -43,7 +43,7 @@ def test_what_others_have_is_never_touched():
     assert without_our_resources(OTHERS) == OTHERS
 
 
-def test_settings_that_people_added_stay_and_changed_ones_come_back():
+def test_added_settings_are_kept_and_changed_ones_are_restored():
     cib = merged(EMPTY, TWO, alone=True)
     added = cib.replace(
         'name="failure-timeout" value="60s"',
@@ -55,12 +55,12 @@ def test_settings_that_people_added_stay_and_changed_ones_come_back():
     assert 'value="5s"' not in again
 
 
-def test_a_load_balancers_address_is_not_pacemakers():
+def test_no_virtual_ip_resource_with_a_load_balancer():
     cib = merged(merged(EMPTY, TWO, alone=True), replace(TWO, address=""), alone=True)
     assert ids(cib) == {"ovenbird-databases-clone"}
 
 
-def test_fences_that_people_have_set_up_stay():
+def test_operator_fencing_devices_are_kept():
     cib = merged(EMPTY, TWO, alone=True)
     assert value(cib, "stonith-enabled") == "false"
     fenced = cib.replace('name="stonith-enabled" value="false"', 'name="stonith-enabled" value="true"')

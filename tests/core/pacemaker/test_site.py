@@ -1,4 +1,4 @@
-"""Two hosts that could both become active are refused; so is what Corosync could not run."""
+"""Sites that allow split brain, or that Corosync cannot run, are refused."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ THREE = replace(TWO, hosts={**TWO.hosts, "h3": "10.0.0.3"})
 
 
 def test_two_hosts_need_a_witness_or_an_accepted_risk():
-    with pytest.raises(Refused, match="h1 and h2 lose sight of each other, two could be active") as error:
+    with pytest.raises(Refused, match="between h1 and h2 could cause split brain") as error:
         check(TWO)
-    assert f"--accept-risk {RISK}" in error.value.hint
+    assert "--accept-risk split-brain" in error.value.hint
     check(replace(TWO, witness="10.0.0.9"))
     check(replace(TWO, accepted_risk=RISK))
-    with pytest.raises(Refused, match="two could be active"):
+    with pytest.raises(Refused, match="split brain"):
         check(replace(TWO, accepted_risk="yes"))
 
 
-def test_one_host_needs_nothing_and_three_have_a_majority():
+def test_one_or_three_hosts_need_no_witness():
     check(replace(TWO, hosts={"h1": "10.0.0.1"}))
     check(THREE)
     assert not replace(THREE, witness="10.0.0.9").uses_witness
@@ -36,13 +36,13 @@ def test_four_hosts_are_too_many():
         check(replace(THREE, hosts={**THREE.hosts, "h4": "10.0.0.4"}))
 
 
-def test_hosts_that_corosync_could_not_tell_apart_are_refused():
+def test_colliding_corosync_node_ids_are_refused():
     known: dict[int, str] = {}
     addresses = (f"10.0.{one}.{other}" for one in range(256) for other in range(256))
     pair = next(
         (known[number], each) for each in addresses if known.setdefault(number := node_number(each), each) != each
     )
-    with pytest.raises(Refused, match=f"cannot tell {pair[1]} of h2 from {pair[0]} of h1"):
+    with pytest.raises(Refused, match=rf"h2 \({pair[1]}\) and h1 \({pair[0]}\) .* node ID"):
         check(replace(TWO, hosts=dict(zip(("h1", "h2"), pair, strict=True)), witness="10.0.0.9"))
 
 
@@ -51,18 +51,18 @@ def test_pacemaker_leaves_the_address_of_a_load_balancer_alone():
     cluster = Cluster(name="blue", hosts=(host,), databases="active-backup", address="192.0.2.9", load_balancer=True)
     assert site_on(cluster, ["10.0.0.1/24"]).address == ""
     assert parse_cluster(render_cluster(cluster)).cluster == cluster
-    with pytest.raises(UserError, match="in no network"):
+    with pytest.raises(UserError, match="not in any network"):
         site_on(replace(cluster, load_balancer=False), ["10.0.0.1/24"])
 
 
-def test_the_common_address_is_a_free_one_in_a_network_of_the_hosts():
+def test_virtual_ip_must_be_a_free_address_in_a_host_network():
     own, hosts = ["127.0.0.1/8", "10.0.0.1/24", "10.1.0.1/16"], ["10.0.0.1", "10.0.0.2"]
     assert prefix_length("10.0.0.100", hosts, own) == 24
     assert prefix_length("10.1.2.3", hosts, own) == 16
     for address, message in {
         "10.0.0.2": "is the address of a host",
-        "192.168.0.1": r"in no network of this host .*10\.0\.0\.0/24",
-        "10.0.0.255": "no address of a host",
+        "192.168.0.1": r"not in any network of this host .*10\.0\.0\.0/24",
+        "10.0.0.255": "not a usable host address",
     }.items():
         with pytest.raises(UserError, match=message):
             prefix_length(address, hosts, own)
