@@ -308,7 +308,7 @@ async def test_returning_host_reports_its_unreplicated_changes(
     repairs.emit(records[0])
     (event,) = repairs.latest()
     assert event.is_loss
-    assert event.text.startswith("1 acknowledged change of Network/lost had reached no other host")
+    assert event.text.startswith("1 acknowledged change to Network/lost had not been replicated")
 
 
 async def declare(host: Machine, *, revision: int, name: str) -> None:

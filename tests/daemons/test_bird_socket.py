@@ -66,11 +66,11 @@ def test_new_configuration_is_loaded_and_a_bad_one_is_rejected_with_its_line(
 
 def test_hung_or_missing_bird_is_unavailable(bird: subprocess.Popen[bytes], tmp_path: Path) -> None:
     socket = tmp_path / "bird.ctl"
-    with pytest.raises(Unavailable, match="cannot be asked"):
+    with pytest.raises(Unavailable, match="cannot query BIRD"):
         asked(tmp_path / "none.ctl", PROTOCOLS)
     bird.send_signal(signal.SIGSTOP)
     with pytest.raises(Unavailable) as caught:
         asked(socket, PROTOCOLS, timeout_s=0.3)
-    assert "no answer in 0.3 s" in caught.value.evidence
+    assert "no response within 0.3 s" in caught.value.evidence
     bird.send_signal(signal.SIGCONT)
     assert asked(socket, PROTOCOLS)

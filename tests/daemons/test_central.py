@@ -96,7 +96,7 @@ async def test_nothing_is_created_without_bootstrap_permission_and_the_reason_is
     sites.append(site)
     site.start()
     await eventually(lambda: len(site.events("c3", "database.waiting")) == 3, within_s=WHOLE_WITHIN_S)
-    assert "may not create" in site.events("c3", "database.waiting")[0]["reason"]
+    assert "not permitted to create" in site.events("c3", "database.waiting")[0]["reason"]
     assert not any(site.layout(name).database_file(Database.NB).exists() for name in ("c1", "c2", "c3"))
 
 
@@ -106,7 +106,7 @@ async def test_unreachable_host_blocks_cluster_creation(tmp_path: Path, sites: l
     sites.append(site)
     site.start("c1")
     waiting = await eventually(lambda: site.events("c1", "database.waiting"), within_s=WHOLE_WITHIN_S)
-    assert "could not ask c3" in waiting[0]["reason"]
+    assert "no response from c3" in waiting[0]["reason"]
     assert not site.layout("c1").database_file(Database.NB).exists()
 
 
@@ -206,13 +206,13 @@ async def test_each_host_reports_itself(site: Site):
         await eventually(quiet, within_s=30)
 
 
-def agent_says(site: Site, node: str) -> subprocess.CompletedProcess[str]:
+def run_agent(site: Site, node: str) -> subprocess.CompletedProcess[str]:
     argv = [*site.agent_argv("c1")[:-1], node]
     return subprocess.run(site.enter(*argv), capture_output=True, text=True, timeout=20, check=False)
 
 
 def test_host_missing_from_the_configuration_refuses_to_start(site: Site):
-    refused = agent_says(site, "stranger")
+    refused = run_agent(site, "stranger")
     assert refused.returncode == 2
     assert "stranger" in refused.stderr
     assert "c1 (127.8.0.1), c2 (127.8.0.2), c3 (127.8.0.3)" in refused.stderr
@@ -221,18 +221,18 @@ def test_host_missing_from_the_configuration_refuses_to_start(site: Site):
 async def test_a_second_agent_on_a_host_refuses_to_start(site: Site):
     site.start("c1")
     await eventually(lambda: site.events("c1", "agent.started"), within_s=10)
-    refused = agent_says(site, "c1")
+    refused = run_agent(site, "c1")
     assert refused.returncode == 3
-    assert "already runs" in refused.stderr
+    assert "already running" in refused.stderr
 
 
 def test_a_host_without_its_address_refuses_to_start(tmp_path: Path, sites: list[Site]):
     hosts = (Host(name="c1", address="192.0.2.1", roles=frozenset({Role.CENTRAL})), *cluster_of(3).hosts[1:])
     site = Site(tmp_path, Cluster(name="site", hosts=hosts))
     sites.append(site)
-    refused = agent_says(site, "c1")
+    refused = run_agent(site, "c1")
     assert refused.returncode == 3
-    assert "no interface of it carries 192.0.2.1" in refused.stderr
+    assert "none of its interfaces has the address 192.0.2.1" in refused.stderr
     assert "c2 127.8.0.2" in refused.stderr
     assert not site.layout("c1").database_file(Database.NB).exists()
 

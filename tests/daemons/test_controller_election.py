@@ -268,7 +268,7 @@ async def test_heartbeat_age_resets_on_reconnect_and_only_early_takeovers_are_co
                     lambda: watch.pulse and (watch.pulse.epoch, watch.pulse.beat) == (epoch, beat), within_s=10
                 )
 
-            for epoch, beat, taken, thefts in (
+            for epoch, beat, taken, takeovers in (
                 (1, 0, "", 0),
                 (1, 3, "", 0),
                 (2, 2, "from h", 0),
@@ -276,7 +276,7 @@ async def test_heartbeat_age_resets_on_reconnect_and_only_early_takeovers_are_co
                 (4, 9, "", 1),
             ):
                 await becomes(epoch, beat, taken)
-                assert watch.thefts() == thefts
+                assert watch.takeovers() == takeovers
             before = watch.pulse
             assert before is not None
             server.kill()

@@ -34,7 +34,7 @@ kind: Router
 name: {name}
 spec: {{external: {{network: public}}, gateways: {gateways}}}
 """
-LEG = "cr-{}_public"
+BINDING = "cr-{}_public"
 
 
 @pytest.fixture
@@ -45,7 +45,7 @@ def dbs(tmp_path: Path) -> Iterator[Databases]:
 
 @pytest.fixture
 async def chassis(dbs: Databases) -> AsyncIterator[Chassis]:
-    async with Chassis(dbs, LEG.format("r1"), LEG.format("r2")) as found:
+    async with Chassis(dbs, BINDING.format("r1"), BINDING.format("r2")) as found:
         await found.register("g1", "g2")
         await found.report("g1", "g2")
         yield found
@@ -84,16 +84,16 @@ async def test_active_gateway_gets_top_priority_after_failover_and_fails_back_wh
     service: ControllerService, chassis: Chassis
 ) -> None:
     await declare(service, r1="{failback_delay_s: 1}")
-    await chassis.claim(LEG.format("r1"), "g1")
+    await chassis.claim(BINDING.format("r1"), "g1")
     await eventually(lambda: len(history(service)) == 1, within_s=5)
     await chassis.report("g1", controller="not connected")
     await eventually(lambda: "g1" not in service.gateways.observe()[0].healthy_since_s, within_s=5)
-    await chassis.claim(LEG.format("r1"), "g2")
+    await chassis.claim(BINDING.format("r1"), "g2")
     await ordered(service, "r1", "g2", "g1")
     assert service.reconciler.first_gateway("r1") == "g2"
     await chassis.report("g1")
     await ordered(service, "r1", "g1", "g2")
-    await chassis.claim(LEG.format("r1"), "g1")
+    await chassis.claim(BINDING.format("r1"), "g1")
     await eventually(lambda: len(history(service)) == 3, within_s=5)
     assert history(service) == [
         ("r1", "", "g1", "placed"),
@@ -108,7 +108,7 @@ async def test_drained_gateway_has_lowest_priority_also_for_the_next_controller(
     await declare(service, r1="{failback: manual}", r2="{failback: manual}")
     assert [order(service, name)[0] for name in ("r1", "r2")] == ["g1", "g2"]
     for router, gateway in (("r1", "g1"), ("r2", "g2")):
-        await chassis.claim(LEG.format(router), gateway)
+        await chassis.claim(BINDING.format(router), gateway)
     operations = GatewayOperations(service)
     await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=5)
     expected = (Move("r1", "g1", "g2"),)
@@ -116,7 +116,7 @@ async def test_drained_gateway_has_lowest_priority_also_for_the_next_controller(
     assert service.store.state.drained == set()
     assert (await operations.drain("g1")).moves == expected
     await ordered(service, "r1", "g2", "g1")
-    await chassis.claim(LEG.format("r1"), "g2")
+    await chassis.claim(BINDING.format("r1"), "g2")
     await eventually(lambda: history(service)[-1:] == [("r1", "g1", "g2", "drain")], within_s=5)
     with pytest.raises(Refused) as refused:
         await operations.drain("g2")
@@ -130,7 +130,7 @@ async def test_drained_gateway_has_lowest_priority_also_for_the_next_controller(
     assert order(service, "r1") == ["g2", "g1"]
     assert (await operations.rebalance()).moves == (Move("r1", "g2", "g1"),)
     await ordered(service, "r1", "g1", "g2")
-    await chassis.claim(LEG.format("r1"), "g1")
+    await chassis.claim(BINDING.format("r1"), "g1")
     await eventually(lambda: history(service)[-1:] == [("r1", "g2", "g1", "rebalance")], within_s=5)
     assert (await operations.rebalance()).moves == ()
 
@@ -139,12 +139,12 @@ async def test_move_sets_the_preferred_gateway_and_is_recorded_in_the_history(
     service: ControllerService, chassis: Chassis
 ) -> None:
     await declare(service, r1="{failback_delay_s: 1}")
-    await chassis.claim(LEG.format("r1"), "g1")
+    await chassis.claim(BINDING.format("r1"), "g1")
     operations = GatewayOperations(service)
     await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=5)
     assert (await operations.move("r1", "g2")).moves == (Move("r1", "g1", "g2"),)
     await ordered(service, "r1", "g2", "g1")
-    await chassis.claim(LEG.format("r1"), "g2")
+    await chassis.claim(BINDING.format("r1"), "g2")
     await eventually(lambda: history(service)[-1:] == [("r1", "g1", "g2", "move")], within_s=5)
     assert (await operations.view()).routers[0].preferred == "g2"
     assert (await operations.move("r1", "g2")).moves == ()
@@ -158,7 +158,7 @@ async def test_move_to_an_unhealthy_gateway_happens_once_it_is_healthy(
     service: ControllerService, chassis: Chassis
 ) -> None:
     await declare(service, r1="{failback: manual}")
-    await chassis.claim(LEG.format("r1"), "g1")
+    await chassis.claim(BINDING.format("r1"), "g1")
     for wrong in ({"held": True}, {"controller": "not connected"}):
         await chassis.report("g2", **wrong)
         await eventually(lambda: set(service.gateways.observe()[0].healthy_since_s) == {"g1"}, within_s=5)
@@ -176,19 +176,19 @@ async def test_move_to_an_unhealthy_gateway_happens_once_it_is_healthy(
 
 async def test_transient_claim_is_not_recorded_as_a_change(service: ControllerService, chassis: Chassis) -> None:
     await declare(service, r1="{failback: manual}", r2="{failback: manual}")
-    await chassis.claim(LEG.format("r1"), "g1")
+    await chassis.claim(BINDING.format("r1"), "g1")
     await eventually(lambda: len(history(service)) == 1, within_s=5)
     await eventually(lambda: "g1" in service.gateways.observe()[0].healthy_since_s, within_s=5)
     for gateway in ("g2", "g1"):
-        await chassis.claim(LEG.format("r1"), gateway)
-    await chassis.claim(LEG.format("r2"), "g2")
+        await chassis.claim(BINDING.format("r1"), gateway)
+    await chassis.claim(BINDING.format("r2"), "g2")
     await eventually(lambda: ("r2", "", "g2", "placed") in history(service), within_s=10)
     assert [change for change in history(service) if change[0] == "r1"] == [("r1", "", "g1", "placed")]
 
 
 async def test_unknown_gateway_health_causes_no_move(service: ControllerService, chassis: Chassis) -> None:
     await declare(service, r1="{failback_delay_s: 1}")
-    await chassis.claim(LEG.format("r1"), "g1")
+    await chassis.claim(BINDING.format("r1"), "g1")
     await chassis.report("g2", controller="unknown")
     operations = GatewayOperations(service)
     await eventually(lambda: set(service.gateways.observe()[0].healthy_since_s) == {"g1"}, within_s=5)
@@ -228,7 +228,7 @@ async def test_handover_holds_the_old_gateway_and_the_senders_until_each_step_is
     await chassis.report("h1")
     await chassis.refer("r1", "h1", "g2")
     await declare(service, r1="{failback: manual}")
-    await chassis.claim(LEG.format("r1"), "g1")
+    await chassis.claim(BINDING.format("r1"), "g1")
     await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=15)
     await eventually(lambda: service.gateways.senders(["r1"]) == {"h1", "g2"}, within_s=15)
     await GatewayOperations(service).move("r1", "g2")
@@ -238,8 +238,10 @@ async def test_handover_holds_the_old_gateway_and_the_senders_until_each_step_is
     gateway, host = sorted(asked)
     await say(service, "held", gateway, host)
     await ordered(service, "r1", "g2", "g1")
-    await chassis.claim(LEG.format("r1"), "g2")
-    await eventually(lambda: service.sb.carriers() == {LEG.format("r1"): "g2", LEG.format("r2"): None}, within_s=15)
+    await chassis.claim(BINDING.format("r1"), "g2")
+    await eventually(
+        lambda: service.sb.carriers() == {BINDING.format("r1"): "g2", BINDING.format("r2"): None}, within_s=15
+    )
     look = Transaction("as northd")
     look.select("NB_Global", columns=("nb_cfg",))
 
@@ -278,7 +280,7 @@ async def active_routers(
     monkeypatch.setattr(planned_move, "PAUSE_TIMEOUT_S", 0.1)
     monkeypatch.setattr(planned_move, "CLAIM_TIMEOUT_S", 60.0)
     names = [f"r{number:02}" for number in range(routers)]
-    async with Chassis(dbs, *map(LEG.format, names)) as chassis:
+    async with Chassis(dbs, *map(BINDING.format, names)) as chassis:
         await chassis.register("g1", "g2")
         await chassis.report("g1", "g2")
         await begin_nb(service)
@@ -286,7 +288,7 @@ async def active_routers(
         await declare(service, **dict.fromkeys(names, "{failback: manual}"))
         at = {name: order(service, name)[0] for name in names}
         for name in names:
-            await chassis.claim(LEG.format(name), at[name])
+            await chassis.claim(BINDING.format(name), at[name])
         await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=15)
         await eventually(lambda: len(history(service)) == len(names), within_s=15)
         yield chassis, [name for name in names if at[name] == "g1"]
@@ -301,7 +303,7 @@ async def test_many_planned_moves_are_done_in_groups(
         while moving:
             moved = await eventually(lambda: {name for name in moving if order(service, name)[0] == "g2"}, within_s=15)  # noqa: B023
             for name in moved:
-                await chassis.claim(LEG.format(name), "g2")
+                await chassis.claim(BINDING.format(name), "g2")
             groups.append(len(moved))
             moving -= moved
         assert groups == [8, 2]
@@ -321,15 +323,15 @@ async def test_new_declarations_do_not_wait_for_moves_of_other_routers(
         first, second, third, last = leaving
         await moves(first)
         await service.store.apply(documents("{kind: Network, name: web, spec: {cidr: 10.1.0.0/24}}"))
-        await chassis.claim(LEG.format(first), "g2")
+        await chassis.claim(BINDING.format(first), "g2")
         await eventually(is_written, within_s=15)
         assert order(service, last)[0] == "g1"
 
         await service.store.apply(documents(ROUTER.format(name=last, gateways="{failback_delay_s: 600}")))
-        await chassis.claim(LEG.format(second), "g2")
+        await chassis.claim(BINDING.format(second), "g2")
         await moves(third)
         assert not is_written(), "NB does not have the last router's new spec yet"
-        await chassis.claim(LEG.format(third), "g2")
+        await chassis.claim(BINDING.format(third), "g2")
         await eventually(is_written, within_s=15)
         assert order(service, last)[0] == "g2"
 
@@ -337,9 +339,9 @@ async def test_new_declarations_do_not_wait_for_moves_of_other_routers(
 async def test_history_includes_the_outage_that_agents_report(service: ControllerService, chassis: Chassis) -> None:
     await declare(service, r1="{failback: manual}")
     mac = service.gateways.macs()["r1"]
-    await chassis.claim(LEG.format("r1"), "g1")
+    await chassis.claim(BINDING.format("r1"), "g1")
     await eventually(lambda: len(history(service)) == 1, within_s=10)
-    await chassis.claim(LEG.format("r1"), "g2")
+    await chassis.claim(BINDING.format("r1"), "g2")
     claim = {"taken_ms": int(1000 * time.time()), "state": "answered", "answered_ms": 9, "lost": {"g1": 12}}
     await chassis.report("g2", outside={"claims": {mac: claim}, "released": {}})
 
@@ -357,7 +359,7 @@ async def test_history_includes_the_outage_that_agents_report(service: Controlle
     )
     # A restarted agent has forgotten the change, but the history keeps it.
     await chassis.report("g2", outside={"claims": {}, "released": {}})
-    await chassis.claim(LEG.format("r1"), "g1")
+    await chassis.claim(BINDING.format("r1"), "g1")
     await chassis.report("g1", outside={"claims": {mac: {"taken_ms": claim["taken_ms"], "state": "waiting"}}})
     await eventually(lambda: latest()["outside"] == "waiting", within_s=15)
     assert recorded in [change.to_json() for change in service.store.state.gateway_changes.values()]

@@ -23,7 +23,7 @@ from ovenbird.plan.declared.rows import row_uuid
 pytestmark = pytest.mark.daemons
 
 PINNED = "{mode: gateway-router, failback_delay_s: 1}"
-LEG = "r1_gw_public"
+BINDING = "r1_gw_public"
 
 
 @pytest.fixture
@@ -34,7 +34,7 @@ def dbs(tmp_path: Path) -> Iterator[Databases]:
 
 @pytest.fixture
 async def chassis(dbs: Databases) -> AsyncIterator[Chassis]:
-    async with Chassis(dbs, LEG, "cr-s1_public", "cr-s2_public") as found:
+    async with Chassis(dbs, BINDING, "cr-s1_public", "cr-s2_public") as found:
         await found.register("g1", "g2")
         await found.report("g1", bfd=sees(g2="up", h1="up", h2="up"))
         await found.report("g2", bfd=sees(g1="up", h1="up", h2="up"))
@@ -62,7 +62,7 @@ def pinned_to(service: ControllerService) -> str:
 async def activate_on_g1(service: ControllerService, chassis: Chassis) -> None:
     await declare(service, r1=PINNED)
     assert pinned_to(service) == "g1"
-    await chassis.claim(LEG, "g1")
+    await chassis.claim(BINDING, "g1")
     await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=5)
 
 
@@ -83,7 +83,7 @@ async def test_gateway_router_fails_over_when_a_majority_sees_its_gateway_down_a
     await lost(chassis, "h1")
     await eventually(lambda: pinned_to(service) == "g2", within_s=5)
     assert order(service, "r1") == ["g2", "g1"]
-    await chassis.claim(LEG, "g2")
+    await chassis.claim(BINDING, "g2")
     await eventually(lambda: history(service)[-1:] == [("r1", "g1", "g2", "failover")], within_s=5)
 
     def deciders() -> set[object]:

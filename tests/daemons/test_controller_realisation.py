@@ -100,7 +100,7 @@ async def test_dead_chassis_does_not_delay_the_result(dbs: Databases) -> None:
         report = await service.realisation.wait(None, 60)
         assert time.monotonic() - started_s < 40
         assert report.state is Realised.DEAD
-        assert "ovn-controller does not run" in report.chassis[0].detail
+        assert "ovn-controller is not running" in report.chassis[0].detail
 
 
 async def test_concurrent_waiters_share_an_nb_cfg_increment(dbs: Databases) -> None:

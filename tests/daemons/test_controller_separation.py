@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from tests.controller_bench import Databases, databases
-from tests.daemons.test_controller_gateways import LEG, declare, history
+from tests.daemons.test_controller_gateways import BINDING, declare, history
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
@@ -29,7 +29,7 @@ def dbs(tmp_path: Path) -> Iterator[Databases]:
 
 @pytest.fixture
 async def chassis(dbs: Databases) -> AsyncIterator[Chassis]:
-    async with Chassis(dbs, LEG.format("r1")) as found:
+    async with Chassis(dbs, BINDING.format("r1")) as found:
         await found.register("g1", "g2", "h1")
         yield found
 
@@ -52,14 +52,14 @@ async def test_partitioned_gateways_stay_separated_under_the_next_controller(dbs
         await sees(chassis, "g1", h1=True, g2=True)
         await sees(chassis, "g2", h1=True, g1=True)
         await declare(service, r1="{}")
-        await chassis.claim(LEG.format("r1"), "g1")
+        await chassis.claim(BINDING.format("r1"), "g1")
         assert members(service, ROUTER) == ["g1", "g2"]
         assert members(service, NETWORK) == []
         await sees(chassis, "g1", h1=True, g2=False)
         await sees(chassis, "g2", h1=True, g1=False)
         # They claim the router alternately, which is not a failover.
-        await chassis.claim(LEG.format("r1"), "g2")
-        await chassis.claim(LEG.format("r1"), "g1")
+        await chassis.claim(BINDING.format("r1"), "g2")
+        await chassis.claim(BINDING.format("r1"), "g1")
         await eventually(lambda: members(service, ROUTER) == ["g1", VACANT], within_s=10)
         assert members(service, NETWORK) == ["g1", "g2"], "BFD keeps running between them"
         # The BFD session between g2 and the compute host ends too, because they no longer share a group.

@@ -79,7 +79,7 @@ async def test_unfenced_controller_is_detected(dbs: Databases, fenced: str) -> N
                 assert holders == ["old", "new", "new"], "each state appears once, although three members report it"
             else:
                 found = await eventually(lambda: violations(events, "one-controller"), within_s=20)
-                assert "old wrote to NB under epoch 1 after epoch 2 had begun" in found
+                assert "old wrote to NB under epoch 1 after epoch 2 had started" in found
 
 
 async def test_hung_leader_is_unknown_and_its_successor_has_a_new_term(dbs: Databases) -> None:

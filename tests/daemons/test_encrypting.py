@@ -24,10 +24,10 @@ from ovenbird.pki.join_client import JoinClient
 from ovenbird.pki.token import Token
 from ovenbird.pki.ca import fingerprint
 name, authority = sys.argv[1], Path(sys.argv[2]).read_text()
-door = JoinClient(Token(cluster="site", host=name, doors=("127.8.0.1",), authority=fingerprint(authority), secret=""))
-door.verify_cluster()
+client = JoinClient(Token(cluster="site", host=name, doors=("127.8.0.1",), authority=fingerprint(authority), secret=""))
+client.verify_cluster()
 try:
-    door.certificate(request(new_key(), name))
+    client.certificate(request(new_key(), name))
 except Exception as error:
     print(error.code)
 """

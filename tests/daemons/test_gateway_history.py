@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 import pytest
-from tests.daemons.test_controller_gateways import LEG, chassis, dbs, declare, service
+from tests.daemons.test_controller_gateways import BINDING, chassis, dbs, declare, service
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
@@ -28,7 +28,7 @@ async def test_upstream_response_time_is_kept_after_the_router_moves_again(
 
     expected: list[tuple[str, int | None]] = []
     for gateway, other, answered_ms in (("g1", "g2", 8), ("g2", "g1", 9), ("g1", "g2", 20)):
-        await chassis.claim(LEG.format("r1"), gateway)
+        await chassis.claim(BINDING.format("r1"), gateway)
         now_ms = int(1000 * time.time())
         claim = {"taken_ms": now_ms, "state": "answered", "answered_ms": answered_ms}
         await chassis.report(other, outside={"claims": {}, "released": {mac: now_ms}})

@@ -62,12 +62,12 @@ async def control(site: Site, host: str, *words: str) -> str:
 async def wait_for_status(site: Site, text: str, on: str = "c1") -> str:
     """Wait until the output of `ovenbird status` contains the text, and return the output."""
 
-    def says() -> str:
+    def matching_output() -> str:
         out = ask(site, "status", on=on).out
         assert text in out, out
         return out
 
-    return await eventually(says, within_s=WITHIN_S, every_s=0.5)
+    return await eventually(matching_output, within_s=WITHIN_S, every_s=0.5)
 
 
 def archived(site: Site, database: Database) -> set[str]:
@@ -83,7 +83,7 @@ async def declare(site: Site, name: str, number: int) -> None:
 async def test_inconsistent_member_is_reported_and_replaced_even_after_compaction(site: Site) -> None:
     await add_switch(site, "skipped")
     await corrupt_log(site, Database.NB, "Logical_Switch", "c3")
-    assert "replaced by itself" in await wait_for_status(site, "nb on c3 lacks a change")
+    assert "replaced automatically" in await wait_for_status(site, "nb on c3 is inconsistent")
     assert await switches(site, "c3") == []
     with pytest.raises(Refused, match="is inconsistent"):
         await Backups("site", "c3", site.layout("c3")).make()
@@ -127,7 +127,7 @@ async def test_all_members_inconsistent_requires_recovery_by_an_operator(site: S
     await add_switch(site, "kept")
     began_s = time.monotonic()
     await corrupt_log(site, Database.NB, "Logical_Switch", *HOSTS)
-    assert "`ovenbird recover` on a central host" in await wait_for_status(site, "nb on c1, c2, c3 lacks a change")
+    assert "`ovenbird db recover` on a central host" in await wait_for_status(site, "nb on c1, c2, c3 is inconsistent")
     await wait_for_status(site, "DOWN")
     await eventually(lambda: recover(site, "c2")["error"]["code"] == "inconsistent", within_s=WITHIN_S)
     assert not archived(site, Database.NB)
@@ -144,9 +144,9 @@ async def test_all_members_inconsistent_requires_recovery_by_an_operator(site: S
 async def test_only_consistent_copy_of_the_desired_state_becomes_the_new_cluster(site: Site) -> None:
     await declare(site, "skipped", 1)
     await corrupt_log(site, Database.OVENBIRD, "Object", "c2", "c3")
-    await wait_for_status(site, "lacks a change", on="c3")
+    await wait_for_status(site, "is inconsistent", on="c3")
     await eventually(lambda: recover(site, "c1")["error"]["code"] == "inconsistent", within_s=WITHIN_S)
-    assert recover(site, "c3", "--inconsistent")["error"]["hint"] == "type the same command on c1"
+    assert recover(site, "c3", "--inconsistent")["error"]["hint"] == "run the same command on c1"
 
     assert recover(site, "c1", "--inconsistent").get("recovered") == ["ovenbird"]
     await wait_for_status(site, "HEALTHY")
@@ -159,7 +159,7 @@ async def test_recovery_works_without_host_reports_when_all_members_skipped_the_
     await declare(site, "kept", 1)
     await declare(site, "skipped", 2)
     await corrupt_log(site, Database.OVENBIRD, "Object", *HOSTS, is_last=True)
-    assert "`ovenbird recover`" in await wait_for_status(site, "ovenbird on c1 lacks a change")
+    assert "`ovenbird db recover`" in await wait_for_status(site, "ovenbird on c1 is inconsistent")
     await eventually(lambda: recover(site, "c1", "--inconsistent").get("recovered") == ["ovenbird"], within_s=WITHIN_S)
     await declare(site, "new", 3)
     await wait_for_status(site, "HEALTHY")

@@ -103,7 +103,9 @@ async def test_long_election_timer_does_not_prevent_rejoining(tmp_path: Path, si
     site.start("c2")
     await eventually(site.is_whole, within_s=WHOLE_WITHIN_S)
     removing = [event["why"] for name in ("c1", "c3") for event in site.events(name, "database.member_removing")]
-    assert removing == ["c2 has lost its file"] * len(Database), "the old member must be removed before the join"
+    assert removing == ["c2 has lost its database file"] * len(Database), (
+        "the old member must be removed before the join"
+    )
 
 
 async def members(site: Site, name: str) -> dict[Database, int]:

@@ -131,17 +131,17 @@ async def test_central_hosts_move_and_are_replaced(site: Site) -> None:
     command = [*PROGRAM, "--server", f"unix:{site.layout('c1').api_socket}", "host", "replace", "c3", "c4"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as replacing:
         assert replacing.stderr is not None
-        assert "type on c4" in replacing.stderr.readline()
+        assert "run this on c4" in replacing.stderr.readline()
         join(site, "c4", 4, replacing.stderr.readline())
         out, err = replacing.communicate(timeout=120)
     assert replacing.returncode == 0, err
-    assert "4 of 4 members live, a majority is 3; after this step 3 of 3, a majority is 2" in out
+    assert "4 of 4 members are up, quorum is 3; after this step 3 of 3, quorum is 2" in out
     await eventually(lambda: members(site) == on_all(1, 2, 4), within_s=30)
 
     # A dead host is removed first.
     switch_off(site, "c2")
     done = eventually_sync(lambda: (one := ask(site, "host", "replace", "c2", "c5")).status == 0 and one, within_s=30)
-    assert "2 of 3 members live, a majority is 2; after this step 2 of 2, a majority is 2" in done.out
+    assert "2 of 3 members are up, quorum is 2; after this step 2 of 2, quorum is 2" in done.out
     change_address(site, "add", address_of(5))
     join(site, "c5", 5, done.out.splitlines()[-1])
     await eventually(lambda: members(site) == on_all(1, 4, 5), within_s=60)
@@ -165,14 +165,14 @@ async def test_leader_without_an_agent_is_removed_only_when_it_is_down(site: Sit
         spec = f"{{address: {site.cluster.host(name).address}, roles: [compute]}}"
         return ask(site, verb, "-f", "-", given=f"{{kind: Host, name: {name}, spec: {spec}}}", on=here)
 
-    await eventually(lambda: "leaves nb: 3 of 3 members live" in without_role("plan", name).err, within_s=20)
+    await eventually(lambda: "leaves nb: 3 of 3 members are up" in without_role("plan", name).err, within_s=20)
     site.stop_agent(name)
     await eventually(lambda: f"{name} is the leader" in remove("--dry-run").err, within_s=20, every_s=1)
     assert "or power it off" in remove().err
     assert "or power it off" in without_role("apply", name).err
     for path in site.pids(name):
         site.kill_daemon(name, path)
-    await eventually(lambda: f"bring back first: {name}" in without_role("apply", other).err, within_s=20)
+    await eventually(lambda: f"first bring back {name}" in without_role("apply", other).err, within_s=20)
     await eventually(lambda: remove().status == 0, within_s=20, every_s=0.5)
     await eventually(lambda: members(site, host(staying[0]).name) == on_all(*staying), within_s=20)
 

@@ -59,7 +59,7 @@ def test_northd_with_failing_commits_is_reported_after_the_next_change(site: Sit
     nbctl(site, "pg-add", "twice", "--", "create", "Address_Set", "name=twice_ip4")
     declare(site, "blue", "10.1.0.0/24")
     found = eventually_sync(lambda: reasons(site).get("northd.behind"), within_s=40)
-    assert "written nothing to SB" in found["message"]
+    assert "has not updated SB" in found["message"]
     assert "ovn-northd.log on c1" in found["hint"]
     nbctl(site, "pg-del", "twice")
     eventually_sync(lambda: rules(site) == set(), within_s=30)

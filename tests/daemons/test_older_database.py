@@ -13,7 +13,7 @@ import pytest
 from starlette.requests import Request
 from tests.controller_bench import SCHEMAS, databases, documents, network, port
 from tests.daemons.test_controller_gateways import (
-    LEG,
+    BINDING,
     PUBLIC,
     ROUTER,
     begin_nb,
@@ -101,7 +101,7 @@ async def old(
     file.write_text(json.dumps(schema), encoding="utf-8")
     schemas = {**SCHEMAS, Database.OVENBIRD: file}
     with databases(tmp_path, size=1, only=tuple(Database), schemas=schemas) as dbs:
-        async with Chassis(dbs, LEG.format("r1")) as chassis, dbs.candidate("c1") as service:
+        async with Chassis(dbs, BINDING.format("r1")) as chassis, dbs.candidate("c1") as service:
             await chassis.register("g1", "g2")
             await chassis.report("g1", "g2")
             await service.store.ready(30)
@@ -115,7 +115,7 @@ async def test_planned_moves_and_history_work_without_handovers_and_estimates(
 ) -> None:
     service, chassis, _remotes = old
     await eventually(lambda: service.leadership.is_leader, within_s=30)
-    await chassis.claim(LEG.format("r1"), "g1")
+    await chassis.claim(BINDING.format("r1"), "g1")
     await eventually(lambda: len(history(service)) == 1, within_s=30)
     await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=30)
     operations = GatewayOperations(service)
@@ -125,7 +125,7 @@ async def test_planned_moves_and_history_work_without_handovers_and_estimates(
         mac = service.gateways.macs()["r1"]
         claim = {"taken_ms": int(1000 * time.time()), "state": "answered", "answered_ms": 9, "lost": {}}
         await chassis.report(gateway, outside={"claims": {mac: claim}, "released": {}})
-        await chassis.claim(LEG.format("r1"), gateway)
+        await chassis.claim(BINDING.format("r1"), gateway)
         await eventually(lambda: history(service)[-1][2:] == (gateway, "move"), within_s=30)  # noqa: B023
     await operations.drain("g1")
     await ordered(service, "r1", "g2", "g1")
@@ -158,7 +158,7 @@ async def test_planned_move_is_held_without_the_silence_columns(
     service, chassis, remotes = old
     await begin_nb(service)
     await eventually(lambda: service.leadership.is_leader, within_s=30)
-    await chassis.claim(LEG.format("r1"), "g1")
+    await chassis.claim(BINDING.format("r1"), "g1")
     await eventually(lambda: len(history(service)) == 1, within_s=30)
     await eventually(lambda: len(service.gateways.observe()[0].healthy_since_s) == 2, within_s=30)
     asked = service.store.state.handovers
@@ -173,7 +173,7 @@ async def test_planned_move_is_held_without_the_silence_columns(
         assert (gateway, held, replica.has("Handover", "silent")) == ("g1", False, False)
         await say(service, "held", *asked)
         await ordered(service, "r1", "g2", "g1")
-        await chassis.claim(LEG.format("r1"), "g2")
+        await chassis.claim(BINDING.format("r1"), "g2")
         await chassis.confirm("g2", 1000)
         await eventually(lambda: not asked, within_s=30)
     await eventually(lambda: history(service)[-1][2:] == ("g2", "move"), within_s=30)

@@ -66,7 +66,7 @@ async def test_recovery_from_one_of_three_hosts(site: Site) -> None:
     end(site, "c2")
     await eventually(lambda: recover(site, "c1")["error"]["code"] == "may_come_back", within_s=20)
     assert "--without c2 --without c3" in recover(site, "c1", "--without", "c2")["error"]["hint"]
-    assert "c1 is not gone" in recover(site, "c1", "--without", "c1")["error"]["message"]
+    assert "c1 is not lost" in recover(site, "c1", "--without", "c1")["error"]["message"]
     with pytest.raises(OvenbirdError) as refused:
         await asyncio.wait_for(Backups("site", "c1", site.layout("c1")).make(), 10)
     assert "not connected to a majority" in refused.value.evidence

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.controller_bench import Databases
-from tests.daemons.test_controller_gateways import LEG, chassis, dbs, declare, service
+from tests.daemons.test_controller_gateways import BINDING, chassis, dbs, declare, service
 from tests.gateway_bench import Chassis
 from tests.waiting import eventually
 
@@ -31,15 +31,15 @@ async def test_elections_and_failovers_are_logged_once_across_controllers(
 ) -> None:
     await chassis.report("c1", **nb("leader", 1), northd="active")
     await chassis.report("c2", **nb("follower", 1), northd="standby")
-    first = ["c1 acts as controller", "c1 has the active ovn-northd", "c1 leads nb, term 1"]
+    first = ["c1 is the active controller", "c1 has the active ovn-northd", "c1 is the leader of nb, term 1"]
     await eventually(lambda: sorted(logged(service)) == first, within_s=15)
 
     await declare(service, r1="{failback: manual}", r2="{failback: manual}")
     for gateway in ("g1", "g2"):
         for router in ("r1", "r2"):
-            await chassis.claim(LEG.format(router), gateway)
+            await chassis.claim(BINDING.format(router), gateway)
         await eventually(lambda gateway=gateway: f"to {gateway}" in logged(service)[-1], within_s=10)
-    assert any("from g1 to g2: g1 was lost (failover)" in each for each in logged(service)[-2:])
+    assert any("from g1 to g2: g1 became unreachable (failover)" in each for each in logged(service)[-2:])
 
     async with dbs.candidate("c2") as other:
         await other.store.ready(10)
@@ -51,9 +51,9 @@ async def test_elections_and_failovers_are_logged_once_across_controllers(
             await chassis.report("c1", **nb("follower", 2), northd="standby", controller="connected")
             new = sorted(logged(other)[-3:])
             assert new == [
-                "c2 acts as controller: c1 lives, and has handed it on or did not answer in time",
-                "c2 has the active ovn-northd: that of c1 is standby",
-                "c2 leads nb, term 2: c1 lives, and has handed it on or did not answer in time",
+                "c2 is the active controller: c1 is up, and either transferred the role or did not respond in time",
+                "c2 has the active ovn-northd: ovn-northd on c1 is standby",
+                "c2 is the leader of nb, term 2: c1 is up, and either transferred the role or did not respond in time",
             ], logged(other)
             return True
 

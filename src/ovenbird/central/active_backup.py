@@ -97,7 +97,7 @@ class Server:
         # changes.
         self._sources = {one.name: cluster.remote(one.address, database) for one in cluster.centrals}
         self._source = self._sources[host.name]
-        self._nobody = placeholder_remote(layout)
+        self._placeholder = placeholder_remote(layout)
         self._keys = tls_options(cluster)
         self._wanted_schema = ""
         self._layout = layout
@@ -121,7 +121,7 @@ class Server:
         """Return the state as a Raft status. Raises `OvsdbError` or `OSError` if the server cannot be queried."""
         output = await daemon.appctl(self.spec, "ovsdb-server/sync-status")
         leads = "state: active" in output
-        if self._nobody in output:  # the OCF agent has stopped it
+        if self._placeholder in output:  # the OCF agent has stopped it
             self.followed = 0
         serves = leads or (bool(self.followed) and "replicating:" in output)
         return RaftStatus(

@@ -52,24 +52,24 @@ class ConsistencyWatch:
     layout: Layout
     server: DaemonSpec
     status: Callable[[], Awaitable[RaftStatus]]
-    pass_on: Callable[[], Awaitable[bool]]
-    ask_hosts: Callable[[], Awaitable[Reports]]
+    transfer_leadership: Callable[[], Awaitable[bool]]
+    peer_reports: Callable[[], Awaitable[Reports]]
 
     async def run(self) -> None:
         """Check periodically until cancelled. Raises `Inconsistent`."""
         while not await self._detect():
             await asyncio.sleep(CHECK_INTERVAL_S)
         _log.error(DATABASE_INCONSISTENT, extra={"database": self.database.value})
-        needed_s = pass_from_s = time.monotonic()
+        needed_s = next_transfer_s = time.monotonic()
         # The other members may have skipped the same change, so wait until their earlier reports have expired.
         while time.monotonic() - needed_s <= FRESH_S + 2 * CHECK_INTERVAL_S:
-            may_go = False
+            can_rejoin = False
             if not repair_pause.is_active:
                 with suppress(OvsdbError, OSError):
-                    if time.monotonic() >= pass_from_s and await self.pass_on():
-                        pass_from_s = time.monotonic() + TRANSFER_INTERVAL_S
-                    may_go = may_rejoin(self.host, await self.status(), await self.ask_hosts())
-            if not may_go:
+                    if time.monotonic() >= next_transfer_s and await self.transfer_leadership():
+                        next_transfer_s = time.monotonic() + TRANSFER_INTERVAL_S
+                    can_rejoin = may_rejoin(self.host, await self.status(), await self.peer_reports())
+            if not can_rejoin:
                 needed_s = time.monotonic()
             await asyncio.sleep(CHECK_INTERVAL_S)
         raise Inconsistent

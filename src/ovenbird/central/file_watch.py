@@ -45,13 +45,13 @@ class FileWatch:
         database: Database,
         file: Path,
         kept: DaemonSupervisor,
-        ask_hosts: Callable[[], Awaitable[Reports]],
+        peer_reports: Callable[[], Awaitable[Reports]],
     ) -> None:
         self._host = host
         self._database = database
         self._file = file
         self._kept = kept
-        self._ask_hosts = ask_hosts
+        self._peer_reports = peer_reports
         self._checked: tuple[tuple[int, int, int], bool] | None = None
         """Inode, size and modification time of the file at the last check, and whether it was damaged."""
 
@@ -93,4 +93,4 @@ class FileWatch:
 
     async def _has_other_leader(self) -> bool:
         """Whether a member on another host is the leader, and therefore has every acknowledged change."""
-        return any(one.is_leader for host, one in (await self._ask_hosts()).items() if host != self._host.name)
+        return any(one.is_leader for host, one in (await self._peer_reports()).items() if host != self._host.name)

@@ -121,8 +121,8 @@ class Member:
             layout=layout,
             server=self.spec,
             status=self.status,
-            pass_on=self.transfer_leadership,
-            ask_hosts=self._peer_reports,
+            transfer_leadership=self.transfer_leadership,
+            peer_reports=self._peer_reports,
         )
 
     async def run(self) -> None:

@@ -42,21 +42,21 @@ class Removal:
         spec: DaemonSpec,
         hosts: Mapping[str, str],
         ask: Callable[[], Awaitable[RaftStatus]],
-        ask_hosts: Callable[[], Awaitable[Reports]],
+        peer_reports: Callable[[], Awaitable[Reports]],
         *,
         declared: bool,
     ) -> None:
         """Set up the removal task for one database.
 
-        `hosts` maps Raft addresses to central hosts. `ask` queries this host's member, and `ask_hosts` returns the peer
-        reports. `declared` means that hosts are declared objects, so a running member on a host that is not central may
-        be removed. With cluster files it might rejoin, because its own file may not have been updated yet.
+        `hosts` maps Raft addresses to central hosts. `ask` queries this host's member, and `peer_reports` reads the
+        hosts' reports. `declared` means that hosts are declared objects, so a running member on a host that is not
+        central may be removed. With cluster files it might rejoin, because its own file may not have been updated yet.
         """
         self._database = database
         self._spec = spec
         self._hosts = hosts
         self._ask = ask
-        self._ask_hosts = ask_hosts
+        self._peer_reports = peer_reports
         self._declared = declared
         self._found: tuple[int, str] = (0, "")
         self._confirmations = 0
@@ -72,7 +72,7 @@ class Removal:
     async def _check(self, status: RaftStatus) -> None:
         step = None
         if status.is_leader and not status.is_changing and not self._matches_configuration(status):
-            reports = await self._ask_hosts()
+            reports = await self._peer_reports()
             lost = lost_members(status, self._hosts, reports)
             leaving = retired_members(status, self._hosts, reports) if self._declared else {}
             step = next_removal(voters_seen_by_leader(status, self._hosts, lost, leaving))

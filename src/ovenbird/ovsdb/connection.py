@@ -63,7 +63,7 @@ class _Subscription:
 class _Activity:
     """When data last arrived, and whether we are waiting for the peer rather than decoding."""
 
-    heard_s: float = field(default_factory=time.monotonic)
+    received_s: float = field(default_factory=time.monotonic)
     reading: bool = False
 
 
@@ -144,7 +144,7 @@ class Connection:
     @property
     def silent_s(self) -> float:
         """Seconds since data was last read from the peer."""
-        return time.monotonic() - self._activity.heard_s
+        return time.monotonic() - self._activity.received_s
 
     @property
     def awaits_reply(self) -> bool:
@@ -234,7 +234,7 @@ class Connection:
             while not self.closed.done():
                 self._activity.reading = True
                 data = await self._reader.read(READ_BYTES)
-                self._activity.reading, self._activity.heard_s = False, time.monotonic()
+                self._activity.reading, self._activity.received_s = False, time.monotonic()
                 await self._while_held()
                 if not data:
                     self._end("closed by the server")
@@ -307,7 +307,7 @@ class Connection:
             await asyncio.sleep(half_s)
             now_s = time.monotonic()
             we_paused = now_s - asked_s > 2 * half_s + 0.1  # if this process was suspended, the server is not at fault
-            silent_s = now_s - self._activity.heard_s
+            silent_s = now_s - self._activity.received_s
             if self._activity.reading and silent_s > 2 * self._probe_interval_s and not we_paused:
                 self.abort(f"no response to probes for {silent_s:.1f} s")
                 return

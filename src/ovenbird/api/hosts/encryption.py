@@ -176,8 +176,8 @@ class Encryption:
                 await store.write(lambda: store_token(store.state, fresh))  # noqa: B023
         await self._record_progress()
         reported = reported_certificates(self._service)
-        said = [f"{name} ({reported[name].trouble})" if name in reported else name for name in hosts]
-        return _step_response(f"issuing certificates to {', '.join(said)}", waits=True)
+        labels = [f"{name} ({reported[name].trouble})" if name in reported else name for name in hosts]
+        return _step_response(f"issuing certificates to {', '.join(labels)}", waits=True)
 
     async def _record_progress(self, restarted: tuple[str, ...] | None = None) -> None:
         """Announce that this host issues the certificates, and record which hosts have been restarted."""

@@ -170,8 +170,8 @@ class Hosts:
         if not leaving and not is_declared:
             hint = did_you_mean(name, {voter.name for each in voters.values() for voter in each})
             raise UserError(f"no database has a member on {name}", code=NOT_FOUND, subject=name, hint=hint)
-        lives = any(voter.host and voter.life is Liveness.UP for voter in leaving.values())
-        if lives and not is_declared:
+        is_up = any(voter.host and voter.life is Liveness.UP for voter in leaving.values())
+        if is_up and not is_declared:
             raise Refused(
                 f"{name} is a central host of this cluster and its members are up, so it would rejoin",
                 code="host_lives",

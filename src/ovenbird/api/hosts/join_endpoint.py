@@ -178,27 +178,27 @@ class JoinEndpoint:
     def _propose_join(self, name: str, secret: str, key: str, settings: dict[str, Any]) -> Proposal[Any]:
         """Propose to use a join token and declare the host. A repeated join changes nothing."""
         state, scope = self._service.store.state, Scope.of(secret)
-        invitation = join_tokens.valid(state, name, hash_secret(secret), key)
+        token = join_tokens.valid(state, name, hash_secret(secret), key)
         scope.check(name, Purpose.HOST)
         existing = state.inventory.spec(Host, name)
         roles = settings.get("roles") or scope.roles or (existing.roles if existing else self._default_roles(settings))
         spec = _parse_host_spec(name, {**settings, "roles": tuple(roles) if isinstance(roles, list) else roles})
         scope.check(name, Purpose.HOST, spec.roles)
-        if invitation.key and existing is not None:
+        if token.key and existing is not None:
             _check_repeat(name, existing, spec)
             return join_tokens.NOTHING
         documents = [Document("Host", name, spec)]
         change = proposals.apply(state, self._service.cluster, documents, dry_run=False, joining={name})
-        return join_tokens.use_to_join(state, invitation, key, change)
+        return join_tokens.use_to_join(state, token, key, change)
 
     def _propose_rejoin(self, name: str, secret_hash: str, scope: Scope, key: str) -> Proposal[Any]:
         """Propose to use the join token of a host that is already declared, leaving its declaration unchanged."""
         state = self._service.store.state
-        invitation, existing = join_tokens.valid(state, name, secret_hash, key), state.inventory.spec(Host, name)
+        token, existing = join_tokens.valid(state, name, secret_hash, key), state.inventory.spec(Host, name)
         if existing is None:
             raise _removed_error(name)
         scope.check(name, Purpose.HOST, existing.roles)
-        return join_tokens.use_to_join(state, invitation, key)
+        return join_tokens.use_to_join(state, token, key)
 
     def _default_roles(self, settings: dict[str, Any]) -> list[str]:
         hosts = [host.spec for host in self._service.store.inventory.of_kind("Host").values()]

@@ -19,7 +19,7 @@ from ovenbird.api.hosts.removals import removing
 from ovenbird.api.workload_guards import require_safe
 from ovenbird.controller.declared import joins
 from ovenbird.controller.declared.event_log import ChangeSummary
-from ovenbird.controller.declared.join_tokens import TABLE as INVITATION
+from ovenbird.controller.declared.join_tokens import TABLE as TOKEN_TABLE
 from ovenbird.controller.declared.records import CLUSTER_UUID, gateway_uuid, object_uuid
 from ovenbird.controller.declared.state import DeclaredState
 from ovenbird.controller.declared.unpacking import unpack_first
@@ -104,7 +104,7 @@ def _propose_host_deletion(state: DeclaredState, name: str) -> Proposal[None]:
     txn.delete("Object", uuid=object_uuid(key))
     txn.delete("Gateway", uuid=gateway_uuid(name))
     txn.delete("Attachment", where=[("node", "==", name)])
-    txn.delete(INVITATION, uuid=row_uuid(INVITATION, name))
+    txn.delete(TOKEN_TABLE, uuid=row_uuid(TOKEN_TABLE, name))
     joins.forget(txn, state, name)
     txn.update("Cluster", {"revision": revision}, uuid=CLUSTER_UUID)
     marks = state.cluster.marks if state.cluster is not None else None

@@ -43,17 +43,17 @@ class Worker:
         self._work = DatabaseMaintenance(service.cluster, host, layout)
         self._begun = ""
         """ID of the latest request, so that no request is executed twice."""
-        self._news = asyncio.Event()
-        service.store.subscribe(lambda _: self._news.set())
+        self._changed = asyncio.Event()
+        service.store.subscribe(lambda _: self._changed.set())
 
     async def run(self) -> None:
         """Wait for requests and execute them until cancelled."""
         while True:
-            self._news.clear()
+            self._changed.clear()
             if (request := self._pending_request()) is not None:
                 self._begun = request.id
                 await self._execute(request)
-            await self._news.wait()
+            await self._changed.wait()
 
     def _pending_request(self) -> MaintenanceRequest | None:
         request = latest_request(self._service.store.state)

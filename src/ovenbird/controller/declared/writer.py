@@ -105,7 +105,7 @@ class Writer:
     """Serializes the writes of one process, so that they do not conflict with each other."""
 
     def __init__(self, target: WriteTarget) -> None:
-        self._place = target
+        self._target = target
         self._turn = asyncio.Lock()
 
     async def write(self, propose: Callable[[], Proposal[T]], *, timeout_s: float, objects: int = 0) -> T:
@@ -115,7 +115,7 @@ class Writer:
         means that nothing was written. Timeout says whether something may have been written.
         """
         is_large = objects >= THREAD_OBJECTS
-        attempt = _Attempt(self._place, propose, timeout_s, in_thread=is_large)
+        attempt = _Attempt(self._target, propose, timeout_s, in_thread=is_large)
         try:
             async with asyncio.timeout(timeout_s):
                 await self._turn.acquire()
@@ -139,7 +139,7 @@ class _Attempt(Generic[T]):
     def __init__(
         self, target: WriteTarget, propose: Callable[[], Proposal[T]], timeout_s: float, *, in_thread: bool
     ) -> None:
-        self._place = target
+        self._target = target
         self._in_thread = in_thread
         self._propose = propose
         self._clock = asyncio.get_running_loop().time
@@ -156,9 +156,9 @@ class _Attempt(Generic[T]):
         while True:
             await self._ready()
             if (committed := self._committed()) is not None:
-                self._place.events.emit(APPLY_OUTCOME_RESOLVED, revision=self._place.revision)
+                self._target.events.emit(APPLY_OUTCOME_RESOLVED, revision=self._target.revision)
                 return committed.outcome
-            version = self._place.state.version
+            version = self._target.state.version
             try:
                 proposal = await self._make_proposal()
             except OvenbirdError:
@@ -172,7 +172,7 @@ class _Attempt(Generic[T]):
             if await self._send(proposal, proposal.txn):
                 # Wait, so that the next local writer starts from this change and the caller can read its own write.
                 with contextlib.suppress(TimeoutError):
-                    await self._place.wait_for(proposal.is_applied, timeout_s=READ_BACK_S + ROW_S * proposal.rows)
+                    await self._target.wait_for(proposal.is_applied, timeout_s=READ_BACK_S + ROW_S * proposal.rows)
                 if proposal.is_final:
                     return proposal.outcome
 
@@ -181,7 +181,7 @@ class _Attempt(Generic[T]):
             return self._propose()
         began_s = self._clock()
         try:
-            async with self._place.still:
+            async with self._target.still:
                 return await asyncio.to_thread(self._propose)
         finally:
             self._deadline_s += self._clock() - began_s  # validation time does not count toward the timeout
@@ -194,13 +194,13 @@ class _Attempt(Generic[T]):
         if self._left_s <= 0:
             raise self._timeout_error()
         try:
-            await self._place.ready(self._left_s)
+            await self._target.ready(self._left_s)
         except Unavailable as error:
             raise (self._timeout_error(error) if self._open else error) from None
 
     def _committed(self) -> Proposal[T] | None:
         """Return the unconfirmed proposal that the state shows to be committed, if any."""
-        mark = self._place.mark
+        mark = self._target.mark
         if mark is not None:
             return self._open.get(mark)
         return next((proposal for proposal in self._open.values() if proposal.is_applied()), None)
@@ -210,23 +210,23 @@ class _Attempt(Generic[T]):
         if self._caught_up and not self._open:
             return True
         try:
-            await self._place.catch_up(timeout_s=max(0.1, self._left_s))
+            await self._target.catch_up(timeout_s=max(0.1, self._left_s))
         except OvsdbError as error:
             self._last_error = str(error)
             return False
         self._caught_up = True
-        return self._place.state.version == version
+        return self._target.state.version == version
 
     async def _send(self, proposal: Proposal[T], txn: Transaction) -> bool:
         """Send the transaction once, and return whether it was confirmed."""
-        before, sent_s, mark = self._place.state.version, self._clock(), uuid4().hex
-        session = self._place.client.session
+        before, sent_s, mark = self._target.state.version, self._clock(), uuid4().hex
+        session = self._target.client.session
         if proposal.is_final:
-            self._place.sign(txn, mark, proposal.summary or ChangeSummary(text=txn.purpose))
+            self._target.sign(txn, mark, proposal.summary or ChangeSummary(text=txn.purpose))
         # The processing time of a large change does not count against the time for finding a server.
         self._deadline_s += ROW_S * proposal.rows
         try:
-            await self._place.client.transact(txn, timeout_s=max(0.1, self._left_s))
+            await self._target.client.transact(txn, timeout_s=max(0.1, self._left_s))
         except TransactionError as error:
             if not is_transient(error):
                 return await self._handle_rejection(proposal, mark, error, self._clock() - sent_s)
@@ -245,10 +245,10 @@ class _Attempt(Generic[T]):
     async def _handle_rejection(self, proposal: Proposal[T], mark: str, error: TransactionError, took_s: float) -> bool:
         """Check whether a rejected transaction was committed anyway. Always returns False: it was not confirmed."""
         self._last_error = str(error)
-        if self._place.mark is not None or took_s >= SECOND_RUN_S:
+        if self._target.mark is not None or took_s >= SECOND_RUN_S:
             self._mark_unconfirmed(proposal, mark, error)
         try:
-            await self._place.catch_up(timeout_s=max(0.1, self._left_s))
+            await self._target.catch_up(timeout_s=max(0.1, self._left_s))
         except OvsdbError:
             return False  # the outcome is determined once the state is in sync again
         if self._committed() is not None:
@@ -270,7 +270,7 @@ class _Attempt(Generic[T]):
 
     async def _wait_for_update(self, before: int, session: object) -> bool:
         """Wait briefly for a change of the state or the connection. Always returns False: nothing was confirmed."""
-        target = self._place
+        target = self._target
         with contextlib.suppress(TimeoutError):
             await target.wait_for(
                 lambda: target.state.version != before or target.client.session is not session,

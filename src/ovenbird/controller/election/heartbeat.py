@@ -39,10 +39,10 @@ class PulseWatch(Watch[[]]):
         self._pulse: ControllerHeartbeat | None = None
         self._session: Session | None = None
         self._session_since_s = 0.0
-        self._thefts: deque[float] = deque()
+        self._takeovers: deque[float] = deque()
 
     @property
-    def has_place(self) -> bool:
+    def has_table(self) -> bool:
         """Whether the schema has the heartbeat table."""
         return self.replica.has(PULSE_TABLE)
 
@@ -64,11 +64,11 @@ class PulseWatch(Watch[[]]):
         """The last known heartbeat, which may be stale."""
         return self._pulse
 
-    def thefts(self) -> int:
+    def takeovers(self) -> int:
         """Return the number of recent forced takeovers from a leader that had only just been elected."""
-        while self._thefts and self._thefts[0] < self._clock() - self._timers.memory_s:
-            self._thefts.popleft()
-        return len(self._thefts)
+        while self._takeovers and self._takeovers[0] < self._clock() - self._timers.memory_s:
+            self._takeovers.popleft()
+        return len(self._takeovers)
 
     async def _pump(self) -> None:
         async for changes in self.replica.changes():
@@ -84,7 +84,7 @@ class PulseWatch(Watch[[]]):
         if before is not None and (before.epoch, before.beat) == (epoch, beat):
             return
         if before is not None and before.epoch != epoch and taken and before.beat < self._timers.settled_beats:
-            self._thefts.append(self._clock())
+            self._takeovers.append(self._clock())
         self._pulse = ControllerHeartbeat(epoch=epoch, holder=holder, beat=beat, since_s=self._clock(), taken=taken)
 
 
@@ -96,7 +96,7 @@ async def send_heartbeats(
     while True:
         await asyncio.sleep(timers.beat_s)
         current = epoch()
-        if current is None or not watch.has_place:
+        if current is None or not watch.has_table:
             continue
         beat, beaten = (beat + 1 if current == beaten else 1), current
         # Ignore errors: either the epoch has ended, which the election detects, or the next heartbeat may succeed.

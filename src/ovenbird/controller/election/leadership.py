@@ -89,7 +89,7 @@ class Leadership:
     ) -> None:
         """With active-backup databases, `is_in_place` returns whether they are active on this host."""
         self.name = name
-        self._is_in_place = is_in_place
+        self._may_lead = is_in_place
         self._timers = timers or Timers()
         self._store = store
         self._nb = nb
@@ -103,9 +103,9 @@ class Leadership:
         """The control row in NB after our last confirmed transaction."""
         self._tenure: Tenure | None = None
         self._failures = 0
-        self._stand_from_s = 0.0
+        self._eligible_from_s = 0.0
         self._drop_lock = False
-        self._looked_s = clock()
+        self._checked_s = clock()
         self._paused_s = 0.0
         """Time between the last two iterations of the election loop."""
         self._doubt: Suspicion | None = None
@@ -155,7 +155,7 @@ class Leadership:
             while True:
                 self._woken.clear()
                 view = self._observe()
-                self._paused_s, self._looked_s = view.now_s - self._looked_s, view.now_s
+                self._paused_s, self._checked_s = view.now_s - self._checked_s, view.now_s
                 await self._act(decide(view, self.timers))
                 if self._drop_lock:
                     await self._release()
@@ -228,14 +228,14 @@ class Leadership:
             store_epoch=self._store.epoch,
             nb=self._nb.control,
             tenure=self._tenure,
-            eligible_from_s=self._stand_from_s,
+            eligible_from_s=self._eligible_from_s,
             can_read_all=self._store.is_readable,
-            may_lead=self._is_in_place(),
+            may_lead=self._may_lead(),
             busy_since_s=self.watchdog.busy_since_s,
-            checked_s=self._looked_s,
+            checked_s=self._checked_s,
             pulse=self._pulses.pulse,
             doubt=self._doubt,
-            takeovers=self._pulses.thefts(),
+            takeovers=self._pulses.takeovers(),
         )
 
     async def _act(self, decision: Decision) -> None:
@@ -333,7 +333,7 @@ class Leadership:
         if stalled is not None and not await self._nb_answers():
             return False
         taken = takeover_evidence(stalled, self._clock()) if stalled is not None else ""
-        txn = raise_epoch(claim, self.name, beats=self._pulses.has_place, taken=taken)
+        txn = raise_epoch(claim, self.name, beats=self._pulses.has_table, taken=taken)
         try:
             trace = Trace("Cluster", CLUSTER_UUID, {"epoch": claim.epoch, "holder": self.name})
             await commit_traced(self._store.client, txn, trace, timeout_s=self.timers.deadline_s)
@@ -371,7 +371,7 @@ class Leadership:
 
     def _back_off(self, why: ResignReason) -> None:
         self._failures += why.is_hang
-        self._stand_from_s = next_candidacy_s(why, self._failures, self._clock(), self.timers)
+        self._eligible_from_s = next_candidacy_s(why, self._failures, self._clock(), self.timers)
         self._drop_lock = why is not ResignReason.LOCK_LOST
         self._woken.set()
 

@@ -41,7 +41,7 @@ class PulseView(Protocol):
     """A candidate's view of the active controller's heartbeat."""
 
     @property
-    def has_place(self) -> bool:
+    def has_table(self) -> bool:
         """Whether the schema has the heartbeat table."""
 
     @property
@@ -52,5 +52,5 @@ class PulseView(Protocol):
     def last(self) -> ControllerHeartbeat | None:
         """The last known heartbeat, which may be stale."""
 
-    def thefts(self) -> int:
+    def takeovers(self) -> int:
         """Return the number of recent forced takeovers from a leader that had only just been elected."""

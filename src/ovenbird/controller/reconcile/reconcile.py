@@ -59,7 +59,7 @@ class Reconciler:
         nb: NbWatch,
         leadership: Leadership,
         events: Events,
-        sight: GatewayView,
+        gateways: GatewayView,
         fitness: GatewayHealth,
         realisation: Realisation,
         *,
@@ -73,15 +73,15 @@ class Reconciler:
         self._leadership = leadership
         self._events = events
         self._audit_every_s = audit_every_s
-        self._sight = sight
-        self._planned_move = PlannedMove(store, leadership, sight, events, realisation.raised)
+        self._gateways = gateways
+        self._planned_move = PlannedMove(store, leadership, gateways, events, realisation.raised)
         self.fitness = fitness
         self.partition_watch = PartitionWatch(events, realisation.prompt, HoldDown.of(store.cluster.gateways))
-        self._looked_s = -math.inf
+        self._checked_s = -math.inf
         self._placing = GatewayScheduler(store.cluster, events)
         self._work = Worklist()
         self._place_again = False
-        self._look_again = False
+        self._recheck = False
         self._epoch: int | None = None
         """The epoch for which the takeover of NB has been done."""
         self._woken = asyncio.Event()
@@ -92,7 +92,7 @@ class Reconciler:
         leadership.on_change(self._woken.set)
 
     def _bfd(self) -> Bfd:
-        return bfd_timers(self._store.cluster, self._sight.cpu_pressure(), time.time())
+        return bfd_timers(self._store.cluster, self._gateways.cpu_pressure(), time.time())
 
     # Collecting changes.
 
@@ -113,7 +113,7 @@ class Reconciler:
 
     def recheck_gateways(self) -> None:
         """Schedule a placement check, because a router's active gateway may have changed."""
-        self._look_again = True
+        self._recheck = True
         self._woken.set()
 
     @property
@@ -157,7 +157,7 @@ class Reconciler:
     async def _sleep(self) -> None:
         retry_s = self.problems.next_retry_s() if self._epoch is not None else None  # no retries while paused
         timeout_s = math.inf if retry_s is None else max(0.0, retry_s - time.monotonic())
-        timeout_s = min(timeout_s, IDLE_S, self._look_again_s)
+        timeout_s = min(timeout_s, IDLE_S, self._next_check_s)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._woken.wait()
@@ -184,10 +184,10 @@ class Reconciler:
     def _place(self) -> None:
         """Recompute the placement of routers on gateways if it may have changed."""
         if self._place_again or self._work.may_move_routers(self._store.state.inventory):
-            self._place_again = self._look_again = False
+            self._place_again = self._recheck = False
             self._work.again(self._placing.update(self._store.state, self._observe(anew=True)))
-        elif self._look_again or time.monotonic() - self._looked_s >= min(IDLE_S, self._look_again_s):
-            self._look_again = False
+        elif self._recheck or time.monotonic() - self._checked_s >= min(IDLE_S, self._next_check_s):
+            self._recheck = False
             self._work.again(self._placing.reevaluate(self._store.state, self._observe()))
 
     async def _process_worklist(self) -> None:
@@ -213,17 +213,17 @@ class Reconciler:
             raise
 
     @property
-    def _look_again_s(self) -> float:
+    def _next_check_s(self) -> float:
         return min(self.fitness.next_check_s, self.partition_watch.next_check_s)
 
     def _observe(self, *, anew: bool = False) -> Observation:
-        self._looked_s = time.monotonic()
-        self.partition_watch.update(self._sight.hosts(self._placing.placement), self._looked_s)
-        self.fitness.evaluate(self._store.state, self._looked_s, anew=anew)
-        gateways, now_s = self._sight.observe()
+        self._checked_s = time.monotonic()
+        self.partition_watch.update(self._gateways.hosts(self._placing.placement), self._checked_s)
+        self.fitness.evaluate(self._store.state, self._checked_s, anew=anew)
+        gateways, now_s = self._gateways.observe()
         unfit, measured = self.fitness.unhealthy, self.fitness.measurements
         return Observation(
-            gateways, self._sight.active_gateways(), now_s, unfit, self.partition_watch.partitions, measured
+            gateways, self._gateways.active_gateways(), now_s, unfit, self.partition_watch.partitions, measured
         )
 
     def _step_down(self) -> None:

@@ -57,16 +57,22 @@ CHANGES_LOST = "changes.lost"
 REPAIRS_EVERY_S = 60.0
 """Drift repairs are logged at most once a minute, in case another writer keeps changing our rows."""
 _EVENT_TEXTS: Mapping[str, Callable[[Mapping[str, Any]], tuple[str, str]]] = {
-    HOST_FORGOTTEN: lambda told: (
-        told["host"],
-        f"{told['host']} has left the cluster, and its database rows were deleted",
+    HOST_FORGOTTEN: lambda fields: (
+        fields["host"],
+        f"{fields['host']} has left the cluster, and its database rows were deleted",
     ),
-    HOST_UPGRADED: lambda told: (told["host"], f"{told['host']} has rebooted for its upgrade and is back in service"),
-    DATABASE_CONVERTED: lambda told: (
+    HOST_UPGRADED: lambda fields: (
+        fields["host"],
+        f"{fields['host']} has rebooted for its upgrade and is back in service",
+    ),
+    DATABASE_CONVERTED: lambda fields: (
         "",
-        f"the schema of {told['database']} was upgraded from {told['was']} to {told['now']}",
+        f"the schema of {fields['database']} was upgraded from {fields['was']} to {fields['now']}",
     ),
-    ACCESS_CHANGED: lambda told: ("", f"database access control for hosts changed from {told['was']} to {told['now']}"),
+    ACCESS_CHANGED: lambda fields: (
+        "",
+        f"database access control for hosts changed from {fields['was']} to {fields['now']}",
+    ),
 }
 """Event name -> function that returns the subject and the text."""
 
@@ -91,7 +97,7 @@ class StateEvents:
         self._reconciler = reconciler
         self._silent_s = silent_s
         self._since_s: Mapping[object, float] = {}
-        self._news: list[EventRecord] = []
+        self._pending: list[EventRecord] = []
         """One-time events that have not been written yet."""
         self._repairs: list[Mapping[str, Any]] = []
         self._repaired_s = -math.inf
@@ -103,7 +109,7 @@ class StateEvents:
             self._repairs.append(event.fields)
         elif event.name in _EVENT_TEXTS:
             subject, text = _EVENT_TEXTS[event.name](event.fields)
-            self._news.append(event_log.system_event(event.name, subject, text, self._node, int(1000 * event.at_s)))
+            self._pending.append(event_log.system_event(event.name, subject, text, self._node, int(1000 * event.at_s)))
 
     async def run(self) -> None:
         """Check periodically until cancelled."""
@@ -116,7 +122,7 @@ class StateEvents:
                     continue  # the next check retries
             elif not self._leadership.is_leader:
                 self._since_s = {}
-                self._news.clear()
+                self._pending.clear()
                 self._repairs.clear()
 
     async def _check(self) -> None:
@@ -131,7 +137,7 @@ class StateEvents:
         known = read_reported_state(before)
         found, logged, self._since_s = changes(known, now, hosts, self._since_s, now_s)
         at_ms = int(1000 * time.time())
-        news, repairs = tuple(self._news), len(self._repairs)
+        news, repairs = tuple(self._pending), len(self._repairs)
         events = [event_log.system_event(each.kind, each.subject, each.text, self._node, at_ms) for each in found]
         events += news
         events += [
@@ -153,7 +159,7 @@ class StateEvents:
             repairs = 0
         if events:
             await self._write(before, logged.to_text(), events)
-            del self._news[: len(news)], self._repairs[:repairs]
+            del self._pending[: len(news)], self._repairs[:repairs]
             self._repaired_s = now_s if repairs else self._repaired_s
 
     async def _write(self, before: str, text: str, events: Sequence[EventRecord]) -> None:
