@@ -9,5 +9,5 @@ nodes:
   - {name: n2, roles: [compute]}
 timers: fast
 bfd: {min_rx_ms: 50, min_tx_ms: 50, mult: 3}
-# One gateway is broken again and again, every half minute: the hold-down, which doubles with each relapse, must not.
+# The same gateway fails every half minute. Without this limit, its hold-down would double each time.
 gateways: {longest_hold_down_s: 10}

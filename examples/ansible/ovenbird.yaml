@@ -1,34 +1,34 @@
-# Makes one cluster of the hosts of the group `ovenbird`. Whatever is done already is left as it is, so a new host, or a
-# new version of the package, takes the same command:
+# Creates a cluster from the hosts in the group `ovenbird`. The playbook is idempotent, so the same command also adds a
+# new host or installs a new version of the package:
 #   ansible-playbook -i hosts.yaml ovenbird.yaml -e package="$(realpath dist/ovenbird_*+deb12_amd64.deb)"
 - name: Install the package
   hosts: ovenbird
   become: true
   gather_facts: false
   tasks:
-    - name: Copy it
+    - name: Copy the package
       ansible.builtin.copy:
         src: "{{ package }}"
         dest: /var/cache/ovenbird.deb
         mode: "0644"
 
-    - name: Fetch the lists of Debian's packages
+    - name: Update the package lists
       ansible.builtin.command: apt-get update # noqa: command-instead-of-module
       changed_when: false
 
-    # Not by the module apt: it installs Debian's OVN first, whose daemons would start then.
-    - name: Install it, and what it depends on
+    # Not with the apt module: it installs the dependencies first, which would start Debian's OVN daemons.
+    - name: Install the package and its dependencies
       ansible.builtin.command: apt-get install --yes --no-install-recommends /var/cache/ovenbird.deb # noqa: command-instead-of-module
       environment: {DEBIAN_FRONTEND: noninteractive, LC_ALL: C.UTF-8}
       register: apt
       changed_when: "'0 upgraded, 0 newly installed, 0 to remove' not in apt.stdout"
 
-- name: Begin the cluster
+- name: Create the cluster
   hosts: ovenbird[0]
   become: true
   gather_facts: false
   tasks:
-    - name: Make the first host a cluster
+    - name: Initialize the first host
       ansible.builtin.command:
         argv: "{{ ['ovenbird', 'init', '-o', 'json', '--name', inventory_hostname_short] + options }}"
       vars: &options
@@ -36,24 +36,24 @@
       register: init
       changed_when: (init.stdout | from_json).changed
 
-- name: Let the others join
+- name: Join the other hosts
   hosts: ovenbird[1:]
   become: true
   gather_facts: false
   serial: 1
   tasks:
-    - name: See whether the host is in a cluster
+    - name: Check whether the host is already in a cluster
       ansible.builtin.stat:
         path: /var/lib/ovenbird/cluster.yaml
       register: cluster
 
-    - name: Invite and join
+    - name: Join with a new token
       when: not cluster.stat.exists and not ansible_check_mode
       block:
-        - name: Invite it on the first host
+        - name: Create a join token on the first host
           ansible.builtin.command: ovenbird host add {{ inventory_hostname_short }} --valid-hours 1 -o json
           delegate_to: "{{ groups.ovenbird[0] }}"
-          register: invitation
+          register: host_add
           changed_when: true
 
         - name: Join
@@ -61,17 +61,17 @@
             argv: "{{ ['ovenbird', 'join', token, '-o', 'json', '--name', inventory_hostname_short] + options }}"
           vars:
             <<: *options
-            token: "{{ (invitation.stdout | from_json).token }}"
+            token: "{{ (host_add.stdout | from_json).token }}"
           register: join
           changed_when: (join.stdout | from_json).changed
 
-    - name: Have the agent run
+    - name: Ensure that the agent is running
       ansible.builtin.service:
         name: ovenbird
         state: started
         enabled: true
 
-- name: See that all is well
+- name: Verify the cluster
   hosts: ovenbird[0]
   become: true
   gather_facts: false
