@@ -1,1 +1,1 @@
-"""What scripts/package runs. None of it is installed."""
+"""Build tools for scripts/package. They are not installed."""

@@ -43,7 +43,7 @@ def installed(python: str) -> Path:
 
 
 def oldest_libc(site: Path) -> str:
-    """Return the oldest glibc with which all of these libraries work."""
+    """Return the oldest glibc version that all of these libraries support."""
     wheels = [re.findall(r"manylinux_2_(\d+)_", path.read_text("utf-8")) for path in site.glob("*.dist-info/WHEEL")]
     return f"2.{max((min(map(int, minors)) for minors in wheels if minors), default=17)}"
 

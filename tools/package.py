@@ -1,6 +1,6 @@
 """Builds the wheel and the Debian packages.
 
-A package has a virtual environment of its own, so installing it fetches nothing but Debian's packages.
+Each package has its own virtual environment, so installing it downloads only Debian packages.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _COMPLETIONS = {
 
 @dataclass(frozen=True, slots=True)
 class Build:
-    """One Debian package in the making."""
+    """The build of one Debian package."""
 
     wheel: Path
     release: str
@@ -47,22 +47,22 @@ class Build:
 
     @property
     def version(self) -> str:
-        """The wheel's version, with the release of Debian."""
+        """The wheel's version, with the Debian release appended."""
         return f"{self.wheel.name.split('-')[1]}+{self.release}"
 
     @property
     def time(self) -> datetime:
-        """The time of the sources, which follows the release's three numbers in the version."""
+        """The timestamp of the sources, which is the fourth component of the version."""
         return datetime.strptime(self.wheel.name.split("-")[1].split(".")[3], TIME_FORMAT).replace(tzinfo=UTC)
 
     def place(self, path: Path | str) -> Path:
-        """Return where a file of the installed system is in the package's tree, and create its directory."""
+        """Return the path of an installed file within the package's tree, and create its directory."""
         place = self.root / Path(path).relative_to("/")
         place.parent.mkdir(parents=True, exist_ok=True)
         return place
 
     def write(self, path: Path | str, text: str, *, executable: bool = False) -> None:
-        """Write a file of the installed system, compressed if its name says so."""
+        """Write a file into the package's tree, compressed if its name ends in .gz."""
         place, data = self.place(path), text.encode()
         place.write_bytes(gzip.compress(data, mtime=0) if place.suffix == ".gz" else data)
         place.chmod(0o755 if executable else 0o644)
@@ -72,9 +72,9 @@ class Build:
 @click.argument("targets", nargs=-1, type=click.Choice(["wheel", *PYTHON]))
 @click.option("--directory", default="dist", show_default=True, type=click.Path(file_okay=False, path_type=Path))
 def main(targets: tuple[str, ...], directory: Path) -> None:
-    """Build the wheel and the packages for Debian 12 and 13, or those that are named, and print their paths.
+    """Build the wheel and the packages for Debian 12 and 13, or only the given targets, and print their paths.
 
-    Each replaces its earlier builds in the directory.
+    Each build replaces earlier builds of the same target in the directory.
     """
     directory.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as work:
@@ -120,7 +120,7 @@ def _install_python(build: Build) -> None:
 
 
 def _install_documentation(build: Build) -> None:
-    for name in ("docs", "examples"):  # side by side, as their links expect
+    for name in ("docs", "examples"):  # in the same directory, because their relative links depend on it
         shutil.copytree(CHECKOUT / name, build.place(_DOC / name))
     for name in ("README.md", "CHANGELOG.md"):
         shutil.copy(CHECKOUT / name, build.place(_DOC / name))

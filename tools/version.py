@@ -25,7 +25,7 @@ _ASSIGNMENT = re.compile(r'^__version__ = "(.+)"$', re.MULTILINE)
 
 
 def build_version(root: Path = CHECKOUT) -> str:
-    """Return the version of what is built from this directory."""
+    """Return the version of a build from this directory."""
     (release,) = _ASSIGNMENT.findall((root / _MODULE).read_text("utf-8"))
     time_s, later_commits = _time_of_checkout(root) or (_time_of_archive(root), 0)
     version = f"{release}.{datetime.fromtimestamp(time_s, UTC):{TIME_FORMAT}}"

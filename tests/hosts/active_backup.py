@@ -1,4 +1,4 @@
-"""Three machines whose databases are active-backup: two hosts keep them, the third one has workloads."""
+"""A cluster of three machines with active-backup databases: two central hosts, and one that is not central."""
 
 from __future__ import annotations
 
@@ -18,23 +18,31 @@ RISK = ("--accept-risk", "two-actives")
 
 
 @contextmanager
-def create_cluster(release: str, packages: Packages, disks: Path, wires: Wires, *how: str) -> Iterator[Trio]:
-    """Make one cluster of them by what an administrator types; the third one is the witness, unless a risk is accepted.
+def create_cluster(release: str, packages: Packages, disks: Path, wires: Wires, *init_options: str) -> Iterator[Trio]:
+    """Create the cluster with the CLI. The third machine is the witness, unless the risk of split brain is accepted.
 
-    `how`: further words of `ovenbird init`.
+    `init_options` are further arguments for `ovenbird init`.
     """
     package = packages(release)
     made = Trio(release, package, disks, wires, packages_of(release))
     try:
-        made.begin()
+        made.boot_and_install()
         first, *others = made.all
-        words = ("--databases", "active-backup", "--address", ADDRESS, *how, "--uplink", f"ext={UPLINKS[first.name]}")
+        words = (
+            "--databases",
+            "active-backup",
+            "--address",
+            ADDRESS,
+            *init_options,
+            "--uplink",
+            f"ext={UPLINKS[first.name]}",
+        )
         first.do("ovenbird", "init", *words, timeout_s=240)
-        if RISK[0] not in how:
-            invited = first.do("ovenbird", "host", "add", "witness", "--witness").split()
-            assert "is the witness of cluster" in others[-1].do(*invited, timeout_s=240)
+        if RISK[0] not in init_options:
+            command = first.do("ovenbird", "host", "add", "witness", "--witness").split()
+            assert "is the witness of cluster" in others[-1].do(*command, timeout_s=240)
         for machine in others:
-            made.invite(machine)
+            made.join(machine)
         made.declare()
         yield made
     finally:
@@ -42,7 +50,7 @@ def create_cluster(release: str, packages: Packages, disks: Path, wires: Wires, 
 
 
 def active(site: Trio) -> Machine:
-    """Return the host whose databases are active, once there is one."""
+    """Wait until exactly one host has active databases, and return it."""
 
     def found() -> str:
         there = [one for one in site.all[:2] if one.path("/run/ovenbird/databases-active").exists()]
@@ -52,7 +60,7 @@ def active(site: Trio) -> Machine:
 
 
 def active_and_standby(site: Trio) -> tuple[Machine, Machine]:
-    """Return the host that is active and the one that follows, once all is well."""
+    """Wait until the cluster is healthy, and return the active host and the standby."""
     site.await_healthy()
     here = active(site)
     return here, next(one for one in site.all[:2] if one is not here)

@@ -1,6 +1,6 @@
-"""Management cards, as servers have them: OpenIPMI's simulator of one, which switches a machine off and on.
+"""Simulated BMCs: OpenIPMI's `ipmi_sim`, connected to a machine's power switch.
 
-It answers at an address of its own, also while the machine hangs, is cut off, or has no power.
+A BMC has its own address, and responds even while its machine hangs, is partitioned, or is powered off.
 """
 
 from __future__ import annotations
@@ -45,12 +45,12 @@ cat {directory}/answer
 
 
 class Bmc:
-    """The card of one machine."""
+    """The BMC of one machine."""
 
     def __init__(self, machine: Machine, address: str, wires: Wires, directory: Path) -> None:
         self.address = address
         self.switched_off_s: list[float] = []
-        """When the machine was off, each time that the card was told to do that."""
+        """The times at which the BMC finished powering the machine off."""
         self._machine, self._wires, self._directory = machine, wires, directory
         self._simulator: subprocess.Popen[bytes] | None = None
         (directory / "state").mkdir(parents=True)
@@ -58,38 +58,38 @@ class Bmc:
             os.mkfifo(directory / pipe)
         (directory / "chassis").write_text(_CHASSIS.format(directory=directory))
         (directory / "chassis").chmod(0o755)
-        told = {"name": machine.name, "address": address, "user": USER, "password": PASSWORD}
-        (directory / "conf").write_text(_CONF.format(directory=directory, **told))
+        values = {"name": machine.name, "address": address, "user": USER, "password": PASSWORD}
+        (directory / "conf").write_text(_CONF.format(directory=directory, **values))
         (directory / "controller").write_text(_CONTROLLER)
-        wires.give_desk(address)
-        # Machines that it has switched on end with the thread that did it.
-        self._switch = Thread(target=self._obey, daemon=True)
+        wires.add_underlay_address(address)
+        # A machine exits with the thread that started it, so this thread lives as long as the BMC.
+        self._switch = Thread(target=self._serve, daemon=True)
         self._switch.start()
 
     def plug_in(self) -> None:
-        """Have it answer."""
+        """Start the simulator, so that the BMC responds."""
         there = self._directory
         words = ("-n", "-c", f"{there}/conf", "-f", f"{there}/controller", "-s", f"{there}/state")
-        self._simulator = self._wires.begin_outside(there / "log", "ipmi_sim", *words)
+        self._simulator = self._wires.start_outside(there / "log", "ipmi_sim", *words)
 
     def unplug(self) -> None:
-        """Have it answer no more, like one that has lost its power with its machine."""
+        """Stop the simulator, as if the BMC had lost power together with its machine."""
         if self._simulator is not None:
             self._simulator.terminate()
             self._simulator.wait(timeout=20)
             self._simulator = None
 
     def remove(self) -> None:
-        """End it; its machine is off before."""
+        """Stop the simulator and its thread. Power the machine off first."""
         self.unplug()
         (self._directory / "asked").write_text("end")
         self._switch.join(timeout=20)
 
-    def _obey(self) -> None:
-        """Answer at once, and act then, as cards do: who waits for an answer asks again."""
+    def _serve(self) -> None:
+        """Respond first and act afterwards, as real BMCs do: a client that has to wait repeats its request."""
         while (asked := (self._directory / "asked").read_text().split()) != ["end"]:
-            said = f"power:{int(not self._machine.is_off)}\n" if asked[0] == "get" else ""
-            (self._directory / "answer").write_text(said)
+            response = f"power:{int(not self._machine.is_off)}\n" if asked[0] == "get" else ""
+            (self._directory / "answer").write_text(response)
             if asked[:2] == ["set", "power"]:
                 self._set(is_on=asked[2] == "1")
 
@@ -103,26 +103,26 @@ class Bmc:
 
 @contextmanager
 def simulated_bmcs(site: Trio, disks: Path, wires: Wires) -> Iterator[Mapping[str, Bmc]]:
-    """Give the two hosts with databases cards, of which each is told to the other one."""
+    """Give both central hosts a BMC, and configure fencing on each host for the other one."""
     first, second = site.all[:2]
     made = {
         machine.name: Bmc(machine, f"{UNDERLAY}.20{number}", wires, disks / f"card-{machine.name}")
         for number, machine in enumerate((first, second), 1)
     }
     try:
-        for card in made.values():
-            card.plug_in()
+        for bmc in made.values():
+            bmc.plug_in()
         for here, there in ((first, second), (second, first)):
             here.do("sh", "-c", f"umask 77; echo {PASSWORD} > {_SECRET}")
             print(here.do(*fencing_command(there, made[there.name]), timeout_s=120))  # noqa: T201 - `pytest -rP` shows it
         yield made
     finally:
         site.remove()
-        for card in made.values():
-            card.remove()
+        for bmc in made.values():
+            bmc.remove()
 
 
-def fencing_command(host: Machine, card: Bmc) -> tuple[str, ...]:
-    """Return what is typed on the other host. The simulator does not tell which ciphers it has."""
-    words = ("--address", card.address, "--user", USER, "--password-file", _SECRET, "--option", "cipher=3")
-    return ("ovenbird", "fence", host.name, *words)
+def fencing_command(host: Machine, bmc: Bmc) -> tuple[str, ...]:
+    """Return the command that configures fencing of `host`. The simulator does not advertise its ciphers."""
+    words = ("--address", bmc.address, "--user", USER, "--password-file", _SECRET, "--option", "cipher=3")
+    return ("ovenbird", "host", "fencing", host.name, *words)

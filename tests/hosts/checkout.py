@@ -1,4 +1,4 @@
-"""Brings this checkout to another Debian, with the Python packages that scripts/setup installs there."""
+"""Copies this checkout to another Debian system, with the Python packages that scripts/setup installs there."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _PIP_S = 1800
 
 
 def copy_checkout(disk: Path, release: str) -> None:
-    """Put the checkout on the disk of a system that does not run. Its pip asks no registry."""
+    """Copy the checkout to the disk of a stopped system, and configure its pip to use only local wheels."""
     shutil.copytree(CHECKOUT, disk / PLACE.lstrip("/"), ignore=shutil.ignore_patterns(*NOT_COPIED))
     shutil.copytree(wheels(release), disk / _WHEELS.lstrip("/"))
     (disk / "etc").mkdir(exist_ok=True)
@@ -25,7 +25,7 @@ def copy_checkout(disk: Path, release: str) -> None:
 
 
 def root_with_tools(release: str) -> Path:
-    """Return the root file system with all packages, Python's in the checkout's place included."""
+    """Return a root file system with all Debian packages and the checkout's virtual environment."""
     base, found = root_with_all(release), wheels(release)
     inside = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--pipe", f"--bind-ro={found}:{_WHEELS}"]
     pip = f"{PLACE}/.venv/bin/pip install --quiet --no-index --find-links {_WHEELS}"
@@ -41,7 +41,7 @@ def root_with_tools(release: str) -> Path:
 
 
 def wheels(release: str) -> Path:
-    """Return a directory with the wheels of requirements.txt for the Python of a release of Debian."""
+    """Return a directory with the wheels of requirements.txt for the Python version of a Debian release."""
     python = PYTHON[release]
     requirements = CHECKOUT / "requirements.txt"
     digest = hashlib.sha256(requirements.read_bytes()).hexdigest()[:12]
@@ -50,7 +50,7 @@ def wheels(release: str) -> Path:
         half = made.with_suffix(".half")
         shutil.rmtree(half, ignore_errors=True)
         _pip("download", "--no-deps", "--python-version", python, "--requirement", str(requirements), "--dest", half)
-        _pip("download", "--no-deps", "setuptools", "--dest", half)  # newer Pythons do not bring it, and pbr needs it
+        _pip("download", "--no-deps", "setuptools", "--dest", half)  # newer Pythons do not include it, and pbr needs it
         for source in half.glob("*.tar.gz"):
             _pip("wheel", "--no-deps", str(source), "--wheel-dir", half)
             source.unlink()

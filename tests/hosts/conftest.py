@@ -1,4 +1,4 @@
-"""Machines for the tests of this folder. They are removed at the end, their root file systems are kept."""
+"""Fixtures for tests on machines. The machines are removed afterwards; their root file systems stay cached."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from tests.hosts.wires import Wires
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """How long some tests go on, and on which system."""
-    parser.addoption("--reboots", type=int, default=3, help="how many reboots in random order a cluster goes through")
-    parser.addoption("--failovers", type=int, default=5, help="how often two hosts fail over, to measure that")
-    parser.addoption("--release", default="bookworm", help="Debian's release of two central hosts")
+    """Add the options for the number of repetitions and the Debian release."""
+    parser.addoption("--reboots", type=int, default=3, help="number of reboots in random order")
+    parser.addoption("--failovers", type=int, default=5, help="number of active-backup failovers to measure")
+    parser.addoption("--release", default="bookworm", help="Debian release, for tests that run on only one")
 
 
 @pytest.fixture(scope="session")
 def wires() -> Iterator[Wires]:
-    """The switches that machines are plugged into."""
+    """The virtual switches that connect the machines."""
     made = Wires()
     yield made
     made.close()
@@ -28,11 +28,11 @@ def wires() -> Iterator[Wires]:
 
 @pytest.fixture(scope="session")
 def disks(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Where machines keep what they write."""
+    """The directory for the machines' writable disks."""
     return tmp_path_factory.mktemp("disks")
 
 
 @pytest.fixture(scope="session")
 def packages(tmp_path_factory: pytest.TempPathFactory) -> Packages:
-    """This checkout's package for a release of Debian, built when a test first asks for it."""
+    """A function that returns this checkout's package for a Debian release, and builds it on first use."""
     return functools.cache(functools.partial(build, directory=tmp_path_factory.mktemp("packages")))

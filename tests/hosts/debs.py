@@ -1,4 +1,4 @@
-"""Debian packages of Ovenbird for the machines."""
+"""Builds Ovenbird's Debian packages for the test machines."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.hosts.images import CACHE, CHECKOUT
 
 SUFFIXES = {"bookworm": "deb12", "trixie": "deb13"}
 Packages = Callable[[str], Path]
-"""Returns this checkout's package for a release of Debian: `packages("bookworm")`."""
+"""Returns this checkout's package for a Debian release: `packages("bookworm")`."""
 _FAST = {"DPKG_DEB_COMPRESSOR_TYPE": "gzip", "DPKG_DEB_COMPRESSOR_LEVEL": "1"}
 
 

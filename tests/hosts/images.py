@@ -1,7 +1,7 @@
-"""Root file systems of Debian, made once by debootstrap(8) and kept between runs.
+"""Debian root file systems, created once with debootstrap(8) and cached between runs.
 
-Each has the smallest system that boots. The files of all packages that Ovenbird needs lie in it for apt, not installed.
-They are kept in a cache outside the checkout, by a hash of all that they are made of. Machines never write to them.
+Each is the smallest system that boots. The packages that Ovenbird needs are in its apt cache, but are not installed.
+The cache is outside the checkout, and is keyed by a hash of all inputs. Machines never write to these file systems.
 """
 
 from __future__ import annotations
@@ -20,21 +20,25 @@ from pathlib import Path
 CACHE = Path(os.environ.get("OVENBIRD_TEST_CACHE", "/var/cache/ovenbird-tests"))
 CHECKOUT = Path(__file__).resolve().parents[2]
 PYTHON = {"bookworm": "3.11", "trixie": "3.13"}
-"""Debian's releases that Ovenbird runs on, with the Python that each of them has."""
+"""The supported Debian releases and their Python versions."""
 _SYSTEM = "systemd,systemd-sysv,dbus,iproute2,iputils-ping,procps,ca-certificates"
 _CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
 _STEP_S = 3600
 
 
 def root_of(release: str) -> Path:
-    """Return the root file system of a release of Debian; it is made if it is not there yet."""
+    """Return the base root file system of a Debian release, and create it if necessary."""
     made_by = json.dumps(_steps(release, Path("/")))
     root = CACHE / f"{release}-{hashlib.sha256(made_by.encode()).hexdigest()[:12]}"
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / f"{root.name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if not root.exists():
-            print(f"making a root file system of {release}: some minutes, once", file=sys.stderr, flush=True)  # noqa: T201
+            print(  # noqa: T201
+                f"creating a root file system for {release}; this takes a few minutes, once",
+                file=sys.stderr,
+                flush=True,
+            )
             half = CACHE / f"{root.name}.half"
             shutil.rmtree(half, ignore_errors=True)
             for words in _steps(release, half):
@@ -44,7 +48,7 @@ def root_of(release: str) -> Path:
 
 
 def root_with(release: str, *packages: str) -> Path:
-    """Return the same with further packages, as apt leaves them on a system where nothing has started since."""
+    """Return the base system with additional packages, whose services have never run."""
     return _with_packages(root_of(release), *packages)
 
 
@@ -56,13 +60,13 @@ def _with_packages(base: Path, *packages: str) -> Path:
 
 
 def root_with_all(release: str, *further: str) -> Path:
-    """Return the same with all that Ovenbird and its tests need, and with further packages."""
+    """Return the base system with the dependencies of Ovenbird and its tests, and with additional packages."""
     root = root_with(release, *required_packages())
     return _with_packages(root, *further) if further else root
 
 
 def root_with_ifupdown() -> Path:
-    """Return Debian 12 with what a host needs to have its address on an OVS bridge of its own."""
+    """Return Debian 12 with the packages that a host needs to have its address on its own OVS bridge."""
     return root_with("bookworm", "ifupdown", "openvswitch-switch")
 
 
@@ -78,7 +82,7 @@ def root_with_file(release: str, package: Path) -> Path:
 
 
 def root_to_upgrade(release: str, newer: str) -> Path:
-    """Return the same with all that Ovenbird needs, whose apt has the packages to make it a newer release."""
+    """Return a system with Ovenbird's dependencies, whose apt cache has the packages for an upgrade to `newer`."""
     base = root_with_all(release)
     return derived_root(
         base,
@@ -92,7 +96,7 @@ def root_to_upgrade(release: str, newer: str) -> Path:
 
 
 def derived_root(base: Path, name: str, steps: Callable[[Path], list[list[str]]]) -> Path:
-    """Return a copy of a root file system to which something was done, once."""
+    """Return a cached copy of a root file system that the given commands have modified."""
     root = CACHE / name
     with (CACHE / f"{name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -108,13 +112,13 @@ def derived_root(base: Path, name: str, steps: Callable[[Path], list[list[str]]]
 
 
 def _apt(root: Path) -> list[str]:
-    """Return how apt is called for a root file system. Only to fetch packages is this host's network used."""
+    """Return the command that runs apt in a root file system. It uses this host's network only to fetch packages."""
     inside = ["systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--pipe", f"--directory={root}"]
     return [*inside, "--resolv-conf=copy-host", f"--bind-ro={_CERTIFICATES}", "apt-get", "--quiet"]
 
 
 def _steps(release: str, root: Path) -> list[list[str]]:
-    """Return the commands that make it."""
+    """Return the commands that create the base root file system."""
     apt = _apt(root)
     return [
         ["debootstrap", "--variant=minbase", f"--include={_SYSTEM}", release, str(root), _mirror()],
@@ -131,16 +135,16 @@ def required_packages() -> list[str]:
     setup = (CHECKOUT / "scripts" / "setup").read_text(encoding="utf-8").replace("\\\n", "")
     control = (CHECKOUT / "packaging" / "debian" / "control").read_text(encoding="utf-8")
     found = [re.search(r'^PACKAGES="(.*)"', setup, re.M), re.search(r"^Depends: @PYTHON@, (.*)", control, re.M)]
-    # Alternatives are left to apt: the packages of scripts/setup bring one of them.
+    # Alternative dependencies are left to apt: the packages of scripts/setup pull in one of them.
     lists = (re.sub(r", [^,]*\|[^,]*", "", one[1]) for one in found if one is not None)
     return sorted({name for names in lists for name in re.split(r"[, ]+", names)})
 
 
 def _mirror() -> str:
-    """Return where this host's apt gets Debian's packages from."""
+    """Return the Debian mirror that this host's apt uses."""
     words = ["apt-get", "indextargets", "--format", "$(REPO_URI)", "Created-By: Packages", "Label: Debian"]
     found = subprocess.run(words, capture_output=True, text=True, check=True, timeout=60).stdout.split()
-    assert found, "apt-get knows no packages of Debian: run apt-get update"
+    assert found, "apt has no Debian package lists: run apt-get update"
     return found[0]
 
 

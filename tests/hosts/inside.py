@@ -1,6 +1,6 @@
-"""Runs tests in a root file system of another Debian, which is not booted: `scripts/test-debian13`.
+"""Runs tests in the root file system of another Debian release without booting it: `scripts/test-debian13`.
 
-Daemons and labs need no more than that, and a network of their own. What needs systemd is in `test_debian13.py`.
+Daemon and lab tests need only that and a network namespace. Tests that need systemd are in `test_debian13.py`.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ CORE = (
     "tests/daemons/test_newer_ovn.py",
     "tests/daemons/test_switch_settings.py",
     "tests/lab/cluster/test_announcements.py",
-    "tests/lab/cluster/test_failover.py::test_killed_vswitchd",
+    "tests/lab/cluster/test_failover.py::test_failover_when_vswitchd_is_killed",
     "tests/lab/cluster/test_ipv6.py",
     "tests/lab/cluster/test_names.py",
-    "tests/lab/cluster/test_trace.py::test_it_says_of_each_pair_what_a_ping_shows",
-    "tests/lab/cluster/test_trace.py::test_what_drops_a_packet_is_named",
+    "tests/lab/cluster/test_trace.py::test_trace_agrees_with_ping_for_each_pair",
+    "tests/lab/cluster/test_trace.py::test_trace_names_the_reason_for_a_drop",
 )
-"""What depends most on the versions of OVN and Open vSwitch, in less than four minutes."""
+"""The tests that depend most on the versions of OVN and Open vSwitch. They take less than four minutes."""
 _MOUNT = 'mount -t overlay debian -o "lowerdir=$1,upperdir=$2/disk,workdir=$2/work" "$2/root" && shift 2 && exec "$@"'
 _NSPAWN = (
     "systemd-nspawn",
@@ -46,7 +46,7 @@ _TEST = (
 
 
 def main(tests: list[str]) -> int:
-    """Run tests, or the core of them; return pytest's exit status."""
+    """Run the given tests, or else `CORE`, and return pytest's exit status."""
     root = root_with_tools(RELEASE)
     with tempfile.TemporaryDirectory(prefix="ovenbird-debian-", ignore_cleanup_errors=True) as name:
         directory = Path(name)
@@ -54,12 +54,15 @@ def main(tests: list[str]) -> int:
             (directory / part).mkdir()
         (directory / "disk").chmod(0o755)
         copy_checkout(directory / "disk", RELEASE)
-        (directory / "disk/etc/resolv.conf").touch()  # ip-netns(8) puts that of a workload in its place
+        (directory / "disk/etc/resolv.conf").touch()  # ip-netns(8) mounts a workload's resolv.conf over it
         inside = ["unshare", "--mount", "sh", "-c", _MOUNT, "sh", str(root), name, *_NSPAWN]
-        inside += [f"--directory={name}/root", f"--bind={name}/labs:/var/lib/ovenbird-lab"]  # labs: on no overlay
+        inside += [
+            f"--directory={name}/root",
+            f"--bind={name}/labs:/var/lib/ovenbird-lab",
+        ]  # labs cannot run on an overlay
         if not tests:
             inside.append("--setenv=OVENBIRD_FEW_HOSTS=yes")  # smaller labs: tests/lab/cluster/site.py
-        writable = {**os.environ, "SYSTEMD_NSPAWN_API_VFS_WRITABLE": "yes"}  # they set how the kernel forwards
+        writable = {**os.environ, "SYSTEMD_NSPAWN_API_VFS_WRITABLE": "yes"}  # labs set the kernel's forwarding sysctls
         pytest = ["sh", "-c", _TEST, "sh", *(tests or CORE)]
         return subprocess.run([*inside, *pytest], env=writable, check=False).returncode
 

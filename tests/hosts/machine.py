@@ -1,4 +1,4 @@
-"""A Debian machine: a container that boots systemd, with a disk that outlives its reboots."""
+"""A Debian test machine: a container that boots systemd, with a disk that persists across reboots."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from ovenbird_lab.lab.command import Completed, run
 
 BOOT_S = 180.0
 _ENVIRONMENT = ("PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LC_ALL=C.UTF-8")
-# Whatever ends this run of tests ends the machine and its mounts too, by namespaces around those of the container:
-# systemd-nspawn's own death leaves the container alive.
+# These outer namespaces make the machine and its mounts disappear however the test run ends. Killing systemd-nspawn
+# alone would leave the container running.
 _ENCLOSE = ("setpriv", "--pdeathsig", "KILL", "unshare", "--mount", "--pid", "--mount-proc", "--kill-child")
 _START = 'mount -t overlay machine -o "lowerdir=$1,upperdir=$2/disk,workdir=$2/work" "$2/root" && shift 2 && exec "$@"'
-# A cgroup of its own: in a common one, systemd takes the processes of another machine's unit for those of its own.
+# Each machine needs its own cgroup. In a shared one, systemd mistakes another machine's processes for its own.
 _ENTER = 'for cgroup in $1; do mkdir -p "$cgroup" && echo 0 > "$cgroup/cgroup.procs"; done; shift; exec "$@"'
 _CGROUPS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/unified"), Path("/sys/fs/cgroup/systemd"))
 _NSPAWN = (
@@ -39,7 +39,7 @@ _NSPAWN = (
 
 
 class Machine:
-    """One machine. It is off when made."""
+    """One machine. It is initially powered off."""
 
     def __init__(
         self,
@@ -50,9 +50,9 @@ class Machine:
         wires: Wires,
         seen: Mapping[Path, str] | None = None,
     ) -> None:
-        """Take in its root file system, to which nothing is written, and the directory for what it writes.
+        """Create the machine from a read-only root file system and a directory for its writable disk.
 
-        `seen`: folders of this host that it may read, with the place where it finds each.
+        `seen` maps directories of this host to the paths at which they are mounted read-only in the machine.
         """
         self.name = name
         self.address = f"{UNDERLAY}.{number}"
@@ -63,10 +63,10 @@ class Machine:
         self._seen = dict(seen or {})
         self._process: subprocess.Popen[bytes] | None = None
         self._cgroups: list[Path] = []
-        self.get_new_disk()
+        self.replace_disk()
 
-    def get_new_disk(self) -> None:
-        """Put in a disk with the bare system on it."""
+    def replace_disk(self) -> None:
+        """Replace the disk with one that has only the base system."""
         self.pull_the_plug()
         for part in ("disk", "work", "root"):
             shutil.rmtree(self._directory / part, ignore_errors=True)
@@ -77,25 +77,26 @@ class Machine:
         self.write("/etc/systemd/network/eth0.network", network)
 
     def write(self, path: str, text: str) -> None:
-        """Write a file on the disk of a machine that is off."""
+        """Write a file to the disk. The machine must be powered off."""
         self.place(path).write_text(text, encoding="utf-8")
 
     def place(self, path: str) -> Path:
-        """Return where a file of a machine that is off is to be put; its directory is made."""
-        assert self._process is None, f"{self.name} is on"
+        """Return the path of a file on the disk, and create its directory. The machine must be powered off."""
+        assert self._process is None, f"{self.name} is powered on"
         place = self._directory / "disk" / path.lstrip("/")
         place.parent.mkdir(parents=True, exist_ok=True)
         return place
 
     def boot(self, *, runs_labs: bool = False) -> None:
-        """Power on, and return when systemd has started everything."""
+        """Power on, and wait until systemd has finished starting."""
         self.power_on(runs_labs=runs_labs)
         self.await_up()
 
     def power_on(self, *, runs_labs: bool = False) -> None:
-        """Begin to boot.
+        """Start booting.
 
-        `runs_labs`: no services, and files of the kernel that labs must write to. systemd-networkd would wait for udev.
+        With `runs_labs`, the kernel's API file systems are writable, as labs require. No services are started then,
+        because systemd-networkd would wait for udev.
         """
         namespace = self._wires.plug(self._number)
         options = [f"--directory={self._directory}/root", f"--machine={self.name}"]
@@ -104,7 +105,7 @@ class Machine:
         self._cgroups = [tree / namespace for tree in _CGROUPS if (tree / "cgroup.procs").exists()]
         enter = ["sh", "-c", _ENTER, "sh", " ".join(map(str, self._cgroups))]
         start = ["sh", "-c", _START, "sh", str(self._root), str(self._directory)]
-        if runs_labs:  # labs need a directory that is no overlay
+        if runs_labs:  # labs cannot run on an overlay
             labs = self._directory / "labs"
             labs.mkdir(exist_ok=True)
             options += [f"--bind={labs}:/var/lib/ovenbird-lab", "--", "--unit=basic.target"]
@@ -116,7 +117,7 @@ class Machine:
                 stderr=console,
                 env={
                     **os.environ,
-                    # systemd 257 does not boot on the old layout of cgroups.
+                    # systemd 257 does not boot with cgroup v1.
                     "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1",
                     "SYSTEMD_NSPAWN_API_VFS_WRITABLE": "yes" if runs_labs else "network",
                 },
@@ -124,39 +125,39 @@ class Machine:
             )
 
     def await_up(self) -> None:
-        """Return when systemd has started everything."""
+        """Wait until systemd has finished starting."""
         eventually_sync(self._is_settled, within_s=BOOT_S, every_s=0.5)
 
     def run(self, *words: str, timeout_s: float = 60) -> Completed:
         """Run a command on the machine, as root."""
         leader = self._leader()
-        assert leader is not None, f"{self.name} is off; {self._last_words()}"
+        assert leader is not None, f"{self.name} is powered off; {self._console_tail()}"
         return run(["nsenter", "-t", str(leader), "-a", "env", "-i", *_ENVIRONMENT, *words], timeout_s=timeout_s)
 
     def do(self, *words: str, timeout_s: float = 60) -> str:
-        """Run a command that must succeed, and return what it says."""
+        """Run a command that must succeed, and return its stdout."""
         done = self.run(*words, timeout_s=timeout_s)
         assert done.ok, f"{' '.join(words)[:200]} on {self.name}: status {done.status}: {done.stdout}{done.stderr}"
         return done.stdout
 
     def power_off(self) -> None:
-        """Shut down in order."""
+        """Shut down cleanly."""
         self.run("systemctl", "poweroff")
         self.await_off()
 
     def pull_the_plug(self) -> None:
-        """End everything at once."""
+        """Cut the power: kill all processes immediately."""
         if self._process is not None:
             self._process.kill()
             self.await_off()
 
     def remove(self) -> None:
-        """End everything and delete the disk."""
+        """Cut the power and delete the disk."""
         self.pull_the_plug()
         shutil.rmtree(self._directory, ignore_errors=True)
 
     def await_off(self) -> None:
-        """Return when a machine that shuts down is off."""
+        """Wait until the machine has shut down."""
         assert self._process is not None
         self._process.wait(timeout=BOOT_S)
         self._process = None
@@ -166,54 +167,54 @@ class Machine:
 
     def _is_settled(self) -> bool:
         assert self._process is not None
-        assert self._process.poll() is None, f"{self.name} does not boot: {self._last_words()}"
+        assert self._process.poll() is None, f"{self.name} does not boot: {self._console_tail()}"
         if self._leader() is None:
             return False
         return self.run("systemctl", "is-system-running").stdout.strip() in {"running", "degraded"}
 
     @property
     def is_off(self) -> bool:
-        """Whether it has no power."""
+        """Whether the machine is powered off."""
         return self._process is None
 
     def unplug(self) -> None:
-        """Pull the cable to the underlay."""
-        self._wires.pull(self._number)
+        """Disconnect the machine from the underlay."""
+        self._wires.disconnect(self._number)
 
     def plug_in(self) -> None:
-        """Put it back."""
-        self._wires.put_back(self._number)
+        """Reconnect the machine to the underlay."""
+        self._wires.reconnect(self._number)
 
-    def stand_still(self) -> None:
-        """Stop all its processes, as those of a suspended virtual machine."""
-        self._freeze("1")
+    def freeze(self) -> None:
+        """Freeze all processes, as in a suspended virtual machine."""
+        self._set_frozen("1")
 
-    def go_on(self) -> None:
-        """Have them go on."""
-        self._freeze("0")
+    def thaw(self) -> None:
+        """Thaw the processes."""
+        self._set_frozen("0")
 
-    def _freeze(self, state: str) -> None:
+    def _set_frozen(self, state: str) -> None:
         for cgroup in self._cgroups:
             if (cgroup / "cgroup.freeze").exists():
                 (cgroup / "cgroup.freeze").write_text(state)
 
     def path(self, path: str) -> Path:
-        """Return where a file of the machine, which is on, is found from outside."""
+        """Return the path at which this host can access a file of the running machine."""
         return Path(f"/proc/{self._leader()}/root{path}")
 
     def read(self, path: str) -> str:
-        """Return a file of the machine, "" if there is none: faster than any command."""
+        """Return the content of a file, or "" if it is missing. This is faster than running a command."""
         try:
             return self.path(path).read_text(encoding="utf-8")
         except OSError:
             return ""
 
-    def ask_kernel(self, *words: str) -> bool:
-        """Whether a command of this host succeeds in the machine's network, also while its processes stand still."""
+    def succeeds_in_netns(self, *words: str) -> bool:
+        """Return whether a command succeeds in the machine's network namespace. This also works while it is frozen."""
         return run(["nsenter", "-t", str(self._leader()), "-n", *words], timeout_s=10).ok
 
     def local_addresses(self) -> set[str]:
-        """Return the addresses that the machine answers for."""
+        """Return the machine's local IPv4 addresses."""
         try:
             lines = Path(f"/proc/{self._leader()}/net/fib_trie").read_text(encoding="ascii").splitlines()
         except OSError:
@@ -221,7 +222,7 @@ class Machine:
         return {above.split()[-1] for above, line in pairwise(lines) if "host LOCAL" in line}
 
     def listens(self, port: int) -> bool:
-        """Whether something listens at a TCP port."""
+        """Return whether a process listens on a TCP port."""
         listening = re.compile(rf":{port:04X} 0+:0000 0A ")
         try:
             return bool(listening.search(Path(f"/proc/{self._leader()}/net/tcp").read_text(encoding="ascii")))
@@ -229,18 +230,18 @@ class Machine:
             return False
 
     def _leader(self) -> int | None:
-        """Return the pid of the machine's systemd as this host sees it: unshare(1) > systemd-nspawn(1) > systemd."""
+        """Return the pid of the machine's systemd on this host: unshare(1) > systemd-nspawn(1) > systemd."""
         pid = self._process.pid if self._process is not None else None
         for _generation in range(2):
             pid = _child(pid) if pid is not None else None
         return pid
 
-    def _last_words(self) -> str:
+    def _console_tail(self) -> str:
         return (self._directory / "console.log").read_text(encoding="utf-8", errors="replace")[-2000:]
 
 
 def _is_removed(cgroup: Path) -> bool:
-    """Remove a cgroup with those in it; whether it is gone. The last processes may still be ending."""
+    """Try to remove a cgroup and its children, and return whether it is gone. Processes may still be exiting."""
     with suppress(OSError):
         for directory, _, _ in os.walk(cgroup, topdown=False):
             Path(directory).rmdir()
@@ -256,7 +257,7 @@ def _child(pid: int) -> int | None:
 
 
 def reboot(machines: Sequence[Machine]) -> None:
-    """Shut machines down, all at once, and power them on again."""
+    """Reboot machines at the same time."""
     for machine in machines:
         machine.run("systemctl", "poweroff")
     for machine in machines:

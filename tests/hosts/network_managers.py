@@ -1,4 +1,4 @@
-"""Network managers as operators configure them for one NIC, and the provider's network that they talk to."""
+"""Typical single-NIC configurations of network managers, and a hosting provider's network to test them against."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _UNITS = {
     "systemd-resolved.service",
 }
 _NOT_NEEDED = ("bird.service", "ovn-central.service", "ovn-host.service")
-"""They only make each boot slower."""
+"""These units would only slow down each boot."""
 _STUB = "/run/systemd/resolve/stub-resolv.conf"
 
 
@@ -45,15 +45,15 @@ class Manager:
 
     packages: tuple[str, ...]
     units: tuple[str, ...]
-    """Those of other managers are masked."""
+    """The units of other managers are masked."""
     files: Mapping[str, str]
     links: Mapping[str, str] = field(default_factory=dict)
     absent: tuple[str, ...] = ()
-    """Programs of the image that this host does not have."""
+    """Programs of the image that are hidden on this host."""
     reapply: tuple[str, ...]
-    """Shell commands with which an operator applies the configuration again."""
+    """Shell commands that reapply the configuration."""
     failing: tuple[str, ...] = ()
-    """Those of them that report an error while the address is on a bridge, as docs/host-network.md says."""
+    """The commands in `reapply` that fail while the address is on a bridge; see docs/how-to/host-network.md."""
     uses_dhcp: bool
 
     def root(self, release: str) -> Path:
@@ -61,7 +61,7 @@ class Manager:
         return root_with_all(release, *self.packages)
 
     def configure(self, machine: Machine) -> None:
-        """Write the configuration to the disk of a machine that is off."""
+        """Write the configuration to the disk of a machine that is powered off."""
         machine.place("/etc/systemd/network/eth0.network").unlink()
         for unit in (*_UNITS.difference(self.units), *_NOT_NEEDED):
             machine.place(f"/etc/systemd/system/{unit}").symlink_to("/dev/null")
@@ -167,7 +167,7 @@ MANAGERS = {
     "ifupdown-static": _ifupdown(uses_dhcp=False, restart_fails=True),
     "ifupdown-dhclient": _ifupdown(uses_dhcp=True),
     "ifupdown-udhcpc": _ifupdown(uses_dhcp=True, absent=("/usr/sbin/dhclient",), restart_fails=True),
-    "ifupdown-dhcpcd": replace(  # as Debian 13 is installed: dhcpcd writes resolv.conf
+    "ifupdown-dhcpcd": replace(  # the default on Debian 13: dhcpcd writes resolv.conf
         _ifupdown(uses_dhcp=True, absent=("/usr/sbin/dhclient", "/usr/sbin/udhcpc", "/usr/sbin/resolvconf")),
         units=("networking.service",),
         links={},
@@ -186,7 +186,7 @@ MANAGERS = {
 
 @dataclass(frozen=True, slots=True)
 class Lease:
-    """A lease as the DHCP server has it; a renewed one is equal."""
+    """A lease in the DHCP server's file. A renewed lease compares equal."""
 
     address: str
     client_id: str
@@ -194,7 +194,7 @@ class Lease:
 
 
 class WiresWithFixedMacs(Wires):
-    """A machine's eth0 has the same MAC address in every boot, as DHCP needs it."""
+    """Keeps the MAC address of each machine's eth0 across boots, as DHCP requires."""
 
     def plug(self, number: int) -> str:
         """Return a new network namespace for a machine that boots."""
@@ -215,12 +215,12 @@ class Provider:
     @contextmanager
     def serving(self) -> Iterator[Provider]:
         """Run dnsmasq."""
-        self._wires.give_desk(GATEWAY)
+        self._wires.add_underlay_address(GATEWAY)
         for words in (f"ip address replace {REMOTE}/32 dev lo", "ip link set lo up"):
             assert self._wires.outside(*words.split()).returncode == 0
         # With the default, the gateway would answer ARP requests for the off-link address.
         assert self._wires.outside("sysctl", "net.ipv4.conf.all.arp_ignore=1").returncode == 0
-        server = self._wires.begin_outside(
+        server = self._wires.start_outside(
             self._log,
             *("dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--no-ping"),
             *(f"--address=/{DOMAIN}/{REMOTE}", "--local=/#/", f"--dhcp-leasefile={self._leases}"),
@@ -242,10 +242,10 @@ class Provider:
         return Lease(address, client_id, int(expires_s))
 
     def reaches(self, address: str) -> bool:
-        """Whether the off-link client gets an answer from an address."""
+        """Return whether the off-link client can ping an address."""
         return self._wires.outside("ping", "-c", "1", "-W", "1", "-I", REMOTE, address).returncode == 0
 
     def is_resolver_of(self, machine: Machine) -> bool:
-        """Whether a machine resolves a name that no cache has and that needs the search domain."""
+        """Return whether a machine resolves an uncached name that needs the search domain."""
         self._queries += 1
         return REMOTE in machine.run("timeout", "3", "getent", "ahostsv4", f"name{self._queries}").stdout

@@ -1,6 +1,6 @@
-"""Two machines with Corosync and Pacemaker, set up by Ovenbird's code, and one that may be their witness.
+"""Two machines with Corosync and Pacemaker, configured by Ovenbird's code, and a third one as their witness.
 
-`ocf:pacemaker:Stateful` stands in for the databases: it keeps whether it is promoted in a file.
+`ocf:pacemaker:Stateful` stands in for the databases. It records in a file whether it is promoted.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ _CALL = """
 import asyncio, dataclasses, json, sys
 from ovenbird.pacemaker import cib, host, shared, status, witness
 from ovenbird.plan.pacemaker.site import Site
-told = json.loads(sys.stdin.read())
-site = told.get("site")
+given = json.loads(sys.stdin.read())
+site = given.get("site")
 if site:
-    told["site"] = Site(**site)
-if "shared" in told:
-    told["shared"] = shared.SharedSecrets.from_json(told["shared"])
+    given["site"] = Site(**site)
+if "shared" in given:
+    given["shared"] = shared.SharedSecrets.from_json(given["shared"])
 async def main():
     CODE
 print(json.dumps(asyncio.run(main()), default=dataclasses.asdict))
@@ -45,7 +45,7 @@ print(json.dumps(asyncio.run(main()), default=dataclasses.asdict))
 
 
 def packages_of(release: str) -> tuple[str, ...]:
-    """Return the packages of Debian that hosts under Pacemaker, and their witness, get from its repository."""
+    """Return the Debian packages that active-backup hosts and their witness need."""
     corosync = ("corosync", "corosync-qdevice", "corosync-qnetd")
     pacemaker = ("pacemaker", "pacemaker-cli-utils", "resource-agents", *_FENCES[release], "crmsh", "python3-click")
     return corosync + pacemaker
@@ -53,22 +53,22 @@ def packages_of(release: str) -> tuple[str, ...]:
 
 @dataclass
 class Timeline:
-    """What was seen of the machines, moment by moment."""
+    """Samples of the machines' state."""
 
     moments: list[tuple[float, frozenset[str], frozenset[str]]] = field(default_factory=list)
-    """Time, where databases were active, who had the address."""
+    """The time, the promoted hosts, and the hosts that had the virtual IP."""
 
     @property
     def most_active(self) -> int:
         return max(len(active) for _, active, _ in self.moments)
 
     def first(self, active: str, since_s: float) -> float:
-        """Return how long after a time a machine was active."""
+        """Return how many seconds after `since_s` a machine was first seen promoted."""
         return next(at_s for at_s, names, _ in self.moments if at_s > since_s and active in names) - since_s
 
 
 class Pair:
-    """The machines, which are off when made."""
+    """The machines. They are initially powered off."""
 
     def __init__(self, release: str, disks: Path, wires: Wires) -> None:
         root = root_with(release, *packages_of(release))
@@ -80,62 +80,60 @@ class Pair:
         self.shared: dict[str, str] = {}
 
     def boot(self, *names: str) -> None:
-        """Power on, and return when systemd has started everything."""
+        """Power on, and wait until systemd has finished starting."""
         for name in names:
             self.machines[name].power_on()
         for name in names:
             self.machines[name].await_up()
 
     def site(self, **settings: Any) -> dict[str, Any]:
-        """Return what Ovenbird's code is told of the cluster."""
+        """Return the fields of the `Site` that is passed to Ovenbird's code."""
         hosts = {machine.name: machine.address for machine in self.hosts}
         return {"cluster": "pair", "hosts": hosts, "address": ADDRESS, "prefix_length": 24, **settings}
 
-    def call(self, name: str, code: str, **told: Any) -> Any:
+    def call(self, name: str, code: str, **given: Any) -> Any:
         """Run a statement with Ovenbird's code on a machine, and return its result."""
         words = ("env", "PYTHONPATH=/opt/ovenbird:/opt/site-packages", "python3", "-c", _CALL.replace("CODE", code))
         script = 'text="$1"; shift; printf %s "$text" | "$@"'
-        said = self.machines[name].do("sh", "-c", script, "sh", json.dumps(told), *words, timeout_s=300)
-        return json.loads(said.splitlines()[-1])
+        output = self.machines[name].do("sh", "-c", script, "sh", json.dumps(given), *words, timeout_s=300)
+        return json.loads(output.splitlines()[-1])
 
     def certify(self) -> dict[str, str]:
-        """Have the witness open, and return the secrets of a cluster that it knows."""
+        """Set up the witness, and return the secrets of a cluster that is registered with it."""
         authority = self.call("witness", "return await witness.start_witness()")
-        request = self.call("h1", "return await witness.create_request(told['a'], 'pair')", a=authority)
-        certificate = self.call("witness", "return await witness.sign('pair', told['r'])", r=request)
-        code = (
-            "return (await witness.import_certificate(shared.new_shared(), told['w'], told['a'], told['c'])).to_json()"
-        )
+        request = self.call("h1", "return await witness.create_request(given['a'], 'pair')", a=authority)
+        certificate = self.call("witness", "return await witness.sign('pair', given['r'])", r=request)
+        code = "return (await witness.import_certificate(shared.new_shared(), given['w'], given['a'], given['c'])).to_json()"
         return self.call("h1", code, w=self.machines["witness"].address, a=authority, c=certificate)
 
-    def bring(self, site: Mapping[str, Any]) -> list[bool]:
-        """Set the site's hosts up; whether that changed anything on each, and in Pacemaker."""
-        code = "return await host.configure_host(told['site'], told['shared'])"
+    def configure(self, site: Mapping[str, Any]) -> list[bool]:
+        """Configure the site's hosts and Pacemaker; return for each of them whether anything changed."""
+        code = "return await host.configure_host(given['site'], given['shared'])"
         with ThreadPoolExecutor(2) as pool:
             done = list(pool.map(lambda name: self.call(name, code, site=site, shared=self.shared), site["hosts"]))
-        code = f"return await cib.apply_resources(told['site'], agent='{AGENT}', alone=True)"
+        code = f"return await cib.apply_resources(given['site'], agent='{AGENT}', alone=True)"
         return [*done, self.call("h1", code, site=site)]
 
-    def unite(self) -> None:
-        """Make a cluster of them as people do: a host, its witness, the other host."""
+    def create_cluster(self) -> None:
+        """Create the cluster in the documented order: the first host, the witness, the second host."""
         self.boot(*self.machines)
         self.shared = self.certify()
         first, _ = self.hosts
-        self.bring(self.site(hosts={first.name: first.address}))
-        self.bring(self.witnessed)
+        self.configure(self.site(hosts={first.name: first.address}))
+        self.configure(self.witnessed)
 
     @property
     def witnessed(self) -> dict[str, Any]:
-        """What Ovenbird's code is told where the witness has the third vote."""
+        """The fields of the `Site` with the witness."""
         return self.site(witness=self.machines["witness"].address)
 
     def now(self) -> tuple[frozenset[str], frozenset[str]]:
-        """Return where databases are active, and who has the address."""
+        """Return the promoted hosts, and the hosts that have the virtual IP."""
         active = {each.name for each in self.hosts if each.read(_STATE).strip() == "Promoted"}
         return frozenset(active), frozenset(each.name for each in self.hosts if ADDRESS in each.local_addresses())
 
     def await_active(self, *names: str, within_s: float = 60) -> str:
-        """Return who is active, once one of these is, and has the address."""
+        """Wait until one of these hosts is promoted and has the virtual IP, and return its name."""
 
         def settled() -> str:
             active, addressed = self.now()
@@ -144,34 +142,34 @@ class Pair:
         return eventually_sync(settled, within_s=within_s)
 
     def await_both(self, within_s: float = 90) -> tuple[str, str]:
-        """Return who is active and who stands by, once both are settled."""
+        """Wait until both hosts run the resource, and return the names of the active host and the standby."""
         eventually_sync(lambda: all(each.read(_STATE) for each in self.hosts), within_s=within_s)
         active = self.await_active(within_s=within_s)
         return active, "h2" if active == "h1" else "h1"
 
     @contextmanager
-    def watched(self) -> Iterator[Timeline]:
-        """Look at the hosts every 20 ms."""
+    def sampling(self) -> Iterator[Timeline]:
+        """Sample the hosts' state every 20 ms."""
         seen = Timeline()
         with _polling(lambda: seen.moments.append((time.monotonic(), *self.now()))):
             yield seen
 
     def remove(self) -> None:
-        """End the machines and delete their disks."""
+        """Stop the machines and delete their disks."""
         for machine in self.machines.values():
             machine.remove()
 
 
 @contextmanager
 def _polling(act: Callable[[], None]) -> Iterator[None]:
-    """Do something every 20 ms."""
+    """Call a function every 20 ms."""
     done = Event()
 
-    def go_on() -> None:
+    def poll() -> None:
         while not done.wait(0.02):
             act()
 
-    thread = Thread(target=go_on)
+    thread = Thread(target=poll)
     thread.start()
     try:
         yield

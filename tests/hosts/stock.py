@@ -1,4 +1,4 @@
-"""Two machines on which OVN's own resource agent keeps NB and SB, as its manual sets it up."""
+"""Two machines on which OVN's own resource agent manages NB and SB, configured as in OVN's documentation."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ set -e
 apt-get install --yes --no-install-recommends ovn-central
 systemctl disable --now ovn-central ovn-northd ovn-ovsdb-server-nb ovn-ovsdb-server-sb
 rm -f /var/lib/ovn/*.db
-ln -sf /usr/share/ovn/scripts/ovndb-servers.ocf {_AGENT}  # Debian's link leads nowhere
+ln -sf /usr/share/ovn/scripts/ovndb-servers.ocf {_AGENT}  # Debian's link is dangling
 """
 _RESOURCES = f"""
 crm --force configure load update - <<'END'
@@ -38,7 +38,7 @@ class Stock:
     """The machines."""
 
     def __init__(self, release: str, disks: Path, wires: Wires) -> None:
-        """Set all up; their Corosync is that of an Ovenbird cluster without a witness."""
+        """Set up both machines. Corosync is configured as in an Ovenbird cluster without a witness."""
         self._pair = Pair(release, disks, wires)
         self.hosts = self._pair.hosts
         self._pair.boot("h1", "h2")
@@ -46,13 +46,13 @@ class Stock:
         site = self._pair.site(accepted_risk="two-actives")
         for host in self.hosts:
             host.do("sh", "-c", _PREPARE, timeout_s=600)
-            told = {"site": site, "shared": self._pair.shared}
-            self._pair.call(host.name, "return await host.configure_host(told['site'], told['shared'])", **told)
+            arguments = {"site": site, "shared": self._pair.shared}
+            self._pair.call(host.name, "return await host.configure_host(given['site'], given['shared'])", **arguments)
         eventually_sync(lambda: "2 nodes configured" in self.hosts[0].run("crm_mon", "-1").stdout, within_s=120)
         self.hosts[0].do("sh", "-c", _RESOURCES, timeout_s=120)
 
     def both(self) -> tuple[Machine, Machine]:
-        """Return the host that is active and the one that follows, once they are."""
+        """Wait until one host is active and the other replicates it, and return them in that order."""
 
         def settled() -> list[Machine]:
             here = [host for host in self.hosts if ADDRESS in host.local_addresses()]
@@ -63,13 +63,13 @@ class Stock:
         return here, there
 
     def remove(self) -> None:
-        """End the machines and delete their disks."""
+        """Stop the machines and delete their disks."""
         self._pair.remove()
 
 
 def _follows(host: Machine) -> bool:
-    said = [
+    outputs = [
         host.run("ovs-appctl", "-t", f"/run/ovn/ovn{name}_db.ctl", "ovsdb-server/sync-status").stdout
         for name in ("nb", "sb")
     ]
-    return all("state: backup" in one and "replicating:" in one for one in said)
+    return all("state: backup" in one and "replicating:" in one for one in outputs)

@@ -1,4 +1,4 @@
-"""Who may do what to a cluster of real machines. It began without encryption, as a cluster file describes it."""
+"""Access control on real machines. The cluster starts from a static cluster file, without TLS."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
 KEYS = "/etc/ovenbird/tls"
 CHANGES = 1000
 LONGEST_S = 60.0
-"""For which a change may wait while APIs and databases begin anew on a busy machine."""
+"""The longest time that a change may take while APIs and databases restart on a busy machine."""
 
 
 def cluster_file(trio: Trio) -> str:
@@ -65,7 +65,7 @@ def trio(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
 
 @contextmanager
 def changing(trio: Trio, prefix: str, least: int) -> Iterator[None]:
-    """Declare one thing after the other, at least so many; none of them may be lost."""
+    """Apply objects continuously, at least `least` of them, and check that none is lost."""
     api = Client([machine.path("/run/ovenbird/api.sock") for machine in trio.all[:2]])
     over, count = [False], [0]
 
@@ -75,7 +75,7 @@ def changing(trio: Trio, prefix: str, least: int) -> Iterator[None]:
             body = {"documents": [{"file": "test", "text": text}], "dry_run": False}
             deadline_s = time.monotonic() + LONGEST_S
             while not try_apply(api, body):
-                assert time.monotonic() < deadline_s, f"change {count[0]} was not taken"
+                assert time.monotonic() < deadline_s, f"change {count[0]} was not accepted"
             count[0] += 1
 
     with ThreadPoolExecutor(1) as pool:
@@ -90,7 +90,7 @@ def changing(trio: Trio, prefix: str, least: int) -> Iterator[None]:
 
 
 def try_apply(api: Client, body: dict) -> bool:
-    """Declare something; the same again is harmless."""
+    """Apply a change, and return whether it was accepted. Repeating it is harmless."""
     try:
         api.post("/v1/apply", body, timeout_s=LONGEST_S)
     except (Unavailable, Timeout):
@@ -98,15 +98,15 @@ def try_apply(api: Client, body: dict) -> bool:
     return True
 
 
-def test_a_cluster_on_plain_tcp_is_encrypted_under_traffic(trio: Trio) -> None:
+def test_plain_tcp_cluster_is_encrypted_under_traffic(trio: Trio) -> None:
     trio.await_healthy()
     first = trio.all[0]
-    assert "plain TCP" in first.do("ovenbird", "cert", "list")
+    assert "does not use TLS" in first.do("ovenbird", "cert", "list")
     before = {machine.name: trio.daemons(machine) for machine in trio.all}
-    with trio.nothing_lost(), changing(trio, "tcp", 100):
-        said = first.run("ovenbird", "cert", "encrypt", timeout_s=600)
-    assert said.ok, said.stderr
-    assert "all databases speak TLS, and nothing else" in said.stderr
+    with trio.no_packet_loss(), changing(trio, "tcp", 100):
+        result = first.run("ovenbird", "cert", "encrypt", timeout_s=600)
+    assert result.ok, result.stderr
+    assert "accept only TLS" in result.stderr
     trio.await_healthy()
     members = json.loads(first.do("ovenbird", "host", "list", "-o", "json"))["databases"].values()
     assert {one["address"].split(":")[0] for each in members for one in each["members"]} == {"ssl"}
@@ -117,9 +117,9 @@ def test_a_cluster_on_plain_tcp_is_encrypted_under_traffic(trio: Trio) -> None:
         ).items()
 
 
-def test_a_person_elsewhere_does_what_the_role_allows(trio: Trio, wires: Wires, tmp_path: Path) -> None:
+def test_remote_user_is_limited_to_the_role(trio: Trio, wires: Wires, tmp_path: Path) -> None:
     first = trio.all[0]
-    wires.give_desk(f"{UNDERLAY}.200")
+    wires.add_underlay_address(f"{UNDERLAY}.200")
 
     def desk(*words: str, given: str = "") -> subprocess.CompletedProcess[str]:
         home = {"HOME": str(tmp_path), "PATH": os.environ["PATH"]}
@@ -129,8 +129,8 @@ def test_a_person_elsewhere_does_what_the_role_allows(trio: Trio, wires: Wires, 
     def token(role: str) -> str:
         return first.do("ovenbird", "access", "add", "anna", "--role", role).split()[-1]
 
-    said = desk("login", "-", given=token("read"))
-    assert "anna may read in cluster blue" in said.stdout + said.stderr
+    result = desk("login", "-", given=token("read"))
+    assert "cluster blue as anna with role read" in result.stdout + result.stderr
     assert "vm1" in desk("--context", "blue", "get", "ports").stdout
     change = "{kind: SecurityGroup, name: annas, spec: {}}"
     refused = desk("--context", "blue", "apply", "-f", "-", given=change)
@@ -149,24 +149,24 @@ def declare_roles(trio: Trio, machine: Machine, roles: str) -> None:
     spec = f"{{address: {machine.address}, roles: [{roles}], uplinks: {{ext: {UPLINKS[machine.name]}}}}}"
     text = f"{{kind: Host, name: {machine.name}, spec: {spec}}}"
     words = ("sh", "-c", 'echo "$1" | ovenbird apply -f -', "sh", text)
-    eventually_sync(lambda: trio.all[0].run(*words).ok, within_s=60, every_s=1)  # its API may just begin anew
+    eventually_sync(lambda: trio.all[0].run(*words).ok, within_s=60, every_s=1)  # its API may be restarting
 
 
-def test_a_host_that_was_off_until_its_certificate_ended_comes_back(trio: Trio) -> None:
+def test_host_with_an_expired_certificate_rejoins(trio: Trio) -> None:
     trio.await_healthy()
     first, machine = trio.all[0], trio.all[2]
-    declare_roles(trio, machine, "gateway, compute")  # central hosts certify themselves
+    declare_roles(trio, machine, "gateway, compute")  # central hosts sign their own certificates
     eventually_sync(lambda: not machine.read(f"{KEYS}/ca-key.pem"), within_s=120, every_s=1)
     authority, key = read_ca(first.path(KEYS)), new_key()
     assert authority is not None
-    ended = authority.sign(request(key, "h3"), "h3", machine.address, life=timedelta(seconds=-5))
+    expired = authority.sign(request(key, "h3"), "h3", machine.address, life=timedelta(seconds=-5))
     machine.power_off()
-    write_host(machine.place(f"{KEYS}/host.pem").parent, key=key, certificate=ended, trusted=authority.certificate)
+    write_host(machine.place(f"{KEYS}/host.pem").parent, key=key, certificate=expired, trusted=authority.certificate)
     machine.boot()
 
     def reasons() -> dict[str, str]:
-        told = first.run("ovenbird", "status", "-o", "json").stdout
-        return {one["rule"]: one["message"] for one in json.loads(told).get("reasons", ())} if told else {}
+        output = first.run("ovenbird", "status", "-o", "json").stdout
+        return {one["rule"]: one["message"] for one in json.loads(output).get("reasons", ())} if output else {}
 
     eventually_sync(
         lambda: "ovenbird join TOKEN" in machine.do("journalctl", "-u", "ovenbird"), within_s=120, every_s=1
@@ -176,7 +176,7 @@ def test_a_host_that_was_off_until_its_certificate_ended_comes_back(trio: Trio) 
     trio.await_healthy()
 
 
-def test_a_removed_host_is_out_and_who_has_its_keys_once_the_authority_is_replaced_under_1000_changes(
+def test_removed_host_is_blocked_and_ca_rotation_invalidates_its_keys_under_1000_changes(
     trio: Trio,
 ) -> None:
     trio.await_healthy()
@@ -205,8 +205,8 @@ def test_a_removed_host_is_out_and_who_has_its_keys_once_the_authority_is_replac
     removed.do("ip", "route", "replace", first.address, "dev", device, "src", f"{UNDERLAY}.77")
     eventually_sync(is_let_in, within_s=30, every_s=1)
     pid = watching()
-    with trio.nothing_lost("vm2", "192.168.1.11"), changing(trio, "ca", CHANGES):
-        said = first.run("ovenbird", "cert", "rotate-ca", timeout_s=400)
-    assert said.ok, said.stderr
+    with trio.no_packet_loss("vm2", "192.168.1.11"), changing(trio, "ca", CHANGES):
+        result = first.run("ovenbird", "cert", "rotate-ca", timeout_s=400)
+    assert result.ok, result.stderr
     eventually_sync(lambda: not removed.run("kill", "-0", pid).ok, within_s=30)
     assert not is_let_in()

@@ -1,4 +1,4 @@
-"""Containers of Debian's Incus and LXC, declared as docs/workloads.md says: each has its port, address and rules."""
+"""Incus and LXC containers, configured as in docs/how-to/workloads.md, get their port, address and security group."""
 
 from __future__ import annotations
 
@@ -66,13 +66,13 @@ profiles: [{name: default, devices: {root: {path: /, pool: default, type: disk}}
 END
 incus image import /srv/image.tar.gz --alias small
 """
-"""A system that only gets an address, as an image of Incus, and as LXC is told of it."""
-DOCUMENT = (CHECKOUT / "docs" / "workloads.md").read_text(encoding="utf-8")
+"""Creates a minimal system that only runs a DHCP client, as an Incus image and as an LXC configuration."""
+DOCUMENT = (CHECKOUT / "docs/how-to/workloads.md").read_text(encoding="utf-8")
 
 
 @pytest.fixture(scope="module")
 def host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
-    """The only host of a cluster, with both, the image and the ports. A Linux bridge has its interface."""
+    """A single-host cluster with Incus, LXC, the image and the ports. Its uplink NIC is in a Linux bridge."""
     package = packages("trixie")
     made = Machine("h1", 1, root_with("trixie", "incus-base", "lxc", "busybox-static"), disks / "incus", wires)
     try:
@@ -83,10 +83,10 @@ def host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
         refused = made.run("ovenbird", "init", "--uplink", "ext=eth1", timeout_s=120)
         assert "eth1 belongs to vmbr0" in refused.stderr, refused
         for command in re.findall(
-            r"^    (?:pre-)?up (.*)", (CHECKOUT / "docs" / "install.md").read_text(), re.MULTILINE
+            r"^ {8}(?:pre-)?up (.*)", (CHECKOUT / "docs/how-to/host-network.md").read_text(), re.MULTILINE
         ):
             made.do(*command.split())
-        # LXC's own bridge has an address, too, and no default route tells which one others reach.
+        # LXC's bridge also has an address, and without a default route `init` cannot choose the underlay address.
         made.do("ovenbird", "init", "--uplink", "ext=ovn0", "--address", made.address, timeout_s=120)
         made.path("/root/declared.yaml").write_text(DECLARED)
         made.do("ovenbird", "apply", "--wait", "-f", "/root/declared.yaml", timeout_s=120)
@@ -100,23 +100,23 @@ def host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
 
 
 def answers(host: Machine, workload: str) -> bool:
-    """Whether the container answers a ping of that workload."""
+    """Return whether a workload can ping the container."""
     return host.run("ip", "netns", "exec", workload, "ping", "-q", "-c", "1", "-W", "2", ADDRESS).ok
 
 
 def documented_config(section: str) -> str:
-    """Return the first block of code in a section of the manual."""
+    """Return the first code block in a section of the manual."""
     return re.findall(rf"## {section}\n.*?```\w*\n(.*?)```", DOCUMENT, re.DOTALL)[0]
 
 
 def assert_port_works(host: Machine, *enter: str) -> None:
-    """See that the container has its address, and answers those alone whom its rules let in."""
+    """Check that the container has its address, and responds only to clients that its security group allows."""
     eventually_sync(lambda: answers(host, "client"), within_s=60, every_s=0.5)
     assert not answers(host, "stranger")
     assert f"inet {ADDRESS}/24" in host.do(*enter, "--", "ip", "address", "show", "eth0")
 
 
-def test_a_container_of_incus_has_its_port_and_its_rules_also_after_a_restart(host: Machine) -> None:
+def test_incus_container_has_its_port_and_security_group_across_a_restart(host: Machine) -> None:
     host.path("/root/web1.yaml").write_text(documented_config("Incus"))
     host.do("sh", "-c", "incus profile create web1 < /root/web1.yaml")
     host.do("incus", "launch", "small", "web1", "--profile", "default", "--profile", "web1", timeout_s=120)
@@ -126,7 +126,7 @@ def test_a_container_of_incus_has_its_port_and_its_rules_also_after_a_restart(ho
     host.do("incus", "delete", "--force", "web1", timeout_s=120)
 
 
-def test_a_container_of_lxc_has_its_port_and_its_rules_also_after_a_restart(host: Machine) -> None:
+def test_lxc_container_has_its_port_and_security_group_across_a_restart(host: Machine) -> None:
     host.do("mkdir", "-p", "/var/lib/lxc/web1")
     host.path("/var/lib/lxc/web1/config").write_text(host.do("cat", "/srv/lxc") + documented_config("LXC"))
     for _ in range(2):

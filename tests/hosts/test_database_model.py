@@ -1,4 +1,4 @@
-"""Three hosts change the model of their databases and change it back; nothing is lost, neither rows nor packets."""
+"""Three hosts convert their databases to active-backup and back, without losing rows or packets."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ CHANGE_S = 600
 
 @pytest.fixture(scope="module")
 def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
-    """Three central hosts with RAFT, and workloads."""
+    """Three central hosts with Raft, and workloads."""
     package = packages("bookworm")
     made = Trio("bookworm", package, disks, wires, packages_of("bookworm"))
     try:
-        made.begin()
-        made.unite()
+        made.boot_and_install()
+        made.create_cluster()
         made.declare()
         made.await_healthy()
         yield made
@@ -35,30 +35,30 @@ def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
 
 
 def content(site: Trio) -> list[str]:
-    """Return what is declared, and what NB has."""
+    """Return the declared objects and the content of NB."""
     first, kinds = site.all[0], ("networks", "routers", "ports", "floatingips")
     declared = [first.do("ovenbird", "get", kind, "-o", "yaml") for kind in kinds]
     return [*declared, first.do("ovn-nbctl", "--no-leader-only", "show")]
 
 
 def counted(site: Trio) -> set[tuple[int, int]]:
-    """Return how many members or copies each database has, and how many of them live."""
+    """Return the distinct pairs of (members, members that are up) over all databases."""
     done = site.all[0].run("ovenbird", "host", "list", "-o", "json")
     databases = json.loads(done.stdout)["databases"] if done.ok else {}
     return {(one["counted"], one["living"]) for one in databases.values()}
 
 
-def test_the_databases_change_their_model_and_back(site: Trio) -> None:
+def test_databases_are_converted_to_active_backup_and_back(site: Trio) -> None:
     first, before = site.all[0], content(site)
     to_backups = ("ovenbird", "databases", "active-backup", "--address", ADDRESS)
-    with site.nothing_lost(), site.nothing_lost("vm2", OUTSIDE):
-        first.run("timeout", "-s", "INT", "20", *to_backups, timeout_s=60)  # wherever that was
+    with site.no_packet_loss(), site.no_packet_loss("vm2", OUTSIDE):
+        first.run("timeout", "-s", "INT", "20", *to_backups, timeout_s=60)  # interrupts it at an arbitrary step
         first.do(*to_backups, timeout_s=CHANGE_S)
     site.await_healthy()
     assert ADDRESS in first.do("ip", "-brief", "-4", "address")
     assert (content(site), counted(site)) == (before, {(3, 3)})
 
-    with site.nothing_lost(), site.nothing_lost("vm2", OUTSIDE):
+    with site.no_packet_loss(), site.no_packet_loss("vm2", OUTSIDE):
         first.do("ovenbird", "databases", "raft", timeout_s=CHANGE_S)
     site.await_healthy()
     eventually_sync(lambda: counted(site) == {(3, 3)}, within_s=60)

@@ -1,4 +1,4 @@
-"""Disks and hosts are lost, and people type what docs/recover.md tells them: all that was declared is there again."""
+"""Recovery from lost disks and hosts restores all declared objects. `test_manual.py` runs the documented commands."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
     made = Trio("bookworm", package, disks, wires, required_packages())
     try:
         start(made, made.all)
-        made.unite()
+        made.create_cluster()
         made.declare()
         made.await_healthy()
         yield made
@@ -36,7 +36,7 @@ def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
 
 
 def start(site: Trio, machines: Sequence[Machine]) -> None:
-    """Switch machines on, and install the package."""
+    """Power machines on, and install the package."""
     for machine in machines:
         machine.power_on()
     for machine in machines:
@@ -45,19 +45,19 @@ def start(site: Trio, machines: Sequence[Machine]) -> None:
 
 
 def replace(site: Trio, machines: Sequence[Machine]) -> None:
-    """Have new machines in the place of these: the same name and address, and nothing else."""
+    """Replace machines with fresh systems that have the same name and address."""
     package = site.all[0].path(PACKAGE).read_bytes()
     for machine in machines:
         machine.pull_the_plug()
     for machine in machines:
-        machine.get_new_disk()
+        machine.replace_disk()
         machine.place(PACKAGE).write_bytes(package)
 
 
 def counts(site: Trio) -> set[tuple[int, int]]:
-    """Return how many members live, and how many count, in any of the databases."""
-    said = site.all[0].run("ovenbird", "host", "list", "-o", "json").stdout
-    databases = json.loads(said).get("databases", {}) if said.startswith("{") else {}
+    """Return the distinct pairs of (members that are up, members) over all databases."""
+    output = site.all[0].run("ovenbird", "host", "list", "-o", "json").stdout
+    databases = json.loads(output).get("databases", {}) if output.startswith("{") else {}
     return {(each["living"], each["counted"]) for each in databases.values()}
 
 
@@ -66,16 +66,16 @@ def await_three_members(site: Trio) -> None:
     site.await_healthy()
 
 
-def test_a_host_with_a_new_disk_joins_again(site: Trio) -> None:
+def test_host_with_a_new_disk_rejoins(site: Trio) -> None:
     before, lost = site.declared(), site.all[2]
     replace(site, [lost])
     start(site, [lost])
-    site.invite(lost)
+    site.join(lost)
     await_three_members(site)
     assert site.declared() == before
 
 
-def test_a_host_whose_databases_are_lost_twice_needs_nobody(site: Trio) -> None:
+def test_host_that_loses_its_databases_twice_rejoins_automatically(site: Trio) -> None:
     before, lost = site.declared(), site.all[1]
     lose = f"systemctl stop ovenbird 'ovenbird-*_db'; rm {FILES}"
     lost.do("sh", "-c", lose)
@@ -87,7 +87,7 @@ def test_a_host_whose_databases_are_lost_twice_needs_nobody(site: Trio) -> None:
     assert site.declared() == before
 
 
-def test_one_host_of_three_is_left_and_goes_on(site: Trio) -> None:
+def test_one_host_of_three_recovers_the_quorum(site: Trio) -> None:
     before, (first, *others) = site.declared(), site.all
     replace(site, others)
     refused = first.run("ovenbird", "recover")
@@ -96,22 +96,22 @@ def test_one_host_of_three_is_left_and_goes_on(site: Trio) -> None:
     began_s = time.monotonic()
     first.do("ovenbird", "recover", "--without", "h2", "--without", "h3", timeout_s=90)
     eventually_sync(lambda: counts(site) == {(1, 1)}, within_s=60, every_s=0.5)
-    print(f"changes were taken again {time.monotonic() - began_s:.0f} s after `ovenbird recover`")  # noqa: T201
+    print(f"writes resumed {time.monotonic() - began_s:.0f} s after `ovenbird db recover`")  # noqa: T201
     start(site, others)
     for machine in others:
-        site.invite(machine)
+        site.join(machine)
     await_three_members(site)
     assert site.declared() == before
 
 
-def test_all_hosts_are_lost_and_a_backup_brings_everything_back(site: Trio) -> None:
+def test_backup_restores_everything_after_all_hosts_are_lost(site: Trio) -> None:
     before, first = site.declared(), site.all[0]
     first.do("sh", "-c", "ovenbird backup create - > /root/elsewhere")
     backup = first.path("/root/elsewhere").read_bytes()
     replace(site, site.all)
     first.place("/root/elsewhere").write_bytes(backup)
     start(site, site.all)
-    site.unite()
+    site.create_cluster()
     first.do("ovenbird", "backup", "restore", "/root/elsewhere", timeout_s=120)
     await_three_members(site)
     assert site.declared() == before

@@ -1,6 +1,6 @@
-"""The whole product on Debian 13, whose OVN, Open vSwitch and Python are two years newer.
+"""Runs the whole product on Debian 13, whose OVN, Open vSwitch and Python are two years newer than Debian 12's.
 
-Any other test runs there by `scripts/test-debian13`.
+`scripts/test-debian13` runs any other test there.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ def debian13(wires: Wires, disks: Path) -> Iterator[Machine]:
 
 
 def test_the_demo(debian13: Machine) -> None:
-    said = debian13.do(f"{PLACE}/scripts/demo", timeout_s=LIMIT_S)
-    print(said)  # noqa: T201 - `pytest -rP` shows it
-    assert re.findall(r"(\d+) of 20 pings answered", said) == ["20"] * 5
-    assert "HEALTHY" in said
+    output = debian13.do(f"{PLACE}/scripts/demo", timeout_s=LIMIT_S)
+    print(output)  # noqa: T201 - `pytest -rP` shows it
+    assert re.findall(r"(\d+) of 20 pings answered", output) == ["20"] * 5
+    assert "HEALTHY" in output
     debian13.do(f"{PLACE}/.venv/bin/ovenbird", "lab", "down", "--name", "demo")
 
 

@@ -1,4 +1,4 @@
-"""The active one of two hosts loses its power: how long nobody can change anything, beside OVN's own resource agent."""
+"""Measures the write downtime when the active host of two loses power, compared with OVN's own resource agent."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 
 REPORT = CHECKOUT / "reports/failover"
 TOKEN_S = TOKEN_MS / 1000
-BOTH = "a witness, and fences by IPMI"
+BOTH = "witness and IPMI fencing"
 CONSENSUS_S = 1.2 * TOKEN_S
-"""With a witness, Corosync waits so long before anybody is fenced: the published goal is missed by up to this."""
+"""With a witness, Corosync waits this long before fencing, so the published goal is missed by up to this time."""
 LEASE_EXPIRY_S = 7.0
-"""A host that heard nothing of the active one waits for so long, as docs/adr/0025-pacemaker.md says."""
+"""A standby that has lost contact with the active host waits this long; see docs/adr/0025-pacemaker.md."""
 
 
 @pytest.fixture
 def site(packages: Packages, tmp_path: Path, wires: Wires) -> Iterator[Trio]:
-    """Two hosts that have neither a witness nor fences at first."""
+    """Two hosts, initially without a witness and without fencing."""
     with create_cluster("bookworm", packages, tmp_path, wires, *RISK) as made:
         yield made
 
@@ -55,26 +55,26 @@ def others(disks: Path, wires: Wires) -> Iterator[Stock]:
 
 @pytest.fixture
 def count(pytestconfig: pytest.Config) -> int:
-    """How often the active host loses its power."""
+    """The number of failovers to measure."""
     return int(pytestconfig.getoption("--failovers"))
 
 
-def test_neither_witness_nor_fences(site: Trio, others: Stock, count: int) -> None:
+def test_without_witness_or_fencing(site: Trio, others: Stock, count: int) -> None:
     ours, stocks = [], []
     for _ in range(count):
         ours.append(lose_power(lambda: active_and_standby(site), ADDRESS))
         stocks.append(lose_power(others.both, stock.ADDRESS, is_encrypted=False))
-        record("neither, the risk accepted", 0.0, ours, stocks)
+        record("no witness or fencing", 0.0, ours, stocks)
     check(ours, 0.0)
 
 
-def test_a_planned_move(site: Trio, count: int) -> None:
+def test_planned_move(site: Trio, count: int) -> None:
     waited_s = [move(*active_and_standby(site)) for _ in range(2 * count)]
-    print(f"moved: no changes for {', '.join(f'{each:.2f}' for each in sorted(waited_s))} s")  # noqa: T201
+    print(f"switchover: no writes for {', '.join(f'{each:.2f}' for each in sorted(waited_s))} s")  # noqa: T201
 
 
 def move(here: Machine, there: Machine) -> float:
-    """Move the databases on purpose; return for how long neither host took changes."""
+    """Switch the databases over, and return the time in which neither host accepted writes."""
     with monitor_writes([here, there], ADDRESS) as seen:
         eventually_sync(lambda: seen.taken, within_s=20)
         there.do("ovenbird", "move-leader", here.name)
@@ -90,17 +90,17 @@ def add_witness(site: Trio) -> None:
     eventually_sync(lambda: all("Qdevice" in votes(host) for host in site.all[:2]), within_s=120, every_s=1)
 
 
-def test_a_witness(site: Trio, count: int) -> None:
+def test_with_a_witness(site: Trio, count: int) -> None:
     add_witness(site)
     ours: list[float] = []
     for _ in range(count):
         ours.append(lose_power(lambda: active_and_standby(site), ADDRESS))
-        record("a witness", LEASE_EXPIRY_S, ours)
+        record("witness", LEASE_EXPIRY_S, ours)
     check(ours, LEASE_EXPIRY_S)
 
 
-@pytest.mark.parametrize("setting", ["fences by IPMI", BOTH])
-def test_fences(site: Trio, tmp_path: Path, wires: Wires, count: int, setting: str) -> None:
+@pytest.mark.parametrize("setting", ["IPMI fencing", BOTH])
+def test_with_fencing(site: Trio, tmp_path: Path, wires: Wires, count: int, setting: str) -> None:
     if setting == BOTH:
         add_witness(site)
     ours, sure = [], []
@@ -116,17 +116,17 @@ def test_fences(site: Trio, tmp_path: Path, wires: Wires, count: int, setting: s
 def lose_power(
     pair: Callable[[], tuple[Machine, Machine]], address: str, *, is_encrypted: bool = True, is_fenced: bool = False
 ) -> float:
-    """Pull the active host's plug; return how long it takes until a change is acknowledged at the common address."""
+    """Cut the active host's power, and return the time until a write to the virtual IP is acknowledged."""
     here, there = pair()
     began_s = time.monotonic()
     here.pull_the_plug()
     took_s = await_change(there, address, is_encrypted=is_encrypted) - began_s
-    if is_fenced:  # Pacemaker has it switched on again
+    if is_fenced:  # Pacemaker powers it on again
         eventually_sync(lambda: not here.is_off, within_s=60)
         here.await_up()
     else:
         here.boot()
-    print(f"{here.name} off: changes again after {took_s:.2f} s")  # noqa: T201 - `pytest -rP` shows it
+    print(f"{here.name} powered off: writes resumed after {took_s:.2f} s")  # noqa: T201 - `pytest -rP` shows it
     return took_s
 
 
@@ -135,15 +135,15 @@ def votes(host: Machine) -> str:
 
 
 def fencing_s(host: Machine) -> float:
-    """Return how long Pacemaker of a host needed, the last time, to switch the other one off."""
-    told = host.do("journalctl", "--unit=pacemaker", "--output=short-unix", "--no-pager").splitlines()
-    ended = next(line for line in reversed(told) if "Operation 'reboot' targeting" in line and ": OK" in line)
-    began = next(line for line in reversed(told[: told.index(ended)]) if "wants to fence" in line)
+    """Return how long the last fencing operation of a host's Pacemaker took."""
+    lines = host.do("journalctl", "--unit=pacemaker", "--output=short-unix", "--no-pager").splitlines()
+    ended = next(line for line in reversed(lines) if "Operation 'reboot' targeting" in line and ": OK" in line)
+    began = next(line for line in reversed(lines[: lines.index(ended)]) if "wants to fence" in line)
     return float(ended.split()[0]) - float(began.split()[0])
 
 
 def record(setting: str, sure_s: float, ours: list[float], stocks: list[float] | None = None) -> None:
-    """Keep the figures for `ovenbird drill figures reports/failover`."""
+    """Save the measurements for `ovenbird drill figures reports/failover`."""
     REPORT.mkdir(parents=True, exist_ok=True)
     file = REPORT / FILE
     known = json.loads(file.read_text("utf-8")) if file.exists() else {}
@@ -160,5 +160,5 @@ def record(setting: str, sure_s: float, ours: list[float], stocks: list[float] |
 
 
 def check(ours: list[float], sure_s: float) -> None:
-    """See that the goal was kept."""
+    """Check that the downtime goal was met."""
     assert max(ours) <= TOKEN_S + sure_s + MARGIN_S, ours

@@ -1,4 +1,4 @@
-"""`ovenbird fence` installs the package that really has an agent, and only when the agent is missing."""
+"""`ovenbird host fencing` installs the package that contains a fence agent, and only if the agent is missing."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def test_debian_13_has_each_agent_in_the_package_named_for_it() -> None:
         assert f"bin/{program}\n" in (root / f"var/lib/dpkg/info/{package}.list").read_text("utf-8")
 
 
-async def test_an_agent_that_is_there_needs_no_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_installed_agent_needs_no_package(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     agent = tmp_path / "fence_of_the_site"
     agent.write_text("#!/bin/sh\ncat >/dev/null\nexit 1\n")
     agent.chmod(0o755)

@@ -1,7 +1,7 @@
-"""Two hosts without a witness, behind Debian's haproxy, which switch each other off by their management cards.
+"""Two active-backup hosts without a witness, behind HAProxy, that fence each other through their BMCs.
 
-The balancer is set up as the manual says, and finds the active host because no other one listens. With the cards, never
-does one host take over from another one that may run.
+HAProxy uses the configuration from the manual, and finds the active host because the standby does not listen. With
+fencing, a host never takes over while the other one may be running.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 
 @dataclass(frozen=True)
 class Balanced:
-    """Someone who makes changes through the balancer, by a host's network and keys."""
+    """A client that writes through the load balancer, using a host's network namespace and keys."""
 
     host: Machine
     name: str = "through the balancer"
@@ -46,14 +46,14 @@ class Balanced:
 
 @pytest.fixture(scope="module")
 def balancer(wires: Wires, disks: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """It runs on the host outside, by the manual's configuration."""
-    manual = (CHECKOUT / "docs" / "two-hosts.md").read_text("utf-8")
+    """HAProxy on the upstream host, with the configuration from the manual."""
+    manual = (CHECKOUT / "docs" / "how-to" / "two-hosts.md").read_text("utf-8")
     found = re.search(r"```haproxy\n(.*?)```", manual, re.S)
     assert found is not None
     file = disks / "haproxy.cfg"
     file.write_text(found[1].replace("10.0.0.", f"{UNDERLAY}."))
-    wires.give_desk(ADDRESS)
-    running = wires.begin_outside(disks / "haproxy.log", "haproxy", "-db", "-f", str(file))
+    wires.add_underlay_address(ADDRESS)
+    running = wires.start_outside(disks / "haproxy.log", "haproxy", "-db", "-f", str(file))
     yield running
     running.terminate()
     running.wait(timeout=20)
@@ -63,7 +63,7 @@ def balancer(wires: Wires, disks: Path) -> Iterator[subprocess.Popen[bytes]]:
 def site(
     balancer: object, packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Config
 ) -> Iterator[Trio]:
-    """The machines; `balancer` answers before they ask."""
+    """The machines. `balancer` must be running before they connect."""
     release = pytestconfig.getoption("--release")
     with create_cluster(release, packages, disks, wires, "--load-balancer", *RISK) as made:
         yield made
@@ -71,7 +71,7 @@ def site(
 
 @pytest.fixture(scope="module")
 def cards(site: Trio, disks: Path, wires: Wires) -> Iterator[Mapping[str, Bmc]]:
-    """The cards of both, which the cluster knows from the first test on that asks for them."""
+    """The BMCs of both hosts. Fencing stays configured from the first test that uses this fixture."""
     with simulated_bmcs(site, disks, wires) as made:
         yield made
 
@@ -84,13 +84,13 @@ def test_only_the_active_host_listens(site: Trio) -> None:
     assert not any(ADDRESS in machine.local_addresses() for machine in site.all)
 
 
-def test_changes_go_on_through_the_balancer_when_the_active_host_dies(site: Trio) -> None:
+def test_writes_resume_through_the_load_balancer_after_a_failover(site: Trio) -> None:
     here, there = active_and_standby(site)
     client = Balanced(there)
     with (
         monitor_writes([here, there], ADDRESS) as seen,
         monitor_writes([client], ADDRESS) as balanced,
-        site.nothing_lost(site.workload_on(there)),
+        site.no_packet_loss(site.workload_on(there)),
     ):
         eventually_sync(lambda: seen.taken and balanced.taken, within_s=20)
         here.pull_the_plug()
@@ -99,24 +99,24 @@ def test_changes_go_on_through_the_balancer_when_the_active_host_dies(site: Trio
         eventually_sync(lambda: len(balanced.taken) > count + 50, within_s=60)
         here.boot()
         assert active_and_standby(site) == (there, here)
-    print(f"no changes through the balancer for {balanced.longest_wait_s():.1f} s")  # noqa: T201 - `pytest -rP` shows it
+    print(f"failover: no writes through the load balancer for {balanced.longest_wait_s():.1f} s")  # noqa: T201 - `pytest -rP` shows it
     assert not seen.both()
     assert not here.listens(Database.NB.client_port)
 
 
-def test_changes_go_on_through_the_balancer_when_the_databases_are_moved(site: Trio) -> None:
+def test_writes_resume_through_the_load_balancer_after_a_switchover(site: Trio) -> None:
     here, there = active_and_standby(site)
     with monitor_writes([Balanced(site.all[2])], ADDRESS) as balanced:
         eventually_sync(lambda: balanced.taken, within_s=20)
         there.do("ovenbird", "move-leader", here.name, timeout_s=60)
         count = len(balanced.taken)
         eventually_sync(lambda: len(balanced.taken) > count + 50, within_s=60)
-    print(f"moved: no changes through the balancer for {balanced.longest_wait_s():.1f} s")  # noqa: T201
+    print(f"switchover: no writes through the load balancer for {balanced.longest_wait_s():.1f} s")  # noqa: T201
     assert active_and_standby(site) == (there, here)
 
 
 def freeze(machine: Machine) -> None:
-    machine.stand_still()
+    machine.freeze()
 
 
 def partition(machine: Machine) -> None:
@@ -124,7 +124,7 @@ def partition(machine: Machine) -> None:
 
 
 @pytest.mark.parametrize("breaks", [freeze, partition])
-def test_the_active_host_is_off_before_the_other_one_takes_over(
+def test_active_host_is_fenced_before_the_standby_is_promoted(
     site: Trio, cards: Mapping[str, Bmc], breaks: Callable[[Machine], None]
 ) -> None:
     here, there = active_and_standby(site)
@@ -137,24 +137,26 @@ def test_the_active_host_is_off_before_the_other_one_takes_over(
         taken_s = next(at_s for at_s, name in seen.taken if name == there.name)
         assert len(card.switched_off_s) == count + 1
         off_s = card.switched_off_s[-1]
-        eventually_sync(lambda: not here.is_off, within_s=60)  # Pacemaker has it switched on again
+        eventually_sync(lambda: not here.is_off, within_s=60)  # Pacemaker powers it on again
         here.await_up()
         assert active_and_standby(site) == (there, here)
-    print(f"{breaks.__name__}: off after {off_s - began_s:.1f} s, changes again after {taken_s - began_s:.1f} s")  # noqa: T201
+    print(f"{breaks.__name__}: fenced after {off_s - began_s:.1f} s, writes resumed after {taken_s - began_s:.1f} s")  # noqa: T201
     assert off_s < taken_s
     assert not seen.both()
     assert not seen.address_alone
 
 
-def test_nobody_takes_over_from_a_host_that_cannot_be_switched_off(site: Trio, cards: Mapping[str, Bmc]) -> None:
+def test_standby_is_not_promoted_if_fencing_fails(site: Trio, cards: Mapping[str, Bmc]) -> None:
     here, there = active_and_standby(site)
     card = cards[here.name]
     card.unplug()
-    here.unplug()  # it runs, and nobody can know that
+    here.unplug()  # it keeps running, but the standby cannot know that
     try:
-        said = eventually_sync(lambda: status_containing(there, "could not be switched off"), within_s=120, every_s=1)
-        print(said)  # noqa: T201
-        assert f"stonith_admin --confirm {here.name}" in said
+        output = eventually_sync(
+            lambda: status_containing(there, f"fencing {here.name} failed"), within_s=120, every_s=1
+        )
+        print(output)  # noqa: T201
+        assert f"stonith_admin --confirm {here.name}" in output
         assert not there.path("/run/ovenbird/databases-active").exists()
     finally:
         here.pull_the_plug()
@@ -165,20 +167,20 @@ def test_nobody_takes_over_from_a_host_that_cannot_be_switched_off(site: Trio, c
     assert active_and_standby(site) == (there, here)
 
 
-def test_a_card_that_does_not_answer_is_told_before_it_is_needed(site: Trio, cards: Mapping[str, Bmc]) -> None:
+def test_unresponsive_bmc_is_reported_before_it_is_needed(site: Trio, cards: Mapping[str, Bmc]) -> None:
     here, there = active_and_standby(site)
     cards[here.name].unplug()
     refused = there.run(*fencing_command(here, cards[here.name]), timeout_s=120)
     assert refused.status == 5
     assert "nothing was changed" in refused.stderr
     eventually_sync(
-        lambda: status_containing(there, f"ovenbird-fence-{here.name} cannot be used"), within_s=180, every_s=1
+        lambda: status_containing(there, f"fencing is unavailable (ovenbird-fence-{here.name}"), within_s=180, every_s=1
     )
     cards[here.name].plug_in()
     site.await_healthy()
 
 
-def status_containing(machine: Machine, what: str) -> str:
-    """Return what status says on a machine if that is in it."""
-    said = machine.run("ovenbird", "status").stdout
-    return said if what in said else ""
+def status_containing(machine: Machine, text: str) -> str:
+    """Return the output of `ovenbird status` on a machine if it contains the text, otherwise ""."""
+    output = machine.run("ovenbird", "status").stdout
+    return output if text in output else ""

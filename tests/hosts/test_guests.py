@@ -1,4 +1,4 @@
-"""Virtual machines of Debian's libvirt on hosts of a cluster, declared as docs/workloads.md says."""
+"""libvirt virtual machines on the hosts of a cluster, configured as in docs/how-to/workloads.md."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ kind: Port
 name: web1
 spec: {{network: blue, address: {ADDRESS}, mac: '52:54:00:00:00:30', security_groups: [web]HOSTS}}
 """
-"""Its rules let vm3 in."""
+"""The guest's port. Its security group allows only vm3."""
 SYSTEM = """
 set -e
 mkdir -p /srv/guest/bin /srv/guest/proc
@@ -53,7 +53,7 @@ find . | cpio --quiet -o -H newc | gzip -1 > /srv/initrd
 cp /boot/vmlinuz-* /srv/kernel
 chmod 644 /srv/kernel /srv/initrd
 """
-"""A Linux that only gets an address: its kernel is Debian's."""
+"""Creates a minimal guest system with Debian's kernel that only runs a DHCP client."""
 SETTINGS = """
 user = "root"
 group = "root"
@@ -61,7 +61,7 @@ security_driver = "none"
 cgroup_controllers = []
 namespaces = []
 """
-"""A machine of these tests is a container itself, whose cgroups libvirt cannot divide."""
+"""The test machines are containers, in which libvirt cannot create cgroups."""
 DOMAIN = """
 <domain type='qemu'>
   <name>web1</name>
@@ -75,7 +75,7 @@ DOMAIN = """
 
 @pytest.fixture(scope="module")
 def trio(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
-    """Three hosts of a cluster, two of them with libvirt and a system for guests."""
+    """A cluster of three hosts with libvirt."""
     package = packages("trixie")
     made = Trio("trixie", package, disks, wires, further=PACKAGES)
     try:
@@ -87,11 +87,18 @@ def trio(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
         for machine in made.all:
             machine.await_up()
         made.each(made.install)
-        made.unite()
+        made.create_cluster()
         made.declare()
         yield made
     finally:
         made.remove()
+
+
+def documented_domain() -> str:
+    """Return the guest's libvirt definition, with the interface from the manual."""
+    manual = (CHECKOUT / "docs/how-to/workloads.md").read_text("utf-8")
+    (interface,) = re.findall(r"<interface.*?</interface>", manual, re.DOTALL)
+    return DOMAIN.format(interface=interface.replace("virtio", "e1000"))
 
 
 def prepare(machine: Machine) -> None:
@@ -101,7 +108,7 @@ def prepare(machine: Machine) -> None:
 
 
 def port_works(trio: Trio) -> bool:
-    """Whether the guest answers those alone whom its rules let in."""
+    """Return whether the guest responds only to clients that its security group allows."""
     return trio.ping("vm3", ADDRESS) and not trio.ping("vm1", ADDRESS)
 
 
@@ -110,19 +117,21 @@ def declare(trio: Trio, *hosts: str) -> None:
     trio.all[0].do("sh", "-c", f'echo "{text}" | ovenbird apply --wait -f -', timeout_s=120)
 
 
-def test_a_guest_has_its_port_and_its_rules_where_it_starts_and_where_it_moves(trio: Trio) -> None:
+def test_guest_keeps_its_port_and_security_group_across_a_live_migration(trio: Trio) -> None:
     h1, h2 = trio.machines["h1"], trio.machines["h2"]
-    (interface,) = re.findall(r"<interface.*?</interface>", (CHECKOUT / "docs" / "workloads.md").read_text(), re.DOTALL)
+    (interface,) = re.findall(
+        r"<interface.*?</interface>", (CHECKOUT / "docs/how-to/workloads.md").read_text(), re.DOTALL
+    )
     for machine in (h1, h2):
         prepare(machine)
     declare(trio)
-    h1.path("/srv/web1.xml").write_text(DOMAIN.format(interface=interface.replace("virtio", "e1000")))
+    h1.path("/srv/web1.xml").write_text(documented_domain())
     h1.do("virsh", "define", "/srv/web1.xml")
     h1.do("virsh", "start", "web1")
     eventually_sync(lambda: port_works(trio), within_s=300, every_s=1)
 
     declare(trio, "h1", "h2")
-    with trio.nothing_lost("vm3", ADDRESS, but=20):
+    with trio.no_packet_loss("vm3", ADDRESS, but=20):
         move = ("virsh", "migrate", "--live", "--persistent", "--undefinesource", "--unsafe", "web1")
         h1.do(*move, "qemu+tcp://h2/system", "tcp://h2", timeout_s=300)
     declare(trio)

@@ -45,7 +45,7 @@ def server(packages: Packages, disks: Path, wires: Wires) -> Iterator[Machine]:
     try:
         machine.place(PACKAGE).write_bytes(packages("bookworm").read_bytes())
         machine.write("/etc/systemd/network/eth0.network", NETWORK.replace("ADDRESS", machine.address))
-        wires.give_desk(f"{UNDERLAY}.254")
+        wires.add_underlay_address(f"{UNDERLAY}.254")
         machine.boot()
         machine.do("dpkg", "--install", PACKAGE, timeout_s=600)
         yield machine
@@ -58,7 +58,7 @@ def routing(machine: Machine) -> list[str]:
 
 
 def await_routing(machine: Machine, plain: list[str], link: str, *, within_s: float = 30) -> None:
-    """Wait until the link has what eth0 had, and the host reaches an address behind its gateway."""
+    """Wait until the link has the routes that eth0 had, and the host reaches an address behind its gateway."""
     wanted = sorted(line.replace("eth0", link) for line in plain)
     eventually_sync(lambda: routing(machine) == wanted, within_s=within_s, every_s=0.5)
     eventually_sync(lambda: machine.run("ping", "-c", "1", "-W", "1", OUTSIDE).ok, within_s=10)
@@ -93,7 +93,7 @@ def test_a_rented_server_keeps_its_routes_until_the_package_is_removed(server: M
     assert not server.run("ovs-vsctl", "port-to-br", "eth0").ok, "the kernel's datapath would take its packets"
 
 
-def test_the_watchdog_rolls_back_a_move_that_cut_the_host_off_although_the_agent_is_dead(server: Machine) -> None:
+def test_watchdog_rolls_back_a_move_that_cuts_the_host_off_while_the_agent_is_dead(server: Machine) -> None:
     plain = routing(server)
     server.do("nft", DROP_ON_BRIDGE)
     killer = (
@@ -115,7 +115,7 @@ def test_the_watchdog_rolls_back_a_move_that_cut_the_host_off_although_the_agent
     await_routing(server, plain, "br-ext")
 
 
-def test_an_uplink_that_is_added_later_is_given_up_if_the_firewall_would_lock_the_host_out(
+def test_uplink_added_later_is_rejected_if_the_firewall_would_lock_the_host_out(
     boot: Boot,  # noqa: F811
     wires: Wires,
 ) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import textwrap
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -32,7 +33,7 @@ iface eth0 inet manual
     ovs_type OVSPort
     up sysctl -w net.ipv4.conf.eth0.arp_ignore=8 net.ipv4.conf.eth0.rp_filter=1
 """
-"""As on Proxmox VE. With the userspace datapath the kernel still receives on eth0, and must not answer there."""
+"""As on Proxmox VE. With the userspace datapath, the kernel still receives on eth0 and must not respond there."""
 OPERATORS_UNIT = """
 [Unit]
 After=ovenbird-ovs-vswitchd.service ovenbird-ovn-northd.service
@@ -49,7 +50,7 @@ SCHEMA = "/usr/share/openvswitch/vswitch.ovsschema"
 
 @pytest.fixture
 def new_host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Callable[..., Machine]]:
-    """Returns a running machine with the package installed; `files` are written before it boots."""
+    """A function that returns a running machine with the package installed; `files` are written before it boots."""
     made = []
 
     def make(release: str, root: Path, files: dict[str, str]) -> Machine:
@@ -62,7 +63,7 @@ def new_host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Callable
         machine.do("apt-get", "install", "--yes", "--no-install-recommends", PACKAGE, timeout_s=1200)
         return machine
 
-    wires.give_desk(f"{UNDERLAY}.254")
+    wires.add_underlay_address(f"{UNDERLAY}.254")
     yield make
     for machine in made:
         machine.remove()
@@ -70,7 +71,7 @@ def new_host(packages: Packages, disks: Path, wires: Wires) -> Iterator[Callable
 
 @pytest.fixture
 def bridged(new_host: Callable[..., Machine]) -> Machine:
-    """A host whose address is on an OVS bridge of its own."""
+    """A host whose address is on the operator's own OVS bridge."""
     masked = {f"/etc/systemd/system/systemd-networkd{unit}.service": "" for unit in ("", "-wait-online")}
     return new_host("bookworm", root_with_ifupdown(), {"/etc/network/interfaces": OWN_BRIDGE, **masked})
 
@@ -87,7 +88,7 @@ def await_healthy(machine: Machine) -> None:
 
 
 def reboot_without_agent(machine: Machine) -> None:
-    """Cut the power, and boot as a host whose Python is broken does."""
+    """Cut the power and boot without the agent, like a host whose Python is broken."""
     machine.do("ovs-vsctl", "set", "Open_vSwitch", ".", "other_config:flow-restore-wait=true")  # as on any gateway
     machine.do("systemctl", "mask", "ovenbird")
     machine.pull_the_plug()
@@ -141,11 +142,11 @@ def test_a_central_host_without_a_chassis_keeps_its_own_ovs_bridge(bridged: Mach
     await_reachable(bridged, wires)
 
 
-def test_a_veth_pair_to_the_own_ovs_bridge_is_an_uplink_across_a_reboot(bridged: Machine) -> None:
-    manual = (CHECKOUT / "docs" / "install.md").read_text()
-    (stanza,), (for_ovs,) = re.findall(r"auto ovn0[^`]*", manual), re.findall(r"`(up ovs-vsctl[^`]*)`", manual)
+def test_veth_pair_to_an_existing_ovs_bridge_is_an_uplink_across_a_reboot(bridged: Machine) -> None:
+    manual = (CHECKOUT / "docs/how-to/host-network.md").read_text()
+    (stanza,), (for_ovs,) = re.findall(r" *auto ovn0[^`]*", manual), re.findall(r"`(up ovs-vsctl[^`]*)`", manual)
     with bridged.path("/etc/network/interfaces").open("a") as interfaces:
-        interfaces.write(re.sub(r"up .* master .*", for_ovs, stanza))
+        interfaces.write(re.sub(r"up .* master .*", for_ovs, textwrap.dedent(stanza)))
     bridged.do("ifup", "ovn0")
     bridged.do("ovenbird", "init", "--uplink", "ext=ovn0", timeout_s=120)
     reboot([bridged])
@@ -194,8 +195,10 @@ def test_an_autostart_guest_runs_and_has_its_network_after_a_reboot(new_host: Ca
     host.do("sh", "-c", f'echo "{guests.PORT.replace("HOSTS", "")}" | ovenbird apply --wait -f -', timeout_s=120)
     host.do("ovenbird", "port", "attach", "vm3", "--node", "h1", "--wait", timeout_s=120)
     host.do("sh", "-c", guests.SYSTEM, timeout_s=120)
-    (interface,) = re.findall(r"<interface.*?</interface>", (CHECKOUT / "docs" / "workloads.md").read_text(), re.DOTALL)
-    host.path("/srv/web1.xml").write_text(guests.DOMAIN.format(interface=interface.replace("virtio", "e1000")))
+    (interface,) = re.findall(
+        r"<interface.*?</interface>", (CHECKOUT / "docs/how-to/workloads.md").read_text(), re.DOTALL
+    )
+    host.path("/srv/web1.xml").write_text(guests.documented_domain())
     host.do("sh", "-c", "virsh define /srv/web1.xml && virsh autostart web1")
 
     reboot([host])

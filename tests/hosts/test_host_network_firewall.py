@@ -1,4 +1,4 @@
-"""With ufw or firewalld active, the preflight prints commands; after exactly those, the cluster works."""
+"""With ufw or firewalld active, the preflight check prints commands, and the cluster works after exactly those."""
 
 from __future__ import annotations
 
@@ -33,10 +33,10 @@ SSH_ON_ETH0 = {
 
 @pytest.fixture
 def boot(disks: Path, wires: Wires, packages: Packages, request: pytest.FixtureRequest) -> Iterator[Boot]:
-    """Boots one machine for each firewall named. Its stand-in for SSH is open on eth0, and nothing else is."""
+    """A function that boots one machine for each given firewall. Only a stand-in for SSH is open, on eth0."""
     made: list[Machine] = []
     release = request.config.getoption("--release")
-    wires.give_desk(f"{UNDERLAY}.250")
+    wires.add_underlay_address(f"{UNDERLAY}.250")
 
     def booted(*firewalls: str, has_pacemaker: bool = False) -> list[Machine]:
         root = root_with_all(release, "ufw", "firewalld", *(PACEMAKER if has_pacemaker else ()))
@@ -73,7 +73,7 @@ def refusal(machine: Machine, *command: str) -> tuple[str, list[str]]:
 
 
 def follow_advice(machine: Machine, *command: str) -> str:
-    """Run a command, then what its refusal prints, then the command again; return the problems."""
+    """Run a command that is refused, then the commands that it prints, then the command again; return the problems."""
     problems, commands = refusal(machine, *command)
     print(problems, *commands, sep="\n")  # noqa: T201 - shown by -rP
     machine.do("sh", "-ec", "\n".join(commands), timeout_s=300)
@@ -135,7 +135,7 @@ def test_firewalld_with_its_iptables_backend(boot: Boot) -> None:
     assert str(SSH_PORT) in problems
 
 
-def test_a_host_that_may_not_connect_out_is_told_so(boot: Boot) -> None:
+def test_blocked_outgoing_ports_are_reported(boot: Boot) -> None:
     first, second = boot("firewalld", "ufw")
     first.do("firewall-cmd", "--set-default-zone=trusted")
     first.do("firewall-cmd", "--zone=trusted", "--change-interface=eth0")

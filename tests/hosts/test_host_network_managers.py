@@ -30,15 +30,15 @@ class Server:
     provider: Provider
     address: str
     lease: Lease | None
-    """As the network manager obtained it."""
+    """The lease that the network manager obtained."""
 
     def links(self) -> list[str]:
-        """Return the links that have its address."""
+        """Return the links that have the server's address."""
         shown = self.machine.do("ip", "-oneline", "address", "show", "to", self.address)
         return [line.split()[1] for line in shown.splitlines()]
 
     def await_online(self, *, on: str = "") -> None:
-        """Return when it is reachable and resolves names; `on`: with its address on this link alone."""
+        """Wait until the server is reachable and resolves names. With `on`, only that link may have its address."""
 
         def is_online() -> bool:
             assert not on or self.links() == [on], self.links()
@@ -49,7 +49,7 @@ class Server:
         eventually_sync(is_online, within_s=15, every_s=0.5)
 
     def await_healthy(self) -> None:
-        """Return when Ovenbird is healthy and the host is online through the provider bridge."""
+        """Wait until Ovenbird is healthy and the host is online through the provider bridge."""
 
         def is_healthy() -> bool:
             status = self.machine.run("ovenbird", "status", "-o", "json").stdout
@@ -114,7 +114,7 @@ def test_host_network_survives_init_reapply_reboot_and_uninstall(server: Server)
 
 
 @pytest.mark.parametrize("server", ["ifupdown-static", "ifupdown-dhcpcd", "networkd-dhcp", "nm-dhcp"], indirect=True)
-def test_host_network_is_the_managers_again_after_a_rollback(server: Server) -> None:
+def test_network_manager_owns_the_interface_again_after_a_rollback(server: Server) -> None:
     machine = server.machine
     machine.do("nft", 'table inet test { chain input { type filter hook input priority 0; iifname "br-ext" drop; }; }')
     machine.do("systemd-run", "ovenbird", "init", "--uplink", "ext=eth0")
@@ -151,7 +151,7 @@ def _outlast_the_lease_without_the_agent(server: Server) -> None:
     server.machine.do("systemctl", "stop", "ovenbird")
     first = server.provider.lease()
     mtu = server.machine.read("/sys/class/net/eth0/mtu")
-    # A manager's client that receives no replies still extends the lease once, by its broadcast before the expiry.
+    # A manager's client that receives no replies still extends the lease once, with its broadcast before the expiry.
     beyond_s = first.expires_s + LEASE_S * 7 // 8
 
     def is_renewed() -> bool:

@@ -1,7 +1,7 @@
-"""From a wheel, a system that is not Debian is judged by its programs.
+"""An installation from a wheel on a system other than Debian checks for programs instead of packages.
 
-Only Debian's packages are at hand, so the machine is Debian in disguise: Rocky's os-release, no dpkg or apt, and the
-names of Red Hat's units.
+Only Debian's packages are available, so the machine is a disguised Debian: it has Rocky's os-release, no dpkg or apt,
+and Red Hat's unit names.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ def host(disks: Path, wires: Wires) -> Iterator[Machine]:
         made.remove()
 
 
-def test_it_says_what_is_missing_then_runs_and_uninstalls(host: Machine) -> None:
+def test_missing_programs_are_reported_then_init_and_uninstall_work(host: Machine) -> None:
     host.do("mv", "/usr/sbin/ethtool", "/root")
     host.do("sh", "-c", "printf '#!/bin/sh\\necho ovn-northd 22.03.3\\n' > /usr/local/bin/ovn-northd")
     host.do("chmod", "+x", "/usr/local/bin/ovn-northd")

@@ -1,4 +1,4 @@
-"""Two hosts under Pacemaker as Ovenbird sets it up: whatever happens, never two are active, and the address follows."""
+"""With Ovenbird's Pacemaker configuration, at most one of two hosts is active, and the virtual IP follows it."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ def pair(disks: Path, wires: Wires) -> Iterator[Pair]:
     """Two hosts and their witness, running."""
     pair = Pair("bookworm", disks, wires)
     try:
-        pair.unite()
+        pair.create_cluster()
         yield pair
     finally:
         pair.remove()
 
 
-def test_the_same_call_again_changes_nothing(pair: Pair) -> None:
+def test_configuration_is_idempotent(pair: Pair) -> None:
     pair.await_both()
-    assert pair.bring(pair.witnessed) == [False, False, False]
+    assert pair.configure(pair.witnessed) == [False, False, False]
 
 
-def test_a_host_that_dies_is_replaced_and_comes_back_as_backup(pair: Pair) -> None:
+def test_failed_host_is_replaced_and_returns_as_standby(pair: Pair) -> None:
     active, other = pair.await_both()
-    with pair.watched() as seen:
+    with pair.sampling() as seen:
         pair.machines[active].pull_the_plug()
         pair.await_active(other)
         pair.boot(active)
@@ -43,7 +43,7 @@ def test_after_a_power_failure_a_host_waits_for_the_other_one(pair: Pair) -> Non
     active, other = pair.await_both()
     for name in (active, other):
         pair.machines[name].pull_the_plug()
-    with pair.watched() as seen:
+    with pair.sampling() as seen:
         pair.boot(other)
         eventually_sync(lambda: "Qdevice" in pair.machines[other].run("corosync-quorumtool", "-s").stdout, within_s=60)
         report = eventually_sync(lambda: pair.call(other, "return await status.query_pacemaker()"), within_s=30)

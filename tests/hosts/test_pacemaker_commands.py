@@ -1,4 +1,4 @@
-"""The commands that people type by hand make what Ovenbird itself would apply."""
+"""The printed `pcs` and `crm` commands create the same resources that Ovenbird itself would."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ FENCES = (
 
 
 @pytest.mark.parametrize("tool", ["pcs", "crm"])
-def test_typed_commands_make_the_same_resources(tool: str, tmp_path: Path) -> None:
+def test_printed_commands_create_the_same_resources(tool: str, tmp_path: Path) -> None:
     commands = {
         "pcs": [f"pcs -f /x/cib.xml {each.removeprefix('pcs ')}" for each in pcs(SITE, agent=AGENT, alone=True)],
         "crm": [f"export CIB_file=/x/cib.xml; {each}" for each in crm(SITE, agent=AGENT, alone=True)],
@@ -38,7 +38,7 @@ def test_typed_commands_make_the_same_resources(tool: str, tmp_path: Path) -> No
     assert merged(cib, SITE, agent=AGENT, alone=True) == cib
 
 
-def test_fences_that_people_have_set_up_stay(tmp_path: Path) -> None:
+def test_fencing_configured_by_the_operator_is_kept(tmp_path: Path) -> None:
     before = merged(EMPTY, SITE, agent=AGENT, alone=True)
     cib = cib_after(["export CIB_file=/x/cib.xml", *FENCES], before, tmp_path)
     assert 'name="stonith-enabled" value="true"' in cib
@@ -47,7 +47,7 @@ def test_fences_that_people_have_set_up_stay(tmp_path: Path) -> None:
 
 
 def cib_after(commands: list[str], before: str, directory: Path) -> str:
-    """Return Pacemaker's database after commands, which find it at /x/cib.xml."""
+    """Run commands against a CIB in /x/cib.xml, and return the resulting CIB."""
     file = directory / "cib.xml"
     file.write_text(before, "utf-8")
     root = root_with("bookworm", "pcs", "crmsh", "pacemaker-cli-utils", "resource-agents", "fence-agents")

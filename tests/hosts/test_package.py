@@ -21,7 +21,7 @@ DEBIAN_UNITS = (
     "openvswitch-switch", "ovsdb-server", "ovs-vswitchd", "ovn-central", "ovn-ovsdb-server-nb", "ovn-ovsdb-server-sb",
     "ovn-northd", "ovn-host", "ovn-controller", "bird",
 )  # fmt: skip
-"""Debian's own units of what Ovenbird runs."""
+"""Debian's own units for the daemons that Ovenbird runs."""
 
 
 @pytest.fixture(scope="module", params=SUFFIXES)
@@ -36,7 +36,7 @@ def trio(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires:
             machine.await_up()
         made.each(made.install)
         made.each(lambda machine: machine.do("mount", "-o", "remount,bind,noexec", "/run"))  # as on real hosts
-        made.unite()
+        made.create_cluster()
         made.declare()
         made.await_healthy("the last command")
         yield made
@@ -45,31 +45,31 @@ def trio(request: pytest.FixtureRequest, packages: Packages, disks: Path, wires:
 
 
 def running(machine: Machine) -> list[str]:
-    """Return which of Debian's own units run."""
+    """Return those of Debian's own units that are active."""
     units = [f"{name}.service" for name in DEBIAN_UNITS]
     states = machine.run("systemctl", "is-active", *units).stdout.split()
     return [unit for unit, state in zip(units, states, strict=True) if state == "active"]
 
 
-def test_installed_hosts_make_one_healthy_cluster_and_debians_units_take_no_part(trio: Trio) -> None:
+def test_installed_hosts_make_one_healthy_cluster_without_debians_units(trio: Trio) -> None:
     trio.await_healthy()
     for machine in trio.all:
         assert running(machine) == []
         assert machine.do("systemctl", "is-enabled", "ovenbird").strip() == "enabled"
 
 
-def test_a_stop_or_upgrade_of_the_agent_or_of_debians_packages_ends_no_daemon(trio: Trio) -> None:
+def test_stopping_the_agent_or_reinstalling_packages_stops_no_daemon(trio: Trio) -> None:
     trio.await_healthy()
     machine = trio.all[0]
     before = trio.daemons(machine)
     assert before
-    with trio.nothing_lost():
+    with trio.no_packet_loss():
         machine.do("systemctl", "stop", "ovenbird")
         machine.do("dpkg", "--install", PACKAGE, timeout_s=600)
         again = ("openvswitch-switch", "ovn-central", "ovn-host", "bird2")
         machine.do("apt-get", "install", "--yes", "--reinstall", *again, timeout_s=1200)
     after = trio.daemons(machine)
-    assert before.items() - after.items() <= {  # Debian's package asks it for a restart, in which flows stay
+    assert before.items() - after.items() <= {  # Debian's package restarts it, which keeps the flows
         (pid, name) for pid, name in before.items() if name == "ovn-controller"
     }
     assert running(machine) == []
@@ -101,10 +101,10 @@ def test_each_daemon_is_a_unit_with_its_log_in_the_journal(trio: Trio) -> None:
         assert sorted(shown.split()) == ["LimitNOFILE=1048576", "OOMScoreAdjust=-900", "TasksMax=infinity"]
 
 
-def test_a_daemon_that_was_killed_or_stopped_is_back(trio: Trio) -> None:
+def test_killed_or_stopped_daemon_is_restarted(trio: Trio) -> None:
     trio.await_healthy()
     machine = trio.all[0]
-    machine.do("systemctl", "daemon-reload")  # as every package does: systemd reads its units again
+    machine.do("systemctl", "daemon-reload")  # as every package installation does
     for name, *words in (
         ("ovn-northd", "kill", "--signal=KILL"),
         ("ovn-northd", "stop"),
@@ -123,8 +123,8 @@ def test_a_daemon_that_was_killed_or_stopped_is_back(trio: Trio) -> None:
     trio.await_healthy()
 
 
-def test_daemons_that_an_older_agent_has_started_go_on(trio: Trio) -> None:
-    """Before they had units of their own, they were all in the agent's."""
+def test_daemons_started_by_an_older_agent_are_adopted(trio: Trio) -> None:
+    """Older versions ran all daemons in the agent's unit."""
     trio.await_healthy()
     machine, drop_in = trio.all[0], "/run/systemd/system/ovenbird.service.d/old.conf"
     as_before = (
@@ -145,27 +145,27 @@ def test_daemons_that_an_older_agent_has_started_go_on(trio: Trio) -> None:
     assert trio.daemons(machine) == before
 
 
-def test_an_agent_that_stands_still_is_started_again_and_packets_flow(trio: Trio) -> None:
+def test_hung_agent_is_restarted_without_packet_loss(trio: Trio) -> None:
     trio.await_healthy()
     machine = trio.all[0]
     before, show = trio.daemons(machine), ("systemctl", "show", "--property=MainPID", "--value", "ovenbird")
     pid = machine.do(*show).strip()
-    with trio.nothing_lost():
+    with trio.no_packet_loss():
         machine.do("kill", "-STOP", pid)
         eventually_sync(lambda: machine.do(*show).strip() not in {pid, "0"}, within_s=90, every_s=1)
     trio.await_healthy()
     assert trio.daemons(machine) == before
 
 
-def test_who_is_behind_a_gateway_feels_nothing_of_its_reboot(trio: Trio) -> None:
+def test_workloads_behind_a_gateway_are_unaffected_by_its_reboot(trio: Trio) -> None:
     trio.await_healthy()
     shown = json.loads(trio.all[0].do("ovenbird", "gateway", "list", "-o", "json"))
     gateway = trio.machines[shown["routers"][0]["active"]]
     workload = next(name for name, host in WORKLOADS.items() if host != gateway.name)
-    with trio.nothing_lost(workload, OUTSIDE):
+    with trio.no_packet_loss(workload, OUTSIDE):
         gateway.run("systemctl", "poweroff")
         gateway.await_off()
-    with trio.nothing_lost(workload, OUTSIDE):  # its switch runs long before it has flows
+    with trio.no_packet_loss(workload, OUTSIDE):  # ovs-vswitchd runs long before it has flows
         gateway.boot()
         trio.await_healthy()
 
@@ -179,12 +179,12 @@ def test_hosts_come_back_after_a_reboot_one_by_one_and_all_at_once(trio: Trio) -
 
 
 def test_hosts_come_back_after_reboots_in_any_order(trio: Trio, request: pytest.FixtureRequest) -> None:
-    """`--reboots` says how many."""
+    """`--reboots` sets the number of reboots."""
     trio.await_healthy()
     order = random.choices(trio.all, k=request.config.getoption("reboots"))
     print([machine.name for machine in order])  # noqa: T201 - pytest shows it with a failure
     for machine in order:
-        reboot([machine])  # the next may go while this one is still coming
+        reboot([machine])  # the next reboot may begin while this host is still recovering
     trio.await_healthy()
 
 
@@ -230,8 +230,8 @@ def test_a_purged_host_has_left_its_cluster_and_may_join_again(trio: Trio) -> No
     assert machine.run("test", "-e", "/etc/ovenbird/tls/host-key.pem").ok
     machine.do("sh", "-e", "-c", "ovs-vsctl del-port guest; ip link del guest")
     first.do("ovenbird", "delete", "port", "guest")
-    said = machine.do("apt-get", "purge", "--yes", "ovenbird", timeout_s=600)
-    assert "the cluster has let h2 go" in said
+    output = machine.do("apt-get", "purge", "--yes", "ovenbird", timeout_s=600)
+    assert "h2 was removed from the cluster" in output
     hosts = json.loads(first.do("ovenbird", "get", "hosts", "-o", "json"))["objects"]
     assert [host["name"] for host in hosts] == ["h1", "h3"]
     members = json.loads(first.do("ovenbird", "host", "list", "-o", "json"))["databases"]
@@ -240,7 +240,7 @@ def test_a_purged_host_has_left_its_cluster_and_may_join_again(trio: Trio) -> No
     trio.install(machine)
     command = first.do("ovenbird", "host", "add", "h2").split()
     words = (*command, "--uplink", f"ext={UPLINKS['h2']}")
-    with ThreadPoolExecutor(1) as pool:  # its power is cut in the middle, and the same command typed again
+    with ThreadPoolExecutor(1) as pool:  # cut the power during the join, then repeat the command
         cut_short = pool.submit(machine.run, *words, timeout_s=120)
         eventually_sync(lambda: machine.run("test", "-e", "/etc/ovenbird/tls/host-key.pem").ok, within_s=30)
         machine.pull_the_plug()
@@ -255,7 +255,7 @@ def test_without_the_package_packets_flow_and_debians_units_serve_the_data_after
     trio.await_healthy()
     machine = trio.all[0]
     before = trio.daemons(machine)
-    with trio.nothing_lost():
+    with trio.no_packet_loss():
         machine.do("apt-get", "remove", "--yes", "ovenbird", timeout_s=600)
     assert trio.daemons(machine) == before
     reboot([machine])

@@ -1,4 +1,4 @@
-"""What the Debian package brings besides the program: documentation, completion, log rotation, error recovery."""
+"""The Debian package's documentation, shell completion and log rotation, and its recovery from dpkg errors."""
 
 from __future__ import annotations
 
@@ -52,14 +52,15 @@ def await_healthy(host: Machine) -> None:
     eventually_sync(lambda: host.run("ovenbird", "status").ok, within_s=180, every_s=1)
 
 
-def test_the_man_page_and_all_documentation_that_is_named_are_installed(host: Machine) -> None:
+def test_man_page_and_all_referenced_documentation_are_installed(host: Machine) -> None:
     page = host.run("man", "--warnings", "ovenbird")
     assert page.stderr == ""
     assert "ovenbird upgrade host [OPTIONS]" in page.stdout
-    assert "--call-off" in page.stdout
+    assert "--abort" in page.stdout
     for reference in references():
         assert host.do("ovenbird", "docs", reference).startswith("#")
-    assert host.read("/usr/share/doc/ovenbird/docs/recover.md") == host.do("ovenbird", "docs", "recover")
+    installed = host.read("/usr/share/doc/ovenbird/docs/troubleshooting/disaster-recovery.md")
+    assert installed == host.do("ovenbird", "docs", "disaster-recovery")
 
 
 def test_shells_complete_commands(host: Machine) -> None:
@@ -79,11 +80,13 @@ def open_logs(host: Machine) -> set[str]:
     return set(host.run("find", *descriptors, "-lname", "/var/log/*", "-printf", "%l\\n").stdout.splitlines())
 
 
-def test_the_daily_logrotate_run_has_every_daemon_write_a_new_file(host: Machine) -> None:
+def test_daily_logrotate_run_makes_every_daemon_reopen_its_log(host: Machine) -> None:
     before = open_logs(host)
     assert {Path(name).parent.name for name in before} == {"openvswitch", "ovn", "ovenbird"}
     host.do("systemctl", "start", "logrotate")
-    host.do("sed", "-i", "-E", 's/" 20[0-9]{2}-/" 2020-/', "/var/lib/logrotate/status")  # its last run was long ago
+    host.do(
+        "sed", "-i", "-E", 's/" 20[0-9]{2}-/" 2020-/', "/var/lib/logrotate/status"
+    )  # pretend that the last run was long ago
     host.do("systemctl", "start", "logrotate")
     assert open_logs(host) == before
     for name in before:

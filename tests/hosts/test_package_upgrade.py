@@ -1,6 +1,6 @@
-"""A cluster of an earlier Ovenbird gets this checkout's package, host by host, under traffic.
+"""Upgrades a cluster from an earlier Ovenbird to this checkout's package, host by host, under traffic.
 
-The tests run in this order on one cluster.
+The tests run in order on one cluster.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def trio(packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Con
             machine.power_on()
         for machine in made.all:
             machine.await_up()
-        made.unite()
+        made.create_cluster()
         made.declare()
         made.await_healthy()
         yield made
@@ -50,13 +50,13 @@ def undisturbed(trio: Trio) -> Iterator[None]:
     before = [trio.daemons(machine) for machine in trio.all]
     with ExitStack() as stack:
         for workload, address in FLOWS.items():
-            stack.enter_context(trio.nothing_lost(workload, address))
+            stack.enter_context(trio.no_packet_loss(workload, address))
         yield
     assert [trio.daemons(machine) for machine in trio.all] == before
 
 
 def versions(machine: Machine) -> dict[str, tuple[str, bool]]:
-    """Return each host's version of Ovenbird and whether it is behind, as one host sees it."""
+    """Return each host's Ovenbird version and whether it is outdated, as seen from one host."""
     done = machine.run("ovenbird", "upgrade", "status", "-o", "json")
     hosts = json.loads(done.stdout or "{}").get("hosts", ())
     return {one["host"]: (one["versions"]["ovenbird"], one["behind"]) for one in hosts}
@@ -86,8 +86,8 @@ def test_hosts_are_upgraded_one_by_one_without_a_restart_or_a_lost_packet(
         assert machine.do("ovenbird", "--version").split() == ["ovenbird", newer]
         assert machine.do("dpkg", "--verify", "ovenbird") == ""
         if machine is trio.all[-1]:
-            assert "upgrade#only-ovenbird" in machine.do("ovenbird", "upgrade", "status")
-            # An earlier host renews a newer one's certificate, and the other way round.
+            assert "only-ovenbird" in machine.do("ovenbird", "upgrade", "status")
+            # An older host renews a newer host's certificate, and vice versa.
             trio.all[0].do("ovenbird", "cert", "renew", machine.name, timeout_s=120)
             machine.do("ovenbird", "cert", "renew", trio.all[0].name, timeout_s=120)
     trio.await_healthy()
@@ -95,7 +95,7 @@ def test_hosts_are_upgraded_one_by_one_without_a_restart_or_a_lost_packet(
 
 @pytest.fixture(scope="module")
 def upgraded(trio: Trio) -> Trio:
-    """The cluster after the upgrade, also where the first test was not selected."""
+    """The cluster after the upgrade, even if the first test was not selected."""
     trio.each(trio.install)
     trio.await_healthy()
     return trio
@@ -107,7 +107,7 @@ def pids_in(trio: Trio, machine: Machine, unit: str) -> set[str]:
 
 @pytest.mark.parametrize(("host", "action"), [("h1", "restart"), ("h2", "kill --signal=KILL"), ("h3", "stop")])
 def test_daemons_of_the_earlier_package_are_restarted_before_any_reboot(upgraded: Trio, host: str, action: str) -> None:
-    """Each action on another host: a daemon leaves the earlier package's unit only once."""
+    """Each action runs on a different host, because a daemon leaves the earlier package's unit only once."""
     machine = upgraded.machines[host]
     for unit in (*SWITCH_UNITS, "ovenbird-ovnsb_db.service"):
         before = pids_in(upgraded, machine, unit)

@@ -1,4 +1,4 @@
-"""A host that had OVN before Ovenbird: nothing of it is lost, and it becomes Ovenbird's only when somebody says so."""
+"""An existing OVN installation loses no data, and Ovenbird takes the host over only on request."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ def is_active(machine: Machine, unit: str) -> bool:
     return machine.run("systemctl", "is-active", unit).ok
 
 
-def test_another_ovn_goes_on_until_its_networks_are_gone(host: Machine) -> None:
+def test_existing_ovn_keeps_running_until_its_networks_are_deleted(host: Machine) -> None:
     host.do("ovn-nbctl", "ls-add", "somebodys")
     install(host, PACKAGE)
     assert is_active(host, "ovn-northd")
-    assert f"networks of another OVN in {DATABASE}" in host.run("ovenbird", "init").stderr
-    described = f"{{name: one, hosts: [{{name: h1, address: {host.address}, roles: [central]}}]}}"
-    host.do("sh", "-c", 'echo "$1" > /etc/ovenbird/cluster.yaml; touch /etc/ovenbird/bootstrap', "sh", described)
+    assert f"{DATABASE} contains the networks of another OVN" in host.run("ovenbird", "init").stderr
+    cluster_file = f"{{name: one, hosts: [{{name: h1, address: {host.address}, roles: [central]}}]}}"
+    host.do("sh", "-c", 'echo "$1" > /etc/ovenbird/cluster.yaml; touch /etc/ovenbird/bootstrap', "sh", cluster_file)
     assert not host.run("systemctl", "start", "ovenbird").ok
     assert f"another OVN in {DATABASE}" in host.do("journalctl", "--unit", "ovenbird", "--output", "cat")
     assert host.do("ovn-nbctl", "show").split()[-1] == "(somebodys)"

@@ -1,4 +1,4 @@
-"""Active-backup databases under Pacemaker: two hosts keep them, a third one has workloads and the third vote."""
+"""Active-backup databases under Pacemaker: two central hosts, and a third host that is also the witness."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.pacemaker, pytest.mark.timeout(3600)]
 
 @pytest.fixture(scope="module")
 def site(packages: Packages, disks: Path, wires: Wires, pytestconfig: pytest.Config) -> Iterator[Trio]:
-    """The machines as one healthy cluster, by what an administrator types."""
+    """The machines as one healthy cluster, created with the CLI."""
     with create_cluster(pytestconfig.getoption("--release"), packages, disks, wires) as made:
         yield made
 
 
-def test_the_cluster_is_healthy_and_one_host_has_the_address(site: Trio) -> None:
+def test_cluster_is_healthy_and_the_active_host_has_the_virtual_ip(site: Trio) -> None:
     site.await_healthy()
     holder = active(site)
     assert ADDRESS in holder.do("ip", "-brief", "-4", "address")
@@ -39,19 +39,19 @@ def test_the_cluster_is_healthy_and_one_host_has_the_address(site: Trio) -> None
     assert {one["leader"] for one in shown["databases"].values()} == {holder.name}
 
 
-def test_the_other_host_takes_over_when_the_active_one_loses_its_power(site: Trio) -> None:
+def test_standby_is_promoted_after_power_loss(site: Trio) -> None:
     before, other = active_and_standby(site)
     before.pull_the_plug()
     began_s = time.monotonic()
     eventually_sync(lambda: other.run(*change("after")).ok, within_s=60, every_s=0.2)
-    print(f"changes were taken again after {time.monotonic() - began_s:.1f} s")  # noqa: T201 - `pytest -rP` shows it
+    print(f"writes resumed after {time.monotonic() - began_s:.1f} s")  # noqa: T201 - `pytest -rP` shows it
     before.boot()
     site.await_healthy()
     assert active(site) is other
     assert "after" in before.do("ovenbird", "get", "networks")
 
 
-def test_the_databases_move_on_purpose_and_nothing_that_was_acknowledged_is_lost(site: Trio) -> None:
+def test_switchover_loses_no_acknowledged_change(site: Trio) -> None:
     site.await_healthy()
     before = active(site)
     writing = """
@@ -68,20 +68,20 @@ echo $n $longest > /run/written
     other = next(one for one in site.all[:2] if one is not before)
     other.do("sh", "-c", f"rm -f /run/enough /run/written; ({writing}) > /dev/null 2>&1 &")
     eventually_sync(lambda: "w2" in other.do("ovenbird", "get", "ports"), within_s=60)
-    with site.nothing_lost(), site.nothing_lost("vm2", OUTSIDE):
-        said = other.do("ovenbird", "move-leader", before.name, timeout_s=60)
+    with site.no_packet_loss(), site.no_packet_loss("vm2", OUTSIDE):
+        output = other.do("ovenbird", "move-leader", before.name, timeout_s=60)
         assert active(site) is other
         eventually_sync(lambda: other.run(*change("moved")).ok, within_s=30)
     other.do("touch", "/run/enough")
     count, longest_ms = map(int, eventually_sync(lambda: other.run("cat", "/run/written").stdout, within_s=30).split())
-    print(f"{said}longest time without an acknowledged change: {longest_ms} ms, of {count}")  # noqa: T201
+    print(f"{output}longest time without an acknowledged change: {longest_ms} ms, of {count}")  # noqa: T201
     there = {each["name"] for each in json.loads(other.do("ovenbird", "get", "ports", "-o", "json"))["objects"]}
     assert {f"w{number}" for number in range(count)} <= there
     assert ResignReason.MOVED.value in before.do("journalctl", "--unit=ovenbird", "--no-pager")
     site.await_healthy()
 
 
-def test_a_host_that_is_cut_off_lets_go_before_the_other_one_takes_over(site: Trio) -> None:
+def test_partitioned_host_is_demoted_before_the_standby_is_promoted(site: Trio) -> None:
     before, other = active_and_standby(site)
     seen = []
     before.unplug()
@@ -91,28 +91,28 @@ def test_a_host_that_is_cut_off_lets_go_before_the_other_one_takes_over(site: Tr
             seen.append((time.monotonic() - began_s, before.listens(NB_PORT), other.listens(NB_PORT)))
     finally:
         before.plug_in()
-    let_go_s = next(at_s for at_s, here, _ in seen if not here)
+    demoted_s = next(at_s for at_s, here, _ in seen if not here)
     taken_s = next(at_s for at_s, _, there in seen if there)
-    print(f"cut off: let go after {let_go_s:.1f} s, taken over after {taken_s:.1f} s")  # noqa: T201
-    assert let_go_s < taken_s
+    print(f"partition: demoted after {demoted_s:.1f} s, standby promoted after {taken_s:.1f} s")  # noqa: T201
+    assert demoted_s < taken_s
     site.await_healthy()
     assert active(site) is other
 
 
-def test_after_all_were_off_the_last_active_host_goes_on_whoever_starts_first(site: Trio) -> None:
+def test_last_active_host_is_promoted_after_a_cold_start_in_any_order(site: Trio) -> None:
     last, first = active_and_standby(site)
     first.pull_the_plug()
     eventually_sync(lambda: last.run(*change("alone")).ok, within_s=60, every_s=1)
     last.pull_the_plug()
     first.boot()
-    eventually_sync(lambda: "may have a later copy" in first.run("ovenbird", "status").stdout, within_s=90, every_s=1)
+    eventually_sync(lambda: "may have newer data" in first.run("ovenbird", "status").stdout, within_s=90, every_s=1)
     last.boot()
     assert active(site) is last
     site.await_healthy()
     assert "alone" in first.do("ovenbird", "get", "networks")
 
 
-def test_a_host_that_went_on_alone_needs_nobody_after_its_own_reboot(site: Trio) -> None:
+def test_host_that_was_active_alone_does_not_wait_after_a_reboot(site: Trio) -> None:
     last, other = active_and_standby(site)
     other.pull_the_plug()
     record = ("cat", "/var/lib/ovenbird/term")
@@ -124,12 +124,12 @@ def test_a_host_that_went_on_alone_needs_nobody_after_its_own_reboot(site: Trio)
     assert active(site) is last
 
 
-def test_the_active_host_tells_that_the_other_one_has_no_pacemaker(site: Trio) -> None:
+def test_active_host_reports_that_the_standby_has_no_pacemaker(site: Trio) -> None:
     here, there = active_and_standby(site)
     kill_unit(there, "pacemaker")
     there.do("systemctl", "stop", "pacemaker")
     try:
-        hint = f"`systemctl status pacemaker corosync` on {there.name}"
+        hint = f"On {there.name}, run `systemctl status pacemaker corosync`"
         eventually_sync(lambda: hint in here.run("ovenbird", "status").stdout, within_s=20, every_s=1)
     finally:
         there.do("systemctl", "start", "pacemaker")
@@ -137,23 +137,23 @@ def test_the_active_host_tells_that_the_other_one_has_no_pacemaker(site: Trio) -
 
 
 def until_active(machine: Machine) -> None:
-    """Return when a host has taken over."""
+    """Wait until a host is promoted."""
     eventually_sync(lambda: machine.path("/run/ovenbird/databases-active").exists(), within_s=60)
 
 
 def until_missed(machine: Machine, by: Machine) -> None:
-    """Return when Pacemaker of another host has noticed that one is gone."""
+    """Wait until the Pacemaker of `by` has noticed that a machine is gone."""
     eventually_sync(lambda: by.run("crm_node", "--partition").stdout.split() == [by.name], within_s=60)
 
 
 def until_without_lease(machine: Machine) -> None:
-    """Return when the kernel lets nobody reach a host's databases any more; its processes may stand still."""
+    """Wait until a host's lease has expired, so that the kernel blocks its databases. The host may be frozen."""
     get = ("nft", "get", "element", "inet", "ovenbird_lease", "held", "{ tcp }")
-    eventually_sync(lambda: not machine.ask_kernel(*get), within_s=30)
+    eventually_sync(lambda: not machine.succeeds_in_netns(*get), within_s=30)
 
 
 def until_without_witness(machine: Machine) -> None:
-    eventually_sync(lambda: "witness does not vote" in machine.run("ovenbird", "status").stdout, within_s=60)
+    eventually_sync(lambda: "witness is not voting" in machine.run("ovenbird", "status").stdout, within_s=60)
 
 
 @contextmanager
@@ -172,13 +172,13 @@ def partitioned(machine: Machine) -> Iterator[None]:
 
 @contextmanager
 def frozen(machine: Machine) -> Iterator[None]:
-    machine.stand_still()
+    machine.freeze()
     yield
-    machine.go_on()
+    machine.thaw()
 
 
 def during(fault: AbstractContextManager[None], until: Callable[..., None], *machines: Machine) -> None:
-    """Have a fault last until something has come of it."""
+    """Keep a fault in place until it has had an effect."""
     with fault:
         until(*machines)
 
@@ -201,36 +201,34 @@ def kill_unit(machine: Machine, unit: str) -> None:
 
 
 FAILOVERS: dict[str, Callable[[Machine, Machine, Machine], object]] = {
-    "the databases are moved": lambda here, there, _: there.do("ovenbird", "move-leader", here.name),
-    "the active host loses its power": lambda here, there, _: during(powered_off(here), until_active, there),
-    "the active host is cut off": lambda here, there, _: during(partitioned(here), until_active, there),
-    "the active host stands still until it is replaced": lambda here, there, _: during(
-        frozen(here), until_active, there
-    ),
+    "switchover": lambda here, there, _: there.do("ovenbird", "move-leader", here.name),
+    "active host loses power": lambda here, there, _: during(powered_off(here), until_active, there),
+    "active host is partitioned": lambda here, there, _: during(partitioned(here), until_active, there),
+    "active host is frozen until the failover": lambda here, there, _: during(frozen(here), until_active, there),
 }
-"""After these, the other host is active."""
+"""Events after which the other host must be active."""
 OTHERS: dict[str, Callable[[Machine, Machine, Machine], object]] = {
-    "NB's server is killed": lambda here, _, __: kill_process(here, "/run/ovn/ovnnb_db.pid"),
-    "the follower's server is killed": lambda _, there, __: kill_process(there, "/run/ovn/ovnnb_db.pid"),
-    "the active host's Pacemaker is killed": lambda here, _, __: kill_unit(here, "pacemaker"),
-    "the active host's Corosync is killed": lambda here, _, __: kill_unit(here, "corosync"),
-    "the active host stands still until it is missed": lambda here, there, _: during(
+    "active NB server is killed": lambda here, _, __: kill_process(here, "/run/ovn/ovnnb_db.pid"),
+    "standby NB server is killed": lambda _, there, __: kill_process(there, "/run/ovn/ovnnb_db.pid"),
+    "active host's Pacemaker is killed": lambda here, _, __: kill_unit(here, "pacemaker"),
+    "active host's Corosync is killed": lambda here, _, __: kill_unit(here, "corosync"),
+    "active host is frozen until it leaves the membership": lambda here, there, _: during(
         frozen(here), until_missed, here, there
     ),
-    "the active host stands still until its lease ends": lambda here, _, __: during(
+    "active host is frozen until its lease expires": lambda here, _, __: during(
         frozen(here), until_without_lease, here
     ),
-    "the other host loses its power": lambda here, there, _: during(powered_off(there), until_missed, there, here),
-    "the other host is cut off": lambda here, there, _: during(partitioned(there), until_missed, there, here),
-    "the witness is away": lambda here, _, third: during(partitioned(third), until_without_witness, here),
-    "all lose their power": cold_boot,
+    "standby loses power": lambda here, there, _: during(powered_off(there), until_missed, there, here),
+    "standby is partitioned": lambda here, there, _: during(partitioned(there), until_missed, there, here),
+    "witness is unreachable": lambda here, _, third: during(partitioned(third), until_without_witness, here),
+    "all hosts lose power": cold_boot,
 }
 LATER = 100
-"""So many changes are taken after an event until it is over: what is wrong may show a little later."""
+"""The number of writes to wait for after an event, because a bug may show only a little later."""
 
 
 def inject_and_check(site: Trio, event: str) -> None:
-    """Have something happen, and see that only one host acts, all the time, until all is well again."""
+    """Inject an event, and check that at most one host is active until the cluster is healthy again."""
     here, there = active_and_standby(site)
     began_s = time.monotonic()
     with monitor_writes([here, there], ADDRESS) as seen:
@@ -241,17 +239,17 @@ def inject_and_check(site: Trio, event: str) -> None:
         site.await_healthy()
         now = active(site)
     waited_s, healthy_s = seen.longest_wait_s(), time.monotonic() - began_s
-    print(f"{event}: {now.name} is active; no changes for {waited_s:.1f} s; healthy after {healthy_s:.0f} s")  # noqa: T201
-    assert not seen.both(), f"{event}: both took changes: {seen.both()}"
-    assert not seen.address_alone, f"{event}: {seen.address_alone[0]} had the address, and no active databases"
+    print(f"{event}: {now.name} is active; no writes for {waited_s:.1f} s; healthy after {healthy_s:.0f} s")  # noqa: T201
+    assert not seen.both(), f"{event}: both hosts accepted writes: {seen.both()}"
+    assert not seen.address_alone, f"{event}: {seen.address_alone[0]} had the virtual IP without active databases"
     assert event not in FAILOVERS or now is there
 
 
 @pytest.mark.parametrize("event", FAILOVERS | OTHERS)
-def test_in_a_bad_week_never_do_two_hosts_take_changes(site: Trio, event: str) -> None:
+def test_no_fault_causes_a_split_brain(site: Trio, event: str) -> None:
     inject_and_check(site, event)
 
 
-def test_nor_in_many_failovers_in_a_row(site: Trio, pytestconfig: pytest.Config) -> None:
+def test_repeated_failovers_cause_no_split_brain(site: Trio, pytestconfig: pytest.Config) -> None:
     for event in islice(cycle(FAILOVERS), pytestconfig.getoption("--failovers")):
         inject_and_check(site, event)

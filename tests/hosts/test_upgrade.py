@@ -1,4 +1,7 @@
-"""A cluster goes from Debian 12 to Debian 13, host by host, under traffic; on the first one that is cut short."""
+"""Upgrades a cluster from Debian 12 to 13, host by host, under traffic.
+
+The first host loses power during its upgrade.
+"""
 
 from __future__ import annotations
 
@@ -32,11 +35,11 @@ UPGRADE = f"DEBIAN_FRONTEND=noninteractive apt-get {OPTIONS} --fix-broken full-u
 DPKG_LOG = "/var/log/dpkg.log"
 STATUS = ("ovenbird", "upgrade", "status")
 INTERRUPT_AT = "upgrade openvswitch-switch"
-"""Debian's packages of Python and OVN are unpacked by then, and none of them is configured."""
+"""At this line of dpkg's log, the Python and OVN packages are unpacked, but none of them is configured."""
 INSIDE = {"h3": ("vm2", "192.168.1.11"), "h2": ("vm3", "192.168.1.11"), "h1": ("vm2", "192.168.2.13")}
-"""While a host is upgraded: a workload on another one, and the address to which it sends, on the third."""
+"""For each host that is upgraded: a workload on a second host, and the address on the third host that it pings."""
 OUTWARD = {"h3": ("vm4", "172.16.0.101"), "h2": ("vm4", "172.16.0.101"), "h1": ("vm5", "172.16.0.150")}
-"""A workload without an address outside, and the address outside of one; both on a host that stays."""
+"""For each host that is upgraded: a workload that uses SNAT, and a floating IP. Both are on a host that stays up."""
 MORE = """
 {kind: Port, name: vm4, spec: {network: blue}}
 ---
@@ -62,7 +65,7 @@ MAX_WRITE_OUTAGE_S = 5.0
 
 @pytest.fixture(scope="module")
 def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
-    """Three machines with Debian 12, a healthy cluster."""
+    """A healthy cluster of three Debian 12 machines."""
     older, newer = packages("bookworm"), packages("trixie")
     made = Trio("bookworm", older, disks, wires, root=root_to_upgrade("bookworm", "trixie"))
     try:
@@ -72,7 +75,7 @@ def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
         for machine in made.all:
             machine.await_up()
         made.each(made.install)
-        made.unite()
+        made.create_cluster()
         made.declare()
         first = made.all[0]
         first.do("sh", "-c", f"echo '{MORE}' | ovenbird apply --wait -f -")
@@ -85,7 +88,7 @@ def site(packages: Packages, disks: Path, wires: Wires) -> Iterator[Trio]:
 
 
 class OutageMonitor:
-    """What is felt of a host's upgrade: pings inside, outward and inward, and changes that are declared meanwhile."""
+    """Measures the impact of a host's upgrade on internal, outbound and inbound pings, and on changes."""
 
     def __init__(self, site: Trio, wires: Wires, host: str, directory: Path) -> None:
         inside, (behind, public) = INSIDE[host], OUTWARD[host]
@@ -94,7 +97,7 @@ class OutageMonitor:
         self._machines = {name: site.machines[HOST_OF[workload]] for name, (workload, _) in self._pings.items()}
         self._pids = {name: self._ping(name, *way) for name, way in self._pings.items()}
         self._inward = directory / host
-        self._from_outside = wires.begin_outside(self._inward, "ping", "-D", "-i", "0.1", public)
+        self._from_outside = wires.start_outside(self._inward, "ping", "-D", "-i", "0.1", public)
         self._declarer = site.machines[HOST_OF[behind]]
         self._declarer.do("touch", "/run/declares")
         self._declarer.do("sh", "-c", 'sh -c "$1" sh "$2" > /dev/null 2>&1 &', "sh", DECLARE, f"while-{host}")
@@ -104,41 +107,41 @@ class OutageMonitor:
         return self._machines[name].do("sh", "-c", words).strip()
 
     def gaps_s(self) -> dict[str, float]:
-        """End it; return the longest time without an answer of each kind. Whatever was accepted is there."""
+        """Stop, check that no accepted change was lost, and return the longest gap of each kind."""
         ended_s = time.time()
         self._declarer.do("rm", "/run/declares")
         for name, machine in self._machines.items():
             machine.do("kill", "-INT", self._pids[name])
         self._from_outside.send_signal(signal.SIGINT)
         self._from_outside.wait(timeout=10)
-        said = {name: machine.do("cat", f"/run/{name}") for name, machine in self._machines.items()}
-        said["to a floating IP"] = self._inward.read_text(encoding="utf-8")
-        said["changes"] = declared = self._declarer.do("cat", "/run/declared")
+        output = {name: machine.do("cat", f"/run/{name}") for name, machine in self._machines.items()}
+        output["to a floating IP"] = self._inward.read_text(encoding="utf-8")
+        output["changes"] = declared = self._declarer.do("cat", "/run/declared")
         there = self._declarer.do("ovenbird", "get", "networks", "-o", "json")
         lost = [line.split()[-1] for line in declared.splitlines() if f'"{line.split()[-1]}"' not in there]
         assert not lost
-        return {name: gap_s(text, ended_s) for name, text in said.items()}
+        return {name: gap_s(text, ended_s) for name, text in output.items()}
 
 
-def gap_s(said: str, ended_s: float) -> float:
-    """Return the longest time without a line that begins with a time, as ping's answers do; its errors are none."""
-    answers = [line for line in said.splitlines() if line.startswith("[") and "] From " not in line]
+def gap_s(output: str, ended_s: float) -> float:
+    """Return the longest gap between timestamped lines, such as ping's replies. ICMP errors do not count."""
+    answers = [line for line in output.splitlines() if line.startswith("[") and "] From " not in line]
     at_s = [*(float(line[1:].partition("]")[0]) for line in answers), ended_s]
     return max(later - earlier for earlier, later in pairwise(at_s))
 
 
 def interrupt_upgrade(machine: Machine) -> None:
-    """Pull the plug in the midst of the packages' upgrade, and switch the machine on again."""
+    """Cut the power in the middle of the package upgrade, and power the machine on again."""
     machine.do("sh", "-c", f"{UPGRADE} > /root/apt.log 2>&1 &")
     eventually_sync(lambda: INTERRUPT_AT in machine.read(DPKG_LOG), within_s=900, every_s=0.2)
     machine.pull_the_plug()
     machine.power_on()
-    # systemd never finishes: some of Debian's own services do not work in this state.
+    # systemd never finishes starting, because some of Debian's own services do not work in this state.
     eventually_sync(lambda: machine.run("systemctl", "is-active", "ovenbird").ok, within_s=BOOT_S, every_s=1)
 
 
 def upgrade(site: Trio, machine: Machine, *, is_cut_short: bool) -> Iterator[str]:
-    """Do what docs/upgrade.md says for a host; yield each step when it is done."""
+    """Follow docs/how-to/upgrade.md for one host, and yield the name of each completed step."""
     other = next(each for each in site.all if each is not machine)
     ready = machine.do("ovenbird", "upgrade", "host", machine.name, timeout_s=120)
     assert f"next on {machine.name}: upgrade its packages" in ready
@@ -151,7 +154,7 @@ def upgrade(site: Trio, machine: Machine, *, is_cut_short: bool) -> Iterator[str
             "env", "DEBIAN_FRONTEND=noninteractive", "dpkg", "--force-confold", "--configure", "-a", timeout_s=900
         )
     machine.do("sh", "-c", UPGRADE, timeout_s=1500)
-    eventually_sync(lambda: "packages are there" in machine.run(*STATUS).stdout, within_s=120, every_s=1)
+    eventually_sync(lambda: "packages are upgraded" in machine.run(*STATUS).stdout, within_s=120, every_s=1)
     yield "packages there"
     reboot([machine])
     back = machine.do("ovenbird", "upgrade", "host", machine.name, timeout_s=900)
@@ -162,14 +165,14 @@ def upgrade(site: Trio, machine: Machine, *, is_cut_short: bool) -> Iterator[str
 
 
 def upgrade_status(site: Trio) -> dict[str, object]:
-    told: dict[str, object] = json.loads(site.all[0].do(*STATUS, "-o", "json"))
-    return told
+    status: dict[str, object] = json.loads(site.all[0].do(*STATUS, "-o", "json"))
+    return status
 
 
 def test_three_hosts_get_a_newer_debian_one_by_one(site: Trio, wires: Wires, tmp_path: Path) -> None:
     before = upgrade_status(site)["schemas"]
     print(site.all[0].do("ovenbird", "upgrade", "plan"))  # noqa: T201 - `pytest -rP` shows it
-    felt: list[dict[str, Any]] = []
+    impacts: list[dict[str, Any]] = []
     first_s = time.monotonic()
     for machine in reversed(site.all):
         at_s = {"began": time.monotonic() - first_s}
@@ -177,24 +180,24 @@ def test_three_hosts_get_a_newer_debian_one_by_one(site: Trio, wires: Wires, tmp
         is_cut_short = machine is site.all[-1]
         for step in upgrade(site, machine, is_cut_short=is_cut_short):
             at_s[step] = time.monotonic() - first_s
-        note = "its plug was pulled amid its packages" if is_cut_short else ""
-        felt.append({"host": machine.name, "note": note, "at_s": at_s, "gaps_s": watch.gaps_s()})
-        record(felt)
-        print(felt[-1])  # noqa: T201
+        note = "power cut during the package upgrade" if is_cut_short else ""
+        impacts.append({"host": machine.name, "note": note, "at_s": at_s, "gaps_s": watch.gaps_s()})
+        record(impacts)
+        print(impacts[-1])  # noqa: T201
         assert (upgrade_status(site)["schemas"] == before) == (machine is not site.all[0])
     eventually_sync(
         lambda: {one["versions"]["ovn"] for one in upgrade_status(site)["hosts"]} == {"25.03.0"}, within_s=60
     )
     site.await_healthy()
-    for gaps in (one["gaps_s"] for one in felt):
-        assert gaps.pop("changes") <= MAX_WRITE_OUTAGE_S, felt
-        assert max(gaps.values()) <= MAX_OUTAGE_S, felt
+    for gaps in (one["gaps_s"] for one in impacts):
+        assert gaps.pop("changes") <= MAX_WRITE_OUTAGE_S, impacts
+        assert max(gaps.values()) <= MAX_OUTAGE_S, impacts
 
 
-def record(felt: list[dict[str, Any]]) -> None:
-    """Keep the figures for `ovenbird drill figures reports/upgrade`."""
+def record(impacts: list[dict[str, Any]]) -> None:
+    """Save the measurements for `ovenbird drill figures reports/upgrade`."""
     REPORT.mkdir(parents=True, exist_ok=True)
     versions = {"ovn": "23.03.1 to 25.03.0", "openvswitch": "3.1.0 to 3.5.0"}
     day = datetime.now(UTC).date().isoformat()
-    found = {"date": day, "machine": this_machine(), "versions": versions, "hosts": felt}
+    found = {"date": day, "machine": this_machine(), "versions": versions, "hosts": impacts}
     (REPORT / FILE).write_text(json.dumps(found, indent=1), encoding="utf-8")

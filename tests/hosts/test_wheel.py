@@ -1,4 +1,4 @@
-"""Installed from a wheel, `ovenbird init` does what the Debian package does, and `ovenbird uninstall` undoes it."""
+"""With a wheel, `ovenbird init` sets up what the Debian package would, and `ovenbird host uninstall` undoes it."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ DAEMONS = ("pgrep", "-l", "^(ovs-vswitchd|ovsdb-server|ovn-northd|ovn-controller
 
 @pytest.fixture
 def hosts(disks: Path, wires: Wires) -> Iterator[list[Machine]]:
-    """Machines with the wheel in a virtual environment, and nothing else. They are off."""
+    """Powered-off machines with a bare system and the wheels on their disks."""
     made = [Machine(name, number, root_of(RELEASE), disks / f"wheel-{name}", wires) for name, number in HOSTS.items()]
     words = ("-m", "pip", "--quiet", "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir")
     for machine in made:
@@ -54,18 +54,16 @@ def install(machine: Machine) -> None:
 
 
 def rules(host: Machine) -> list[str]:
-    """Return the rules behind the verdict."""
-    said = host.run(OVENBIRD, "status", "-o", "json").stdout
-    return [one["rule"] for one in json.loads(said or "{}").get("reasons", ())]
+    """Return the ids of the health rules that are firing."""
+    output = host.run(OVENBIRD, "status", "-o", "json").stdout
+    return [one["rule"] for one in json.loads(output or "{}").get("reasons", ())]
 
 
 def is_healthy(host: Machine) -> bool:
     return host.run(OVENBIRD, "status").ok
 
 
-def test_a_host_of_a_wheel_gets_its_system_part_even_after_a_power_cut_and_loses_it_again(
-    hosts: list[Machine], packages: Packages
-) -> None:
+def test_wheel_host_is_set_up_despite_a_power_cut_and_is_uninstalled(hosts: list[Machine], packages: Packages) -> None:
     host, _ = hosts
     package = packages("bookworm")
     shutil.copy(package, host.place(PACKAGE))
@@ -91,7 +89,7 @@ def test_a_host_of_a_wheel_gets_its_system_part_even_after_a_power_cut_and_loses
     daemons = host.do(*DAEMONS)
     refused = host.run("apt-get", "install", "--yes", PACKAGE, timeout_s=600)
     assert not refused.ok
-    assert "`ovenbird uninstall`" in refused.stdout + refused.stderr
+    assert "`ovenbird host uninstall`" in refused.stdout + refused.stderr
     assert is_healthy(host)
     host.do(OVENBIRD, "uninstall")
     assert host.do(*DAEMONS) == daemons
@@ -100,10 +98,10 @@ def test_a_host_of_a_wheel_gets_its_system_part_even_after_a_power_cut_and_loses
     assert set(running(host)) >= {f"{name}.service" for name in DEBIAN_UNITS}
 
 
-def test_a_host_of_a_wheel_joins_and_leaves(hosts: list[Machine]) -> None:
+def test_wheel_host_joins_and_leaves(hosts: list[Machine]) -> None:
     first, second = hosts
     for host in hosts:
-        host.power_on()  # not in the pool: a machine ends with the thread that started it
+        host.power_on()  # not in the pool: a machine exits with the thread that started it
     with ThreadPoolExecutor(len(hosts)) as pool:
         list(pool.map(install, hosts))
     first.do(*INIT, "--yes", timeout_s=900)
@@ -115,6 +113,6 @@ def test_a_host_of_a_wheel_joins_and_leaves(hosts: list[Machine]) -> None:
 
     left = second.run(OVENBIRD, "uninstall", "--purge", timeout_s=300)
     assert left.ok
-    assert "the cluster has let h2 go" in left.stderr
+    assert "h2 was removed from the cluster" in left.stderr
     eventually_sync(lambda: is_healthy(first), within_s=120, every_s=1)  # h2 may have been a database's leader
     assert '"h2"' not in first.do(OVENBIRD, "get", "hosts", "-o", "json")

@@ -1,4 +1,4 @@
-"""Three machines with Ovenbird's Debian package, which become one cluster."""
+"""Three machines that run Ovenbird's Debian package as one cluster."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ EXAMPLE = "/usr/share/doc/ovenbird/examples/quickstart.yaml"
 PACKAGE = "/root/ovenbird.deb"
 WORKLOADS = {"vm1": "h1", "vm2": "h2", "vm3": "h3"}
 UPLINKS = {"h1": "eth1", "h2": "eth1", "h3": "eth0"}
-"""The third one has its own address on its uplink."""
+"""h3 has its own address on its uplink."""
 HEALTHY_S = 300.0
-"""Far above what it takes on an idle machine: this one may be busy."""
+"""Much longer than needed on an idle machine, because this one may be busy."""
 
 
 class Trio:
-    """The machines, which are off when made."""
+    """The machines. They are initially powered off."""
 
     def __init__(
         self,
@@ -37,7 +37,7 @@ class Trio:
         further: Sequence[str] = (),
         root: Path | None = None,
     ) -> None:
-        """Put the package on their disks. `further` packages of Debian are there already; `root`: another system."""
+        """Copy the package to the disks. `further` Debian packages are preinstalled; `root` selects another system."""
         root = root or (root_with(release, *further) if further else root_of(release))
         self.machines = {
             name: Machine(name, number, root, disks / f"{release}-{name}", wires)
@@ -52,11 +52,11 @@ class Trio:
         return tuple(self.machines.values())
 
     def each(self, act: Callable[[Machine], object]) -> None:
-        """Do something on all machines at once."""
+        """Call a function for all machines in parallel."""
         with ThreadPoolExecutor(len(HOSTS)) as pool:
             list(pool.map(act, self.all))
 
-    def begin(self) -> None:
+    def boot_and_install(self) -> None:
         """Power all on, and install the package on each."""
         for machine in self.all:
             machine.power_on()
@@ -65,40 +65,40 @@ class Trio:
         self.each(self.install)
 
     def install(self, machine: Machine) -> None:
-        """Install the package as people do; apt has all that it depends on."""
+        """Install the package with apt, which has all dependencies in its cache."""
         machine.do("apt-get", "install", "--yes", "--no-install-recommends", PACKAGE, timeout_s=1200)
 
-    def unite(self) -> None:
-        """Make one cluster of them, by what an administrator types."""
+    def create_cluster(self) -> None:
+        """Create the cluster with `init` and `join`."""
         first, *others = self.all
         first.do("ovenbird", "init", "--uplink", f"ext={UPLINKS[first.name]}", timeout_s=120)
         for machine in others:
-            self.invite(machine)
+            self.join(machine)
 
-    def invite(self, machine: Machine) -> None:
-        """Have a machine join: the first one prints the command."""
+    def join(self, machine: Machine) -> None:
+        """Join a machine with a token from the first host."""
         command = self.all[0].do("ovenbird", "host", "add", machine.name).split()
         machine.do(*command, "--uplink", f"ext={UPLINKS[machine.name]}", timeout_s=120)
 
     def declare(self) -> None:
-        """Declare the network of the first example, and plug a workload in on each host."""
+        """Apply the quickstart example, and attach a workload on each host."""
         self.all[0].do("ovenbird", "apply", "-f", EXAMPLE, "--wait", timeout_s=120)
         for workload, host in WORKLOADS.items():
             self.all[0].do("ovenbird", "port", "attach", workload, "--node", host, "--wait", timeout_s=120)
 
     def declared(self) -> tuple[str, dict[str, str]]:
-        """Return what is declared, but for hosts, and on which host each workload is."""
+        """Return the declared objects without the hosts, and the host of each workload."""
         first = self.all[0]
         shown = json.loads(first.do("ovenbird", "port", "list", "-o", "json"))
         return first.do("ovenbird", "get", "-o", "yaml"), {one["port"]: one["node"] for one in shown["attachments"]}
 
     def await_healthy(self, since: str = "") -> None:
-        """Return when the cluster says that it is healthy and all packets arrive; tell how long `since` something."""
+        """Wait until the cluster is healthy and all pings succeed. With `since`, print how long that took."""
         began_s = time.monotonic()
 
         def verdict() -> str:
-            said = self.all[0].run("ovenbird", "status", "-o", "json").stdout
-            return json.loads(said).get("verdict", said) if said.startswith("{") else said
+            output = self.all[0].run("ovenbird", "status", "-o", "json").stdout
+            return json.loads(output).get("verdict", output) if output.startswith("{") else output
 
         eventually_sync(lambda: verdict() == "healthy", within_s=HEALTHY_S, every_s=1)
         eventually_sync(self.reaches_all, within_s=HEALTHY_S, every_s=1)
@@ -106,12 +106,12 @@ class Trio:
             print(f"healthy {time.monotonic() - began_s:.0f} s after {since}")  # noqa: T201 - shown by -rP
 
     def reaches_all(self) -> bool:
-        """Whether workloads reach one on the same network, one behind the router, and the outside."""
+        """Return whether workloads reach the same network, another network, and the upstream host."""
         ways = [("vm2", "192.168.1.11"), ("vm1", "192.168.2.13"), ("vm2", OUTSIDE), ("vm3", OUTSIDE)]
         return all(self.ping(workload, address) for workload, address in ways)
 
     def ping(self, workload: str, address: str) -> bool:
-        """Whether a workload reaches an address."""
+        """Return whether a workload reaches an address."""
         words = ("ip", "netns", "exec", workload, "ping", "-q", "-c", "2", "-i", "0.2", "-W", "2", address)
         return self.machines[WORKLOADS[workload]].run(*words).ok
 
@@ -120,8 +120,8 @@ class Trio:
         return next(workload for workload, host in WORKLOADS.items() if host == machine.name)
 
     @contextmanager
-    def nothing_lost(self, workload: str = "vm1", address: str = "192.168.2.13", *, but: int = 1) -> Iterator[None]:
-        """Send packets all the while, ten a second, and see that each is answered, `but` some."""
+    def no_packet_loss(self, workload: str = "vm1", address: str = "192.168.2.13", *, but: int = 1) -> Iterator[None]:
+        """Send ten pings a second during the block, and check that at most `but` of them are lost."""
         machine = self.machines[WORKLOADS[workload]]
         command = f"ip netns exec {workload} ping -q -i 0.1 {address} > /run/sent 2>&1 & echo $!"
         pid = machine.do("sh", "-c", command).strip()
@@ -133,14 +133,14 @@ class Trio:
         assert found is not None
         sent, received = map(int, found.groups())
         assert sent > 10
-        assert sent - received <= but, f"{sent - received} of {sent} packets were lost"  # the last is under way
+        assert sent - received <= but, f"{sent - received} of {sent} packets were lost"  # the last one may be in flight
 
     def daemons(self, machine: Machine) -> dict[str, str]:
-        """Return the daemons of a machine that forward packets or keep data: pid and program."""
+        """Return the program name of each OVS, OVN and BIRD process on a machine, by pid."""
         names = "ovs-vswitchd|ovsdb-server|ovn-northd|ovn-controller|bird"
         return dict(line.split(maxsplit=1) for line in machine.do("pgrep", "-l", f"^({names})$").splitlines())
 
     def remove(self) -> None:
-        """End the machines and delete their disks."""
+        """Stop the machines and delete their disks."""
         for machine in self.all:
             machine.remove()

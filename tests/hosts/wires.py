@@ -1,4 +1,4 @@
-"""The cables between machines: two switches that are one network, where a host answers."""
+"""The network between the machines: two connected bridges, on which the upstream host responds."""
 
 from __future__ import annotations
 
@@ -7,30 +7,30 @@ import subprocess
 from pathlib import Path
 
 UNDERLAY = "10.98.0"
-"""First three numbers of the machines' addresses; a machine's own number is the fourth."""
+"""The first three bytes of the machines' addresses; a machine's number is the fourth."""
 OUTSIDE = "172.16.0.254"
-"""Address of the host outside, as in labs."""
+"""The address of the upstream host, as in labs."""
 _PREFIX = "hosts"
 _SWITCHES = ("under", "outer")
 _NAMESPACES = Path("/run/netns")
 
 
 def ip(*words: str) -> str:
-    """Run ip(8) and return what it says."""
+    """Run ip(8) and return its stdout."""
     done = subprocess.run(["ip", *words], capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, f"ip {' '.join(words)}: {done.stderr}"
     return done.stdout
 
 
 class Wires:
-    """Network namespaces of one run of tests; `close` takes them away."""
+    """The network namespaces of one test run; `close` deletes them."""
 
     def __init__(self) -> None:
-        _remove_those_of_dead_runs()
+        _remove_stale_namespaces()
         self._name = f"{_PREFIX}-{os.getpid()}"
         ip("netns", "add", self._name)
         for number, switch in enumerate(_SWITCHES):
-            # Without an address of its own, a bridge takes another one whenever a machine is switched off.
+            # Without a fixed MAC address, a bridge changes its address whenever a machine is powered off.
             mac = f"02:00:00:00:ff:{number:02x}"
             ip("-n", self._name, "link", "add", switch, "address", mac, "type", "bridge")
             ip("-n", self._name, "link", "set", switch, "up")
@@ -39,12 +39,12 @@ class Wires:
         ip("-n", self._name, "link", "set", "joint-out", "master", "outer", "up")
         ip("-n", self._name, "link", "set", "joint", "up")
         ip("-n", self._name, "address", "add", f"{OUTSIDE}/24", "dev", "outer")
-        self._let_checksums_be_made(self._name, "outer")
+        self._disable_checksum_offload(self._name, "outer")
 
     def plug(self, number: int) -> str:
-        """Return a new network namespace for a machine that boots: eth0 on the underlay, eth1 on the outside.
+        """Return a new network namespace for a booting machine: eth0 on the underlay, eth1 on the external network.
 
-        What an earlier boot made in its namespace (taps, bridges, rules) must not live on.
+        A new namespace ensures that no taps, bridges or rules survive from an earlier boot.
         """
         name = self.unplug(number)
         ip("netns", "add", name)
@@ -52,56 +52,56 @@ class Wires:
             end = f"{switch}{number}"
             ip("link", "add", end, "netns", self._name, "type", "veth", "peer", "name", interface, "netns", name)
             ip("-n", self._name, "link", "set", end, "master", switch, "up")
-            self._let_checksums_be_made(self._name, end)
-            self._let_checksums_be_made(name, interface)
+            self._disable_checksum_offload(self._name, end)
+            self._disable_checksum_offload(name, interface)
         return name
 
     def unplug(self, number: int) -> str:
-        """Take a machine's namespace away, if it has one, and return its name."""
+        """Delete a machine's namespace if it exists, and return its name."""
         name = f"{self._name}-{number}"
         if (_NAMESPACES / name).exists():
-            for switch in _SWITCHES:  # by themselves they go with the namespace, but a moment later
+            for switch in _SWITCHES:  # they would disappear with the namespace, but only after a delay
                 ip("-n", self._name, "link", "delete", f"{switch}{number}")
             ip("netns", "delete", name)
         return name
 
-    def pull(self, number: int) -> None:
-        """Take a machine off the underlay."""
+    def disconnect(self, number: int) -> None:
+        """Disconnect a machine from the underlay."""
         ip("-n", self._name, "link", "set", f"under{number}", "down")
 
-    def put_back(self, number: int) -> None:
-        """Undo that."""
+    def reconnect(self, number: int) -> None:
+        """Reconnect a machine to the underlay."""
         ip("-n", self._name, "link", "set", f"under{number}", "up")
 
-    def give_desk(self, address: str) -> None:
-        """Give the host outside an address on the underlay, too: people ask the cluster from there."""
+    def add_underlay_address(self, address: str) -> None:
+        """Give the upstream host an additional address on the underlay, so that it can act as a remote client."""
         ip("-n", self._name, "address", "replace", f"{address}/24", "dev", "under")
-        # Earlier tests have left addresses there, and the first one would stay the source.
+        # Earlier tests have left addresses there, and the first one would remain the source address.
         ip("-n", self._name, "route", "replace", f"{address.rpartition('.')[0]}.0/24", "dev", "under", "src", address)
 
     def outside(self, *words: str, given: str = "", timeout_s: float = 60) -> subprocess.CompletedProcess[str]:
-        """Run a command on the host outside."""
+        """Run a command on the upstream host."""
         inside = ["ip", "netns", "exec", self._name, *words]
         return subprocess.run(inside, input=given, capture_output=True, text=True, timeout=timeout_s, check=False)
 
-    def begin_outside(self, said: Path, *words: str) -> subprocess.Popen[bytes]:
-        """Begin a command on the host outside that goes on until it is ended; what it says goes to a file."""
-        with said.open("wb") as file:
+    def start_outside(self, log: Path, *words: str) -> subprocess.Popen[bytes]:
+        """Start a background command on the upstream host, with its output going to a file."""
+        with log.open("wb") as file:
             inside = ["ip", "netns", "exec", self._name, *words]
             return subprocess.Popen(inside, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
 
     def close(self) -> None:
-        """Take all namespaces away."""
+        """Delete all namespaces."""
         for path in _NAMESPACES.glob(f"{self._name}*"):
             ip("netns", "delete", path.name)
 
     @staticmethod
-    def _let_checksums_be_made(name: str, interface: str) -> None:
-        """A veth pair hands over unfinished checksums, with which the userspace datapath cannot deal."""
+    def _disable_checksum_offload(name: str, interface: str) -> None:
+        """Turn off checksum offload: the userspace datapath cannot handle the incomplete checksums of a veth."""
         ip("netns", "exec", name, "ethtool", "-K", interface, "tx", "off")
 
 
-def _remove_those_of_dead_runs() -> None:
+def _remove_stale_namespaces() -> None:
     for path in _NAMESPACES.glob(f"{_PREFIX}-*"):
         run = path.name.split("-")[1]
         if run.isdigit() and not Path("/proc", run).exists():

@@ -1,7 +1,7 @@
-"""Watches two hosts with active-backup databases all the time: who takes changes, who is active, who has the address.
+"""Monitors two active-backup hosts: which one accepts writes, which one is active, and which one has the virtual IP.
 
-Changes are tried on each host itself, by a client that goes on when the host stands still: nobody else would notice a
-server that still takes changes of its own host's people.
+Writes are sent from inside each host's network namespace, by a client that keeps running while the host is frozen. No
+remote client would notice a server that still accepts writes from its own host.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from tests.waiting import eventually_sync
 
 
 class MonitoredHost(Protocol):
-    """A machine, or a lab's node."""
+    """A machine or a lab node."""
 
     @property
     def name(self) -> str: ...
@@ -40,7 +40,7 @@ class MonitoredHost(Protocol):
 
 POLL_S = 0.05
 OVERLAP_S = 1.0
-"""Nobody becomes active, loses that and gets it back so soon."""
+"""A host cannot lose the active role and regain it within this time, so a shorter gap means that both were active."""
 NB_PORT = 6641
 _KEYS = "/etc/ovenbird/tls"
 _NEW_NET = 0x40000000  # CLONE_NEWNET, setns(2)
@@ -51,18 +51,18 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 
 @dataclass
 class Observations:
-    """What was seen."""
+    """What the monitor has observed."""
 
     address: str
-    """Goes with the active databases."""
+    """The virtual IP of the databases."""
     moments: int = 0
     taken: list[tuple[float, str]] = field(default_factory=list)
-    """Each acknowledged change: when, and by whom."""
+    """The time and the host of each acknowledged write."""
     address_alone: list[str] = field(default_factory=list)
-    """Who had the address without active databases."""
+    """Hosts that had the virtual IP while their databases were not active."""
 
     def look(self, hosts: Sequence[MonitoredHost]) -> None:
-        """An address that is there before and after the look at the databases was there meanwhile."""
+        """Take one sample. The address is read before and after the databases' state, to rule out a race."""
         has = [one.name for one in hosts if self.address in one.local_addresses()]
         acts = {one.name for one in hosts if one.path("/run/ovenbird/databases-active").exists()}
         self.moments += 1
@@ -70,56 +70,56 @@ class Observations:
         self.address_alone += [one.name for one in without if self.address in one.local_addresses()]
 
     def turns(self) -> list[tuple[str, float, float]]:
-        """Return who took changes one after the other, from when until when."""
+        """Return the periods in which each host accepted writes, as (host, start, end)."""
         each = [(name, [at_s for at_s, _ in those]) for name, those in groupby(sorted(self.taken), lambda one: one[1])]
         return [(name, times[0], times[-1]) for name, times in each]
 
     def both(self) -> list[str]:
-        """Return when two took changes at the same time."""
+        """Describe each period in which both hosts accepted writes."""
         turns = self.turns()
         back = [(a, b, c) for a, b, c in zip(turns, turns[1:], turns[2:], strict=False) if c[1] - a[2] < OVERLAP_S]
-        return [f"{b[0]} for {b[2] - b[1]:.3f} s, while {a[0]} did" for a, b, _ in back]
+        return [f"{b[0]} accepted writes for {b[2] - b[1]:.3f} s while {a[0]} was active" for a, b, _ in back]
 
     def longest_wait_s(self) -> float:
-        """Return how long nobody took changes."""
+        """Return the longest time in which no host accepted writes."""
         times = sorted(at_s for at_s, _ in self.taken)
         return max((later - at_s for at_s, later in pairwise(times)), default=0)
 
 
 @contextmanager
 def monitor_writes(hosts: Sequence[MonitoredHost], address: str) -> Iterator[Observations]:
-    """Look every 50 ms, and have each host take a change as often."""
-    seen, over = Observations(address), Event()
+    """Sample the hosts' state, and send a write to each host, every 50 ms."""
+    seen, stop = Observations(address), Event()
 
-    def go_on() -> None:
-        while not over.wait(POLL_S):
+    def poll() -> None:
+        while not stop.wait(POLL_S):
             seen.look(hosts)
 
-    threads = [Thread(target=go_on), *(Thread(target=_write, args=(one, seen, over)) for one in hosts)]
+    threads = [Thread(target=poll), *(Thread(target=_write, args=(one, seen, stop)) for one in hosts)]
     for thread in threads:
         thread.start()
     try:
         yield seen
     finally:
-        over.set()
+        stop.set()
         for thread in threads:
             thread.join()
 
 
-def _write(machine: MonitoredHost, seen: Observations, over: Event) -> None:
-    """Change nothing in NB, again and again, and note when that was acknowledged."""
-    while not over.wait(POLL_S):
+def _write(machine: MonitoredHost, seen: Observations, stop: Event) -> None:
+    """Send no-op writes to NB in a loop, and record when each is acknowledged."""
+    while not stop.wait(POLL_S):
         with suppress(OSError, ValueError), _connect(machine, machine.address) as connection:
-            while not over.wait(POLL_S):
+            while not stop.wait(POLL_S):
                 connection.sendall(_REQUEST)
-                said = _read_response(connection, machine, over)
-                if '"error":"' in said.replace(" ", ""):
+                response = _read_response(connection, machine, stop)
+                if '"error":"' in response.replace(" ", ""):
                     break
                 seen.taken.append((time.monotonic(), machine.name))
 
 
 def await_change(machine: MonitoredHost, address: str, *, is_encrypted: bool = True, within_s: float = 60) -> float:
-    """Return when a change was acknowledged at an address, tried again and again from a machine."""
+    """Send writes from a machine to an address until one is acknowledged, and return that time."""
 
     def taken() -> bool:
         with suppress(OSError), _connect(machine, address, is_encrypted=is_encrypted) as connection:
@@ -131,12 +131,12 @@ def await_change(machine: MonitoredHost, address: str, *, is_encrypted: bool = T
         eventually_sync(taken, within_s=within_s, every_s=POLL_S)
         return time.monotonic()
 
-    with ThreadPoolExecutor(1) as thread:  # which gets into the machine's network, and ends there
+    with ThreadPoolExecutor(1) as thread:  # a separate thread, because it enters the machine's network namespace
         return thread.submit(tried).result()
 
 
 def _connect(machine: MonitoredHost, address: str, *, is_encrypted: bool = True) -> socket.socket:
-    """Connect from within the machine, but for its processes: they may stand still."""
+    """Connect from the machine's network namespace, without using its processes, which may be frozen."""
     process = machine.path("").parent
     with Path(process, "ns", "net").open() as namespace:
         if _LIBC.setns(namespace.fileno(), _NEW_NET):
@@ -150,15 +150,15 @@ def _connect(machine: MonitoredHost, address: str, *, is_encrypted: bool = True)
     return context.wrap_socket(plain)
 
 
-def _read_response(connection: socket.socket, machine: MonitoredHost, over: Event) -> str:
-    """Return the answer, however late; one that comes after another host has taken over is what must not be."""
-    said, process = b"", machine.path("")
-    while not said.endswith(b"}") or said.count(b"{") != said.count(b"}"):
-        if over.is_set() or machine.path("") != process or not os.path.exists(process):  # noqa: PTH110
-            raise OSError("it has no power any more")
+def _read_response(connection: socket.socket, machine: MonitoredHost, stop: Event) -> str:
+    """Return the response, however late it is: a response after another host's promotion is the bug to detect."""
+    response, process = b"", machine.path("")
+    while not response.endswith(b"}") or response.count(b"{") != response.count(b"}"):
+        if stop.is_set() or machine.path("") != process or not os.path.exists(process):  # noqa: PTH110
+            raise OSError("the host has lost power")
         with suppress(TimeoutError):
             part = connection.recv(65536)
             if not part:
                 raise OSError("closed")
-            said += part
-    return said.decode()
+            response += part
+    return response.decode()

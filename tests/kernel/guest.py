@@ -1,17 +1,16 @@
-"""Carries a command out in this checkout on an emulated machine with Debian's kernel, which has the openvswitch module.
+"""Runs a command in this checkout on an emulated machine with Debian's kernel, which has the openvswitch module.
 
     python -m tests.kernel.guest COMMAND...
 
-The machine's clock counts instructions: however busy this host is, no time limit in there passes too early, and what is
-measured in there is free of this host's noise. It has no network, and one processor, which carries out `SPEED_GHZ`
-instructions in each nanosecond.
+The guest's clock counts instructions, so load on this host neither triggers timeouts nor adds noise to measurements.
+The guest has no network and one CPU, which executes `SPEED_GHZ` instructions per nanosecond.
 
-The emulator's own clocks go on by one nanosecond with each instruction: too slow a processor for a whole lab. So its
-machine is of the kind (microvm) that has no other clock than the processor's counter (TSC), and the kernel is told that
-this one ticks faster. It measures everything else by it, so all times in there are shorter by the same factor.
+QEMU's own clocks advance by one nanosecond per instruction, which is too slow a CPU for a whole lab. The guest
+therefore uses the microvm machine type, whose only clock is the TSC, and its kernel is given a higher TSC frequency.
+The kernel derives all other times from the TSC, so they all shrink by the same factor.
 
-A processor that has nothing to do is not waited for (sleep=off): the clock goes on to the next timer at once. It would
-do so, too, while a process waits for the disk, so files are read before the command begins.
+When the CPU is idle, the clock jumps to the next timer (sleep=off). That would also happen while a process waits for
+the disk, so files are read into the page cache before the command starts.
 """
 
 from __future__ import annotations
@@ -61,7 +60,7 @@ grep -lrI /srv/ovenbird/.venv /srv/venv/bin | xargs sed -i 's|/srv/ovenbird/.ven
 
 
 def main() -> int:
-    """Carry the command of the command line out, and return its exit status."""
+    """Run the command given on the command line, and return its exit status."""
     system = _system()
     with tempfile.TemporaryDirectory(prefix="ovenbird-kernel-") as work:
         checkout = Path(work, "checkout")
@@ -78,13 +77,13 @@ def main() -> int:
 
 
 def _system() -> Path:
-    """Return a directory with the kernel, its initrd and the disk of the system; made if it is not there yet."""
+    """Return a directory with the kernel, its initrd and the system disk, and create it if necessary."""
     parts = [_INSIDE, _INIT.read_text(encoding="utf-8"), root_of(RELEASE).name]
     parts += [(CHECKOUT / name).read_text(encoding="utf-8") for name in ("requirements.txt", "pyproject.toml")]
     made = CACHE / f"kernel-{hashlib.sha256(''.join(parts).encode()).hexdigest()[:12]}"
     if made.exists():
         return made
-    print("making the emulated machine's disk: some minutes, once", file=sys.stderr, flush=True)  # noqa: T201
+    print("creating the emulated machine's disk; this takes a few minutes, once", file=sys.stderr, flush=True)  # noqa: T201
     half = CACHE / f"{made.name}.half"
     shutil.rmtree(half, ignore_errors=True)
     root = half / "root"
@@ -111,7 +110,7 @@ def _copy_checkout(place: Path) -> None:
 
 
 def _stamp(checkout: Path) -> None:
-    """Have the copy's version tell its commit, which figures name, and compile it here: there it would take minutes."""
+    """Add the commit to the copy's version, for the benchmarks, and compile it here: the guest would take minutes."""
     commit = subprocess.run(
         ("git", "describe", "--always", "--dirty=.changed", "--exclude=*"),
         cwd=CHECKOUT,
@@ -127,23 +126,23 @@ def _stamp(checkout: Path) -> None:
 
 
 def _image(file: Path, content: Path, size: str) -> Path:
-    """Make a disk image with a directory's content; it takes only the space that is used."""
+    """Create a sparse disk image with a directory's content."""
     _step("truncate", f"--size={size}", str(file))
     _step("mkfs.ext4", "-q", "-F", "-E", "lazy_itable_init=1", "-O", "^metadata_csum", "-d", str(content), str(file))
     return file
 
 
 def _copy_reports(disk: Path) -> None:
-    """Put the reports that the job wrote beside those of this machine."""
-    # A machine that was ended early leaves changes in the journal alone; what e2fsck(8) has put right it tells by 1.
+    """Copy the job's reports into this checkout's reports directory."""
+    # A guest that was stopped early leaves changes only in the ext4 journal. e2fsck(8) exits with 1 after a repair.
     _step("sh", "-c", 'e2fsck -y -E journal_only "$1" || [ $? = 1 ]', "sh", str(disk))
-    _step("debugfs", "-R", f"rdump /reports {disk.parent}", str(disk))  # into no directory that is there already
+    _step("debugfs", "-R", f"rdump /reports {disk.parent}", str(disk))  # the target directory must not exist yet
     if (disk.parent / "reports").is_dir():
         shutil.copytree(disk.parent / "reports", CHECKOUT / "reports", dirs_exist_ok=True)
 
 
 def _run(system: Path, disk: Path, console: Path) -> int:
-    """Boot, pass on what the job says, and return its exit status."""
+    """Boot the guest, forward the job's output, and return its exit status."""
     options = "root=/dev/vda rw console=ttyS1 init=/sbin/kernel-init nokaslr mitigations=off audit=0 nowatchdog"
     options += f" tsc=reliable tsc_early_khz={SPEED_GHZ * 1_000_000} panic=5 loglevel=5"
     emulator = [

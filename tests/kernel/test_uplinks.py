@@ -1,6 +1,6 @@
-"""Uplinks of kinds that only a kernel with their modules has: a bond, and a VLAN interface on it.
+"""Uplinks that need kernel modules: a bond, and a VLAN interface on a bond.
 
-outside: VLAN 7 of its card has 172.16.0.254 --- eth1 of h1 in bond0, whose bond0.7 is the uplink
+eth1 of h1 is in bond0. In the VLAN case, bond0.7 is the uplink, and the upstream host has 172.16.0.254 on VLAN 7.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def batch(node: Node, lines: str) -> None:
 
 @pytest.fixture(params=["bond0", "bond0.7"])
 def site(request: pytest.FixtureRequest) -> Iterator[Site]:
-    """One host that is everything, with that interface as its uplink."""
+    """A single host with all roles, whose uplink is the given interface."""
     name = f"uplinks-{os.getpid()}"
     try:
         site = Site(Lab.create(from_yaml(LAB_FILE, name=name), agents=False))
@@ -52,7 +52,7 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
         remove(name)
 
 
-def test_workloads_and_the_outside_reach_each_other(site: Site) -> None:
+def test_workloads_and_the_upstream_host_reach_each_other(site: Site) -> None:
     host = site.lab.node("h1")
     eventually_sync(lambda: quiet(lambda: site.apply(DECLARED)), within_s=120, every_s=1)
     for port in ("vm1", "vm2"):
