@@ -38,7 +38,7 @@ _FOLDER = click.Path(exists=True, file_okay=False, path_type=Path)
 @click.argument("folder", type=_FOLDER)
 @output_option
 def report(folder: Path, output: str) -> None:
-    """Show the result of a finished run and regenerate its HTML report.
+    """Show the result of a run and regenerate its HTML report.
 
     FOLDER is the folder of one run, or a folder with several runs, whose measurements are then summarized.
     """
@@ -146,13 +146,13 @@ def figures(folders: tuple[Path, ...], into: Path, is_series: bool, output: str)
     new = {"drills": {}, comparison.KEY: comparison.measured(pairs)} if is_series else published.measured(pairs)
     for file in of_machines:
         new[file.stem] = json.loads(file.read_text(encoding="utf-8"))
-    page, merged = _publish(new, into)
+    page, merged = publish(new, into)
     table_key = comparison.KEY if is_series else "drills"
     data = {"page": str(page), "measured": sorted(new[table_key]), "rows": len(merged[table_key])}
     emit(data, output, lambda: f"{page}: {len(new[table_key])} of {data['rows']} rows measured by {len(found)} runs")
 
 
-def _publish(new: Mapping[str, Any], into: Path) -> tuple[Path, dict[str, Any]]:
+def publish(new: Mapping[str, Any], into: Path) -> tuple[Path, dict[str, Any]]:
     """Merge new results into figures.json and regenerate the page; return its path and the merged results."""
     from ovenbird_lab.drill.catalogue.all import DRILLS
     from ovenbird_lab.drill.catalogue.gateways import GATEWAYS
@@ -227,7 +227,7 @@ def goals(folder: Path, todo: bool, repeat: int, stock: int, into: Path, output:
         ]
         emit({"todo": lines}, output, lambda: "\n".join(" ".join(map(str, one.values())) for one in lines))
         return
-    page, _ = _publish(measured, into)
+    page, _ = publish(measured, into)
     emit({"page": str(page), "runs": len(found)}, output, lambda: f"{page}: {len(found)} runs")
 
 

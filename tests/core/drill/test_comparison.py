@@ -1,6 +1,7 @@
 """The comparison with stock OVN: three setups from one lab, and the README shows what was measured."""
 
 import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -8,8 +9,9 @@ from tests.core.drill.test_report_figures import run
 from tests.core.run_records import FAULT_MS, at
 
 from ovenbird.model.errors import UserError
+from ovenbird_lab.cli.drill_report import publish
 from ovenbird_lab.drill.record.record import Window
-from ovenbird_lab.drill.report import comparison, figures
+from ovenbird_lab.drill.report import comparison, figures, tables
 
 ROOT = Path(__file__).parents[3]
 HELD = [Window(fault="cut", targets=("g1",), injected_ns=at(FAULT_MS), healed_ns=at(FAULT_MS + 7000), verified=True)]
@@ -23,7 +25,7 @@ def series(**stock):
     ]
 
 
-def test_each_setup_has_its_median_and_an_outage_until_the_repair_is_no_figure():
+def test_each_setup_has_a_median_unless_it_never_failed_over():
     text = comparison.markdown({comparison.KEY: json.loads(json.dumps(comparison.measured(series())))})
     ours, same, stock = (line.split(" | ")[2] for line in text.splitlines() if line.startswith("| `"))
     assert (int(ours), int(same)) == (pytest.approx(600, abs=20), pytest.approx(500, abs=20))
@@ -31,7 +33,7 @@ def test_each_setup_has_its_median_and_an_outage_until_the_repair_is_no_figure()
 
 
 @pytest.mark.parametrize("runs", [series(lab="another"), series()[:-1], []])
-def test_runs_of_two_labs_or_without_a_setup_are_refused(runs):
+def test_runs_from_two_labs_or_with_a_missing_setup_are_refused(runs):
     with pytest.raises(UserError) as refused:
         comparison.measured(runs)
     assert refused.value.code == "unlike_runs"
@@ -48,4 +50,11 @@ def test_the_readme_shows_the_published_medians():
             f"{side['path_outage_ms']['p50'] / 1000:.2f} s" if side["fails_over"] else comparison.NO_FAILOVER
             for side in columns.values()
         ]
-        assert figures.line(cells) in readme
+        assert tables.line(cells) in readme
+
+
+def test_benchmarks_page_is_up_to_date(tmp_path):
+    (tmp_path / "reference").mkdir()
+    shutil.copy(ROOT / "docs/figures.json", tmp_path)
+    page, _ = publish({"drills": {}}, tmp_path)
+    assert page.read_text() == (ROOT / "docs/reference/benchmarks.md").read_text()

@@ -137,15 +137,16 @@ def test_junit_skips_an_invalid_run_that_was_retried():
 # The benchmarks page.
 
 
-def rows(text):
-    table = [line for line in text.splitlines() if line.startswith("| `")]
-    return {line.split("`")[1]: [cell.strip() for cell in line.strip("|").split("|")] for line in table}
+def tables(text):
+    """Return section title -> drill -> column heading -> cell."""
+    found = {}
+    for title, *lines in (part.splitlines() for part in text.split("## ")[1:]):
+        heads, *rows = [line.strip("| ").split(" | ") for line in lines if line.startswith("|")] or [[]]
+        found[title] = {row[0].strip("`"): dict(zip(heads, row, strict=True)) for row in rows[1:]}
+    return found
 
 
-def column(text, drill, head, nth=0):
-    return rows(text)[drill][[at for at, each in enumerate(figures.HEADS) if each == head][nth]]
-
-
+GATEWAY_DRILLS, STOCK = "Gateway drills", "Stock OVN at its default timers"
 NOOP = replace(DRILL, name="noop")
 
 
@@ -153,22 +154,28 @@ def both():
     return [run(600), run(650), run(700), run(1300, baseline=True), run(0, drill=NOOP)]
 
 
-def test_benchmarks_show_ovenbird_next_to_stock_ovn():
-    text = figures.markdown(figures.measured(both()), order=["noop", "gateway-crash"])
-    assert list(rows(text)) == ["noop", "gateway-crash"]
-    assert column(text, "gateway-crash", "Verdict") == "pass"
-    assert float(column(text, "gateway-crash", "Outage p50")) == pytest.approx(650, abs=50)
-    assert float(column(text, "gateway-crash", "worst")) == pytest.approx(700, abs=50)
-    assert float(column(text, "gateway-crash", "Stock OVN p50")) == pytest.approx(1300, abs=50)
-    assert float(column(text, "gateway-crash", "ICMP, UDP p50")) == pytest.approx(650, abs=50)
-    assert column(text, "gateway-crash", "Limit") == "1500"
-    assert column(text, "gateway-crash", "Runs") == "3 [1]"
-    assert column(text, "gateway-crash", "Invariants") == "held"
-    assert column(text, "noop", "Stock OVN p50") == "-"
-    assert column(text, "noop", "Verdict") == "invalid"
-    assert "processors" not in text
+def test_benchmarks_show_ovenbird_and_stock_ovn():
+    text = figures.markdown(figures.measured(both()))
+    ours, stock = (tables(text)[title]["gateway-crash"] for title in (GATEWAY_DRILLS, STOCK))
+    assert (float(ours["Median"]), float(ours["Worst"])) == (pytest.approx(650, abs=20), pytest.approx(700, abs=20))
+    assert float(stock["Worst"]) == pytest.approx(1300, abs=50)
+    assert (ours["Runs"], stock["Runs"], stock["Median"]) == ("3", "1", "-"), "one run has no median"
     assert "cpus 2" in text
-    assert all(len(row) == len(figures.HEADS) for row in rows(text).values())
+
+
+def test_control_plane_drills_show_the_write_outage():
+    found = tables(figures.markdown(figures.measured(both()), control_plane=["gateway-crash"]))
+    assert GATEWAY_DRILLS not in found
+    assert "API writes" in found["Control plane and host drills"]["gateway-crash"]
+
+
+def test_invalid_runs_and_seeds_stay_off_the_page():
+    invalid = run(9000, verified=False)
+    text = figures.markdown(figures.measured([*both(), invalid, run(3000, seed=987654)]))
+    assert tables(text)[GATEWAY_DRILLS].keys() == {"gateway-crash"}, "the only run of noop is invalid"
+    assert tables(text)[GATEWAY_DRILLS]["gateway-crash"]["Runs"] == "4 (1 failed)"
+    assert invalid[1].verdict.reasons[0] not in text
+    assert "987654" not in text
 
 
 def test_merge_replaces_only_the_measured_side_of_a_drill():
@@ -179,31 +186,29 @@ def test_merge_replaces_only_the_measured_side_of_a_drill():
     assert merged["drills"]["noop"] == old["drills"]["noop"]
     assert merged["drills"]["gateway-crash"]["baseline"] == old["drills"]["gateway-crash"]["baseline"]
     text = figures.markdown(merged)
-    assert float(column(text, "gateway-crash", "Outage p50")) == pytest.approx(900, abs=50)
-    assert column(text, "gateway-crash", "Stock OVN p50").endswith(" [2]")
+    assert float(tables(text)[GATEWAY_DRILLS]["gateway-crash"]["Worst"]) == pytest.approx(900, abs=50)
+    assert "OVN 24.03" in text
     assert old == figures.measured(both())
 
 
 def test_older_row_without_a_newer_measurement_shows_a_dash():
-    old = json.loads(json.dumps(figures.measured(both())))
-    del old["drills"]["gateway-crash"]["ours"]["path_outage_ms"]
-    text = figures.markdown(old)
-    assert column(text, "gateway-crash", "ICMP, UDP p50") == "-"
-    assert column(text, "gateway-crash", "Verdict") == "pass"
+    old = json.loads(json.dumps(figures.measured([*both(), run(3000)])))
+    for key in ("path_outage_ms", "failures", "detect_limits_ms"):
+        del old["drills"]["gateway-crash"]["ours"][key]
+    row = tables(figures.markdown(old))[GATEWAY_DRILLS]["gateway-crash"]
+    assert (row["Worst"], row["Runs"]) == ("-", "4 (1 failed)")
 
 
 def test_one_failed_run_among_many_is_not_hidden():
-    text = figures.markdown(figures.measured([run(600), run(600), run(3000)]))
-    assert column(text, "gateway-crash", "Verdict") == "2 pass, 1 fail"
-    assert "What did not pass" in text
-    assert "the limit is 1500 ms" in text
+    failed = run(3000)
+    text = figures.markdown(figures.measured([run(600), run(600), failed]))
+    assert tables(text)[GATEWAY_DRILLS]["gateway-crash"]["Runs"] == "3 (1 failed)"
+    assert failed[1].verdict.reasons[0] in text.partition("## Failed runs")[2]
 
 
 def test_expected_failure_shows_its_reason():
     drill = replace(DRILL, expected_failure="no | watch")
-    text = figures.markdown(figures.measured([run(3000, drill=drill)]))
-    assert column(text, "gateway-crash", "Verdict") == "fail (expected)"
-    assert "Expected today: no \\| watch." in text
+    assert "Known limitation: no \\| watch." in figures.markdown(figures.measured([run(3000, drill=drill)]))
 
 
 def test_benchmarks_page_is_deterministic():

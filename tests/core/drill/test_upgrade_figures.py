@@ -9,19 +9,19 @@ from click.testing import CliRunner
 
 from ovenbird_lab.cli.drill_report import figures
 from ovenbird_lab.drill.report import failover
-from ovenbird_lab.drill.report.upgrade import FILE, GAPS, STEPS
+from ovenbird_lab.drill.report.upgrade import FILE, GAPS
 
 
 def test_upgrade_results_are_published_exactly_once(tmp_path: Path) -> None:
-    host = {"host": "h3", "note": "", "at_s": dict.fromkeys(STEPS, 61.0), "gaps_s": dict.fromkeys(GAPS, 0.125)}
+    host = {"host": "h3", "note": "", "at_s": {"began": 9.0, "healthy": 70.0}, "gaps_s": dict.fromkeys(GAPS, 0.125)}
     result = {"date": "2026-12-24", "machine": {"processors": "2"}, "versions": {}, "hosts": [host]}
     (tmp_path / FILE).write_text(json.dumps(result), encoding="utf-8")
     for _ in range(2):
         done = CliRunner().invoke(figures, [str(tmp_path), "--into", str(tmp_path)], catch_exceptions=False)
         assert done.exit_code == 0
     page = (tmp_path / "figures.md").read_text(encoding="utf-8")
-    assert "| h3 | 1:01 | 1:01 | 1:01 | 1:01 | 1:01 | 0.12 | 0.12 | 0.12 | 0.12 |" in page
-    assert page.count("host by host") == 1
+    assert "| h3 | 1:01 | 0.12 | 0.12 | 0.12 | 0.12 |" in page
+    assert page.count("## Rolling upgrade") == 1
 
 
 def test_failover_results_are_published_with_their_goal(tmp_path: Path) -> None:
@@ -34,5 +34,6 @@ def test_failover_results_are_published_with_their_goal(tmp_path: Path) -> None:
     done = CliRunner().invoke(figures, [str(tmp_path), "--into", str(tmp_path)], catch_exceptions=False)
     assert done.exit_code == 0
     page = (tmp_path / "figures.md").read_text(encoding="utf-8")
-    assert "| fences | 1.5 | 4.0 | 8.5 | 3 | 7.0 | 8.5 | yes | 2 | 21.0 | 28.0 | 3.0 |" in page
-    assert "| a witness | 1.5 | 7.0 | 11.5 | 1 | 11.6 | 11.6 | no | - | - | - | - |" in page
+    assert "| fences | 7.0 | 8.5 | 4.0 | 8.5 | yes | 3 |" in page
+    assert "| stock OVN, fences | 21.0 | 28.0 | - | - | - | 2 |" in page
+    assert "| a witness | 11.6 | 11.6 | 7.0 | 11.5 | no | 1 |" in page
