@@ -103,7 +103,8 @@ class Pair:
         authority = self.call("witness", "return await witness.start_witness()")
         request = self.call("h1", "return await witness.create_request(given['a'], 'pair')", a=authority)
         certificate = self.call("witness", "return await witness.sign('pair', given['r'])", r=request)
-        code = "return (await witness.import_certificate(shared.new_shared(), given['w'], given['a'], given['c'])).to_json()"
+        arguments = "shared.new_shared(), given['w'], given['a'], given['c']"
+        code = f"return (await witness.import_certificate({arguments})).to_json()"
         return self.call("h1", code, w=self.machines["witness"].address, a=authority, c=certificate)
 
     def configure(self, site: Mapping[str, Any]) -> list[bool]:

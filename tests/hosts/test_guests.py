@@ -119,9 +119,6 @@ def declare(trio: Trio, *hosts: str) -> None:
 
 def test_guest_keeps_its_port_and_security_group_across_a_live_migration(trio: Trio) -> None:
     h1, h2 = trio.machines["h1"], trio.machines["h2"]
-    (interface,) = re.findall(
-        r"<interface.*?</interface>", (CHECKOUT / "docs/how-to/workloads.md").read_text(), re.DOTALL
-    )
     for machine in (h1, h2):
         prepare(machine)
     declare(trio)

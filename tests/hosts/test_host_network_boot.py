@@ -195,9 +195,6 @@ def test_an_autostart_guest_runs_and_has_its_network_after_a_reboot(new_host: Ca
     host.do("sh", "-c", f'echo "{guests.PORT.replace("HOSTS", "")}" | ovenbird apply --wait -f -', timeout_s=120)
     host.do("ovenbird", "port", "attach", "vm3", "--node", "h1", "--wait", timeout_s=120)
     host.do("sh", "-c", guests.SYSTEM, timeout_s=120)
-    (interface,) = re.findall(
-        r"<interface.*?</interface>", (CHECKOUT / "docs/how-to/workloads.md").read_text(), re.DOTALL
-    )
     host.path("/srv/web1.xml").write_text(guests.documented_domain())
     host.do("sh", "-c", "virsh define /srv/web1.xml && virsh autostart web1")
 
