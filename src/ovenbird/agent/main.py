@@ -396,7 +396,7 @@ class Agent:
 
 def _import_slow_modules(*, central: bool, encrypted: bool) -> None:
     names = ["ovenbird.agent.facts", "ovenbird.agent.reporter"]
-    names += [f"ovenbird.agent.{each}_parts" for each in ("workload", "tunnel", "health")]
+    names += [f"ovenbird.agent.{each}_tasks" for each in ("workload", "tunnel", "health")]
     if encrypted:
         names.append("ovenbird.agent.certificate")
     if central:
