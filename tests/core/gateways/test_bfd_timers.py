@@ -1,4 +1,4 @@
-"""BFD as fast as its hosts are, and who is to blame for a session that flapped."""
+"""BFD timers adapt to CPU pressure, and flaps are attributed to the right cause."""
 
 from __future__ import annotations
 
@@ -21,53 +21,51 @@ def busy(**waited_ms: int) -> dict[str, CpuPressureReport]:
 @pytest.mark.parametrize(
     ("timers", "detect_ms"), [(Timers.CONSERVATIVE, 1500), (Timers.NORMAL, 600), (Timers.FAST, 150)]
 )
-def test_policies_on_quiet_hosts(timers: Timers, detect_ms: int) -> None:
+def test_policy_timers_apply_on_idle_hosts(timers: Timers, detect_ms: int) -> None:
     cluster = Cluster(name="c", hosts=(), timers=timers)
     assert bfd_timers(cluster, busy(g1=25, g2=50), NOW_S).detect_ms == cluster.bfd.detect_ms == detect_ms
     assert list(warnings(cluster, busy(g1=25), NOW_S)) == []
 
 
 @pytest.mark.parametrize(("waited_ms", "interval_ms"), [(75, 50), (150, 50), (300, 100), (750, 200)])
-def test_a_busy_host_slows_bfd_until_its_worst_wait_is_no_longer_than_detection_within_bounds(
-    waited_ms: int, interval_ms: int
-) -> None:
+def test_busy_host_slows_bfd_until_detection_covers_its_worst_wait(waited_ms: int, interval_ms: int) -> None:
     assert bfd_timers(FAST, busy(g1=0, g2=waited_ms), NOW_S).min_rx_ms == interval_ms
 
 
-def test_timers_that_the_operator_has_fixed_are_kept() -> None:
+def test_explicit_timers_are_not_changed() -> None:
     own = Bfd(min_rx_ms=20, min_tx_ms=20, mult=3)
     assert bfd_timers(Cluster(name="c", hosts=(), own_bfd=own), busy(g1=750), NOW_S) == own
 
 
-def test_slowed_timers_are_told_with_the_host_that_is_busy() -> None:
+def test_warning_about_slowed_timers_names_the_busy_host() -> None:
     (text,) = warnings(FAST, busy(g1=25, g2=300), NOW_S)
-    assert "300 ms instead of 150" in text
+    assert "300 ms instead of 150 ms" in text
     assert "g2" in text
 
 
-def test_a_flap_is_the_hosts_fault_only_if_it_was_busy_then() -> None:
+def test_flap_is_attributed_to_the_host_only_if_it_was_busy() -> None:
     flap = Flap(peer="n1", at_s=NOW_S - 60, waited_ms=150)
     calm = Flap(peer="n2", at_s=NOW_S - 60, waited_ms=25)
     old = Flap(peer="n3", at_s=NOW_S - 3600, waited_ms=750)
-    strain = CpuPressureReport(flaps=(flap, calm, old))
-    assert bfd_timers(FAST, {"g1": strain}, NOW_S).detect_ms == 300
-    _, text = warnings(FAST, {"g1": strain}, NOW_S)
-    assert "BFD of g1 with n1 flapped 1 times" in text
+    pressure = CpuPressureReport(flaps=(flap, calm, old))
+    assert bfd_timers(FAST, {"g1": pressure}, NOW_S).detect_ms == 300
+    _, text = warnings(FAST, {"g1": pressure}, NOW_S)
+    assert "between g1 and n1 flapped 1 times" in text
     assert "150 ms" in text
 
 
-def test_a_flap_while_the_hypervisor_had_the_processor_is_told_as_that() -> None:
+def test_flap_during_cpu_steal_is_attributed_to_the_hypervisor() -> None:
     flap = Flap(peer="n1", at_s=NOW_S - 60, waited_ms=75, stolen_ms=150)
-    strain = CpuPressureReport(flaps=(flap,))
-    assert bfd_timers(FAST, {"g1": strain}, NOW_S).detect_ms == 300
-    slowed, text = warnings(FAST, {"g1": strain}, NOW_S)
-    assert "g1's own host" in slowed
-    assert "BFD of g1 with n1 flapped 1 times" in text
-    assert "its own host (a hypervisor) kept a processor from it for up to 150 ms" in text
+    pressure = CpuPressureReport(flaps=(flap,))
+    assert bfd_timers(FAST, {"g1": pressure}, NOW_S).detect_ms == 300
+    slowed, text = warnings(FAST, {"g1": pressure}, NOW_S)
+    assert "hypervisor of g1" in slowed
+    assert "between g1 and n1 flapped 1 times" in text
+    assert "hypervisor withheld a CPU for up to 150 ms" in text
 
 
 @given(st.floats(min_value=0, max_value=5000), st.floats(min_value=0, max_value=5000))
-def test_more_waiting_never_means_faster_timers(one_ms: float, other_ms: float) -> None:
+def test_longer_waits_never_give_faster_timers(one_ms: float, other_ms: float) -> None:
     less, more = sorted((one_ms, other_ms))
     assert wait_class(less) in WAITS_MS
     slow, slower = (bfd_timers(FAST, busy(g1=wait_class(each)), NOW_S) for each in (less, more))

@@ -1,4 +1,4 @@
-"""Static routes of which a next hop is dead: what is taken out, when it comes back, and what OVN is to have."""
+"""ECMP routes with a dead next hop: withdrawal, recovery, and the resulting NB rows."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def inventory(mode: str = "active-standby") -> Inventory:
     return Inventory([each for each in SAMPLE if each.key != R1.key] + [router(mode)])
 
 
-def test_a_dead_next_hop_is_out_at_once_and_back_after_a_hold_down_that_grows():
+def test_dead_next_hop_is_withdrawn_immediately_and_restored_after_a_growing_hold_down():
     found, now_s, waits = {}, 0.0, []
     for _ in range(3):
         found = evaluate({HOP: BAD}, found, now_s, HOLD_DOWN)
@@ -52,7 +52,7 @@ def test_a_dead_next_hop_is_out_at_once_and_back_after_a_hold_down_that_grows():
     assert waits == [10, 20, 40]
 
 
-def test_unknown_takes_nothing_out_and_brings_nothing_back():
+def test_unknown_state_neither_withdraws_nor_restores():
     assert evaluate({HOP: UNKNOWN}, {}, 0, HOLD_DOWN) == {}
     found = evaluate({HOP: BAD}, {}, 0, HOLD_DOWN)
     for now_s in (1, 100, 1000):
@@ -61,14 +61,14 @@ def test_unknown_takes_nothing_out_and_brings_nothing_back():
     assert evaluate({}, found, 1001, HOLD_DOWN) == {}, "it is no longer declared"
 
 
-def test_a_route_is_out_only_while_another_leads_to_the_same_prefix():
+def test_route_is_withdrawn_only_while_its_prefix_has_another():
     routes = [(route.to, route.via) for route in ROUTES]
     assert installed(routes, frozenset({"172.16.0.50"})) == tuple(routes[1:])
     assert installed(routes, frozenset({"172.16.0.50", "172.16.0.51"})) == tuple(routes)
     assert installed(routes, frozenset({"192.168.1.12"})) == tuple(routes)
 
 
-def test_the_routers_rows_follow_and_say_what_is_out():
+def test_nb_rows_omit_the_withdrawn_route_and_record_it():
     placement = replace(CONTEXT.placement, unreachable_hops={"r1": frozenset({"172.16.0.50"})})
     rows = compile_object(R1.key, inventory(), replace(CONTEXT, placement=placement))
     vias = {row.columns["nexthop"] for row in rows if row.table == "Logical_Router_Static_Route"}
@@ -92,18 +92,18 @@ def test_each_gateway_router_has_the_routes_that_work_from_its_gateway():
     assert {each for each in found if each[0] != "r1"} == {("r1_1_gw", "172.16.0.51"), ("r1_2_gw", "172.16.0.50")}
 
 
-def test_what_gateways_ask_is_what_the_controller_looks_for():
+def test_gateways_and_controller_use_the_same_measurement_names():
     spec = PUBLIC.spec
     networks = {"public": spec.model_dump(mode="json")}
-    asked = hops_to_probe(networks, [router().spec.model_dump(mode="json")])
-    assert {hop.address for hop in asked.values()} == {spec.gateway, "172.16.0.50", "172.16.0.51"}
-    assert set(shared_hops(inventory()).values()) <= asked.keys()
+    probed = hops_to_probe(networks, [router().spec.model_dump(mode="json")])
+    assert {hop.address for hop in probed.values()} == {spec.gateway, "172.16.0.50", "172.16.0.51"}
+    assert set(shared_hops(inventory()).values()) <= probed.keys()
     need = health_requirements(inventory())["r1"]
-    assert need.next_hops | need.routes == asked.keys()
+    assert need.next_hops | need.routes == probed.keys()
     assert hops_to_probe({"public": {"cidr": "?"}}, [{"external": 3, "routes": [{}]}]) == {}
 
 
-def test_legs_that_share_an_order_need_what_any_of_them_does():
+def test_gateway_ports_that_share_an_order_share_their_requirements():
     alone = replace(R1, name="r2", assigned=replace(R1.assigned, mac="0a:00:00:00:00:77"))
     shared = [
         replace(each, spec=each.spec.model_copy(update={"gateways": RouterGateways(mode="shared")}))
@@ -115,7 +115,7 @@ def test_legs_that_share_an_order_need_what_any_of_them_does():
     assert isinstance(needs["r1"], Requirements)
 
 
-def test_workloads_are_next_hops_by_their_ports_where_others_could_take_over():
+def test_workload_next_hops_of_ecmp_routes_are_identified_by_port():
     by_ipv6 = derived_address6("fd00:1::/64", VM2.assigned.mac)
     routes = (
         Route(to=THERE, via="192.168.1.11"),
@@ -136,19 +136,19 @@ def test_workloads_are_next_hops_by_their_ports_where_others_could_take_over():
     assert found("gateway-router") == {}, "its routes are the same on every gateway"
 
 
-def test_a_workload_is_as_its_host_says_and_dead_when_that_is() -> None:
+def test_workload_state_comes_from_its_host_and_is_bad_if_the_host_is_dead() -> None:
     def seen(told: dict[str, State], attached_to: str = "") -> State:
         return workload_state(told, {"dead"}, attached_to)
 
     assert seen({"h1": OK}) == seen({"h1": BAD, "h2": OK}) == OK, "it has moved"
     assert seen({"h1": BAD}) == seen({"h1": BAD}, "h1") == BAD
-    assert seen({"h1": BAD, "h2": UNKNOWN}) == UNKNOWN, "it may be on its way, or the agent there is silent"
+    assert seen({"h1": BAD, "h2": UNKNOWN}) == UNKNOWN, "it may be migrating, or the agent on h2 has no heartbeat"
     assert seen({"dead": OK}) == seen({"dead": OK, "h1": BAD}) == seen({}, "dead") == BAD
-    assert seen({}, "h1") == OK, "agents of before say nothing of workloads"
+    assert seen({}, "h1") == OK, "older agents do not report workloads"
     assert seen({}) == UNKNOWN
 
 
-def test_hosts_ask_workloads_only_where_another_next_hop_leads_to_the_same_prefix() -> None:
+def test_hosts_probe_only_the_next_hops_of_ecmp_routes() -> None:
     stored = router().spec.model_dump(mode="json")
     assert shared_vias([stored, {}, {"routes": None}]) == {"172.16.0.50", "172.16.0.51"}
     by_ipv6 = [{"to": "fd99::/48", "via": "fd00:1::1"}, {"to": "fd99::/48", "via": "fd00:1::2"}]

@@ -1,4 +1,4 @@
-"""Who carries a router: failover, drain, failback. Unknown moves nothing, and no group is ever emptied."""
+"""Gateway order after failover, drain and failback. Unknown state moves nothing, and no group is ever emptied."""
 
 from __future__ import annotations
 
@@ -37,29 +37,29 @@ LOST_S = 300.0
 LONG_AGO = FailbackState(changed_s=0.0, settled=True)
 
 
-def test_a_failover_is_followed_and_the_home_is_kept():
-    verdict = decide(replace(R1, active="g2"), LONG_AGO, ALL_GOOD, 100.0)
-    assert (verdict.order, verdict.preferred, verdict.cause) == (("g2", "g1", "g3"), "g1", Cause.FAILOVER)
+def test_failover_reorders_and_keeps_the_preferred_gateway():
+    decision = decide(replace(R1, active="g2"), LONG_AGO, ALL_GOOD, 100.0)
+    assert (decision.order, decision.preferred, decision.cause) == (("g2", "g1", "g3"), "g1", Cause.FAILOVER)
 
 
-def test_a_delayed_router_goes_home_after_its_home_was_good_for_long_enough():
+def test_delayed_failback_waits_until_the_preferred_gateway_has_been_healthy_long_enough():
     away = replace(R1, order=("g2", "g1", "g3"), active="g2")
     good = replace(ALL_GOOD, healthy_since_s={**ALL_GOOD.healthy_since_s, "g1": 100.0})
     assert decide(away, LONG_AGO, good, 159.9).cause is None
-    verdict = decide(away, LONG_AGO, good, 160.0)
-    assert (verdict.order, verdict.cause) == (NAMES, Cause.FAILBACK)
-    # At most one move per hold-down, however long the home has been good.
+    decision = decide(away, LONG_AGO, good, 160.0)
+    assert (decision.order, decision.cause) == (NAMES, Cause.FAILBACK)
+    # At most one move per delay, however long the preferred gateway has been healthy.
     assert decide(away, replace(LONG_AGO, changed_s=110.0), good, 169.0).cause is None
 
 
-def test_manual_stays_and_preempt_does_not_follow():
+def test_manual_policy_never_fails_back_and_preempt_never_reorders():
     away = replace(R1, order=("g2", "g1", "g3"), active="g2")
     assert decide(replace(away, failback=Failback.MANUAL), LONG_AGO, ALL_GOOD, 1e9).cause is None
     failed_over = replace(R1, active="g2", failback=Failback.PREEMPT)
     assert decide(failed_over, LONG_AGO, ALL_GOOD, 1e9).order == NAMES
 
 
-def test_who_was_put_first_has_time_to_take_the_router():
+def test_newly_prioritized_gateway_gets_time_to_become_active():
     moved = FailbackState(changed_s=100.0, settled=False)
     late = replace(R1, order=("g2", "g1", "g3"), preferred="g2", active="g1")
     assert decide(late, moved, ALL_GOOD, 100.0 + PENDING_S - 1).cause is None
@@ -67,18 +67,18 @@ def test_who_was_put_first_has_time_to_take_the_router():
     died = replace(ALL_GOOD, dead=frozenset({"g2"}))
     assert decide(late, moved, died, 100.0 + NEW_ORDER_S - 1).cause is None
     assert decide(late, moved, died, 100.0 + NEW_ORDER_S).cause is Cause.FAILOVER, (
-        "or it would take it back on its return"
+        "otherwise g2 would preempt on its return"
     )
 
 
-def test_a_request_for_who_is_first_already_gives_him_that_time_anew():
+def test_request_for_the_current_first_gateway_restarts_the_wait():
     waiting = replace(R1, order=("g2", "g1", "g3"), active="g1", requested="g2")
     asked = decide(waiting, LONG_AGO, ALL_GOOD, 100.0)
     assert (asked.order[0], asked.preferred, asked.cause) == ("g2", "g2", None)
     assert decide(replace(waiting, requested="", preferred="g2"), asked.memory, ALL_GOOD, 101.0).order[0] == "g2"
 
 
-def test_gateways_that_claim_a_new_router_in_turn_are_not_followed():
+def test_transient_claims_of_a_new_router_are_ignored():
     new = decide(R1, None, ALL_GOOD, 100.0).memory
     assert new.settled
     claimed = replace(R1, active="g2")
@@ -86,7 +86,7 @@ def test_gateways_that_claim_a_new_router_in_turn_are_not_followed():
     assert decide(claimed, new, ALL_GOOD, 100.0 + NEW_ORDER_S).cause is Cause.FAILOVER
 
 
-def test_gateways_that_fight_are_followed_seldom():
+def test_reordering_is_rate_limited_when_gateways_compete():
     fighting = replace(R1, active="g2")
     first = decide(fighting, LONG_AGO, ALL_GOOD, 100.0)
     other = replace(R1, order=first.order, active="g1")
@@ -95,17 +95,17 @@ def test_gateways_that_fight_are_followed_seldom():
     assert decide(other, settled, ALL_GOOD, 100.0 + ADOPT_EVERY_S).cause is Cause.FAILOVER
 
 
-def test_a_drained_gateway_goes_last_and_a_single_place_has_two_members_meanwhile():
+def test_drained_gateway_goes_last_and_stays_a_member_during_the_move():
     drained = replace(ALL_GOOD, drained=frozenset({"g1"}))
-    verdict = decide(R1, LONG_AGO, drained, 1.0)
-    assert (verdict.order, verdict.cause) == (("g2", "g3", "g1"), Cause.DRAIN)
+    decision = decide(R1, LONG_AGO, drained, 1.0)
+    assert (decision.order, decision.cause) == (("g2", "g3", "g1"), Cause.DRAIN)
     only = replace(R1, order=("g1",), count=1)
-    verdict = decide(only, LONG_AGO, drained, 1.0)
-    assert verdict.order == ("g2", "g1")
-    assert decide(replace(only, order=verdict.order, active="g2"), verdict.memory, drained, 2.0).order == ("g2",)
+    decision = decide(only, LONG_AGO, drained, 1.0)
+    assert decision.order == ("g2", "g1")
+    assert decide(replace(only, order=decision.order, active="g2"), decision.memory, drained, 2.0).order == ("g2",)
 
 
-def test_unfit_is_treated_as_drained_and_nobody_good_keeps_what_there_is():
+def test_unhealthy_gateway_is_treated_as_drained_unless_there_is_no_replacement():
     assert decide(R1, LONG_AGO, replace(ALL_GOOD, unhealthy=frozenset({"g1"})), 1.0).cause is Cause.UNFIT
     nobody = Gateways(drained=frozenset({"g1"}))
     assert decide(R1, LONG_AGO, nobody, 1.0).order[0] == "g1"
@@ -113,9 +113,9 @@ def test_unfit_is_treated_as_drained_and_nobody_good_keeps_what_there_is():
     assert decide(R1, LONG_AGO, everybody, 1.0).order == NAMES
 
 
-def test_a_request_moves_once_and_makes_a_home():
-    verdict = decide(replace(R1, requested="g3"), LONG_AGO, ALL_GOOD, 1.0)
-    assert (verdict.order[0], verdict.preferred, verdict.cause) == ("g3", "g3", Cause.MOVE)
+def test_move_request_changes_the_first_and_the_preferred_gateway():
+    decision = decide(replace(R1, requested="g3"), LONG_AGO, ALL_GOOD, 1.0)
+    assert (decision.order[0], decision.preferred, decision.cause) == ("g3", "g3", Cause.MOVE)
 
 
 carried = st.builds(
@@ -146,30 +146,33 @@ memories = st.none() | st.builds(FailbackState, changed_s=st.floats(0, 100), set
 
 
 @given(carried, memories, known, st.floats(100, 300))
-def test_no_group_is_emptied_and_deciding_again_changes_nothing(router, memory, gateways, now_s):
-    verdict = decide(router, memory, gateways, now_s)
-    assert verdict.order
-    assert len(set(verdict.order)) == len(verdict.order)
-    assert router.active is None or router.active not in router.order or router.active in verdict.order
+def test_no_group_is_emptied_and_the_decision_is_idempotent(router, memory, gateways, now_s):
+    decision = decide(router, memory, gateways, now_s)
+    assert decision.order
+    assert len(set(decision.order)) == len(decision.order)
+    assert router.active is None or router.active not in router.order or router.active in decision.order
     again = decide(
-        replace(router, order=verdict.order, preferred=verdict.preferred, requested=""), verdict.memory, gateways, now_s
+        replace(router, order=decision.order, preferred=decision.preferred, requested=""),
+        decision.memory,
+        gateways,
+        now_s,
     )
-    assert (again.order, again.preferred) == (verdict.order, verdict.preferred)
+    assert (again.order, again.preferred) == (decision.order, decision.preferred)
 
 
 @given(carried, memories, known, st.floats(100, 300))
-def test_only_a_gateway_that_is_known_to_be_good_or_carries_is_put_first(router, memory, gateways, now_s):
-    verdict = decide(router, memory, gateways, now_s)
-    if verdict.order[0] != router.order[0]:
-        first = verdict.order[0]
+def test_only_a_healthy_or_active_gateway_is_put_first(router, memory, gateways, now_s):
+    decision = decide(router, memory, gateways, now_s)
+    if decision.order[0] != router.order[0]:
+        first = decision.order[0]
         assert first not in gateways.excluded
         assert first in gateways.healthy_since_s or first == router.active
 
 
 @given(carried, memories, st.floats(100, 300))
-def test_when_nothing_is_known_nothing_moves(router, memory, now_s):
-    verdict = decide(replace(router, active=None), memory, Gateways(), now_s)
-    assert verdict.order[0] == router.order[0]
+def test_nothing_moves_when_the_state_is_unknown(router, memory, now_s):
+    decision = decide(replace(router, active=None), memory, Gateways(), now_s)
+    assert decision.order[0] == router.order[0]
 
 
 # Readiness.
@@ -205,13 +208,13 @@ GOOD = GatewayFacts(
         ({"behind": None}, None),
     ],
 )
-def test_good_needs_every_piece_of_evidence(fields, good):
+def test_healthy_requires_all_evidence(fields, good):
     found = evaluate_readiness(replace(GOOD, **fields))
     assert found.healthy is good
     assert bool(found.why) is (good is not True)
 
 
-def test_since_when_counts_anew_after_a_restart_and_a_short_lag_does_not_count():
+def test_healthy_since_resets_on_restart_but_not_on_a_short_lag():
     watch = ReadinessWatch(LOST_S)
     assert watch.update([GOOD], 1.0) == {"g1": 1.0}
     behind = replace(GOOD, behind=True)
@@ -222,7 +225,7 @@ def test_since_when_counts_anew_after_a_restart_and_a_short_lag_does_not_count()
     assert watch.update([replace(behind, incarnation="b")], 5.0 + BEHIND_S) == {}
 
 
-def test_a_gateway_that_was_not_good_for_long_loses_its_place_and_only_then():
+def test_gateway_counts_as_lost_only_after_being_unhealthy_for_long():
     watch = ReadinessWatch(LOST_S)
     off = replace(GOOD, name="g2", daemons_run=False)
     watch.update([GOOD, off], 0.0)
@@ -232,21 +235,21 @@ def test_a_gateway_that_was_not_good_for_long_loses_its_place_and_only_then():
     watch.update([GOOD, replace(off, daemons_run=True)], LOST_S + 1)
     assert watch.lost(LOST_S + 1) == frozenset()
     watch.update([replace(GOOD, registered=None), replace(off, registered=None)], LOST_S + 2)
-    assert watch.lost(LOST_S * 3) == frozenset(), "nobody is known to be good: it is we who are blind"
+    assert watch.lost(LOST_S * 3) == frozenset(), "no gateway is known to be healthy, so the fault is in our own view"
 
 
-def test_a_lost_gateway_comes_last_and_no_traffic_moves():
+def test_lost_gateway_goes_last_without_moving_traffic():
     lost = Gateways(healthy_since_s={"g1": 0.0, "g3": 0.0}, lost=frozenset({"g2"}))
-    verdict = decide(R1, LONG_AGO, lost, 1000.0)
-    assert (verdict.order, verdict.cause) == (("g1", "g3", "g2"), None)
+    decision = decide(R1, LONG_AGO, lost, 1000.0)
+    assert (decision.order, decision.cause) == (("g1", "g3", "g2"), None)
     carries = replace(R1, order=("g2", "g1", "g3"), active="g2")
     assert decide(replace(carries, preferred="g2"), LONG_AGO, lost, 1000.0).order[0] == "g2"
 
 
-# What operators ask for.
+# Operator requests.
 
 
-def test_the_last_gateway_is_not_drained_unless_forced():
+def test_last_gateway_is_not_drained_unless_forced():
     drained = replace(ALL_GOOD, drained=frozenset({"g2", "g3"}))
     with pytest.raises(Refused) as refused:
         drain_moves("g1", NAMES, [R1], drained, force=False)
@@ -257,7 +260,7 @@ def test_the_last_gateway_is_not_drained_unless_forced():
         drain_moves("g1", NAMES, [R1], Gateways(healthy_since_s={"g1": 0.0}), force=False)
 
 
-def test_undrain_tells_who_comes_back_when():
+def test_undrain_lists_the_pending_failbacks():
     drained = replace(ALL_GOOD, drained=frozenset({"g1"}))
     away = replace(R1, order=("g2", "g3", "g1"), active="g2")
     (later,) = undrain_moves("g1", NAMES, [away], drained)
@@ -265,7 +268,7 @@ def test_undrain_tells_who_comes_back_when():
     assert undrain_moves("g1", NAMES, [replace(away, failback=Failback.MANUAL)], drained) == ()
 
 
-def test_a_move_to_a_gateway_that_must_not_carry_it_is_refused():
+def test_move_to_a_drained_or_unhealthy_gateway_is_refused():
     for gateways, code in ((replace(ALL_GOOD, drained=frozenset({"g2"})), "excluded"), (Gateways(), "not_good")):
         with pytest.raises(Refused) as refused:
             single_move("r1", "g2", NAMES, [R1], gateways, force=False)
@@ -274,7 +277,7 @@ def test_a_move_to_a_gateway_that_must_not_carry_it_is_refused():
 
 
 @given(st.lists(st.sampled_from(NAMES), max_size=40), st.integers(1, 3))
-def test_rebalance_is_even_by_the_fewest_moves_and_idempotent(places, good_count):
+def test_rebalance_is_even_minimal_and_idempotent(places, good_count):
     good = frozenset(NAMES[:good_count])
     seats = [
         Assignment(router=f"r{number:02}", at=at, preferred=at, candidates=good)
@@ -291,7 +294,7 @@ def test_rebalance_is_even_by_the_fewest_moves_and_idempotent(places, good_count
     assert rebalance([replace(seat, at=at[seat.router]) for seat in seats]) == ()
 
 
-def test_rebalance_prefers_home_and_leaves_alone_who_goes_home_by_himself():
+def test_rebalance_uses_preferred_gateways_and_skips_pending_failbacks():
     away = [
         replace(R1, name=name, order=("g2", "g1"), active="g2", preferred=home, failback=Failback.MANUAL)
         for name, home in (("a", "g2"), ("b", "g1"))

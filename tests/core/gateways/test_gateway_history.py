@@ -1,4 +1,4 @@
-"""The history of gateways keeps why routers moved, whatever becomes of connections and controllers meanwhile."""
+"""The gateway history keeps the cause of each move across lost connections and controller changes."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from ovenbird.controller.gateways.history import FIRST, GatewayHistory
 from ovenbird.plan.gateways.failback import Cause
 
 Told = tuple[str, str, str]
-"""From, to, why."""
+"""From, to, cause."""
 
 
 class Cluster:
-    """All that the history asks: one router, who carries it, and what was meant."""
+    """A stand-in for the history's collaborators: one router, its active gateway and its planned moves."""
 
     def __init__(self, *changes: GatewayChangeRecord) -> None:
         self.carrier = "g1"
@@ -42,7 +42,7 @@ class Cluster:
         self.told.append((change.before, change.after, change.cause))
 
     def moves(self, gateway: str, cause: Cause) -> None:
-        """Move the router, as the acting controller does it."""
+        """Move the router as the active controller would."""
         self.first = self.carrier = gateway
         self.meant[gateway] = cause
 
@@ -51,7 +51,7 @@ def change(before: str, after: str) -> GatewayChangeRecord:
     return GatewayChangeRecord(at_ms=1, router="r1", before=before, after=after, cause=FIRST)
 
 
-def test_a_change_is_told_once_and_with_its_cause_though_the_connection_is_lost_before_it_is_written() -> None:
+def test_change_is_recorded_once_with_its_cause_despite_a_lost_connection() -> None:
     cluster = Cluster(change("", "g1"))
     cluster.history.observe()
     cluster.moves("g2", Cause.UNFIT)
@@ -63,7 +63,7 @@ def test_a_change_is_told_once_and_with_its_cause_though_the_connection_is_lost_
     assert cluster.told == [("g1", "g2", "unfit")]
 
 
-def test_what_changes_while_the_connection_is_lost_is_told_afterwards() -> None:
+def test_change_during_a_lost_connection_is_recorded_afterwards() -> None:
     cluster = Cluster(change("", "g1"))
     cluster.history.observe()
     cluster.store.synced = False
@@ -75,7 +75,7 @@ def test_what_changes_while_the_connection_is_lost_is_told_afterwards() -> None:
     assert cluster.told == [("g1", "g2", "drain")]
 
 
-def test_a_controller_that_has_just_begun_judges_nothing_before_it_knows_the_order() -> None:
+def test_new_controller_records_nothing_before_it_knows_the_order() -> None:
     cluster = Cluster(change("", "g1"))
     cluster.carrier = cluster.first = "g2"
     cluster.knows = False
@@ -83,10 +83,10 @@ def test_a_controller_that_has_just_begun_judges_nothing_before_it_knows_the_ord
     assert not cluster.told
     cluster.knows = True
     cluster.history.observe()
-    assert cluster.told == [("g1", "g2", "preempted")], "it came first, and no failover"
+    assert cluster.told == [("g1", "g2", "preempted")], "g2 has the highest priority, so this is not a failover"
 
 
-def test_the_next_controller_goes_on_from_what_was_written() -> None:
+def test_next_controller_resumes_from_the_stored_history() -> None:
     cluster = Cluster(change("g2", "g1"))
     cluster.history.observe()
     cluster.moves("g2", Cause.MOVE)

@@ -1,4 +1,4 @@
-"""The modes in which gateways carry routers: what is placed, what is compiled, who is dead, what is refused."""
+"""Gateway modes: placement, compiled NB rows, detection of dead gateways, and admission."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def routes(rows: list[NbRow], router: str) -> set[tuple[str, str]]:
 # Placement.
 
 
-def test_shared_routers_have_one_order_and_a_new_one_joins_it():
+def test_shared_routers_have_one_order_that_a_new_router_adopts():
     old = {"b": (("g2", 100), ("g1", 90)), "c": (("g2", 100), ("g1", 90))}
     shared = [RouterNeed(name=name, physnet="ext", together="ext") for name in "abc"]
     placement = schedule(shared, GATEWAYS, Placement(routers=old, preferred={"b": "g2", "c": "g2"})).placement
@@ -72,27 +72,27 @@ def test_shared_routers_have_one_order_and_a_new_one_joins_it():
     assert set(placement.preferred.values()) == {"g2"}
 
 
-def test_a_converted_router_moves_to_the_order_that_most_have():
+def test_router_converted_to_shared_adopts_the_majority_order():
     old = {"a": (("g1", 100),), "b": (("g2", 100),), "c": (("g2", 100),)}
     shared = [RouterNeed(name=name, physnet="ext", together="ext", count=1) for name in "abc"]
     placed = schedule(shared, GATEWAYS, Placement(routers=old, preferred={"a": "g1", "b": "g2", "c": "g2"})).placement
     assert {placed.routers[name][0][0] for name in "abc"} == {"g2"} == set(placed.preferred.values())
 
 
-def test_legs_of_one_router_are_on_different_gateways_and_so_are_those_that_take_over():
+def test_gateway_ports_of_one_router_get_different_active_and_standby_gateways():
     loaded = [RouterNeed(name=f"x{number}", physnet="ext") for number in range(3)]
-    legs = [RouterNeed(name=name, physnet="ext", apart="r1") for name in ("r1_1", "r1_2")]
+    gateway_ports = [RouterNeed(name=name, physnet="ext", apart="r1") for name in ("r1_1", "r1_2")]
     more_routers = {f"x{number}": (("g2", 100), ("g3", 90), ("g1", 80)) for number in range(3)}
-    placed = schedule([*loaded, *legs], GATEWAYS, Placement(routers=more_routers)).placement.routers
+    placed = schedule([*loaded, *gateway_ports], GATEWAYS, Placement(routers=more_routers)).placement.routers
     first, second = placed["r1_1"], placed["r1_2"]
     assert first[0][0] != second[0][0]
-    assert second[1][0] != first[0][0], "the first to take over is not the other's gateway while a third is there"
+    assert second[1][0] != first[0][0], "with three gateways, the standby is not the other port's active gateway"
 
 
-def test_legs_are_named_after_their_router():
+def test_gateway_ports_are_named_after_their_router():
     assert gateway_port_names("r1", PINNED.spec) == ("r1",)
     assert gateway_port_names("r1", SEVERAL.spec) == ("r1_1", "r1_2")
-    assert [leg.address for leg in gateway_ports_of(SEVERAL)] == ["172.16.0.1", "172.16.0.2"]
+    assert [port.address for port in gateway_ports_of(SEVERAL)] == ["172.16.0.1", "172.16.0.2"]
     assert gateway_port_names("r1", Router()) == ()
 
 
@@ -104,24 +104,24 @@ def carried(name: str, **changes: object) -> RouterState:
     return replace(router, **changes)  # type: ignore[arg-type]
 
 
-def test_a_gateway_router_leaves_a_dead_gateway_at_once_for_a_good_one_only():
+def test_gateway_router_leaves_a_dead_gateway_immediately_but_only_for_a_healthy_one():
     pinned = carried("r1", pinned=True)
     dead = replace(ALL_GOOD, healthy_since_s={"g2": 0.0, "g3": 0.0}, dead=frozenset({"g1"}))
-    verdict = decide(pinned, FailbackState(changed_s=99.9), dead, 100.0)
-    assert (verdict.order[0], verdict.preferred, verdict.cause) == ("g2", "g1", Cause.FAILOVER)
+    decision = decide(pinned, FailbackState(changed_s=99.9), dead, 100.0)
+    assert (decision.order[0], decision.preferred, decision.cause) == ("g2", "g1", Cause.FAILOVER)
     assert decide(pinned, LONG_AGO, replace(dead, healthy_since_s={}), 100.0).order == NAMES, (
-        "nobody is known to be good"
+        "no gateway is known to be healthy"
     )
-    assert decide(carried("r1"), LONG_AGO, dead, 100.0).order == NAMES, "the others are OVN's to move"
+    assert decide(carried("r1"), LONG_AGO, dead, 100.0).order == NAMES, "OVN moves other routers itself"
     both = replace(dead, dead=frozenset({"g1", "g2"}), healthy_since_s=ALL_GOOD.healthy_since_s)
     assert decide(pinned, LONG_AGO, both, 100.0).order[0] == "g3"
 
 
-def test_what_sb_says_of_a_gateway_router_is_never_followed():
+def test_gateway_router_order_never_follows_sb():
     assert decide(carried("r1", pinned=True, active="g2"), LONG_AGO, ALL_GOOD, 1e6).order == NAMES
 
 
-def test_routers_that_share_an_order_are_one():
+def test_routers_that_share_an_order_are_merged():
     one, other = carried("a", together="ext"), carried("b", together="ext", active="g2", asked="g3")
     alone = carried("c")
     assert [[each.name for each in group] for group in as_groups([one, alone, other])] == [["a", "b"], ["c"]]
@@ -130,38 +130,38 @@ def test_routers_that_share_an_order_are_one():
     assert merge_group([replace(one, active="g2"), other]).active == "g2"
 
 
-def test_shared_routers_move_together_and_rebalance_leaves_them():
+def test_shared_routers_move_together_and_rebalance_skips_them():
     routers = [carried(name, together="ext") for name in "abc"]
     moves = single_move("b", "g2", NAMES, routers, ALL_GOOD, force=False)
     assert [(move.router, move.after) for move in moves] == [("a", "g2"), ("b", "g2"), ("c", "g2")]
     assert rebalancing(routers, ALL_GOOD) == ()
 
 
-def test_rebalance_keeps_the_legs_of_a_router_apart():
-    legs = [
+def test_rebalance_keeps_the_gateway_ports_of_a_router_apart():
+    gateway_ports = [
         carried("r1_1", apart="r1"),
         carried("r1_2", apart="r1", preferred="g2", active="g2", order=("g2", "g1", "g3")),
     ]
     more_routers = [carried(f"x{number}", preferred="g2", active="g2", order=("g2", "g1", "g3")) for number in range(4)]
-    moved = {move.router: move.after for move in rebalancing([*legs, *more_routers], ALL_GOOD)}
+    moved = {move.router: move.after for move in rebalancing([*gateway_ports, *more_routers], ALL_GOOD)}
     assert moved.get("r1_2", "g2") != moved.get("r1_1", "g1")
 
 
-def test_moving_a_router_with_several_legs_asks_which():
-    legs = [carried("r1_1", apart="r1"), carried("r1_2", apart="r1")]
-    with pytest.raises(UserError, match="several legs") as caught:
-        single_move("r1", "g2", NAMES, legs, ALL_GOOD, force=False)
+def test_moving_a_router_with_several_gateway_ports_lists_them():
+    gateway_ports = [carried("r1_1", apart="r1"), carried("r1_2", apart="r1")]
+    with pytest.raises(UserError, match="several gateway ports") as caught:
+        single_move("r1", "g2", NAMES, gateway_ports, ALL_GOOD, force=False)
     assert "r1_1, r1_2" in caught.value.hint
 
 
-# Death.
+# Dead gateways.
 
 
 def watcher(host: str, peer: str, *, up: bool | None, is_heard: bool = True) -> BfdEndpoint:
     return BfdEndpoint(host=host, peer=peer, up=up, has_heartbeat=is_heard)
 
 
-def test_a_majority_of_watchers_must_see_a_gateway_down():
+def test_majority_of_bfd_peers_must_see_a_gateway_down():
     def votes(*states: bool | None) -> list[BfdEndpoint]:
         return [watcher(f"n{at}", "g1", up=up) for at, up in enumerate(states)] + [
             watcher(f"n{at}", "g2", up=True) for at in range(len(states))
@@ -169,37 +169,37 @@ def test_a_majority_of_watchers_must_see_a_gateway_down():
 
     assert dead_peers(votes(False, False, True)) == {"g1"}
     assert dead_peers(votes(False, True)) == frozenset()
-    assert dead_peers(votes(False, None)) == frozenset(), "one that does not know has not said so"
+    assert dead_peers(votes(False, None)) == frozenset(), "an unknown state is not a vote for down"
     assert dead_peers(votes()) == frozenset()
 
 
-def test_silence_is_not_death():
+def test_stale_reports_do_not_declare_a_gateway_dead():
     silent = [watcher(name, "g1", up=False, is_heard=False) for name in ("n1", "n2", "n3")]
     assert dead_peers(silent) == frozenset()
 
 
-def test_a_watcher_that_sees_nobody_is_the_one_that_is_cut_off():
+def test_peer_that_sees_no_host_is_the_isolated_one():
     cut_off = [watcher("n1", name, up=False) for name in NAMES]
     assert dead_peers([*cut_off, watcher("g1", "g2", up=True), watcher("g2", "g1", up=True)]) == frozenset()
-    assert dead_peers([watcher("g2", "g1", up=False)]) == {"g1"}, "the only one there is"
+    assert dead_peers([watcher("g2", "g1", up=False)]) == {"g1"}, "it is the only peer"
 
 
-def test_watchers_that_died_with_the_gateway_have_no_say():
+def test_peers_that_died_with_the_gateway_do_not_vote():
     rack = ("n1", "n2", "n3", "g1")
     last_words = [watcher(name, "g1", up=True) for name in rack[:3]]
     seen = [watcher(host, name, up=False) for host in ("g2", "g3") for name in rack]
     others = [watcher("g2", "g3", up=True), watcher("g3", "g2", up=True)]
     assert dead_peers([*last_words, *seen, *others]) >= {"g1"}
     alive = [watcher("g2", name, up=True) for name in rack[:3]] + [watcher("g2", "g1", up=False), *others]
-    unheard = [replace(each, has_heartbeat=False) for each in last_words]
-    assert dead_peers([*unheard, *alive]) == frozenset(), "they live, and nobody knows what they see"
-    assert "g1" in dead_peers([*unheard, *seen, *others])
+    stale = [replace(each, has_heartbeat=False) for each in last_words]
+    assert dead_peers([*stale, *alive]) == frozenset(), "they are alive, and their view is unknown"
+    assert "g1" in dead_peers([*stale, *seen, *others])
 
 
 # Rows.
 
 
-def test_a_gateway_router_is_tied_to_its_router_by_a_transit_switch():
+def test_gateway_router_is_connected_to_its_router_by_a_transit_switch():
     rows = rows_with(PINNED)
     gateway, router = names.gateway_router("r1"), names.logical_router("r1")
     assert named(rows, "r1_gw").columns["options"]["chassis"] == "g1"
@@ -222,20 +222,20 @@ def test_no_router_has_both_a_chassis_and_a_distributed_gateway_port(router: Dec
     pinned = {row.uuid for row in rows if row.columns.get("options", {}).get("chassis")}
     grouped = {row.parent.uuid for row in rows if row.columns.get("ha_chassis_group") and row.parent}
     assert pinned
-    assert grouped, "without a group in use nobody watches the gateways"
+    assert grouped, "without a group in use, no BFD session monitors the gateways"
     assert not pinned & grouped
 
 
-def test_active_active_has_an_ecmp_route_and_an_snat_address_for_each_leg():
+def test_active_active_has_an_ecmp_route_and_an_snat_address_per_gateway_port():
     rows = rows_with(SEVERAL)
     assert routes(rows, names.logical_router("r1")) >= {("0.0.0.0/0", "169.254.64.2"), ("0.0.0.0/0", "169.254.64.3")}
-    for leg, chassis, address in (("r1_1", "g1", "172.16.0.1"), ("r1_2", "g2", "172.16.0.2")):
-        assert named(rows, f"{leg}_gw").columns["options"]["chassis"] == chassis
-        snat = [row for row in under(rows, names.gateway_router(leg), "NAT") if row.columns["type"] == "snat"]
+    for port, chassis, address in (("r1_1", "g1", "172.16.0.1"), ("r1_2", "g2", "172.16.0.2")):
+        assert named(rows, f"{port}_gw").columns["options"]["chassis"] == chassis
+        snat = [row for row in under(rows, names.gateway_router(port), "NAT") if row.columns["type"] == "snat"]
         assert [row.columns["external_ip"] for row in snat] == [address]
 
 
-def test_replies_leave_where_the_request_came_in():
+def test_replies_leave_through_the_gateway_that_received_the_request():
     rows = rows_with(SEVERAL)
     policies = [row.columns for row in under(rows, names.logical_router("r1"), "Logical_Router_Policy")]
     holder = {
@@ -246,7 +246,9 @@ def test_replies_leave_where_the_request_came_in():
     hops = {names.gateway_router("r1_1"): "169.254.64.2", names.gateway_router("r1_2"): "169.254.64.3"}
     pins = {(row["match"], *row["nexthops"]) for row in policies if row["action"] == "reroute"}
     assert (f"ip4.src == {VM1.assigned.address}", hops[holder[VM1.assigned.address]]) in pins
-    assert (f"ip4.src == {VM2.assigned.address}", "169.254.64.2") in pins, "load balancers answer on the first leg"
+    assert (f"ip4.src == {VM2.assigned.address}", "169.254.64.2") in pins, (
+        "load balancers reply through the first gateway port"
+    )
     inside = [row for row in policies if row["action"] == "allow"]
     assert [row["match"] for row in inside] == ["ip4.dst == 192.168.1.0/24"]
     assert min(row["priority"] for row in inside) > max(
@@ -269,7 +271,7 @@ def test_static_routes_stay_inside_or_go_through_every_gateway_router():
 
 
 @pytest.mark.parametrize("router", [PINNED, SEVERAL], ids=lambda router: router.spec.gateways.mode)
-def test_no_two_rows_are_the_same_one_or_have_the_same_name(router: Declared):
+def test_row_uuids_and_port_names_are_unique(router: Declared):
     rows = rows_with(router)
     ports = [row.columns["name"] for row in rows if row.table in ("Logical_Switch_Port", "Logical_Router_Port")]
     assert len({row.uuid for row in rows}) == len(rows)
@@ -278,7 +280,7 @@ def test_no_two_rows_are_the_same_one_or_have_the_same_name(router: Declared):
 
 @pytest.mark.parametrize("before", ["active-standby", "shared", "gateway-router", "active-active"])
 @pytest.mark.parametrize("after", ["active-standby", "shared", "gateway-router", "active-active"])
-def test_a_changed_mode_leaves_nothing_of_the_other_behind(before: str, after: str):
+def test_changing_the_mode_leaves_no_rows_of_the_old_mode(before: str, after: str):
     nb = NbMemory()
     for mode in (before, after):
         router = in_mode(mode, others=("172.16.0.2",) if mode == "active-active" else ())
@@ -321,7 +323,7 @@ def refused(text: str, gateways: int = 3) -> list[tuple[int, str]]:
     return [(problem.line, problem.message) for problem in caught.value.problems]
 
 
-def test_an_active_active_router_gets_an_address_for_each_leg():
+def test_active_active_router_gets_an_address_per_gateway_port():
     router = admitted(ROUTER % "mode: active-active")["r"]
     assert (router.assigned.address, router.assigned.others) == ("172.16.0.100", ("172.16.0.101",))
 
@@ -332,7 +334,7 @@ def test_the_example_has_every_mode():
     assert {spec.gateways.mode for spec in routers} == {"active-standby", "shared", "gateway-router", "active-active"}
 
 
-def test_what_an_active_active_router_lacks_is_said():
+def test_invalid_active_active_settings_are_refused_with_the_reason():
     ((line, message),) = refused(ROUTER % "mode: active-active", gateways=1)
     assert line == 8
     assert "2 gateways are to carry it at the same time, but only 1 with an uplink to ext exists" in message
@@ -342,7 +344,7 @@ def test_what_an_active_active_router_lacks_is_said():
     assert 'active has no meaning with mode "shared"' in message
 
 
-def test_shared_routers_that_want_different_things_are_refused():
+def test_shared_routers_with_conflicting_settings_are_refused():
     other = "---\nkind: Router\nname: s\nspec:\n  external: {network: public}\n  gateways:\n    mode: shared\n"
     other += "    count: 2\n"
     ((line, message),) = refused(ROUTER % "mode: shared" + other)
@@ -378,19 +380,19 @@ def test_a_distributed_floating_ip_behind_a_gateway_router_is_refused(mode: str)
     assert admitted(text + (BEHIND % "192.168.1.0/24").replace("true", "false"))
 
 
-def test_a_network_with_the_transit_addresses_is_refused():
+def test_network_that_overlaps_the_transit_addresses_is_refused():
     text = (ROUTER % "mode: gateway-router").replace("172.16.0.101]", "172.16.0.109]")
     found = refused(text + (BEHIND % "169.254.64.0/24").replace("true", "false"))
     assert [line for line, message in found if "overlaps 169.254.64.0/28" in message] == [12]
 
 
-def test_a_mode_without_an_external_leg_is_refused():
+def test_mode_without_a_gateway_port_is_refused():
     ((_, message),) = refused("kind: Router\nname: r\nspec: {gateways: {mode: shared}}\n")
     assert "has no meaning without an external leg" in message
     assert admitted("kind: Router\nname: r\nspec: {gateways: {mode: active-standby}}\n")
 
 
-def test_a_gateway_router_that_nobody_could_take_over_is_warned_of():
+def test_gateway_router_without_a_standby_causes_a_warning():
     documents = parse_documents(ROUTER % "mode: gateway-router", "f.yaml")
     admission = admit(
         Inventory(),

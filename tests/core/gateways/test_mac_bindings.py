@@ -1,4 +1,4 @@
-"""What OVN remembers of machines outside: corrected when a gateway sees another there, renewed while it is right."""
+"""MAC bindings are corrected when a gateway sees a new MAC address, and refreshed while they are correct."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ def binding(address: str = HOP, mac: str = NEW, age_s: float = 0.0, port: str = 
     return MacBinding(uuid=f"{port} {address}", port=port, address=address, mac=mac, at_ms=NOW_MS - round(1000 * age_s))
 
 
-def test_another_machine_behind_the_address_is_written_at_once_whatever_the_age():
+def test_changed_mac_is_written_immediately_at_any_age():
     (found,) = corrections([binding(mac=OLD)], SEEN, NOW_MS)
     assert (found.mac, found.has_changed) == (NEW, True)
 
 
-def test_what_nobody_sees_is_left_to_be_forgotten():
+def test_bindings_that_are_not_probed_are_left_to_age_out():
     others = [binding("172.16.0.60", OLD, 100), binding(port="r2_public", mac=OLD, age_s=100)]
     assert corrections(others, SEEN, NOW_MS) == ()
 
 
-def test_what_is_right_is_renewed_before_it_is_forgotten_and_together():
+def test_correct_bindings_are_refreshed_in_batches_before_they_age_out():
     seen = {"r1_public": {HOP: NEW, "172.16.0.50": NEW, "172.16.0.51": NEW}}
     young, middle = binding("172.16.0.50", age_s=BATCH_AFTER_S - 1), binding("172.16.0.51", age_s=BATCH_AFTER_S)
     assert corrections([young, middle], seen, NOW_MS) == ()
@@ -36,7 +36,7 @@ def test_what_is_right_is_renewed_before_it_is_forgotten_and_together():
     assert not any(each.has_changed for each in found)
 
 
-def test_no_router_remembers_for_ever():
+def test_every_router_has_mac_binding_aging():
     rows = compile_object(R1.key, Inventory(SAMPLE), CONTEXT)
     ages = [row.columns["options"]["mac_binding_age_threshold"] for row in rows if row.table == "Logical_Router"]
     assert ages

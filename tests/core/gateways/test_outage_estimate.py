@@ -1,4 +1,4 @@
-"""How long a change of gateways was felt, as far as those concerned can tell."""
+"""The outage of a gateway change, as estimated from the reports of the gateways involved."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def seen(
     released_ms: int | None = None,
     bad: tuple[str, int] | None = None,
 ) -> Estimate:
-    told = FailoverEvidence(
+    observed = FailoverEvidence(
         at_ms=AT_MS,
         before=before,
         cause=cause,
@@ -41,16 +41,16 @@ def seen(
         detect_ms=600,
         bad=bad,
     )
-    return estimate(told)
+    return estimate(observed)
 
 
-def test_a_failover_by_bfd_lasts_from_the_last_bfd_packet_to_the_answer_of_the_outside() -> None:
+def test_bfd_failover_lasts_from_the_last_bfd_packet_to_the_upstream_reply() -> None:
     found = seen("failover", {**ANSWERED, "lost": {"g1": 30, "g3": 9000}})
     assert (found.detected_ms, found.outage_ms, found.outside_ms) == (600, 638, 8)
     assert "BFD to g1 down 30 ms before" in found.evidence
 
 
-def test_a_failover_without_a_lost_session_is_not_guessed_at() -> None:
+def test_failover_without_a_failed_session_has_no_estimate() -> None:
     found = seen("failover", {**ANSWERED, "lost": {"g3": 30}})
     assert (found.detected_ms, found.outage_ms, found.outside_ms) == (None, None, 8)
     assert "not seen" in found.evidence
@@ -59,17 +59,19 @@ def test_a_failover_without_a_lost_session_is_not_guessed_at() -> None:
 @pytest.mark.parametrize(
     ("what", "noticed_ms", "outage_ms"), [("uplink", 440, 448), ("next hop of public", 790, 798), ("bridge", 440, 448)]
 )
-def test_what_was_measured_bad_is_felt_from_before_it_was_told(what: str, noticed_ms: int, outage_ms: int) -> None:
+def test_outage_from_a_failed_check_includes_the_time_before_it_was_reported(
+    what: str, noticed_ms: int, outage_ms: int
+) -> None:
     found = seen("unfit", ANSWERED, bad=(what, 240))
     assert (found.detected_ms, found.outage_ms) == (noticed_ms, outage_ms)
 
 
-def test_a_hung_controller_costs_traffic_nothing_but_the_move() -> None:
+def test_hung_controller_causes_no_outage_apart_from_the_move() -> None:
     assert seen("unfit", ANSWERED, bad=("ovn-controller", 2100)).outage_ms == 8
 
 
 @pytest.mark.parametrize("cause", ["move", "drain", "rebalance", "failback"])
-def test_a_planned_change_lasts_from_when_the_old_one_let_go(cause: str) -> None:
+def test_planned_move_outage_starts_when_the_old_gateway_releases(cause: str) -> None:
     assert seen(cause, ANSWERED, released_ms=AT_MS - 25).outage_ms == 13
     assert seen(cause, ANSWERED, released_ms=AT_MS + 100).outage_ms == 0
     assert seen(cause, ANSWERED).outage_ms == 8
@@ -77,23 +79,23 @@ def test_a_planned_change_lasts_from_when_the_old_one_let_go(cause: str) -> None
     assert seen(cause, ANSWERED, released_ms=AT_MS - 25).detected_ms is None
 
 
-def test_one_that_never_let_go_goes_on_and_the_outside_knows_it() -> None:
+def test_gateway_that_never_released_the_router_needs_no_new_confirmation() -> None:
     before = {**ANSWERED, "taken_ms": AT_MS - 40_000, "lost": {"g1": 30}}
-    unfit = seen("unfit", before, bad=("uplink", 240))
-    assert (unfit.detected_ms, unfit.outage_ms, unfit.outside) == (440, 440, "answered")
+    unhealthy = seen("unfit", before, bad=("uplink", 240))
+    assert (unhealthy.detected_ms, unhealthy.outage_ms, unhealthy.outside) == (440, 440, "answered")
     assert seen("drain", before, released_ms=AT_MS - 25).outage_ms == 25
     assert seen("unfit", {**before, "taken_ms": AT_MS - 600_000}, bad=("uplink", 240)) == NO_ESTIMATE, (
-        "it told long ago"
+        "the claim is too old"
     )
-    assert seen("failover", before) == NO_ESTIMATE, "what BFD said then says nothing of now"
+    assert seen("failover", before) == NO_ESTIMATE, "the earlier BFD failure is unrelated"
 
 
-def test_what_preempted_is_known_only_if_the_old_one_tells() -> None:
+def test_preemption_has_an_estimate_only_if_the_old_gateway_reports_its_release() -> None:
     assert seen("preempted", ANSWERED).outage_ms is None
     assert seen("preempted", ANSWERED, released_ms=AT_MS - 320).outage_ms == 308
 
 
-def test_an_outage_does_not_end_before_the_outside_answers() -> None:
+def test_outage_does_not_end_before_the_upstream_router_replies() -> None:
     lost = {"taken_ms": AT_MS, "lost": {"g1": 30}}
     for state in ("waiting", "silent"):
         found = seen("failover", {**lost, "state": state})
@@ -103,21 +105,21 @@ def test_an_outage_does_not_end_before_the_outside_answers() -> None:
     assert "nobody outside could be asked" in nobody.evidence
 
 
-def test_nothing_is_said_of_a_first_placing_a_partition_or_another_claim() -> None:
+def test_no_estimate_for_initial_placement_partition_or_an_unrelated_claim() -> None:
     assert seen("placed", ANSWERED, before="").outage_ms is None
     assert seen("partition", {**ANSWERED, "lost": {"g1": 30}}).outage_ms is None
     assert seen("failover") == NO_ESTIMATE
     assert seen("failover", {**ANSWERED, "taken_ms": AT_MS - 60_000}) == NO_ESTIMATE
 
 
-def test_it_survives_the_database_and_odd_rows_are_nothing() -> None:
+def test_estimate_round_trips_through_json_and_invalid_rows_are_ignored() -> None:
     found = seen("failover", {**ANSWERED, "lost": {"g1": 30}})
     assert read_estimate(found.to_json()) == found
     assert read_estimate({}) == read_estimate({"outage_ms": "much"}) == NO_ESTIMATE
 
 
-def test_where_the_kernel_went_on_only_new_connections_felt_it() -> None:
-    told = FailoverEvidence(
+def test_only_new_connections_are_affected_if_the_kernel_kept_forwarding() -> None:
+    observed = FailoverEvidence(
         at_ms=AT_MS,
         before="g1",
         cause="failover",
@@ -126,15 +128,15 @@ def test_where_the_kernel_went_on_only_new_connections_felt_it() -> None:
         detect_ms=600,
         kernel_kept_forwarding=True,
     )
-    found = estimate(told)
+    found = estimate(observed)
     assert (found.outage_ms, found.felt_by) == (638, "new connections")
     assert "kernel went on forwarding" in found.evidence
     assert read_estimate(found.to_json()) == found
-    assert estimate(replace(told, kernel_kept_forwarding=False)).felt_by == ""
-    assert estimate(replace(told, cause="drain")).felt_by == "", "a planned move has nothing to do with it"
+    assert estimate(replace(observed, kernel_kept_forwarding=False)).felt_by == ""
+    assert estimate(replace(observed, cause="drain")).felt_by == "", "this does not apply to a planned move"
 
 
-def test_a_host_lost_its_switch_alone_if_it_did_not_boot_and_its_kernel_forwards() -> None:
+def test_vswitchd_failure_counts_only_without_a_reboot_and_with_the_kernel_datapath() -> None:
     def told(pid: int, *, boot_id: str = "b1", datapath: str = "system") -> dict[str, NodeRecord]:
         facts = HostFacts(datapath=datapath, daemons={"ovs-vswitchd": DaemonReport(pid=pid, alive=bool(pid))})
         return {"g1": NodeRecord(name="g1", boot_id=boot_id, facts=facts)}
@@ -153,15 +155,15 @@ def test_a_host_lost_its_switch_alone_if_it_did_not_boot_and_its_kernel_forwards
     assert not lost({"g1": NodeRecord(name="g1", facts=HostFacts(datapath="system"))})
 
 
-def test_what_is_known_of_a_change_grows_and_is_never_lost() -> None:
+def test_estimate_is_only_ever_extended() -> None:
     waiting, answered = Estimate(outside="waiting"), Estimate(outside="answered", outside_ms=8)
-    felt = Estimate(detected_ms=600, outage_ms=638, outside="answered", outside_ms=8)
+    complete = Estimate(detected_ms=600, outage_ms=638, outside="answered", outside_ms=8)
     assert merge_estimates(NO_ESTIMATE, waiting) == waiting
     assert merge_estimates(waiting, answered) == answered
-    assert merge_estimates(answered, felt) == felt, "when the old one let go was told later"
+    assert merge_estimates(answered, complete) == complete, "the release time was reported later"
     for later in (NO_ESTIMATE, waiting, Estimate(outside="silent", outside_ms=8), Estimate(outside="answered")):
         assert merge_estimates(answered, later) == answered
-    assert merge_estimates(felt, answered) == felt, "another controller does not know what was bad"
+    assert merge_estimates(complete, answered) == complete, "a new controller does not know which check failed"
     assert merge_estimates(answered, Estimate(outage_ms=5, outside="answered", outside_ms=3)) == answered, (
         "another claim"
     )

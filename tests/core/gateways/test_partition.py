@@ -1,4 +1,4 @@
-"""Which pairs of gateways must not be in one group: evidence, patience, and the way back."""
+"""Detection of gateway partitions: the required evidence, the delays, and recovery."""
 
 from __future__ import annotations
 
@@ -51,43 +51,43 @@ def run(watch: PartitionState, hosts: Iterable[Host], *moments_s: float) -> Part
 WELL = (host("g1", g2=True, n1=True), host("g2", g1=True, n1=True), host("n1", g1=True, g2=True))
 CUT = (host("g1", g2=False, n1=True), host("g2", g1=False, n1=True), host("n1", g1=True, g2=True))
 STEADY = run(PartitionState(), WELL, 0.0, STEADY_S)
-"""A watch that has long seen both at work."""
+"""The state after both gateways have worked for a long time."""
 
 
-def test_two_that_miss_only_each_other_are_parted_after_a_moment() -> None:
+def test_gateways_that_lose_only_each_other_are_separated_after_a_delay() -> None:
     watch = run(STEADY, CUT, 10.0)
     assert not watch.partitions
     assert watch.is_waiting
     watch = run(watch, CUT, 10.0 + SETTLE_S)
     assert watch.partitions[G12].why is PairFault.PARTITION
     assert keep(("g1", "g2"), watch) == ("g1",)
-    assert keep(("g2", "g1"), watch) == ("g2",), "each router keeps the one that it has"
+    assert keep(("g2", "g1"), watch) == ("g2",), "each router keeps its current gateway"
     assert keep(("g1", "g3", "g2"), watch) == ("g1", "g3")
 
 
-def test_a_gateway_that_just_came_into_service_is_given_time() -> None:
+def test_gateway_that_just_came_into_service_gets_a_longer_delay() -> None:
     young = run(PartitionState(), CUT, 0.0, SETTLE_S, SETTLE_NEW_S - 0.1)
     assert not young.partitions
     assert run(young, CUT, SETTLE_NEW_S).partitions
 
 
-def test_a_dead_gateway_is_no_partition() -> None:
-    # What it told last: that it saw everybody.
+def test_dead_gateway_is_not_a_partition() -> None:
+    # In its last report, g2 saw all of its peers.
     hosts = (host("g1", g2=False, n1=True), host("g2", silent_s=5.0, g1=True, n1=True), host("n1", g1=True, g2=False))
     assert not run(STEADY, hosts, 10.0, 20.0, 30.0).partitions
 
 
-def test_what_a_dead_one_told_of_an_earlier_partition_counts_for_nothing() -> None:
+def test_stale_partition_report_of_a_dead_gateway_is_ignored() -> None:
     hosts = (host("g1", silent_s=5.0, g2=False, n1=True), host("g2", g1=False, n1=True), host("n1", g1=False, g2=True))
     assert not run(STEADY, hosts, 10.0, 20.0, 30.0).partitions
 
 
-def test_one_that_sees_nobody_is_cut_off_itself() -> None:
+def test_gateway_that_sees_no_peer_is_isolated_not_partitioned() -> None:
     hosts = (host("g1", g2=False, n1=True), host("g2", g1=False, n1=False), host("n1", g1=True, g2=False))
     assert not run(STEADY, hosts, 10.0, 20.0, 30.0).partitions
 
 
-def test_one_end_alone_proves_nothing() -> None:
+def test_report_from_only_one_end_is_not_enough() -> None:
     one_way = (host("g1", g2=False, n1=True), host("g2", g1=True, n1=True), host("n1", g1=True, g2=True))
     assert not run(STEADY, one_way, 10.0, 20.0).partitions
     silent = (CUT[0], replace(CUT[1], heartbeat_age_s=REPORT_VALID_S + 1), CUT[2])
@@ -96,9 +96,9 @@ def test_one_end_alone_proves_nothing() -> None:
     assert not run(STEADY, unknown, 10.0, 20.0).partitions
 
 
-def test_together_again_after_a_hold_down_that_grows() -> None:
-    parted = run(STEADY, CUT, 10.0, 11.0)
-    healed = run(parted, WELL, 20.0)
+def test_pair_rejoins_after_a_growing_hold_down() -> None:
+    separated = run(STEADY, CUT, 10.0, 11.0)
+    healed = run(separated, WELL, 20.0)
     assert run(healed, WELL, 20.0 + HOLD_DOWN.first_s - 1).partitions
     together = run(healed, WELL, 20.0 + HOLD_DOWN.first_s)
     assert not together.partitions
@@ -109,30 +109,30 @@ def test_together_again_after_a_hold_down_that_grows() -> None:
     assert not run(back, WELL, 50.0 + HOLD_DOWN.longest_s).partitions, "up to a limit"
 
 
-def test_a_blink_begins_the_hold_down_anew() -> None:
-    parted = run(STEADY, CUT, 10.0, 11.0)
-    blinked = run(parted, WELL, 20.0, 25.0)
-    blinked = run(run(blinked, CUT, 26.0), WELL, 27.0)
-    assert run(blinked, WELL, 20.0 + HOLD_DOWN.first_s).partitions
+def test_flap_restarts_the_hold_down() -> None:
+    separated = run(STEADY, CUT, 10.0, 11.0)
+    flapped = run(separated, WELL, 20.0, 25.0)
+    flapped = run(run(flapped, CUT, 26.0), WELL, 27.0)
+    assert run(flapped, WELL, 20.0 + HOLD_DOWN.first_s).partitions
 
 
-def test_when_the_kept_one_dies_the_other_may_take_over_at_once() -> None:
-    parted = run(STEADY, CUT, 10.0, 11.0)
+def test_separation_ends_immediately_when_the_remaining_gateway_dies() -> None:
+    separated = run(STEADY, CUT, 10.0, 11.0)
     hosts = (host("g1", silent_s=1.0, g2=False, n1=True), host("g2", g1=False), host("n1", g1=False))
-    assert not run(parted, hosts, 12.0).partitions
+    assert not run(separated, hosts, 12.0).partitions
 
 
-def test_a_dead_gateway_that_still_carries_something() -> None:
+def test_dead_gateway_that_is_still_active_in_sb_is_removed() -> None:
     dead = host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False, g2=True)
     watch = run(PartitionState(), (dead, host("g2", g1=False)), 100.0)
     assert watch.partitions[G12] == Partition(why=PairFault.UNPAIRED, lost="g1", failures_s=(100.0,))
     assert keep(("g1", "g2"), watch, carrier="g1") == ("g2",)
-    assert keep(("g1", "g2"), watch, carrier="g2") == ("g1", "g2"), "OVN has moved it: nothing need be done"
-    assert keep(("g2", "g1"), watch, carrier="g2", members=("g2",)) == ("g2",), "what was taken out stays out"
-    assert keep(("g2", "g1"), watch, carrier=None) == ("g2",), "the one that lives has let its router go"
+    assert keep(("g1", "g2"), watch, carrier="g2") == ("g1", "g2"), "OVN has already failed over"
+    assert keep(("g2", "g1"), watch, carrier="g2", members=("g2",)) == ("g2",), "a removed gateway is not added again"
+    assert keep(("g2", "g1"), watch, carrier=None) == ("g2",), "the live gateway has released its router"
 
 
-def test_it_takes_every_witness_to_call_a_gateway_dead() -> None:
+def test_declaring_a_gateway_dead_requires_all_evidence() -> None:
     alone = host("g2", g1=False)
     dead = host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False, g2=True)
     for not_quite in (
@@ -150,17 +150,17 @@ def test_it_takes_every_witness_to_call_a_gateway_dead() -> None:
         assert not run(PartitionState(), not_quite, 100.0, 200.0).partitions, not_quite
 
 
-def test_a_dead_one_that_is_back_comes_back_after_a_hold_down() -> None:
+def test_recovered_gateway_rejoins_after_a_hold_down() -> None:
     dead = host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False, g2=True)
     watch = run(PartitionState(), (dead, host("g2", g1=False)), 100.0)
     watch = run(watch, (host("g1", g2=False), host("g2", g1=False)), 110.0)
-    assert watch.partitions, "heard is not seen"
+    assert watch.partitions, "a heartbeat is not enough without a BFD session"
     both = (host("g1", g2=True), host("g2", g1=True))
     assert run(watch, both, 120.0).partitions
     assert not run(watch, both, 120.0, 120.0 + HOLD_DOWN.first_s).partitions
 
 
-def test_of_a_pair_that_dies_in_turn_the_living_one_is_kept() -> None:
+def test_live_gateway_is_kept_when_the_two_die_in_turn() -> None:
     first = run(
         PartitionState(), (host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False), host("g2", g1=False)), 100.0
     )
@@ -169,14 +169,14 @@ def test_of_a_pair_that_dies_in_turn_the_living_one_is_kept() -> None:
     assert keep(("g2", "g1"), then, carrier="g2") == ("g1",)
 
 
-def test_a_silent_gateway_is_asked_before_it_is_called_dead() -> None:
+def test_gateway_without_a_heartbeat_must_miss_nb_cfg_before_it_counts_as_dead() -> None:
     assert needs_confirmation((host("g1", silent_s=MISSED_HEARTBEAT_S), host("g2", g1=False)))
     assert not needs_confirmation((host("g1", silent_s=MISSED_HEARTBEAT_S), host("g2", g1=True)))
     assert not needs_confirmation((host("g1", silent_s=MISSED_HEARTBEAT_S, matters=False), host("g2", g1=False)))
     assert not needs_confirmation((host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False), host("g2", g1=False)))
 
 
-def test_what_is_written_is_read_again() -> None:
+def test_partitions_round_trip_through_text() -> None:
     there = {
         G12: Partition(why=PairFault.PARTITION),
         frozenset(("g1", "g3")): Partition(why=PairFault.UNPAIRED, lost="g3"),
@@ -205,9 +205,7 @@ HOSTS = st.tuples(
 
 
 @given(st.lists(HOSTS, max_size=6), st.permutations(("g1", "g2", "g3")), st.sampled_from((None, "g1", "g2", "g3")))
-def test_whatever_is_seen_a_router_keeps_a_gateway(
-    looks: list[tuple[Host, ...]], order: list[str], carrier: str | None
-) -> None:
+def test_router_always_keeps_a_gateway(looks: list[tuple[Host, ...]], order: list[str], carrier: str | None) -> None:
     watch = PartitionState()
     for at, hosts in enumerate(looks):
         watch = evaluate(hosts, watch, 5.0 * at, HOLD_DOWN)

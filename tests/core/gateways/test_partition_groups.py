@@ -1,4 +1,4 @@
-"""What follows from gateways that are apart: who is barred from which group, and the rows that keep BFD running."""
+"""The effects of a partition: which gateways leave which groups, and the rows that keep BFD running."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ CUT = {frozenset(("g1", "g2")): Partition(why=PairFault.PARTITION)}
 DEAD = {frozenset(("g1", "g2")): Partition(why=PairFault.UNPAIRED, lost="g1")}
 
 
-def placed(partitions, carriers):
-    barred = barred_gateways(NEEDS, HOSTS, PLACED, partitions, carriers)
+def placed(partitions, active_gateways):
+    barred = barred_gateways(NEEDS, HOSTS, PLACED, partitions, active_gateways)
     return with_partitions(schedule(NEEDS, HOSTS, PLACED, barred=barred).placement, HOSTS, barred, partitions)
 
 
@@ -31,34 +31,34 @@ def members(placement):
     return {router: [name for name, _ in there] for router, there in placement.routers.items()}
 
 
-def test_each_router_keeps_the_gateway_that_it_has():
-    parted = placed(CUT, {"a": "g1", "b": "g2"})
-    assert members(parted) == {"a": ["g1"], "b": ["g2"]}
-    assert parted.vacant == {"a", "b"}
-    assert parted.watched == {"ext": ("g1", "g2")}
-    assert parted.partitioned == {"partition g1 g2"}
+def test_each_router_keeps_its_current_gateway():
+    separated = placed(CUT, {"a": "g1", "b": "g2"})
+    assert members(separated) == {"a": ["g1"], "b": ["g2"]}
+    assert separated.vacant == {"a", "b"}
+    assert separated.watched == {"ext": ("g1", "g2")}
+    assert separated.partitioned == {"partition g1 g2"}
 
 
-def test_a_dead_gateway_goes_only_where_nothing_replaced_it():
-    parted = placed(DEAD, {"a": "g1", "b": "g2"})
-    assert members(parted) == {"a": ["g2"], "b": ["g2", "g1"]}
-    assert parted.vacant == {"a"}
+def test_dead_gateway_is_removed_only_where_ovn_did_not_fail_over():
+    separated = placed(DEAD, {"a": "g1", "b": "g2"})
+    assert members(separated) == {"a": ["g2"], "b": ["g2", "g1"]}
+    assert separated.vacant == {"a"}
 
 
-def test_a_gateway_router_is_left_alone():
+def test_gateway_router_is_not_affected():
     pinned = (RouterNeed(name="a", physnet="ext", pinned=True),)
     assert barred_gateways(pinned, HOSTS, PLACED, CUT, {"a": "g1"}) == {}
 
 
-def test_what_was_taken_out_comes_back_as_the_last():
-    parted = placed(CUT, {"a": "g1", "b": "g2"})
-    back = schedule(NEEDS, HOSTS, parted).placement
+def test_removed_gateway_rejoins_with_the_lowest_priority():
+    separated = placed(CUT, {"a": "g1", "b": "g2"})
+    back = schedule(NEEDS, HOSTS, separated).placement
     assert members(back) == {"a": ["g1", "g2"], "b": ["g2", "g1"]}
     assert members(with_partitions(back, HOSTS, {}, {})) == members(back)
     assert not with_partitions(back, HOSTS, {}, {}).watched
 
 
-def test_the_group_of_one_has_a_member_that_is_nobody_and_bfd_goes_on():
+def test_single_member_group_gets_a_placeholder_and_bfd_keeps_running():
     gateways = tuple(name for name, _ in CONTEXT.placement.routers[R1.name])
     placement = Placement(
         routers={R1.name: CONTEXT.placement.routers[R1.name][:1]},
@@ -78,14 +78,14 @@ def test_the_group_of_one_has_a_member_that_is_nobody_and_bfd_goes_on():
     assert watched == set(gateways)
     port = next(row for row in rows if row.columns.get("type") == "external")
     assert port.columns["ha_chassis_group"] == group.uuid
-    assert not port.columns["addresses"], "nobody claims it"
+    assert not port.columns["addresses"], "no chassis claims it"
     before = Placement(routers=placement.routers)
     assert watched_networks(inventory, before, placement) == {PUBLIC.key}
     assert watched_networks(inventory, placement, placement) == frozenset()
     assert len(compile_object(PUBLIC.key, inventory, CompileContext(placement=before))) == len(rows) - len(watched) - 2
 
 
-def test_a_failover_is_not_followed_while_a_third_host_sees_the_first_gateway():
+def test_no_reordering_while_a_third_host_sees_the_first_gateway():
     router = RouterState(name="r", order=("g1", "g2"), eligible=frozenset({"g1", "g2"}), preferred="g1", active="g2")
     memory = FailbackState(changed_s=0.0, settled=True)
     good = {"g1": 0.0, "g2": 0.0}
@@ -96,7 +96,7 @@ def test_a_failover_is_not_followed_while_a_third_host_sees_the_first_gateway():
         assert (followed.order[0], followed.cause) == ("g2", Cause.FAILOVER)
 
 
-def test_an_operator_who_moves_a_router_to_what_was_taken_out_is_told_why():
+def test_move_to_a_partitioned_gateway_is_refused():
     router = RouterState(
         name="r", order=("g1",), eligible=frozenset({"g1"}), barred=frozenset({"g2"}), preferred="g1", active="g1"
     )

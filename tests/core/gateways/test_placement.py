@@ -25,7 +25,7 @@ def needs(count: int, wanted: int = 5, physnet: str = "ext") -> list[RouterNeed]
 
 
 def leaders(orders: Orders, *, failed: str = "") -> Counter[str]:
-    """Count who leads, as OVN decides it: the greatest priority that lives."""
+    """Count the active routers per gateway as OVN would: the highest live priority wins."""
     alive = ([(priority, name) for name, priority in order if name != failed] for order in orders.values())
     return Counter(max(members)[1] for members in alive if members)
 
@@ -49,13 +49,13 @@ some_needs = st.lists(
 )
 
 
-def test_first_router_goes_to_all_with_falling_priorities():
+def test_first_router_gets_all_gateways_with_descending_priorities():
     placed = schedule(needs(1), gateways(3), Placement()).placement.routers
     assert placed == {"r000": (("gw1", 100), ("gw2", 90), ("gw3", 80))}
 
 
 @given(st.integers(1, 6), st.integers(0, 60), st.integers(1, 5))
-def test_new_routers_are_balanced_also_after_any_one_failure(gateway_count, router_count, wanted):
+def test_new_routers_are_balanced_even_after_any_one_failure(gateway_count, router_count, wanted):
     names = NAMES[:gateway_count]
     placed = schedule(needs(router_count, wanted), gateways(gateway_count), Placement()).placement.routers
     assert spread(leaders(placed), names) <= 1
@@ -67,7 +67,7 @@ def test_new_routers_are_balanced_also_after_any_one_failure(gateway_count, rout
 
 
 @given(st.integers(2, 5), st.integers(1, 40))
-def test_routers_that_come_one_by_one_end_as_balanced(gateway_count, router_count):
+def test_routers_added_one_by_one_are_balanced(gateway_count, router_count):
     current = Placement()
     for number in range(router_count):
         current = schedule(needs(number + 1), gateways(gateway_count), current).placement
@@ -75,7 +75,7 @@ def test_routers_that_come_one_by_one_end_as_balanced(gateway_count, router_coun
 
 
 @given(some_needs, some_gateways, some_gateways)
-def test_order_is_kept_only_eligible_serve_and_priorities_fall(routers, before, after):
+def test_order_is_kept_members_are_eligible_and_priorities_descend(routers, before, after):
     first = schedule(routers, before, Placement()).placement
     second = schedule(routers, after, first)
     eligible = {
@@ -94,12 +94,12 @@ def test_order_is_kept_only_eligible_serve_and_priorities_fall(routers, before, 
 
 
 @given(some_needs, some_gateways)
-def test_nothing_changed_nothing_moves(routers, there):
+def test_scheduling_is_idempotent(routers, there):
     first = schedule(routers, there, Placement())
     assert schedule(list(reversed(routers)), list(reversed(there)), first.placement) == first
 
 
-def test_a_new_gateway_moves_no_leader_and_leads_the_next_router():
+def test_new_gateway_moves_no_router_and_gets_the_next_one():
     current = schedule(needs(6), gateways(2), Placement()).placement
     grown = schedule(needs(6), gateways(3), current).placement
     assert leaders(grown.routers) == leaders(current.routers)
@@ -108,7 +108,7 @@ def test_a_new_gateway_moves_no_leader_and_leads_the_next_router():
     assert more.routers["r006"][0][0] == "gw3"
 
 
-def test_priorities_that_someone_raised_are_kept():
+def test_manually_raised_priorities_are_kept():
     raised = Placement(routers={"r000": (("gw2", 105), ("gw1", 100))})
     assert schedule(needs(1), gateways(3), raised).placement.routers["r000"] == (
         ("gw2", 105),
@@ -117,7 +117,7 @@ def test_priorities_that_someone_raised_are_kept():
     )
 
 
-def test_priorities_without_room_are_numbered_again():
+def test_priorities_are_renumbered_when_there_is_no_space_below():
     low = Placement(routers={"r000": (("gw2", 7), ("gw1", 3))})
     assert schedule(needs(1), gateways(3), low).placement.routers["r000"] == (("gw2", 100), ("gw1", 90), ("gw3", 80))
 
@@ -129,18 +129,18 @@ def test_no_eligible_gateway_is_explained():
     assert "no host with role gateway" in schedule(needs(1), [], Placement()).unplaced[0].detail
 
 
-def test_a_router_that_is_gone_is_forgotten():
+def test_deleted_router_is_removed_from_the_placement():
     current = schedule(needs(2), gateways(2), Placement()).placement
     assert schedule(needs(1), gateways(2), current).placement.routers.keys() == {"r000"}
 
 
-def test_fewer_wanted_keeps_the_first():
+def test_lower_count_keeps_the_highest_priority_gateways():
     current = schedule(needs(1), gateways(4), Placement()).placement
     fewer = schedule(needs(1, wanted=2), gateways(4), current).placement
     assert fewer.routers["r000"] == current.routers["r000"][:2]
 
 
-def test_a_hundred_routers_are_level_before_and_after_any_one_of_four_gateways_fails():
+def test_hundred_routers_are_balanced_before_and_after_one_of_four_gateways_fails():
     placed = schedule(needs(100), gateways(4), Placement()).placement.routers
     assert spread(leaders(placed), NAMES[:4]) == 0
     for failed in NAMES[:4]:
@@ -154,7 +154,7 @@ def zoned(*zones: str) -> list[Gateway]:
 
 
 @given(st.integers(1, 40), st.permutations(["a", "a", "b", "b", "c"]))
-def test_the_next_gateway_is_in_another_zone_as_long_as_there_is_one(router_count, zones):
+def test_next_gateway_is_in_another_zone_if_there_is_one(router_count, zones):
     there = zoned(*zones)
     zone_of = {gateway.name: gateway.zone for gateway in there}
     placed = schedule(needs(router_count), there, Placement()).placement.routers
@@ -163,7 +163,7 @@ def test_the_next_gateway_is_in_another_zone_as_long_as_there_is_one(router_coun
     assert spread(leaders(placed), list(zone_of)) <= 1
 
 
-def test_routers_are_spread_by_weight_and_rebalanced_so():
+def test_placement_and_rebalance_follow_the_weights():
     there = [
         Gateway(name="gw1", physnets=frozenset(["ext"]), weight=3),
         Gateway(name="gw2", physnets=frozenset(["ext"]), weight=1),
@@ -171,9 +171,13 @@ def test_routers_are_spread_by_weight_and_rebalanced_so():
     placed = schedule(needs(12), there, Placement()).placement.routers
     assert leaders(placed) == {"gw1": 9, "gw2": 3}
     places = frozenset(["gw1", "gw2"])
-    seats = [Assignment(router=f"r{number:03}", at="gw2", preferred="gw2", candidates=places) for number in range(12)]
-    moves = rebalance(seats, {"gw1": 3})
+    assignments = [
+        Assignment(router=f"r{number:03}", at="gw2", preferred="gw2", candidates=places) for number in range(12)
+    ]
+    moves = rebalance(assignments, {"gw1": 3})
     assert len(moves) == 9
-    after = {seat.router: seat.at for seat in seats} | {move.router: move.after for move in moves}
+    after = {assignment.router: assignment.at for assignment in assignments} | {
+        move.router: move.after for move in moves
+    }
     settled = [Assignment(router=router, at=at, preferred=at, candidates=places) for router, at in after.items()]
     assert rebalance(settled, {"gw1": 3}) == ()

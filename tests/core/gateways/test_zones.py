@@ -1,4 +1,4 @@
-"""Availability zones: who is eligible, what is refused, and what the cluster's description says of them."""
+"""Availability zones: eligibility, admission, and zones in the cluster configuration."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def test_only_gateways_of_the_zones_are_listed():
     assert found == {"r1": {"g1", "g2"}, "r2": {"g3"}, "r3": {"g1", "g2", "g3"}, "r4": {"g1", "g2", "g3"}}
 
 
-def test_a_router_whose_zones_have_no_gateway_says_so():
+def test_router_without_a_gateway_in_its_zones_is_explained():
     (unplaced,) = schedule([need("r1", "c")], GATEWAYS, Placement()).unplaced
     assert unplaced.detail == "Router/r1 has no gateway: none of g1, g2, g3 has an uplink to ext in zone c"
 
@@ -52,7 +52,7 @@ def admitted(*zones: str) -> Inventory:
     return inventory
 
 
-def test_zones_are_declared_per_router_and_unknown_ones_are_refused_with_a_near_one():
+def test_zones_are_declared_per_router_and_unknown_ones_are_refused_with_a_suggestion():
     assert [each.zones for each in router_needs(admitted("east"))] == [frozenset({"east"})]
     try:
         admitted("east", "wets")
@@ -62,7 +62,7 @@ def test_zones_are_declared_per_router_and_unknown_ones_are_refused_with_a_near_
     assert problem.hint == "did you mean 'west'?"
 
 
-def test_zones_come_from_the_clusters_description():
+def test_zones_come_from_the_cluster_configuration():
     hosts = (
         Host(name="c1", address="10.0.0.1", roles=frozenset({Role.CENTRAL}), zone="z"),
         Host(name="g1", address="10.0.0.2", roles=frozenset({Role.GATEWAY}), uplinks={"ext": "eth1"}, zone="a"),

@@ -1,4 +1,4 @@
-"""Which answers to a gateway's probes are a conflict, and how many probes there are."""
+"""Which replies to a gateway's probes are address conflicts, and how many probes are sent."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MAC, FLOATING_MAC, FOREIGN, PROXY = (f"0a:00:00:00:00:0{number}" for number in r
 ADDRESS = "172.16.0.1"
 GATEWAY = Ingress(1, 1, MAC)
 Network = Callable[[Probe], Iterable[str]]
-"""Who answers a probe."""
+"""Returns the MAC addresses that reply to a probe."""
 
 
 def owned(*addresses: str, mac: str = MAC) -> dict[Announcement, Owner]:
@@ -42,7 +42,7 @@ class Gateway:
         self._answers: list[tuple[Probe, str]] = []
 
     def run(self, seconds: int, network: Network = lambda _: ()) -> set[tuple[str, str]]:
-        """Return every conflict that was reported meanwhile."""
+        """Run for some seconds, and return every conflict that was reported."""
         seen = set()
         for _ in range(seconds):
             self.watch.watch(self.owners, self.now_s)
@@ -65,12 +65,12 @@ def test_a_conflict_is_reported_until_it_is_repaired(address: str, mac: str) -> 
 
 
 @pytest.mark.parametrize("phase_s", range(10, 16))
-def test_the_overlap_of_a_move_is_no_conflict(phase_s: int) -> None:
+def test_overlap_during_a_planned_move_is_not_a_conflict(phase_s: int) -> None:
     gateway = Gateway(owned(ADDRESS))
     assert gateway.run(phase_s) | gateway.run(4, has(MAC, ADDRESS)) | gateway.run(30) == set()
 
 
-def test_a_router_is_not_probed_just_after_a_takeover_and_forgotten_when_it_leaves() -> None:
+def test_router_is_not_probed_just_after_a_takeover_or_after_it_leaves() -> None:
     gateway = Gateway(owned(ADDRESS))
     assert gateway.run(20, has(MAC, ADDRESS))
     assert not any(gateway.sent[: int(RECENT_S)])
@@ -83,7 +83,7 @@ def test_the_host_of_a_distributed_floating_ip_may_answer_for_it() -> None:
     assert gateway.run(30, lambda probe: [FLOATING_MAC, *has(FOREIGN, ADDRESS)(probe)]) == {(ADDRESS, FOREIGN)}
 
 
-def test_an_arp_proxy_is_no_conflict_and_hides_none() -> None:
+def test_arp_proxy_is_not_a_conflict_and_does_not_hide_one() -> None:
     addresses = many(100)
     assert Gateway(owned(*addresses)).run(200, lambda _: [PROXY]) == set()
     behind = has(FOREIGN, addresses[-1])
@@ -91,7 +91,7 @@ def test_an_arp_proxy_is_no_conflict_and_hides_none() -> None:
     assert Gateway(owned(ADDRESS)).run(60, lambda probe: [PROXY] * (probe.sender != UNSPECIFIED)) == set()
 
 
-def test_probes_and_facts_are_bounded_and_every_address_has_its_turn() -> None:
+def test_probes_and_reports_are_bounded_and_every_address_is_probed() -> None:
     addresses = many(1000)
     gateway = Gateway(owned(*addresses))
     gateway.run(int(RECENT_S) + len(addresses) // PER_ROUND)
@@ -109,6 +109,6 @@ ADVERTISEMENT = bytes(12) + b"\x86\xdd" + bytes(6) + bytes((58, 255)) + bytes(32
 
 
 @given(st.sampled_from((b"", ARP_REPLY, ADVERTISEMENT)), st.binary(max_size=80))
-def test_any_frame_can_be_read(head: bytes, rest: bytes) -> None:
+def test_arbitrary_frames_do_not_break_the_parser(head: bytes, rest: bytes) -> None:
     found = reply(head + rest)
     assert found is None or len(found.mac) == 6

@@ -1,4 +1,4 @@
-"""What is announced, when, and in which frames."""
+"""Which addresses are announced, on what schedule, and in which frames."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_every_address_that_ovn_would_announce_is_announced_on_its_network() -> 
     }
 
 
-def test_a_mac_without_ipv4_is_announced_by_itself_as_well() -> None:
+def test_mac_without_an_ipv4_address_is_also_announced_by_itself() -> None:
     assert announcements(switch(f"{MAC} fd00::1")).keys() == {one("fd00::1"), one("")}
     assert announcements(switch(f"{MAC} fd00::1", f"{MAC} 172.16.0.1")).keys() == {one("fd00::1"), one("172.16.0.1")}
 
@@ -86,7 +86,7 @@ def test_an_address_follows_the_flow_of_its_own_datapath_and_port() -> None:
     assert {(owner.port, owner.gateway) for owner in found.values()} == {("out", Ingress(9, 2, MAC))}
 
 
-def test_announcements_begin_at_once_repeat_and_go_on() -> None:
+def test_announcements_start_immediately_repeat_and_continue_periodically() -> None:
     schedule = Schedule()
     assert schedule.set_addresses(frozenset({one()}), 100.0) == {one()}
     moments = []
@@ -100,7 +100,7 @@ def test_announcements_begin_at_once_repeat_and_go_on() -> None:
     assert [later - earlier for earlier, later in pairwise(refreshes)] == [REFRESH_S] * 2
 
 
-def test_what_is_not_carried_any_more_is_never_due_and_begins_anew_when_it_is_back() -> None:
+def test_released_address_is_never_due_and_restarts_when_reacquired() -> None:
     schedule = Schedule()
     schedule.set_addresses(frozenset({one(), one("172.16.0.2")}), 0.0)
     schedule.due(0.0)
@@ -112,7 +112,7 @@ def test_what_is_not_carried_any_more_is_never_due_and_begins_anew_when_it_is_ba
     assert schedule.due(1000.0) == []
 
 
-def test_what_was_taken_lately_is_told() -> None:
+def test_recently_acquired_addresses_are_listed() -> None:
     schedule = Schedule()
     schedule.set_addresses(frozenset({one()}), 0.0)
     schedule.set_addresses(frozenset({one(), one("172.16.0.2")}), RECENT_S)
@@ -120,7 +120,7 @@ def test_what_was_taken_lately_is_told() -> None:
     assert schedule.recent(RECENT_S + 0.1) == {one("172.16.0.2")}
 
 
-def test_announcements_that_were_missed_are_not_sent_all_at_once() -> None:
+def test_missed_announcements_are_not_sent_in_a_burst() -> None:
     schedule = Schedule()
     schedule.set_addresses(frozenset({one()}), 0.0)
     assert schedule.due(3.0) == [one()]
@@ -131,7 +131,7 @@ def test_announcements_that_were_missed_are_not_sent_all_at_once() -> None:
     assert schedule.next_s <= 10_000.0 + REFRESH_S
 
 
-def test_what_another_may_have_announced_as_well_is_announced_again_and_then_as_before() -> None:
+def test_extra_announcement_does_not_change_the_schedule() -> None:
     schedule, calm = Schedule(), Schedule()
     for each in (schedule, calm):
         each.set_addresses(frozenset({one()}), 100.0)
@@ -143,7 +143,7 @@ def test_what_another_may_have_announced_as_well_is_announced_again_and_then_as_
     assert schedule.next_s == next_s
 
 
-def test_new_ones_come_before_those_that_are_only_repeated() -> None:
+def test_new_addresses_are_announced_before_repeats() -> None:
     schedule = Schedule()
     schedule.set_addresses(frozenset({one()}), 0.0)
     schedule.due(0.0)
@@ -151,7 +151,7 @@ def test_new_ones_come_before_those_that_are_only_repeated() -> None:
     assert schedule.due(0.05) == [one("172.16.0.9", mac=OTHER), one()]
 
 
-def test_ipv4_is_announced_by_an_arp_request_of_its_own() -> None:
+def test_ipv4_is_announced_by_a_gratuitous_arp_request() -> None:
     sent = frame(one("172.16.0.1"))
     mac = bytes.fromhex("0a0000000001")
     own = bytes((172, 16, 0, 1))
@@ -160,7 +160,7 @@ def test_ipv4_is_announced_by_an_arp_request_of_its_own() -> None:
     assert frame(one("172.16.0.1", vlan=101))[12:18] == bytes.fromhex("8100 0065 0806")
 
 
-def test_ipv6_is_announced_by_a_neighbor_advertisement_with_a_right_checksum() -> None:
+def test_ipv6_is_announced_by_a_neighbor_advertisement_with_a_valid_checksum() -> None:
     sent = frame(one("fd00::1"))
     assert (sent[:6], sent[12:14]) == (bytes.fromhex("333300000001"), bytes.fromhex("86dd"))
     packet = sent[14:]
@@ -186,27 +186,27 @@ BY_ITS_PORT = struct.pack("!II", 0x00011C04, 3) + struct.pack("!IQ", 0x80000408,
 
 
 def update(match: bytes) -> bytes:
-    """A flow as Open vSwitch's flow monitor tells it."""
+    """Build a flow update as Open vSwitch's flow monitor sends it."""
     padded = match.ljust(-(-len(match) // 8) * 8, b"\0")
     return struct.pack("!HHHHHHHB9x", 24 + len(padded), 0, 0, 50, 0, 0, len(match), 8) + padded
 
 
-def test_a_cut_or_foreign_message_of_the_switch_says_nothing() -> None:
-    told = update(BY_ITS_PORT + TO_ROUTER)
-    found = list(flow_changes(MONITORED + told))
+def test_truncated_or_unrelated_openflow_message_yields_no_flows() -> None:
+    updates = update(BY_ITS_PORT + TO_ROUTER)
+    found = list(flow_changes(MONITORED + updates))
     assert [(each.change, each.ingress) for each in found] == [(Change.PRESENT, Ingress(7, 3, MAC))]
-    assert list(flow_changes(MONITORED + told[:-1])) == []
-    assert list(flow_changes(struct.pack("!HHII4x", 0xFFFF, 0, 0x2320, 0) + told)) == []
+    assert list(flow_changes(MONITORED + updates[:-1])) == []
+    assert list(flow_changes(struct.pack("!HHII4x", 0xFFFF, 0, 0x2320, 0) + updates)) == []
     assert list(flow_changes(b"")) == []
 
 
-def test_only_a_flow_that_lets_packets_in_by_the_routers_port_tells_who_carries_it() -> None:
+def test_only_a_flow_that_matches_the_router_port_shows_the_active_gateway() -> None:
     """Since OVN 23.09.2 every chassis has flows with the router's MAC address and no port."""
-    told = update(TO_ROUTER) + update(TO_ROUTER + BY_ITS_PORT) + update(BY_ITS_PORT)
-    assert [each.ingress for each in flow_changes(MONITORED + told)] == [None, Ingress(7, 3, MAC), None]
+    updates = update(TO_ROUTER) + update(TO_ROUTER + BY_ITS_PORT) + update(BY_ITS_PORT)
+    assert [each.ingress for each in flow_changes(MONITORED + updates)] == [None, Ingress(7, 3, MAC), None]
 
 
-def test_what_was_taken_lately_is_announced_anew_when_its_last_carrier_has_let_go() -> None:
+def test_recent_addresses_are_announced_again_after_the_previous_gateway_releases_them() -> None:
     schedule = Schedule()
     old, new = one("172.16.0.1"), one("172.16.0.2")
     schedule.set_addresses(frozenset({old}), 100.0)

@@ -1,4 +1,4 @@
-"""Frames of `ovenbird check connectivity`: whatever comes back, or does not, an ear takes it for what it is."""
+"""The frames of `ovenbird check connectivity`, and how the listeners interpret the replies."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ def echo(ends: tuple[str, str], **more: int) -> Echo:
 
 
 def body_of(sent: bytes) -> bytes:
-    """What an IP packet holds."""
+    """Return the payload of an IP packet."""
     return sent[ETHERNET + (20 if sent[12:14] == b"\x08\x00" else 40) :]
 
 
 @pytest.mark.parametrize("ends", ENDS)
 @pytest.mark.parametrize("protocol", ["icmp", "tcp", "udp"])
-def test_what_is_sent_has_its_size_and_a_right_checksum(ends: tuple[str, str], protocol: str) -> None:
+def test_sent_packet_has_the_requested_size_and_a_valid_checksum(ends: tuple[str, str], protocol: str) -> None:
     one = echo(ends, **({} if protocol == "icmp" else {protocol: 53}))
     sent = request(one, IDENTIFIER, 100, "order")
     body, is_ipv6 = body_of(sent), ":" in ends[0]
@@ -40,7 +40,7 @@ def test_what_is_sent_has_its_size_and_a_right_checksum(ends: tuple[str, str], p
 
 
 @pytest.mark.parametrize("ends", ENDS)
-def test_a_datagram_is_known_by_what_answers_it_and_where_it_arrives(ends: tuple[str, str]) -> None:
+def test_datagram_is_recognized_by_its_reply_its_icmp_error_and_its_arrival(ends: tuple[str, str]) -> None:
     one, is_ipv6 = echo(ends, udp=53), ":" in ends[0]
     sent = request(one, IDENTIFIER, 1, "order")
     (_, reply), (_, refusal) = reply_filters([one], IDENTIFIER)
@@ -56,8 +56,8 @@ def test_a_datagram_is_known_by_what_answers_it_and_where_it_arrives(ends: tuple
     assert arrival(request(one, IDENTIFIER, 1, "another")) is None
     for read, whole in ((reply, served), (refusal, refused), (arrival, sent)):
         for length in range(len(whole) - 1):
-            read(whole[:length])  # what a workload cuts short is no error
+            read(whole[:length])  # a truncated frame must not raise
 
 
-def test_a_question_is_one_that_dns_servers_answer_at_once() -> None:
+def test_udp_payload_is_a_dns_query_that_servers_answer_immediately() -> None:
     assert b"\x12connectivity-check\x08ovenbird\x07invalid\0" in dns_query("0123456789ab", 399)

@@ -35,7 +35,7 @@ COMPLETE = HostFacts(
         (GATEWAY, {"southbound": None}, {"failover without the central hosts"}),
     ],
 )
-def test_what_is_missing(host, changes, missing):
+def test_missing_evidence_depends_on_the_roles(host, changes, missing):
     assert missing_evidence(host, replace(COMPLETE, **changes)).keys() == missing
 
 

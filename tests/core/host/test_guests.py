@@ -1,4 +1,4 @@
-"""Which port an interface on br-int is meant for, by what those say who plug it in."""
+"""Which port an interface on br-int claims, depending on the tool that plugged it in."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ from ovenbird.plan.host.guests import claimed_port, port_of
         ("br-int", "internal", {}, ""),
     ],
 )
-def test_who_plugs_it_in_names_the_port(interface: str, kind: str, ids: dict[str, str], port: str) -> None:
+def test_claimed_port_comes_from_the_port_profile_or_the_interface_name(
+    interface: str, kind: str, ids: dict[str, str], port: str
+) -> None:
     assert claimed_port(interface, kind, ids) == port
 
 

@@ -1,4 +1,4 @@
-"""When a gateway silences itself, wholly or for what it does not carry: it sees nobody, or nobody but a few as yet."""
+"""When an isolated or recovering gateway blocks all traffic, or mutes the addresses that it does not serve."""
 
 from __future__ import annotations
 
@@ -37,85 +37,93 @@ def silent(*looks: tuple[float, Sessions, bool | None]) -> bool:
     return last(*looks).blocked
 
 
-def test_cut_off_with_a_controller_that_hangs() -> None:
+def test_isolated_gateway_with_a_hung_controller_is_blocked() -> None:
     assert not silent((0, CUT, False))
     assert not silent((0, CUT, False), (FAILS_S / 2, CUT, False))
     assert silent((0, CUT, False), (FAILS_S, CUT, False))
-    assert not silent((0, CUT, True), (60, CUT, False), (60 + FAILS_S / 2, CUT, False)), "it is being started anew"
+    assert not silent((0, CUT, True), (60, CUT, False), (60 + FAILS_S / 2, CUT, False)), "it may be restarting"
     lately = (60, CUT, False), (60 + ALONE_S / 2, CUT, False)
-    assert not silent((0, ONE, False), *lately), "the tunnels may come back"
+    assert not silent((0, ONE, False), *lately), "the tunnels may recover"
 
 
-def test_a_controller_that_works_sees_to_it_itself() -> None:
+def test_isolated_gateway_with_a_working_controller_is_not_blocked() -> None:
     assert not silent((0, CUT, True), (60, CUT, True))
     assert not silent((0, CUT, None), (60, CUT, None)), "not known to hang"
 
 
-def test_one_tunnel_is_enough_and_no_tunnel_proves_nothing() -> None:
+def test_gateway_with_one_live_tunnel_or_no_tunnels_is_not_isolated() -> None:
     for sessions in (ONE, {**CUT, "g2": None}, {}):
         found = last((0, sessions, False), (60, sessions, False))
         assert not found.blocked
         assert not found.restricted
 
 
-def test_released_by_the_first_tunnel_or_by_a_controller_that_has_worked_for_a_while() -> None:
+def test_block_ends_when_a_tunnel_recovers_or_the_controller_has_worked_long_enough() -> None:
     silenced = ((0.0, CUT, False), (FAILS_S, CUT, False))
     assert not silent(*silenced, (5, ONE, False))
     assert silent(*silenced, (5, CUT, True))
     assert not silent(*silenced, (5, CUT, True), (5 + WORKS_S, CUT, True))
-    assert silent(*silenced, (5, CUT, True), (6, CUT, False), (5 + WORKS_S, CUT, True)), "it must work without a break"
+    assert silent(*silenced, (5, CUT, True), (6, CUT, False), (5 + WORKS_S, CUT, True)), (
+        "it must work without interruption"
+    )
 
 
 CUT_OFF = ((0.0, CUT, True), (ALONE_S, CUT, True))
 
 
-def test_wary_until_all_gateways_have_been_in_sight_for_a_moment() -> None:
+def test_restriction_lasts_until_all_gateways_have_been_visible_long_enough() -> None:
     assert not last((0, CUT, True), (ALONE_S / 2, CUT, True)).restricted
-    assert not last((0, CUT, True), (ALONE_S / 2, CUT, True), (9, ONE, True)).restricted, "a blink: it was not replaced"
+    assert not last((0, CUT, True), (ALONE_S / 2, CUT, True), (9, ONE, True)).restricted, (
+        "too short for another gateway to take over"
+    )
     assert last(*CUT_OFF, (60, CUT, True)).restricted
     assert last(*CUT_OFF, (60, ONE, True)).recovering
     seen = (60.5, ALL, True)
-    assert last(*CUT_OFF, (60, ONE, True), seen).restricted, "n1 is no gateway, and ovn-controller has still to compute"
+    assert last(*CUT_OFF, (60, ONE, True), seen).restricted, (
+        "n1 is not a gateway, but ovn-controller needs time to recompute"
+    )
     assert not last(*CUT_OFF, (60, ONE, True), seen, (60.5 + SETTLED_S, ALL, True)).restricted
-    assert last(*CUT_OFF, (60, ALL, True), (60.2, ONE, True), (60 + SETTLED_S, ALL, True)).restricted, "without a break"
+    assert last(*CUT_OFF, (60, ALL, True), (60.2, ONE, True), (60 + SETTLED_S, ALL, True)).restricted, (
+        "without interruption"
+    )
 
 
-def test_one_that_does_not_come_back_is_not_waited_for_long() -> None:
+def test_restriction_times_out_if_a_gateway_stays_down() -> None:
     assert last(*CUT_OFF, (60, ONE, True), (60 + MAX_RECOVERY_S - 0.1, ONE, True)).restricted
     assert not last(*CUT_OFF, (60, ONE, True), (60 + MAX_RECOVERY_S, ONE, True)).restricted
     again = last(*CUT_OFF, (60, ONE, True), (61, CUT, True), (62, ONE, True), (60 + MAX_RECOVERY_S, ONE, True))
-    assert again.restricted, "cut off again: counted anew"
+    assert again.restricted, "a new isolation restarts the timeout"
 
 
-def test_what_sb_said_before_is_not_trusted() -> None:
+def test_restriction_continues_while_sb_data_may_be_stale() -> None:
     looks = (*CUT_OFF, (60.0, ALL, True), (60 + SETTLED_S, ALL, True))
     assert last(*looks, fresh=False).restricted
     assert last(*CUT_OFF, (60, ALL, False), (60 + SETTLED_S, ALL, False)).restricted
     assert not last(*looks).restricted
 
 
-def test_muted_is_what_was_not_carried_and_it_stays_so_while_the_sight_is_narrow() -> None:
+def test_addresses_that_were_not_served_stay_muted_during_recovery() -> None:
     known = frozenset({"own", "other"})
     own: frozenset[str] = frozenset({"own"})
     nobody: frozenset[str] = frozenset()
     cut_off = last(*CUT_OFF)
     assert muted(known, nobody, nobody, cut_off) == known
-    assert muted(known, own, known, cut_off) == {"other"}, "given to it while it was cut off: it is the last one"
+    assert muted(known, own, known, cut_off) == {"other"}, "acquired while isolated, as the last gateway"
     returning = last(*CUT_OFF, (60, ONE, True))
     assert muted(known, known, frozenset({"other"}), returning) == {"other"}
     assert muted(known, known, known, last(*CUT_OFF, (60, ALL, True), (61, ALL, True))) == nobody
     hangs = last(*CUT_OFF, (10, CUT, False), (10 + FAILS_S, CUT, False))
     assert hangs.blocked
-    assert muted(known, known, nobody, hangs) == known, "what it says that it carries says nothing"
+    assert muted(known, known, nobody, hangs) == known, "the flows of a hung controller are not trusted"
 
 
-def test_what_others_claim_is_left_behind_by_an_ovn_controller_that_does_not_work_and_by_no_other() -> None:
-    carried, elsewhere = frozenset({"moved", "kept"}), frozenset({"moved", "never here"})
-    first = stale_addresses(carried, elsewhere, False, {}, 10.0)
-    assert first == {"moved": 10.0}, "what nobody else claims is better carried here than nowhere"
-    assert stale_addresses(carried, elsewhere, False, first, 11.0) == {"moved": 10.0}
+def test_addresses_claimed_elsewhere_are_stale_only_while_ovn_controller_fails() -> None:
+    served, elsewhere = frozenset({"moved", "kept"}), frozenset({"moved", "never here"})
+    first = stale_addresses(served, elsewhere, False, {}, 10.0)
+    assert first == {"moved": 10.0}, "an address that no other gateway claims must still be served here"
+    assert stale_addresses(served, elsewhere, False, first, 11.0) == {"moved": 10.0}
     assert stale_addresses(frozenset(), elsewhere, False, first, 11.0) == {}
-    assert stale_addresses(carried, elsewhere, True, first, 11.0) == {}, "one that works lets go by itself"
+    assert stale_addresses(served, elsewhere, True, first, 11.0) == {}, "a working controller releases them itself"
 
 
 looks = st.lists(
@@ -128,7 +136,7 @@ looks = st.lists(
 
 
 @given(looks)
-def test_a_host_that_sees_somebody_is_never_silent_and_not_wary_for_long(
+def test_host_with_a_live_tunnel_is_never_blocked_and_only_briefly_restricted(
     given_looks: list[tuple[dict[str, bool | None], bool | None]],
 ) -> None:
     known, sees = Isolation(), 0

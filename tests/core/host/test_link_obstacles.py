@@ -1,4 +1,4 @@
-"""What keeps an interface's addresses from moving to a bridge."""
+"""The conditions that prevent an interface's addresses from moving to a bridge."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def count(*, rules: str = "", family: str = "inet", in_userspace: bool = False, 
 )
 def test_firewall_rules_must_apply_to_the_bridge_too(rules: str, is_refused: bool) -> None:
     assert count(rules=rules) == is_refused
-    assert count(rules=rules, family="netdev") == 0, "those see the packets before Open vSwitch does"
+    assert count(rules=rules, family="netdev") == 0, "netdev chains see the packets before Open vSwitch does"
 
 
 def test_interfaces_on_top_are_refused_unless_they_keep_working() -> None:

@@ -1,4 +1,4 @@
-"""Whether the outside has learnt where an address is: who is asked what, and what answers and silence prove."""
+"""Confirmation that the upstream router has learned an address: the ARP requests, and what the replies prove."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ def one(address: str = "172.16.0.1", *, mac: str = MAC, vlan: int = 7) -> Announ
     return Announcement("public_localnet", "ext", vlan, mac, address)
 
 
-def carrying(*held: Announcement, lost: dict[str, float] | None = None) -> Claims:
+def carrying(*served: Announcement, lost: dict[str, float] | None = None) -> Claims:
     claims = Claims()
-    assert claims.set_served(held, lost or {}, 100.0, 5000)
+    assert claims.set_served(served, lost or {}, 100.0, 5000)
     return claims
 
 
@@ -37,7 +37,7 @@ def state(claims: Claims, now_s: float, mac: str = MAC) -> str:
     return to_json(claims.report(now_s).claims[mac])["state"]
 
 
-def test_a_question_goes_to_the_next_hop_in_the_address_s_own_name_and_tag() -> None:
+def test_request_goes_to_the_next_hop_from_the_announced_address_and_vlan() -> None:
     frame = next_hop_request(one(), "172.16.0.254", HOP)
     assert frame[:6].hex(":") == HOP
     assert frame[6:12].hex(":") == MAC
@@ -47,20 +47,20 @@ def test_a_question_goes_to_the_next_hop_in_the_address_s_own_name_and_tag() -> 
     assert len(frame) >= 60
 
 
-def test_only_a_reply_is_an_answer() -> None:
+def test_only_an_arp_reply_is_parsed_as_a_reply() -> None:
     asks = next_hop_request(one(vlan=0), "172.16.0.254", HOP)
     assert reply(asks) is None
     answers = (
         bytes.fromhex(MAC.replace(":", "")) + asks[6:20] + b"\0\2" + b"\2\0\0\0\0\xfe" + b"\xac\x10\0\xfe" + bytes(18)
     )
-    heard = reply(answers, 7)
-    assert heard is not None
-    assert heard.responder == Target("172.16.0.254", 7)
-    assert heard.destination.hex(":") == MAC
+    parsed = reply(answers, 7)
+    assert parsed is not None
+    assert parsed.responder == Target("172.16.0.254", 7)
+    assert parsed.destination.hex(":") == MAC
     assert reply(answers[:41]) is None
 
 
-def test_each_mac_is_asked_for_once_a_round_until_it_is_answered() -> None:
+def test_each_mac_gets_one_request_per_round_until_it_is_confirmed() -> None:
     claims = carrying(one(), one("172.16.0.102"))
     assert asked(claims, one(), 100.0)
     assert not asked(claims, one("172.16.0.102"), 100.0)
@@ -78,9 +78,9 @@ def test_each_mac_is_asked_for_once_a_round_until_it_is_answered() -> None:
     assert claims.unconfirmed == claims.awaited_physnets(100.1) == frozenset()
 
 
-def test_only_who_was_asked_answers() -> None:
+def test_only_a_reply_from_the_probed_next_hop_counts() -> None:
     claims = carrying(one())
-    assert not claims.handle_reply(MAC, "172.16.0.254", 7, 100.0)  # nobody was asked
+    assert not claims.handle_reply(MAC, "172.16.0.254", 7, 100.0)  # no request was sent
     assert asked(claims, one(), 100.0)
     assert not claims.handle_reply(MAC, "172.16.0.253", 7, 100.0)
     assert not claims.handle_reply(MAC, "172.16.0.254", 8, 100.0)
@@ -88,13 +88,13 @@ def test_only_who_was_asked_answers() -> None:
     assert claims.handle_reply(MAC, "172.16.0.254", 7, 100.0)
 
 
-def test_who_is_not_on_the_network_of_the_next_hop_is_not_asked_for() -> None:
+def test_address_outside_the_next_hops_network_gets_no_request() -> None:
     far, other_wire, mac_alone = one("198.51.100.7"), one(vlan=8), one("")
     for each in (far, other_wire, mac_alone, one("fd00::1")):
         assert not asked(carrying(each), each, 100.0)
 
 
-def test_silence_proves_something_only_of_a_next_hop_that_lives_and_has_answered_such_a_question() -> None:
+def test_missing_reply_counts_only_for_a_live_next_hop_that_has_replied_before() -> None:
     claims = carrying(one(), one("172.16.0.2", mac=OTHER))
     assert asked(claims, one(), 100.0)
     assert not claims.expire([UPSTREAM], 100.0 + REPLY_TIMEOUT_S / 2)
@@ -110,7 +110,7 @@ def test_silence_proves_something_only_of_a_next_hop_that_lives_and_has_answered
     assert state(claims, 109.0) == "answered"
 
 
-def test_what_was_let_go_and_what_was_lost_before_is_told_for_a_while() -> None:
+def test_releases_and_preceding_peer_failures_are_reported_for_a_while() -> None:
     claims = carrying(one(), lost={"g1": 99.4, "g3": 99.0 - LOST_S})
     assert claims.report(100.0).claims[MAC].lost == {"g1": 600}
     assert claims.set_served([], {}, 101.0, 6000)
@@ -119,25 +119,25 @@ def test_what_was_let_go_and_what_was_lost_before_is_told_for_a_while() -> None:
     assert claims.report(102.0 + REPORT_FOR_S) == AnnouncementsReport()
 
 
-def test_it_is_asked_again_when_the_old_gateway_has_let_go_and_the_first_answer_stays_told() -> None:
+def test_claim_is_reconfirmed_after_the_old_gateway_releases_and_keeps_its_first_reply_time() -> None:
     claims = carrying(one(), one("172.16.0.2", mac=OTHER))
     for each in (one(), one("172.16.0.2", mac=OTHER)):
         assert asked(claims, each, 100.0)
     assert claims.handle_reply(MAC, "172.16.0.254", 7, 100.02)
     claims.reconfirm(100.4, 5.0)
     assert claims.unconfirmed == {MAC, OTHER}
-    assert not claims.handle_reply(MAC, "172.16.0.254", 7, 100.41), "nobody has asked since"
+    assert not claims.handle_reply(MAC, "172.16.0.254", 7, 100.41), "no request was sent since"
     assert asked(claims, one(), 100.45)
     assert claims.expire([UPSTREAM], 100.4 + REPLY_TIMEOUT_S)
     assert (state(claims, 105.5), state(claims, 105.5, OTHER)) == ("silent", "silent")
     assert claims.handle_reply(MAC, "172.16.0.254", 7, 105.5)
-    told = to_json(claims.report(105.5).claims[MAC])
-    assert (told["state"], told["answered_ms"]) == ("answered", 20)
+    report = to_json(claims.report(105.5).claims[MAC])
+    assert (report["state"], report["answered_ms"]) == ("answered", 20)
     claims.reconfirm(200.0, 5.0)
-    assert MAC not in claims.unconfirmed, "it was taken long ago"
+    assert MAC not in claims.unconfirmed, "it was acquired long ago"
 
 
-def test_announcements_go_on_longer_while_nobody_is_known_to_have_learnt() -> None:
+def test_announcements_continue_longer_while_unconfirmed() -> None:
     schedule = Schedule()
     schedule.set_addresses(frozenset({one()}), 100.0)
     moments = []

@@ -1,4 +1,4 @@
-"""Of which groups a chassis is a member, by the rows of SB."""
+"""A chassis' HA chassis group memberships, according to SB."""
 
 from ovenbird.host.gateway.recompute import groups_of
 
@@ -18,5 +18,5 @@ def test_a_chassis_belongs_to_the_groups_that_have_it_as_a_member() -> None:
     assert groups_of("g2", TABLES) == {"both"}
 
 
-def test_one_that_is_not_registered_belongs_to_none() -> None:
+def test_unregistered_chassis_belongs_to_no_group() -> None:
     assert groups_of("g3", TABLES) == frozenset()

@@ -1,4 +1,4 @@
-"""Routes of what a gateway carries, and what BIRD is told and says."""
+"""The routes to a gateway's addresses, BIRD's configuration, and the parsing of its replies."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def carried(*addresses: str, physnet: str = "routed", vlan: int = 0) -> list[Ann
     return [Announcement("net_localnet", physnet, vlan, "0a:00:00:00:00:01", address) for address in addresses]
 
 
-def test_what_is_carried_has_a_route_and_with_a_router_go_the_networks_behind_it() -> None:
+def test_served_addresses_and_the_networks_behind_their_routers_get_routes() -> None:
     assert advertised_routes(carried(R1, FLOATING), [NET]) == {
         AdvertisedRoute(R1, BRIDGE),
         AdvertisedRoute(FLOATING, BRIDGE),
@@ -40,13 +40,13 @@ def test_what_is_carried_has_a_route_and_with_a_router_go_the_networks_behind_it
     assert advertised_routes([], [NET]) == frozenset()
 
 
-def test_nothing_is_routed_that_lies_elsewhere() -> None:
+def test_addresses_of_other_networks_get_no_route() -> None:
     elsewhere = [*carried(R1, physnet="ext"), *carried(R1, vlan=7), *carried("192.0.2.1", "2001:db8::1", "")]
     assert advertised_routes(elsewhere, [NET]) == frozenset()
     assert advertised_routes(carried(R1), []) == frozenset()
 
 
-def test_new_routes_come_before_old_ones_go_and_what_stays_is_left_alone() -> None:
+def test_additions_precede_deletions_and_unchanged_routes_are_untouched() -> None:
     there = {AdvertisedRoute(R1, BRIDGE), AdvertisedRoute("10.1.0.0/24", BRIDGE, R9)}
     wanted = {AdvertisedRoute(R1, BRIDGE), AdvertisedRoute(FLOATING, BRIDGE)}
     assert changes(wanted, wanted) == ()
@@ -63,7 +63,7 @@ def test_a_prefix_that_moves_to_another_router_is_replaced_and_not_deleted() -> 
     )
 
 
-def test_packets_of_routers_never_take_the_host_s_own_default_route() -> None:
+def test_router_traffic_never_uses_the_hosts_default_route() -> None:
     assert rules(["b", "a"], [NET, NET]) == (
         "iif br-a lookup 111",
         "iif br-b lookup 111",
@@ -72,10 +72,10 @@ def test_packets_of_routers_never_take_the_host_s_own_default_route() -> None:
         "iif br-b unreachable",
         "to 172.20.0.0/24 lookup 111",
     )
-    assert rules([], []) == (), "a host that routes to nothing has nothing of ours"
+    assert rules([], []) == (), "a host without routed networks has none of our rules"
 
 
-def test_networks_are_those_on_routed_physical_networks_with_prefixes_that_are_not_translated() -> None:
+def test_routed_networks_include_the_prefixes_behind_routers_without_snat() -> None:
     objects = [
         declared("net", ExternalNetwork(physnet="routed", cidr=NET.cidr, gateway=NET.gateway)),
         declared("other", ExternalNetwork(physnet="ext", cidr="172.16.0.0/24", gateway="172.16.0.254")),
@@ -121,7 +121,7 @@ def answer() -> list[tuple[str, str]]:
     return [(line[:4], line[5:]) for line in ANSWER.splitlines()]
 
 
-def test_sessions_are_read_from_what_bird_says() -> None:
+def test_sessions_are_parsed_from_birds_reply() -> None:
     assert read_sessions(answer()) == (
         Session("10.98.1.1", "Established", 1),
         Session("10.98.1.5", "Connect", 0, "Socket: Connection refused"),
@@ -141,16 +141,16 @@ DEAD = Session("10.98.1.5", "Active", 0, "BFD session down")
         ([DEAD, UP], State.OK, "BGP with 10.98.1.1"),
         ([DEAD], State.BAD, "no BGP session with 10.98.1.5 (BFD session down)"),
         ([DEAD, SILENT], State.BAD, "10.98.1.9 sends no default route"),
-        ([], State.BAD, "no neighbor"),
+        ([], State.BAD, "no BGP neighbor"),
     ],
 )
-def test_one_neighbor_that_knows_the_way_is_enough(sessions: list[Session], state: State, evidence: str) -> None:
+def test_one_neighbor_with_a_default_route_is_enough(sessions: list[Session], state: State, evidence: str) -> None:
     found = uplink_finding(sessions)
     assert found.state is state
     assert evidence in found.evidence
 
 
-def test_timers_of_bfd_are_the_host_s_own_or_those_of_the_tunnels() -> None:
+def test_bgp_uses_its_own_bfd_timers_or_those_of_the_tunnels() -> None:
     neighbors = (Neighbor(address="10.98.1.1", asn=64600), Neighbor(address="10.98.1.5", asn=64999))
     bgp = Bgp(asn=64601, physnets=("routed",), neighbors=neighbors)
     text = configuration(bgp, "10.99.0.2", Bfd(min_rx_ms=210, min_tx_ms=220, mult=4), "/var/log/bird.log")
@@ -163,7 +163,7 @@ def test_timers_of_bfd_are_the_host_s_own_or_those_of_the_tunnels() -> None:
     assert "min rx interval 50 ms; min tx interval 60 ms; multiplier 3;" in configuration(own, "10.99.0.2", Bfd(), "l")
 
 
-def test_a_bird_with_a_unit_of_its_own_tells_the_journal_too() -> None:
+def test_bird_under_systemd_also_logs_to_syslog() -> None:
     bgp = Bgp(asn=64601, physnets=("routed",), neighbors=(Neighbor(address="10.98.1.1", asn=64600),))
     logs = [line for line in configuration(bgp, "l", Bfd(), "/l", tells_syslog=True).splitlines() if "log " in line]
     assert [line.split(" {")[0] for line in logs] == ['log "/l"', "log syslog"]

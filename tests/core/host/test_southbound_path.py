@@ -1,4 +1,4 @@
-"""Where a gateway's ovn-controller gets SB from: never away from members that work, never to a copy that cannot be."""
+"""The SB source of a gateway's ovn-controller: it never leaves working members or uses an impossible copy."""
 
 from __future__ import annotations
 
@@ -12,30 +12,30 @@ def seen(path: Path = Path.MEMBERS, **known: object) -> SouthboundState:
     return SouthboundState(**{"path": path, "members": False, "for_s": 60.0, **known})  # type: ignore[arg-type]
 
 
-def test_members_that_work_are_kept() -> None:
+def test_working_members_are_kept() -> None:
     assert next_step(seen(members=True, relay_filled=True, copy_on_disk=True)) is Step.STAY
 
 
-def test_a_moment_without_members_is_no_loss() -> None:
+def test_short_loss_of_the_members_causes_no_switch() -> None:
     assert next_step(seen(for_s=LOST_S / 2, relay_filled=True)) is Step.STAY
 
 
-def test_a_loss_is_answered_with_a_fresh_copy() -> None:
+def test_longer_loss_causes_a_fresh_copy() -> None:
     assert next_step(seen(for_s=LOST_S, relay_filled=True, copy_on_disk=True)) is Step.TAKE_COPY
 
 
-def test_after_a_restart_without_members_the_copy_of_this_loss_is_served() -> None:
+def test_copy_on_disk_is_served_after_a_restart_without_members() -> None:
     assert next_step(seen(copy_on_disk=True)) is Step.SERVE_OLD_COPY
     assert next_step(seen()) is Step.STAY, "there is nothing to serve"
 
 
-def test_the_copy_is_left_only_for_members_that_stay() -> None:
+def test_copy_is_left_only_after_the_members_are_stable() -> None:
     assert next_step(seen(Path.COPY, members=True, for_s=BACK_S / 2)) is Step.STAY
     assert next_step(seen(Path.COPY, members=True, for_s=BACK_S)) is Step.LEAVE_COPY
     assert next_step(seen(Path.COPY, relay_filled=True)) is Step.STAY, "what was written to the copy is kept"
 
 
-def test_whether_a_gateway_works_alone() -> None:
+def test_failover_without_central_hosts_needs_a_filled_relay_or_a_served_copy() -> None:
     assert works_alone(seen(members=True, relay_filled=True), copy_served=False) == (True, "")
     ready, why = works_alone(seen(members=True), copy_served=False)
     assert not ready
@@ -54,7 +54,7 @@ def test_whether_a_gateway_works_alone() -> None:
         copy_on_disk=st.booleans(),
     )
 )
-def test_every_step_is_possible_where_it_is_taken(there: SouthboundState) -> None:
+def test_every_step_is_possible_in_the_state_that_causes_it(there: SouthboundState) -> None:
     step = next_step(there)
     if step in (Step.TAKE_COPY, Step.SERVE_OLD_COPY):
         assert there.path is Path.MEMBERS

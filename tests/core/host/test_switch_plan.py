@@ -1,4 +1,4 @@
-"""What a chassis host's Open vSwitch must hold, and the steps to get there."""
+"""A chassis host's desired Open vSwitch configuration, and the steps that reconcile it."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ VM1 = WantedPort(
 
 
 def applied(wanted: WantedSwitch) -> SwitchView:
-    """The switch as it is once everything wanted was carried out."""
+    """Return the switch as it is after the desired configuration was applied."""
     return SwitchView(
         uuid="root",
         external_ids={key: value for key, value in wanted.external_ids.items() if value is not None},
@@ -77,7 +77,7 @@ def wanted(host: Host = GATEWAY, datapath: Datapath = Datapath.NETDEV, **more: o
     return wanted_switch(CLUSTER, host, datapath, underlay_mac="02:00:00:00:00:aa", **more)  # type: ignore[arg-type]
 
 
-def test_a_gateways_settings():
+def test_settings_of_a_gateway():
     ids = wanted().external_ids
     assert ids["system-id"] == "g1"
     assert ids["ovn-remote"] == "tcp:10.0.0.1:6642,tcp:10.0.0.2:6642,tcp:10.0.0.3:6642"
@@ -87,32 +87,32 @@ def test_a_gateways_settings():
     assert ids["ovn-bridge-datapath-type"] == "netdev"
 
 
-def test_a_hosts_zone_is_told_as_other_managers_of_ovn_read_it():
+def test_zone_is_published_in_the_format_of_other_ovn_managers():
     assert wanted(replace(GATEWAY, zone="east")).external_ids["ovn-cms-options"] == (
         "enable-chassis-as-gw,availability-zones=east"
     )
 
 
 def chassis_macs(host: Host) -> dict[str, str]:
-    said = str(wanted(host).external_ids["ovn-chassis-mac-mappings"])
-    return {name: parse_mac(mac) for name, _, mac in (each.partition(":") for each in said.split(","))}
+    mappings = str(wanted(host).external_ids["ovn-chassis-mac-mappings"])
+    return {name: parse_mac(mac) for name, _, mac in (each.partition(":") for each in mappings.split(","))}
 
 
-def test_each_host_has_addresses_of_its_own_where_routers_speak_from_every_host():
+def test_each_host_has_its_own_chassis_mac_addresses():
     compute = replace(COMPUTE, uplinks=GATEWAY.uplinks)
-    # A gateway must speak with its routers' own address on their external networks.
+    # On external networks, a gateway must use its routers' own MAC addresses.
     assert set(chassis_macs(GATEWAY)) == {"ext_vlans"}
     assert set(chassis_macs(compute)) == {"ext", "ext_vlans"}
     macs = [mac for host in (GATEWAY, replace(GATEWAY, name="g2"), compute) for mac in chassis_macs(host).values()]
     assert len(set(macs)) == 4
 
 
-def test_a_compute_host_offers_itself_not_as_gateway():
+def test_compute_host_is_not_advertised_as_a_gateway():
     ids = wanted(COMPUTE, Datapath.SYSTEM).external_ids
     assert (ids["ovn-cms-options"], ids["ovn-bridge-mappings"], ids["ovn-bridge-datapath-type"]) == (None, None, None)
 
 
-def test_flows_are_kept_for_a_new_ovn_controller_where_it_learns_slowly_what_concerns_it():
+def test_flows_are_kept_across_an_ovn_controller_restart_only_with_conditional_monitoring():
     def wait(host: Host, *, has_flows: bool) -> str | None:
         return keeping_flows(wanted(host), host, has_flows=has_flows).external_ids["ovn-ofctrl-wait-before-clear"]
 
@@ -128,13 +128,13 @@ def test_only_the_userspace_datapath_takes_the_underlay():
     assert {bridge.name for bridge in wanted(datapath=Datapath.SYSTEM).bridges} == {"br-int", "br-ext", "br-ext_vlans"}
 
 
-def test_a_new_switch_gets_everything_at_once():
+def test_new_switch_is_configured_in_one_transaction():
     steps = plan_switch(wanted(), SwitchView(uuid="", external_ids={}, bridges={}))
     assert {type(step) for step in steps} == {SetKeys, AddBridge}
     assert len(steps) == 5
 
 
-def test_a_switch_as_wanted_needs_nothing():
+def test_switch_in_the_desired_state_needs_no_steps():
     want = wanted(attached=(VM1,))
     assert plan_switch(want, applied(want)) == ()
 
@@ -149,7 +149,7 @@ def test_only_the_wrong_key_is_written_and_a_stale_one_removed():
     )
 
 
-def test_a_bridge_in_the_kernel_is_right_however_it_is_written():
+def test_empty_datapath_type_equals_system():
     want = wanted(COMPUTE, Datapath.SYSTEM)
     view = applied(want)
     unnamed = replace(view.bridges["br-int"], datapath_type="")
@@ -160,7 +160,7 @@ def test_a_bridge_in_the_kernel_is_right_however_it_is_written():
     )
 
 
-def test_the_underlay_s_bridge_goes_with_the_userspace_datapath_unless_others_use_it():
+def test_underlay_bridge_is_removed_with_the_userspace_datapath_unless_it_has_foreign_ports():
     before = applied(wanted())
     want = wanted(datapath=Datapath.SYSTEM)
     assert RemoveBridge("bridge br-phy") in plan_switch(want, before)
@@ -170,7 +170,7 @@ def test_the_underlay_s_bridge_goes_with_the_userspace_datapath_unless_others_us
     assert RemovePort("bridge br-phy", "port eth0", "eth0") in steps
 
 
-def test_ports_of_others_stay():
+def test_foreign_ports_are_kept():
     tunnel = PortView(uuid="p", mark="", interface_uuid="i", interface_ids={})
     assert plan_switch(wanted(), with_port(applied(wanted()), "br-int", "ovn-n1-0", tunnel)) == ()
 
@@ -191,14 +191,14 @@ def test_a_lost_workload_port_is_plugged_again():
     assert plan_switch(want, with_port(applied(want), "br-int", "w-vm1", None)) == (AddPort("bridge br-int", VM1),)
 
 
-def test_a_changed_mac_is_told_to_the_interface_only():
+def test_changed_mac_updates_only_the_interface():
     view = applied(wanted(attached=(VM1,)))
     moved = replace(VM1, interface_ids={**VM1.interface_ids, "attached-mac": "02:00:00:00:00:99"})
     steps = plan_switch(wanted(attached=(moved,)), view)
     assert steps == (SetInterface("interface w-vm1", {"attached-mac": "02:00:00:00:00:99"}),)
 
 
-def test_an_uplink_that_moved_to_another_interface():
+def test_uplink_port_is_replaced_when_its_interface_changes():
     moved = replace(GATEWAY, uplinks={"ext": "eth7"})
     steps = plan_switch(wanted(moved), applied(wanted()))
     assert steps == (
@@ -215,7 +215,7 @@ def test_no_bridge_is_mapped_twice():
     assert set(bridges) <= {bridge.name for bridge in want.bridges}
 
 
-def test_the_vlan_bridge_goes_with_its_uplink():
+def test_vlan_bridge_is_removed_with_its_uplink():
     steps = plan_switch(wanted(replace(GATEWAY, uplinks={})), applied(wanted()))
     assert RemoveBridge("bridge br-ext_vlans") in steps
     assert {step.name for step in steps if isinstance(step, RemovePort)} == {"eth1", "patch-ext-to-ext_vlans"}
@@ -245,11 +245,11 @@ def test_interface_names_fit_and_differ():
     assert len(provider_bridge("a-long-physical-network")) <= 15
 
 
-def test_a_provider_bridge_has_the_mac_address_of_a_card_only_while_it_has_its_address():
-    """A neighbour that knows the host by its card finds it on the bridge; two with one MAC would both answer."""
-    card = "02:00:00:00:00:aa"
+def test_provider_bridge_has_the_nic_mac_only_while_it_has_the_nic_address():
+    """Neighbors keep reaching the host at the NIC's MAC address, but two interfaces with it would both reply."""
+    nic_mac = "02:00:00:00:00:aa"
     shared = wanted(replace(GATEWAY, underlay_interface=""), underlay_bridge="br-ext")
-    assert {bridge.name: bridge.mac for bridge in shared.bridges if bridge.mac} == {"br-ext": card}
+    assert {bridge.name: bridge.mac for bridge in shared.bridges if bridge.mac} == {"br-ext": nic_mac}
     alone = wanted()
     before = applied(shared)
     (step,) = (one for one in plan_switch(alone, before) if isinstance(one, SetBridge))

@@ -1,4 +1,4 @@
-"""Tunnel probes: how many are sent, how soon a fault is certain, and what is read as a reply."""
+"""Tunnel probes: how many are sent, how soon a fault is reported, and which frames count as replies."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ovenbird.plan.host import tunnel_probes as plan
 
 
 class Prober:
-    """One host's rounds over an underlay that is a function from peer to path MTU."""
+    """Simulates one host's probe rounds. The underlay is a function from peer to path MTU."""
 
     def __init__(self, peers: int, mtu: int = 1500) -> None:
         self.tunnels = {f"h{number}": plan.Tunnel() for number in range(peers)}
@@ -43,7 +43,7 @@ def working(_peer: str) -> int:
 
 
 @pytest.mark.parametrize(("peers", "cycle"), [(3, 5), (100, 5), (300, 15), (1000, 50)])
-def test_a_fault_is_reported_in_the_documented_time_and_cleared_at_once(peers: int, cycle: int) -> None:
+def test_fault_is_reported_in_the_documented_time_and_cleared_immediately(peers: int, cycle: int) -> None:
     prober = Prober(peers)
     assert prober.run(cycle, working) == ()
     last = f"h{peers - 1}"
@@ -51,7 +51,7 @@ def test_a_fault_is_reported_in_the_documented_time_and_cleared_at_once(peers: i
     assert prober.run(1, working) == ()
 
 
-def test_outages_shorter_than_ten_rounds_are_no_fault() -> None:
+def test_outages_shorter_than_ten_rounds_are_not_a_fault() -> None:
     prober = Prober(3)
     for _ in range(5):
         assert prober.run(9, lambda _: 0) == ()
@@ -78,7 +78,7 @@ def test_an_unused_tunnel_is_a_fault_only_while_it_is_used() -> None:
 
 
 @pytest.mark.parametrize("are_used", [False, True])
-def test_many_peers_that_never_answer_do_not_hide_one_that_stops(are_used: bool) -> None:
+def test_many_peers_that_never_reply_do_not_hide_one_that_stops(are_used: bool) -> None:
     """They are unreachable by design, or have an older agent."""
     prober = Prober(100)
     unused = () if are_used else prober.tunnels.keys() - {"h99"}
@@ -87,7 +87,7 @@ def test_many_peers_that_never_answer_do_not_hide_one_that_stops(are_used: bool)
     assert len(prober.run(200, lambda _: 0, unused)) == (plan.MAX_FAULTS if are_used else 1)
 
 
-def test_a_reply_is_known_by_its_token_and_a_request_is_none() -> None:
+def test_reply_is_matched_by_its_token_and_a_request_is_not_a_reply() -> None:
     head, frame = bytes(6) + (7).to_bytes(2) + bytes(2), request(b"12345678", 1500)
     reply = frame[:5] + b"\x02" + frame[6:]
     assert reply_in(head + reply, b"12345678") == (7, 1500)
@@ -96,5 +96,5 @@ def test_a_reply_is_known_by_its_token_and_a_request_is_none() -> None:
 
 
 @given(st.binary(max_size=80))
-def test_arbitrary_bytes_are_no_reply(body: bytes) -> None:
+def test_arbitrary_bytes_are_not_a_reply(body: bytes) -> None:
     assert reply_in(body, b"\xa5" * 8) is None

@@ -1,4 +1,4 @@
-"""Workloads stay plugged in when the databases were made anew, until these know of them again."""
+"""After the databases are recreated, workloads stay plugged in until their attachments exist again."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ovenbird.host.workload.record import Record
 from ovenbird.model.errors import Refused
 
 
-def test_another_cluster_counts_when_it_has_all_that_is_attached_here(tmp_path: Path):
+def test_new_cluster_is_accepted_once_it_has_all_local_attachments(tmp_path: Path):
     record = Record.load(tmp_path / "attachments.json")
     record.bind_to_cluster("old", ["web"])
     record.add("web", "namespace", "")

@@ -1,1 +1,1 @@
-"""A package of its own, so that its cluster ends with its last test."""
+"""A separate package, so that its cluster is removed after its last test."""

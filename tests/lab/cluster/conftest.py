@@ -1,4 +1,4 @@
-"""One whole cluster for every test of this folder: brought up once, whole again after each test that breaks it."""
+"""One full cluster for all tests in this folder. It is created once, and repaired after each test that breaks it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ovenbird_lab.lab.spec import from_yaml
 
 
 def bring_up(name: str) -> Site:
-    """Make the cluster, declare its network and attach the workloads."""
+    """Create the cluster, declare its networks and attach the workloads."""
     site = Site(Lab.create(from_yaml(LAB_FILE, name=name)))
     wait_ready(site.lab, timeout_s=60, progress=lambda _line: None)
     site.apply(DECLARED)
@@ -29,7 +29,7 @@ def bring_up(name: str) -> Site:
 
 @pytest.fixture(scope="package")
 def whole() -> Iterator[Site]:
-    """The cluster, with the network declared and the workloads attached. At the end nothing of it is left."""
+    """The cluster with its networks and workloads. Teardown checks that nothing of it is left."""
     name = f"cluster-{os.getpid()}"
     before = machine()
     try:
@@ -50,15 +50,15 @@ def whole() -> Iterator[Site]:
 
 @pytest.fixture
 def site(whole: Site) -> Site:
-    """The cluster, for a test that only looks."""
+    """The cluster, for a test that injects no faults."""
     return whole
 
 
 @pytest.fixture
 def breakable(whole: Site) -> Iterator[Site]:
-    """The cluster, for a test that breaks it: faults are healed and it is healthy again before the next test.
+    """The cluster, for a test that injects faults. They are healed, and the cluster is healthy before the next test.
 
-    One that does not get healthy again is that test's failure, and no other's: the next one has a new cluster.
+    If it does not recover, only this test fails, and the next one gets a new cluster.
     """
     yield whole
     try:

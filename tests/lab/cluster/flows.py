@@ -1,9 +1,9 @@
-"""Many UDP flows of one workload, each with a port of its own, to one address or several, and what the outside saw.
+"""Runs many UDP flows from one workload, each with its own source port, and records how the upstream host saw them.
 
-The two scripts run inside namespaces, with the machine's Python: an echo that tells the sender under which address it
-is seen, and a sender that keeps every flow going and says at the end, per flow, which addresses it had and its largest
-gap. All flows send together every 20 ms. The sender says when each of them has had some answers, and ends when each
-has had as many again after it was told to: however slow the machine, what is measured has begins and ends.
+Two scripts run inside namespaces with the machine's Python. The echo server replies with the source address that it
+sees. The sender sends on every flow each 20 ms, and finally reports each flow's source addresses and its largest gap.
+It signals when every flow has had `ENOUGH` replies, and after a stop request waits for as many again, so the
+measurement has a defined start and end even on a slow machine.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from ovenbird_lab.lab.node import Node, Workload
 
 PORT = 7100
 ENOUGH = 25
-"""Answers of each flow that show that it goes."""
+"""The number of replies that shows that a flow works."""
 STOP_S = 20.0
-"""A flow that has no answers for so long at the end has none any more."""
+"""A flow without replies for this long after the stop request is considered dead."""
 ECHO = f"""
 import selectors, socket, sys
 selector = selectors.DefaultSelector()
 for address in sys.argv[1:]:
-    # One for each address: an answer must come from where the question went.
+    # One socket per address, so that each reply comes from the request's destination.
     one = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM)
     one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
     one.bind((address, {PORT}))
@@ -90,16 +90,16 @@ print(json.dumps(flows))
 
 @dataclass(frozen=True)
 class Flow:
-    """One flow, as it went."""
+    """The result of one flow."""
 
     addresses: tuple[str, ...]
-    """Those under which the outside saw it, one after the other."""
+    """The source addresses that the upstream host saw, in order."""
     gap_ms: float
-    """Largest time without an answer."""
+    """The longest time without a reply."""
 
 
 class Flows:
-    """Running flows: `wait_flowing` first; `stop` ends them and returns how they went."""
+    """Running flows. Call `wait_flowing` first; `stop` ends them and returns their results."""
 
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self._process = process
@@ -110,11 +110,11 @@ class Flows:
         return [Flow(tuple(one["addresses"]), one["gap_ms"]) for one in json.loads(output)]
 
     def wait_flowing(self) -> None:
-        """Return once each flow has had answers; raises AssertionError when some have none in time."""
+        """Wait until every flow has had replies. Raises AssertionError on timeout."""
         stdout = self._process.stdout
         assert stdout is not None
         ready, _, _ = select.select([stdout], [], [], 3 * STOP_S)
-        assert ready and os.read(stdout.fileno(), 100) == b"flowing\n", "some flows have no answers"
+        assert ready and os.read(stdout.fileno(), 100) == b"flowing\n", "some flows get no replies"
 
 
 @contextlib.contextmanager

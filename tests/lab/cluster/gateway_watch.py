@@ -1,7 +1,6 @@
-"""Watches which chassis carries a router's gateway port, with the time of every change.
+"""Records which chassis a router's gateway port is bound to, with the time of every change. Read-only.
 
-It reads the southbound database of any member that answers, so that it goes on while others are broken. It is an
-observer: this module must never write.
+It reads SB from any member that responds, so it keeps working while others are down.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ TABLES = {"Port_Binding": ("logical_port", "type", "chassis"), "Chassis": ("name
 
 @dataclass(frozen=True, slots=True)
 class Claim:
-    """A gateway port was seen on a chassis; "" means on none."""
+    """A binding of the gateway port to a chassis; "" means unbound."""
 
     at_ns: int
     chassis: str
@@ -58,7 +57,7 @@ class GatewayWatch:
 
     @property
     def chassis(self) -> str:
-        """Chassis that has the port now, as far as is known."""
+        """The chassis that the port was last seen on."""
         return self.history[-1].chassis if self.history else ""
 
     async def wait_for(self, wanted: set[str] | None, *, unwanted: str = "", timeout_s: float) -> Claim:

@@ -1,4 +1,4 @@
-"""A whole cluster with a declared network and workloads, as the tests of this folder see it.
+"""The full cluster that the tests in this folder use, with its declared networks and workloads.
 
     outside 172.16.0.254 (untagged), 10.101.0.1 (VLAN 101)
        |
@@ -6,7 +6,7 @@
                                     blue  192.168.1.0/24  vm1 n1, vm3 n2  red 192.168.3.0/24  vm4 n1
                                     green 192.168.2.0/24  vm2 n2
 
-vm1 and vm4 have no address outside (SNAT), vm2 has a floating IP on the gateway, vm3 one on its own host.
+vm1 and vm4 use SNAT, vm2 has a floating IP on the gateway, and vm3 has a distributed floating IP.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from ovenbird_lab.lab.lab import Lab
 from ovenbird_lab.lab.node import Node, Workload
 
 FEW_HOSTS = bool(os.environ.get("OVENBIRD_FEW_HOSTS"))
-"""Whether the cluster has only the hosts that its packets need, for a slow machine (tests/kernel)."""
+"""Whether the cluster has only the hosts on the packet path, for a slow machine (tests/kernel)."""
 LAB_FILE = """
 gateways: {hold_down_s: 3}
 outside: [{address: 172.16.0.254/24}, {address: "2001:db8::fe/64"}, {address: 10.101.0.1/24, vlan: 101}]
@@ -123,21 +123,21 @@ spec: {{network: public, port: vm3, address: {DISTRIBUTED}, distributed: true}}
 """
 
 DUAL_PUBLIC = DECLARED.partition("---")[0].replace("pool:", f'cidr6: "2001:db8::/64", gateway6: "{OUTSIDE6}", pool:')
-"""The first of them with IPv6 beside."""
+"""The network `public` with dual stack."""
 
 
 class Site:
-    """The running cluster and short words for what tests ask of it."""
+    """The running cluster, with helpers for the tests."""
 
     def __init__(self, lab: Lab) -> None:
         self.begin_with(lab)
 
     def begin_with(self, lab: Lab) -> None:
-        """Go over to another lab."""
+        """Switch to another lab."""
         self.lab = lab
         self.outside = lab.outside
 
-    # The product's own faces.
+    # Ovenbird's CLI and API.
 
     def cli(self, *words: str, given: str = "", timeout_s: float = 60.0) -> Done:
         """Run the CLI against this cluster."""
@@ -145,11 +145,11 @@ class Site:
 
     @property
     def api(self) -> Client:
-        """The API of whichever central host answers."""
+        """An API client for any central host that responds."""
         return Client(self.lab.central_sockets())
 
     def apply(self, text: str) -> dict[str, Any]:
-        """Apply declarations; return the answer."""
+        """Apply a manifest and return the response."""
         return self.api.post("/v1/apply", {"documents": [{"file": "test", "text": text}], "dry_run": False})
 
     def delete(self, *keys: tuple[str, str]) -> None:
@@ -157,29 +157,29 @@ class Site:
         self.api.post("/v1/delete", {"objects": [{"kind": kind, "name": name} for kind, name in keys]})
 
     def status(self) -> dict[str, Any]:
-        """Return the status, or an empty answer when nobody could be asked."""
+        """Return the status, or an empty one if no central host responds."""
         try:
             return self.api.get("/v1/status", timeout_s=6)
         except Unavailable:
             return {"verdict": "", "reasons": [], "databases": {}, "chassis": [], "routers": []}
 
     def router(self, name: str) -> dict[str, Any]:
-        """Return what the status says of a router."""
+        """Return a router's entry in the status."""
         return next((one for one in self.status()["routers"] or () if one["name"] == name), {})
 
     def active(self, router: str) -> str:
-        """Return the gateway that carries a router, "" for none."""
+        """Return a router's active gateway, or "" if it has none."""
         return str(self.router(router).get("active") or "")
 
     def standby(self, router: str) -> str:
-        """Return the gateway that would carry it next."""
+        """Return a router's first standby gateway."""
         active = self.active(router)
         return next(one["chassis"] for one in self.router(router)["gateways"] if one["chassis"] != active)
 
     # OVN's own databases and daemons.
 
     def central(self) -> Node:
-        """Return a central host that is on."""
+        """Return a central host that is powered on."""
         return next(node for name in CENTRALS if (node := self.lab.node(name)).is_up)
 
     def sb(self, table: str, *columns: str, where: Sequence[str] = ()) -> list[dict[str, Any]]:
@@ -207,19 +207,19 @@ class Site:
         return next((names[row["chassis"]] for row in found if row["chassis"]), "")
 
     def controller(self, node: str, *words: str) -> str:
-        """Ask a chassis' ovn-controller."""
+        """Send a control command to a chassis' ovn-controller."""
         pid = self.lab.node(node).path("/run/ovn/ovn-controller.pid").read_text(encoding="ascii").strip()
         argv = ["ovn-appctl", "-T", "3", "-t", f"/run/ovn/ovn-controller.{pid}.ctl", *words]
         return self.lab.node(node).run(argv, timeout_s=10).stdout.strip()
 
     def facts(self, node: str) -> dict[str, Any]:
-        """Return what the agent of a node says of it in the Ovenbird database."""
+        """Return a node's host report from the Ovenbird database."""
         (row,) = self.ovenbird_rows("Node", "facts", where=[["name", "==", node]])
         found: dict[str, Any] = json.loads(row["facts"])
         return found
 
     def ovenbird_rows(self, table: str, *columns: str, where: Sequence[Any] = ()) -> list[dict[str, Any]]:
-        """Return rows of the Ovenbird database as OVSDB has them in JSON."""
+        """Return rows of the Ovenbird database in OVSDB's JSON format."""
         select = {"op": "select", "table": table, "where": list(where), "columns": list(columns)}
         argv = ["ovsdb-client", "--timeout=5", "query", "unix:/run/ovenbird/db.sock", json.dumps(["Ovenbird", select])]
         done = self.central().run(argv, timeout_s=10).checked(subject="query")
@@ -230,9 +230,9 @@ class Site:
 
     @contextlib.contextmanager
     def upstream_drops(self, frames: str) -> Iterator[None]:
-        """Have the upstream router not hear frames that match (nft(8)), as when a switch on the way drops them.
+        """Drop matching frames (nft(8)) before they reach the upstream router, as a faulty switch would.
 
-        What is untagged reaches it through the bridge of its own Open vSwitch.
+        Untagged frames reach it through the bridge of its own Open vSwitch.
         """
         begin = "add table netdev t; add chain netdev t c { type filter hook ingress device br-trunk priority 0; }; "
         self.outside.run(["nft", f"{begin}add rule netdev t c {frames} drop"], timeout_s=10).checked(subject="nft")
@@ -246,7 +246,7 @@ class Site:
         return self.lab.node(HOME[name]).workload(name)
 
     def fdb(self, mac: str) -> str:
-        """Return the outside switch's port behind which it has learnt a MAC; "" if it has not."""
+        """Return the external switch's port on which it has learned a MAC address, or ""."""
         argv = [
             "nsenter",
             "-t",
@@ -268,19 +268,19 @@ class Site:
             yield running
 
     def is_on_preferred(self, *routers: str) -> bool:
-        """Whether routers (all, unless named) are where they belong: only from there do they come back to it."""
+        """Return whether the named routers, or all, are active on their preferred gateway with the top priority."""
         shown = self.api.get("/v1/gateways")["routers"]
         chosen = [one for one in shown if not routers or one["name"] in routers]
         return all(one["active"] == one["home"] == one["order"][0] for one in chosen)
 
     def reset_hold_downs(self) -> None:
-        """Let a controller act that holds nothing against a gateway, if one is unfit: its hold-down may be long."""
+        """If a gateway is unhealthy, switch the active controller to discard its hold-down, which may be long."""
         routers = self.status()["routers"] or ()
         if any(gateway["unfit"] for router in routers for gateway in router["gateways"]):
             change_controller(self.lab, self.api)
 
     def settled(self, *, within_s: float = 60) -> None:
-        """Wait until the cluster is healthy, every workload has its address and everybody is reached."""
+        """Wait until the cluster is healthy, and every workload is attached and reaches the upstream host."""
 
         def healthy() -> bool:
             seen = self.status()
@@ -302,7 +302,7 @@ class Site:
 
 
 def quiet(check: Any) -> Any:
-    """Return what `check` says; an error of ours counts as "not yet"."""
+    """Return the result of `check`, turning an OvenbirdError into an AssertionError so that polling retries."""
     try:
         return check()
     except OvenbirdError as error:
@@ -310,7 +310,7 @@ def quiet(check: Any) -> Any:
 
 
 def rows(text: str) -> list[dict[str, Any]]:
-    """Turn the JSON of ovs-vsctl and its sisters into plain rows: sets to lists, maps to dicts, uuids to text."""
+    """Convert the JSON of ovs-vsctl and similar tools to plain rows: sets to lists, maps to dicts, UUIDs to text."""
     table = json.loads(text or '{"headings": [], "data": []}')
     return [dict(zip(table["headings"], map(_plain, row), strict=True)) for row in table["data"]]
 
@@ -327,12 +327,12 @@ def _plain(value: Any) -> Any:
 
 
 def ping(place: Node | Workload, target: str, *, size: int | None = None, options: Sequence[str] = ()) -> bool:
-    """Whether an echo comes back within a second; `size`: of the whole IP packet, which must not be fragmented."""
+    """Return whether a ping is answered within a second. `size` is that of the unfragmented IP packet."""
     return ping_output(place, target, size=size, options=options)[0] == 0
 
 
 def own_address6(place: Workload) -> str:
-    """The IPv6 address that a workload has made of what its router told it, once it may use it."""
+    """Wait for a workload's SLAAC address to become usable, and return it."""
 
     def found() -> str:
         argv = ["ip", "-6", "-o", "address", "show", "dev", "eth0", "scope", "global", "-tentative"]
@@ -345,10 +345,10 @@ def own_address6(place: Workload) -> str:
 def ping_output(
     place: Node | Workload, target: str, *, size: int | None = None, options: Sequence[str] = ()
 ) -> tuple[int, str]:
-    """As `ping`; returns exit status and everything that was said.
+    """Like `ping`, but return the exit status and all output.
 
-    The identifier is not ping's own, its pid: workloads of two hosts often have the same, and behind one SNAT address a
-    userspace conntrack, which translates no ICMP identifiers, leaves the second without an answer for 30 s.
+    The ICMP identifier is random instead of ping's pid, which is often the same in workloads on two hosts. Userspace
+    conntrack does not translate identifiers, so behind one SNAT address the second would get no reply for 30 s.
     """
     sized = [] if size is None else ["-M", "do", "-s", str(size - 28)]
     done = place.run(

@@ -1,4 +1,4 @@
-"""External addresses that another machine or a second gateway answers for: found, named, and not allocated."""
+"""External addresses that another machine or a second gateway answers for are detected, reported and not allocated."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ BALANCED = "172.16.0.156"
 
 @contextlib.contextmanager
 def machine(site: Site, name: str, *addresses: str, tag: str = "") -> Iterator[None]:
-    """Put a machine with these addresses on the outside switch."""
+    """Connect a machine with these addresses to the external switch."""
     commands = [
         f"ip netns add {name}",
         f"ovs-vsctl add-port br-trunk {name} {tag} -- set interface {name} type=internal 'mac=\"{INTRUDER}\"'",
@@ -46,7 +46,7 @@ def assigned(site: Site, kind: str, name: str) -> dict[str, str]:
     return found
 
 
-def test_every_kind_of_address_that_another_machine_answers_for_is_named(breakable: Site) -> None:
+def test_conflict_is_reported_for_every_kind_of_address(breakable: Site) -> None:
     site = breakable
     ports = [{"port": 80, "targets": [{"port": "vm1"}]}]
     spec = {"network": "public", "address": BALANCED, "ports": ports}
@@ -78,26 +78,26 @@ def test_every_kind_of_address_that_another_machine_answers_for_is_named(breakab
         site.apply(DECLARED)
 
 
-def test_a_gateway_that_keeps_answering_for_a_router_it_has_lost_is_found(breakable: Site) -> None:
+def test_gateway_that_still_answers_for_a_moved_router_is_detected(breakable: Site) -> None:
     """The router has no NAT, so that OVN does not answer a plain ARP probe for it."""
     site = breakable
     site.apply("{kind: Router, name: twice, spec: {external: {network: public, address: 172.16.0.78, snat: false}}}")
     try:
         assert site.cli("wait").status == 0
         stale = eventually_sync(lambda: site.active("twice"), within_s=10)
-        heir = site.standby("twice")
+        successor = site.standby("twice")
         frozen = [Stop(lab=site.lab, node=stale, daemon=name) for name in ("agent", "ovn-controller")]
         for fault in frozen:
             fault.inject()
-        site.cli("gateway", "move", "twice", "--to", heir, "--force")
+        site.cli("gateway", "move", "twice", "--to", successor, "--force")
         (found,) = eventually_sync(
             lambda: [one for one in reasons(site) if one["subject"] == "Router/twice"], within_s=WITHIN_S, every_s=0.5
         )
         assert found["rule"] == "address.duplicate_gateway"
-        assert heir in found["message"]
-        # The stale gateway's answers do not leave the switch turned to it.
+        assert successor in found["message"]
+        # The stale gateway's replies must not redirect the switch to it permanently.
         mac = assigned(site, "Router", "twice")["mac"]
-        eventually_sync(lambda: site.fdb(mac) == f"x-{heir}", within_s=5)
+        eventually_sync(lambda: site.fdb(mac) == f"x-{successor}", within_s=5)
         for fault in frozen:
             fault.heal()
         eventually_sync(lambda: not reasons(site), within_s=WITHIN_S, every_s=0.5)
@@ -105,7 +105,7 @@ def test_a_gateway_that_keeps_answering_for_a_router_it_has_lost_is_found(breaka
         site.delete(("Router", "twice"))
 
 
-def test_an_address_of_another_machine_is_not_allocated_unless_it_was_written(site: Site) -> None:
+def test_address_of_another_machine_is_not_allocated_unless_declared_explicitly(site: Site) -> None:
     declared = """
 {kind: ExternalNetwork, name: shared, spec: {physnet: ext, vlan: 77, cidr: 172.18.0.0/24}}
 ---
@@ -113,7 +113,7 @@ def test_an_address_of_another_machine_is_not_allocated_unless_it_was_written(si
 ---
 {kind: Router, name: insistent, spec: {external: {network: shared, address: 172.18.0.2}}}
 """
-    # More than the first survey covers.
+    # More addresses than the first survey covers.
     with machine(site, "bad3", *(f"172.18.0.{number}/24" for number in range(1, 41)), tag="tag=77"):
         answer = site.apply(declared)
         try:

@@ -1,4 +1,4 @@
-"""A gateway that takes a router tells the physical network at once, again and again, and only while it carries it."""
+"""A gateway announces a router's addresses immediately after a takeover, repeatedly, and only while it is active."""
 
 from __future__ import annotations
 
@@ -17,25 +17,28 @@ from ovenbird.plan.host.announcing import OFFSETS_S
 pytestmark = pytest.mark.lab
 
 FIRST_WITHIN_S = 2.0
-"""After the claim. In a planned move they wait until hosts that send are let go, 1.5 s at most; else some 10 ms."""
+"""Measured from the claim.
+
+A planned move waits up to 1.5 s for the senders to resume; otherwise it takes about 10 ms.
+"""
 HANDED_OVER_S = 3.0
-"""A gateway that has lost a router goes on with it for at most that long."""
+"""The maximum time that a gateway keeps serving a router that has moved away."""
 BALANCED = "172.16.0.155"
 REPEATED = 5
-"""Within two seconds; OVN itself sends at 1 s and at 3 s."""
+"""Announcements within two seconds. OVN itself sends only at 1 s and 3 s."""
 
 
 @pytest.fixture
 def site(breakable: Site) -> Iterator[Site]:
-    """The cluster, with r1 at home again after the test."""
-    home = breakable.active("r1")
+    """The cluster. r1 is moved back to its original gateway after the test."""
+    original = breakable.active("r1")
     yield breakable
-    assert breakable.cli("gateway", "move", "r1", "--to", home, "--wait", "--force").status == 0
+    assert breakable.cli("gateway", "move", "r1", "--to", original, "--wait", "--force").status == 0
 
 
 @pytest.fixture
 def balanced(site: Site) -> Iterator[Site]:
-    """The same, with a load balancer behind r1."""
+    """The cluster with a load balancer behind r1."""
     spec = {"network": "public", "address": BALANCED, "ports": [{"port": 80, "targets": [{"port": "vm1"}]}]}
     site.apply(json.dumps({"kind": "LoadBalancer", "name": "announced", "spec": spec}))
     assert site.cli("wait").status == 0
@@ -43,7 +46,7 @@ def balanced(site: Site) -> Iterator[Site]:
     site.delete(("LoadBalancer", "announced"))
 
 
-async def test_each_address_is_announced_at_once_and_repeatedly(balanced: Site) -> None:
+async def test_each_address_is_announced_immediately_and_repeatedly(balanced: Site) -> None:
     site = balanced
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     before, after = site.active("r1"), site.standby("r1")
@@ -67,13 +70,13 @@ async def test_each_address_is_announced_at_once_and_repeatedly(balanced: Site) 
         assert before != after
 
 
-async def test_who_lost_the_router_is_silent(site: Site) -> None:
+async def test_previous_gateway_stops_announcing(site: Site) -> None:
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     before, after = site.active("r1"), site.standby("r1")
     assert site.cli("gateway", "move", "r1", "--to", after, "--wait").status == 0
-    # The one that has lost it is in the middle of its own announcements when it loses it again.
+    # The router moves away again while this gateway is still sending its first announcements.
     assert site.cli("gateway", "move", "r1", "--to", before, "--wait").status == 0
-    # For a moment it still forwards, and answers, what somebody sends to it: no packet is lost by the move.
+    # It briefly keeps forwarding and replying, so that the move loses no packet.
     gone_s = time.time() + HANDED_OVER_S
     out = ("-Q", "out", "arp", "and", "ether", "src", mac)
     with site.capture(after, "eth1", *out) as loser, site.capture(before, "eth1", *out) as winner:
@@ -84,20 +87,20 @@ async def test_who_lost_the_router_is_silent(site: Site) -> None:
 
 
 def claim(site: Site, gateway: str, mac: str) -> dict[str, Any]:
-    """What the agent of a gateway says of an address that it has taken; nothing if it has not."""
+    """Return a gateway's report about a MAC address that it acquired; empty if there is none."""
     found: dict[str, Any] = site.facts(gateway)["outside"]["claims"].get(mac, {})
     return found
 
 
-async def test_the_outside_is_asked_until_its_answer_comes_here(site: Site) -> None:
+async def test_upstream_router_is_probed_until_its_reply_reaches_the_new_gateway(site: Site) -> None:
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     before, after = site.active("r1"), site.standby("r1")
     await eventually(lambda: site.cli("gateway", "move", "r1", "--to", after, "--wait").status == 0, within_s=40)
     await eventually(lambda: claim(site, after, mac).get("state") == "answered", within_s=30)
-    told = claim(site, after, mac)
-    print("answered after the claim, ms", told["answered_ms"])  # noqa: T201 - `pytest -rP` shows it
-    assert (told["address"], told["next_hop"]) == (R1, OUTSIDE)
-    assert 0 <= told["answered_ms"] < 5000
+    report = claim(site, after, mac)
+    print("answered after the claim, ms", report["answered_ms"])  # noqa: T201 - `pytest -rP` shows it
+    assert (report["address"], report["next_hop"]) == (R1, OUTSIDE)
+    assert 0 <= report["answered_ms"] < 5000
     await eventually(lambda: claim(site, before, mac) == {}, within_s=10)
     in_vlan = site.api.get("/v1/objects/Router/tenant")["assigned"]["mac"]
     await eventually(lambda: claim(site, site.active("tenant"), in_vlan).get("state") == "answered", within_s=30)
@@ -128,10 +131,10 @@ lr-add foreign -- ls-add foreign-ext -- ls-add foreign-int
 -- lr-nat-add foreign snat {FOREIGN} 10.77.0.0/24
 -- lrp-set-gateway-chassis foreign-out g1 20 -- lrp-set-gateway-chassis foreign-out g2 10
 """
-"""As Incus makes them: the inner and the outer port have one MAC address."""
+"""As Incus creates routers: the internal and the external port have the same MAC address."""
 
 
-async def test_a_router_whose_ports_share_a_mac_is_announced_by_its_active_gateway_alone(breakable: Site) -> None:
+async def test_router_whose_ports_share_a_mac_is_announced_only_by_its_active_gateway(breakable: Site) -> None:
     def nbctl(words: str) -> None:
         breakable.central().run(["ovn-nbctl", "--no-leader-only", *words.split()], timeout_s=20).checked()
 

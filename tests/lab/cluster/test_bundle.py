@@ -1,4 +1,4 @@
-"""`ovenbird bundle` on one host has the logs of all."""
+"""`ovenbird bundle` on one host collects the logs of all hosts."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.lab.cluster.site import CENTRALS, CHASSIS, Site
 pytestmark = pytest.mark.lab
 
 
-def test_it_has_the_logs_of_every_host(site: Site, tmp_path: Path) -> None:
+def test_bundle_has_the_logs_of_every_host(site: Site, tmp_path: Path) -> None:
     node = site.lab.node("c1")
     node.run(["ovenbird", "bundle", "/run/question.tar.gz"], timeout_s=100).checked(subject="bundle")
     with tarfile.open(node.path("/run/question.tar.gz")) as archive:

@@ -1,4 +1,4 @@
-"""The central tier under its clients: one cluster id however it starts, clients that find another member, northd."""
+"""The central hosts: concurrent bootstrap, clients that switch members, ovn-northd failover, and a full disk."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ SERVER_LOGS = (
 
 
 def raft(lab: Lab, node: str, control: str, database: str) -> dict[str, Any]:
-    """Return what a member says of its cluster."""
+    """Return a member's Raft status."""
     argv = ["ovs-appctl", "-T", "3", "-t", control, "cluster/status", database]
     text = lab.node(node).run(argv, timeout_s=10).checked(subject=node).stdout
     return {
@@ -47,7 +47,7 @@ def raft(lab: Lab, node: str, control: str, database: str) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("turn", range(5))
-def test_members_started_together_make_one_cluster_and_leave_nothing_behind(turn: int) -> None:
+def test_members_started_together_form_one_cluster_and_leave_nothing_behind(turn: int) -> None:
     name, before = unique_name(), machine()
     try:
         lab = Lab.create(sized(name, central=3, gateways=0, computes=0))
@@ -73,12 +73,12 @@ def sb_connection(site: Site, node: str) -> str:
     return lines[0].split()[-1].partition(":")[0] if lines else ""
 
 
-def test_a_chassis_finds_another_member_when_its_own_dies(breakable: Site) -> None:
+def test_chassis_reconnects_to_another_member_when_its_member_dies(breakable: Site) -> None:
     site = breakable
     address = eventually_sync(lambda: sb_connection(site, "n1"), within_s=10)
     member = next(node for node in site.lab.nodes.values() if node.spec and node.spec.address == address)
     sessions = site.lab.node("n1").daemon("ovn-controller")
-    # Its power, so that nothing starts the member again: only another one can answer.
+    # Cut the power, so that nothing restarts the member and only another one can respond.
     site.lab.power_off(member.name)
 
     def connected() -> bool:
@@ -86,8 +86,8 @@ def test_a_chassis_finds_another_member_when_its_own_dies(breakable: Site) -> No
         return site.controller("n1", "connection-status") == "connected"
 
     eventually_sync(connected, within_s=30)
-    assert site.lab.node("n1").daemon("ovn-controller") == sessions, "it reconnected, it was not restarted"
-    # The connection is good for something: a change reaches the chassis through it.
+    assert site.lab.node("n1").daemon("ovn-controller") == sessions, "it must reconnect without a restart"
+    # The new connection works: a change reaches the chassis through it.
 
     def realised() -> bool:
         done = site.cli("wait", "--timeout", "5", "-o", "json").json
@@ -103,7 +103,7 @@ def northd_states(site: Site) -> dict[str, str]:
     }
 
 
-def test_another_northd_takes_over_and_the_killed_one_comes_back(breakable: Site) -> None:
+def test_standby_northd_takes_over_and_the_killed_one_is_restarted(breakable: Site) -> None:
     site = breakable
     eventually_sync(lambda: sorted(northd_states(site).values()) == ["active", "standby", "standby"], within_s=30)
     before = northd_states(site)
@@ -126,7 +126,7 @@ def test_another_northd_takes_over_and_the_killed_one_comes_back(breakable: Site
 
     successor = eventually_sync(taken_over, within_s=15)
     eventually_sync(healthy, within_s=20)
-    assert set(verdicts) <= {"healthy", "degraded"}, "a take-over that worked was at no moment an outage"
+    assert set(verdicts) <= {"healthy", "degraded"}, "a successful takeover is never reported as an outage"
     try:
         done = site.cli("apply", "-f", "-", "--wait", given="kind: Network\nname: later\nspec: {cidr: 10.1.1.0/24}\n")
         assert done.status == 0, done.err
@@ -143,21 +143,21 @@ def test_another_northd_takes_over_and_the_killed_one_comes_back(breakable: Site
     assert site.lab.node(active).daemon("northd") != victim
 
 
-def test_a_member_whose_disk_was_full_takes_part_again(breakable: Site) -> None:
-    """The server never recovers from a write that failed, and spoils its log: its host's agent ends it before."""
+def test_member_rejoins_after_its_disk_was_full(breakable: Site) -> None:
+    """ovsdb-server never recovers from a failed write and corrupts its log, so the agent stops it first."""
     leader = breakable.status()["databases"]["nb"]["leader"]
     fault = DiskFull(lab=breakable.lab, node=leader)
-    deaf = Stop(lab=breakable.lab, node=leader, daemon="agent")
-    deaf.inject()
+    frozen = Stop(lab=breakable.lab, node=leader, daemon="agent")
+    frozen.inject()
     fault.inject()
     fault.verify_injected()
-    # Nobody ends the servers yet, and they go on writing: into what was kept in reserve for this.
+    # The frozen agent cannot stop the servers yet, so they keep writing into the space reserved for this case.
     other = breakable.lab.node(next(name for name in CENTRALS if name != leader))
     for words in (("ls-add", "foreign"), ("ls-del", "foreign")) * 5:
         other.run(["ovn-nbctl", "--no-leader-only", "--timeout=20", "--wait=sb", *words], timeout_s=30).checked()
     logs = [breakable.lab.node(leader).path(path).read_text(encoding="utf-8") for path in SERVER_LOGS]
     assert not [log for log in logs if "No space left" in log]
-    deaf.heal()
+    frozen.heal()
     eventually_sync(lambda: raft_status(breakable.lab.node(leader), "nb") is None, within_s=20)
 
     def others_go_on() -> bool:
@@ -170,13 +170,15 @@ def test_a_member_whose_disk_was_full_takes_part_again(breakable: Site) -> None:
     eventually_sync(others_go_on, within_s=30)
 
     def reason() -> str:
-        told = breakable.status()["reasons"]
-        return next((one["message"] for one in told if (one["rule"], one["subject"]) == ("database.disk", leader)), "")
+        reasons = breakable.status()["reasons"]
+        return next(
+            (one["message"] for one in reasons if (one["rule"], one["subject"]) == ("database.disk", leader)), ""
+        )
 
-    # Its agent, which has just gone on, tells of it as soon as it has found the new leader.
+    # The resumed agent reports the problem as soon as it has found the new leader.
     assert "MiB are free" in eventually_sync(reason, within_s=10)
     fault.heal()
     breakable.settled()
-    breakable.lab.power_off(leader)  # its logs must be such that they can be opened again
+    breakable.lab.power_off(leader)  # its database files must still be readable
     breakable.lab.power_on(leader)
     breakable.settled()

@@ -1,4 +1,4 @@
-"""`ovenbird check` on a whole cluster: nothing unsafe by itself; what others make in NB is found and explained."""
+"""`ovenbird check` on a full cluster: no findings by default, and unsafe foreign NB rows are found and explained."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from ovenbird_lab.drill.record.outage import largest
 pytestmark = pytest.mark.lab
 
 FELT_MS = 1000
-"""Far more than a busy machine's noise, and than a list costs that OVN follows without a move."""
+"""Well above a busy machine's noise, and above the cost of a gateway list change that causes no move."""
 FOREIGN = """
 ls-add foreign-wire -- lsp-add foreign-wire foreign-ext -- lsp-set-type foreign-ext localnet
 -- lsp-set-options foreign-ext network_name=ext
@@ -51,7 +51,7 @@ AS_GROUP = f"""
 -- set Logical_Router_Port {ELDER}-out ha_chassis_group=@group
 -- clear Logical_Router_Port {ELDER}-out gateway_chassis
 """
-"""As docs/gateways.md has it."""
+"""The command from docs/gateways.md."""
 
 
 def nbctl(site: Site, words: str) -> None:
@@ -60,14 +60,14 @@ def nbctl(site: Site, words: str) -> None:
     site.central().run(argv, timeout_s=15).checked(subject="ovn-nbctl")
 
 
-def test_a_whole_cluster_has_nothing_unsafe(site: Site) -> None:
+def test_intact_cluster_has_no_findings(site: Site) -> None:
     done = site.cli("check", "-o", "json")
     assert (done.status, done.json["findings"], done.json["unknown"]) == (0, [], [])
     assert "nothing unsafe" in site.cli("check").out
 
 
-def test_gateways_tell_where_they_see_the_upstream_router(site: Site) -> None:
-    """Whether they are on one layer 2 is judged by that."""
+def test_gateways_report_the_mac_address_of_the_upstream_router(site: Site) -> None:
+    """The check uses it to decide whether the gateways share a layer 2 network."""
     networks = {"public": "br-trunk", "tenant-uplink": f"vlan{VLAN}"}
     addresses = {
         name: site.outside.run(["cat", f"/sys/class/net/{interface}/address"]).stdout.strip()
@@ -91,7 +91,7 @@ def found(site: Site) -> dict[tuple[str, str], dict[str, str]]:
     return {(one["rule"], one["subject"]): one for one in site.cli("check", "-o", "json").json["findings"]}
 
 
-def test_what_is_unsafe_is_named_with_its_reason_also_in_foreign_rows(site: Site) -> None:
+def test_unsafe_foreign_rows_are_reported_with_the_reason(site: Site) -> None:
     sbctl(site, "chassis-add", "far", "vxlan", "192.0.2.77")
     try:
         nbctl(site, FOREIGN)
@@ -108,7 +108,7 @@ def test_what_is_unsafe_is_named_with_its_reason_also_in_foreign_rows(site: Site
         assert done.status == 4
         wrong = "UNSAFE  foreign (foreign-wrong): its list of gateways names nobody, which is no chassis in SB"
         assert wrong in done.out
-        # What it says is to be done puts it right: there is one list that OVN follows, and no such key.
+        # The suggested command repairs it: the port gets a gateway list that OVN follows, and the obsolete key is gone.
         nbctl(site, seen[OLD]["hint"].removeprefix("ovn-nbctl "))
         eventually_sync(lambda: site.bound_to("cr-foreign-old") == "g1", within_s=20)
         assert OLD not in found(site)
@@ -119,7 +119,7 @@ def test_what_is_unsafe_is_named_with_its_reason_also_in_foreign_rows(site: Site
     eventually_sync(lambda: site.cli("check").status == 0, within_s=10)
 
 
-def test_one_form_of_list_becomes_the_other_without_a_gap(site: Site) -> None:
+def test_gateway_chassis_converts_to_an_ha_chassis_group_without_an_outage(site: Site) -> None:
     first, second = site.active("r1"), site.standby("r1")
     nbctl(site, TWO_FORMS.format(first=first, second=second))
     try:
@@ -140,19 +140,19 @@ def test_one_form_of_list_becomes_the_other_without_a_gap(site: Site) -> None:
         assert gap.ms < FELT_MS
         assert site.bound_to(f"cr-{ELDER}-out") == first
     finally:
-        # A group that a port refers to cannot go, not even together with that port.
+        # A group that a port references cannot be deleted, not even together with that port.
         nbctl(site, f"clear Logical_Router_Port {ELDER}-out ha_chassis_group -- lr-del {ELDER} -- lsp-del {ELDER}-peer")
         nbctl(site, f"--if-exists destroy HA_Chassis_Group {ELDER}")
 
 
 def in_group(site: Site, port: str) -> bool:
-    """Whether SB's list of gateways of a port is the group's."""
+    """Return whether the port uses the HA chassis group in SB."""
     groups = {row["_uuid"]: row["name"] for row in site.sb("HA_Chassis_Group", "_uuid", "name")}
     ports = site.sb("Port_Binding", "ha_chassis_group", where=[f"logical_port={port}"])
     return [groups.get(row["ha_chassis_group"]) for row in ports] == [ELDER]
 
 
-def test_a_second_list_that_somebody_gives_to_one_of_ours_is_taken_away(site: Site) -> None:
+def test_gateway_chassis_added_to_our_router_port_is_removed(site: Site) -> None:
     active, standby = site.active("r1"), site.standby("r1")
     nbctl(site, f"lrp-set-gateway-chassis r1_public {standby} 99")
     eventually_sync(
@@ -167,7 +167,7 @@ def test_a_second_list_that_somebody_gives_to_one_of_ours_is_taken_away(site: Si
 OURS = ["name=r1_public"]
 
 
-def test_ours_have_one_form_of_list_and_its_members_are_registered_and_mapped(site: Site) -> None:
+def test_our_router_ports_use_only_ha_chassis_groups(site: Site) -> None:
     ports = site.nb("Logical_Router_Port", "name", "gateway_chassis", "ha_chassis_group", "options")
     with_group = [row for row in ports if row["ha_chassis_group"]]
     assert len(with_group) >= 4
@@ -182,8 +182,8 @@ def test_ours_have_one_form_of_list_and_its_members_are_registered_and_mapped(si
         ("g3", 3, "g3 has no uplink to the external network"),
     ],
 )
-def test_a_wrong_gateway_is_refused_with_the_reason(site: Site, to: str, code: int, why: str) -> None:
-    eventually_sync(site.is_on_preferred, within_s=60)  # what an earlier test did to gateways may still be under way
+def test_move_to_an_invalid_gateway_is_refused_with_the_reason(site: Site, to: str, code: int, why: str) -> None:
+    eventually_sync(site.is_on_preferred, within_s=60)  # moves from an earlier test may still be in progress
     before = site.nb("HA_Chassis", "_uuid", "chassis_name", "priority")
     done = site.cli("gateway", "move", "r1", "--to", to, "-o", "json")
     assert done.status == code

@@ -1,4 +1,4 @@
-"""`ovenbird check connectivity`: real packets of every workload; what keeps some back is named, and nothing stays."""
+"""`ovenbird check connectivity` sends real packets for every workload, explains drops, and leaves no state behind."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ovenbird.model.errors import Degraded, UserError
 pytestmark = pytest.mark.lab
 
 MTU = 1442
-"""That is left of 1500 within Geneve."""
+"""What Geneve leaves of an MTU of 1500."""
 
 
 def asked(site: Site, *ports: str) -> dict[tuple[str, str], dict[str, Any]]:
@@ -22,7 +22,7 @@ def asked(site: Site, *ports: str) -> dict[tuple[str, str], dict[str, Any]]:
     return {(ping["from"], ping["to"]): ping for ping in answer["pings"]}
 
 
-def test_every_workload_pings_its_networks_and_the_outside_at_the_full_size(site: Site) -> None:
+def test_every_workload_pings_its_networks_and_the_upstream_router_at_full_size(site: Site) -> None:
     planned = site.cli("check", "connectivity", "--list", "-o", "json").json["pings"]
     done = site.cli("check", "connectivity", "-o", "json")
     pings = done.json["pings"]
@@ -37,13 +37,13 @@ def test_every_workload_pings_its_networks_and_the_outside_at_the_full_size(site
         ("outside", "Port/vm4", "n1", OUTSIDE_VLAN, MTU),
         *(("outside", f"Port/{port}", HOME[port], OUTSIDE, MTU) for port in ("vm1", "vm2", "vm3")),
     }
-    # Nothing is left of it.
+    # No state is left behind.
     (cluster,) = site.ovenbird_rows("Cluster", "marks")
     assert ":echoes" not in dict(cluster["marks"][1])
     eventually_sync(lambda: not any("echoes" in site.facts(host) for host in set(HOME.values())), within_s=10)
 
 
-def test_a_workload_that_does_not_answer_and_a_way_that_is_too_narrow_are_told_apart(breakable: Site) -> None:
+def test_unresponsive_workload_is_distinguished_from_a_small_path_mtu(breakable: Site) -> None:
     silent, narrow = breakable.workload("vm3"), breakable.lab.node("n2")
     silent.run(["sysctl", "-qw", "net.ipv4.icmp_echo_ignore_all=1"], timeout_s=10).checked(subject="sysctl")
     narrow.run(["ip", "link", "set", "eth0", "mtu", "1400"], timeout_s=10).checked(subject="ip")
@@ -61,7 +61,7 @@ def test_a_workload_that_does_not_answer_and_a_way_that_is_too_narrow_are_told_a
         silent.run(["sysctl", "-qw", "net.ipv4.icmp_echo_ignore_all=0"], timeout_s=10).checked(subject="sysctl")
 
 
-def test_connections_to_a_port_are_begun_and_never_made(site: Site) -> None:
+def test_tcp_check_sends_a_syn_but_never_establishes_a_connection(site: Site) -> None:
     with serving(site.workload("vm2"), ADDRESS["vm2"], 8080):
         done = site.cli("check", "connectivity", "vm1", "vm2", "vm3", "--tcp", "8080", "-o", "json")
         states = {(ping["from"], ping["to"]): ping["state"] for ping in done.json["pings"]}
@@ -73,7 +73,7 @@ def test_connections_to_a_port_are_begun_and_never_made(site: Site) -> None:
         eventually_sync(lambda: site.workload("vm2").run(shown, timeout_s=10).stdout == "", within_s=5)
 
 
-def test_datagrams_are_told_by_the_host_where_they_arrive(site: Site) -> None:
+def test_udp_arrival_is_reported_by_the_destination_host(site: Site) -> None:
     with udp_sink(site.workload("vm2"), 5353):
         done = site.cli("check", "connectivity", "vm1", "vm2", "vm3", "--udp", "5353", "-o", "json")
     states = {(ping["from"], ping["to"]): ping["state"] for ping in done.json["pings"]}
@@ -83,19 +83,19 @@ def test_datagrams_are_told_by_the_host_where_they_arrive(site: Site) -> None:
     assert done.status == 0
 
 
-def test_one_address_is_asked_by_any_protocol_also_outside(site: Site) -> None:
+def test_single_external_address_can_be_checked_with_any_protocol(site: Site) -> None:
     with serving(site.outside, OUTSIDE, 8080):
         for words, state in ((["--tcp", "8080"], "answered"), (["--udp", "8080"], "closed"), ([], "answered")):
             done = site.cli("check", "connectivity", "vm1", "--to", OUTSIDE, *words, "-o", "json")
             assert (done.status, [ping["state"] for ping in done.json["pings"]]) == (0, [state]), done
-    # Who gets a datagram outside need not answer; that nobody has the next address is a failure.
+    # An external UDP receiver need not reply, but an unresolvable next hop is a failure.
     done = site.cli("check", "connectivity", "vm1", "--to", "9.9.9.9", "--udp", "53")
     assert (done.status, "sent on; nothing came back" in done.out) == (0, True), done
     done = site.cli("check", "connectivity", "vm1", "--to", "172.16.0.77", "--udp", "53")
     assert (done.status, "next hop 172.16.0.77 does not answer" in done.out) == (Degraded.exit_status, True)
 
 
-def test_what_rules_keep_back_as_declared_is_no_failure(site: Site) -> None:
+def test_drop_by_a_security_group_is_not_a_failure(site: Site) -> None:
     site.apply("{kind: SecurityGroup, name: closed, spec: {}}")
     site.apply(
         f"{{kind: Port, name: vm2, spec: {{network: green, address: {ADDRESS['vm2']}, security_groups: [closed]}}}}"

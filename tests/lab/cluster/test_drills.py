@@ -1,4 +1,4 @@
-"""Drills on a cluster that is in use: a run that proves nothing, one that was killed, and what is refused."""
+"""Drills on a cluster that is in use: an invalid run, a killed runner, and refused drills."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Harmless(Kill):
         """Leave the daemon alone."""
 
 
-def test_a_runner_whose_fault_does_not_bite_proves_nothing(breakable: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_run_whose_fault_has_no_effect_is_invalid(breakable: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fault, "FAULTS", {**fault.FAULTS, "kill": Harmless})
     drill = dataclasses.replace(BY_NAME["gateway-crash"], returns=BY_NAME["noop"].returns, settle_s=0.5)
     record = asyncio.run(runner.run(breakable.lab, drill, progress=lambda _line: None))
@@ -42,7 +42,7 @@ def test_a_runner_whose_fault_does_not_bite_proves_nothing(breakable: Site, monk
     assert verdict.measurements.outage_ms is None
 
 
-def test_what_a_killed_runner_left_is_healed(breakable: Site, tmp_path: Path) -> None:
+def test_heal_cleans_up_after_a_killed_runner(breakable: Site, tmp_path: Path) -> None:
     command = [*PROGRAM, "--lab", breakable.lab.name, "drill", "run", "gateway-tunnel-cut", "--reports", str(tmp_path)]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True) as running:
         eventually_sync(lambda: faults.active(breakable.lab), within_s=180)
@@ -54,7 +54,7 @@ def test_what_a_killed_runner_left_is_healed(breakable: Site, tmp_path: Path) ->
     breakable.settled()
 
 
-def test_a_drill_that_the_lab_cannot_carry_is_refused(site: Site) -> None:
+def test_unsupported_or_unknown_drill_is_refused(site: Site) -> None:
     done = site.cli("drill", "run", "controller-kill", "--baseline")
     assert done.status == 3
     assert "no baseline" in done.err

@@ -1,4 +1,4 @@
-"""The databases speak TLS to hosts of the cluster, and nothing to anybody else."""
+"""The databases accept only TLS connections from the cluster's hosts."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ KEYS = ("--private-key={0}/host-key.pem", "--certificate={0}/host.pem", "--ca-ce
 
 
 def databases_at(site: Site, remote: str, keys: str = "") -> str:
-    """Return what a gateway hears when it asks a server for its databases."""
+    """Return the output of `list-dbs` from a gateway against this server."""
     options = [each.format(keys) for each in KEYS] if keys else []
     return site.lab.node("g1").run(["ovsdb-client", "--timeout=5", *options, "list-dbs", remote]).stdout
 
 
 @pytest.mark.parametrize("database", Database)
-def test_a_database_answers_hosts_of_the_cluster_alone(site: Site, database: Database) -> None:
+def test_database_accepts_only_cluster_hosts(site: Site, database: Database) -> None:
     cluster: Cluster = site.lab.spec.cluster()
     plain = Cluster(name=cluster.name, hosts=cluster.hosts)
     central, gateway = cluster.centrals[1], cluster.host("g1")

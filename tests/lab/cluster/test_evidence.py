@@ -1,4 +1,4 @@
-"""Faults for which no check has a bad result, or which nothing measured: the status must not stay healthy."""
+"""The status must not stay healthy during faults that no check measures or reports as bad."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def rename(node: Node, old: str, new: str) -> None:
     node.run(["ip", "-batch", "-"], stdin=f"link set {old} down\nlink set {old} name {new}\n").checked(subject=old)
 
 
-def test_a_gateway_that_starts_without_its_uplink_loses_its_routers_and_works_when_it_is_back(breakable: Site) -> None:
+def test_gateway_that_starts_without_its_uplink_loses_its_routers_until_it_returns(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     node = site.lab.node(active)
@@ -69,8 +69,8 @@ def test_a_gateway_that_starts_without_its_uplink_loses_its_routers_and_works_wh
     eventually_sync(lambda: ping(site.outside, FLOATING), within_s=5)
 
 
-def test_a_gateway_that_never_reached_the_next_hop_of_the_others_loses_its_routers(breakable: Site) -> None:
-    """As with an uplink that is cabled to the wrong switch: it has a carrier, and no probe was ever answered."""
+def test_gateway_that_never_reached_a_next_hop_that_others_reach_loses_its_routers(breakable: Site) -> None:
+    """Like an uplink that is cabled to the wrong switch: it has a carrier, but no probe is ever answered."""
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     with agent_stopped(site.lab.node(active)):
@@ -80,7 +80,7 @@ def test_a_gateway_that_never_reached_the_next_hop_of_the_others_loses_its_route
     expect(site, "gateway.bad", active, f"{OUTSIDE} has never answered ARP, but answers {standby}")
 
 
-def test_a_compute_host_whose_uplink_is_dead_or_leads_nowhere_is_named(breakable: Site) -> None:
+def test_compute_host_with_a_dead_or_disconnected_uplink_is_reported(breakable: Site) -> None:
     site = breakable
     for host in COMPUTES:
         NextHopCut(lab=site.lab, node=host).inject()
@@ -92,7 +92,7 @@ def test_a_compute_host_whose_uplink_is_dead_or_leads_nowhere_is_named(breakable
     expect(site, "host.uplink", "n1", "eth1 has no carrier")
 
 
-def test_missing_evidence_and_broken_tasks_are_named_and_move_nothing(breakable: Site) -> None:
+def test_missing_evidence_and_failed_tasks_are_reported_and_move_nothing(breakable: Site) -> None:
     """Four independent faults at once, because each takes the grace period to show."""
     site = breakable
     broken, program = site.lab.node("g3"), "/usr/sbin/ethtool"

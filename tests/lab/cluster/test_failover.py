@@ -1,4 +1,4 @@
-"""A router's gateway is lost: traffic moves to the standby, and the physical network is told."""
+"""When a router's active gateway fails, traffic moves to the standby, which announces the addresses."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from ovenbird_lab.lab.faults import Fault, Kill, LinkDown, PowerOff
 pytestmark = pytest.mark.lab
 
 OUTAGE_LIMIT_MS = 5000
-"""Far above what failover takes (about 0.7 s with BFD at 200 ms x 3), far below an outage without any."""
+"""Far above the failover time (about 0.7 s with BFD at 200 ms x 3), and far below an outage without failover."""
 ANNOUNCED_WITHIN_S = 5.0
-"""ovn-controller announces 1 s after it has claimed a port; BFD's detection comes before that."""
+"""ovn-controller announces 1 s after it claims a port, and BFD detection comes before that."""
 STREAMS = {
     "r1": (
         Stream(name="snat", node="n1", workload="vm1", target=OUTSIDE),
@@ -34,7 +34,7 @@ PORTS = {"r1": "cr-r1_public", "tenant": "cr-tenant_tenant-uplink"}
 
 @contextmanager
 def traffic(site: Site, router: str = "r1") -> Iterator[Load]:
-    """Let packets flow through a router's gateway in every way that there is."""
+    """Run every kind of traffic through a router's gateway."""
     for stream in STREAMS[router]:
         eventually_sync(lambda stream=stream: flows(site, stream), within_s=10)
     with Load(site.lab, STREAMS[router]) as load:
@@ -47,7 +47,7 @@ def flows(site: Site, stream: Stream) -> bool:
 
 
 def passed(load: Load, since_ns: int, *, packets: int = 300, router: str = "r1") -> None:
-    """Wait until every stream has delivered so many packets (300: 1.5 s of a steady stream) after a moment."""
+    """Wait until every stream has delivered `packets` packets since `since_ns` (300 is 1.5 s of traffic)."""
 
     def have() -> bool:
         counts = {
@@ -64,7 +64,7 @@ def outages_ms(records: Sequence[Record], start_ns: int, end_ns: int) -> dict[st
 
 
 def fail(site: Site, fault: Fault, *, router: str = "r1", active: str, standby: str) -> int:
-    """Inject a fault on the active gateway and wait until the standby carries the router; return when it was."""
+    """Inject a fault on the active gateway, wait until the standby is active, and return the time of the fault."""
     fault_ns = time.time_ns()
     fault.inject()
     fault.verify_injected()
@@ -76,12 +76,12 @@ def since(moment_ns: int, seen: Capture, *words: str) -> list[str]:
     return [line for line in seen.matching(*words) if seconds_of(line) > moment_ns / 1e9]
 
 
-async def test_killed_vswitchd(breakable: Site) -> None:
+async def test_failover_when_vswitchd_is_killed(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     victim = site.lab.node(active).daemon("vswitchd")
     sockets = [f"unix:{site.lab.node(name).path('/run/ovn/ovnsb_db.sock')}" for name in CENTRALS]
-    # The daemon is back within a second: a poll could miss the time in between, the history does not.
+    # The daemon is back within a second. Polling could miss the failover, but the watch cannot.
     async with GatewayWatch(sockets, PORTS["r1"]) as watch:
         with traffic(site) as load:
             fault = Kill(lab=site.lab, node=active, daemon="vswitchd")
@@ -98,7 +98,7 @@ async def test_killed_vswitchd(breakable: Site) -> None:
     assert all(0 < outage < OUTAGE_LIMIT_MS for outage in outages.values()), outages
 
 
-def test_lost_tunnel_network(breakable: Site) -> None:
+def test_failover_when_the_tunnel_network_is_lost(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     with traffic(site) as load:
@@ -111,20 +111,20 @@ def test_lost_tunnel_network(breakable: Site) -> None:
 
 
 @pytest.mark.parametrize(("router", "tag"), [("r1", ""), ("tenant", f"vlan {VLAN},")])
-def test_lost_host_is_replaced_and_the_physical_network_is_told(breakable: Site, router: str, tag: str) -> None:
+def test_standby_takes_over_and_announces_after_a_power_loss(breakable: Site, router: str, tag: str) -> None:
     site = breakable
     active, standby = site.active(router), site.standby(router)
     assigned = site.api.get(f"/v1/objects/Router/{router}")["assigned"]
     mac = assigned["mac"]
     assert site.fdb(mac) == f"x-{active}"
-    # The router's own address, and a floating IP that lives on its gateway.
+    # The router's own address, and a floating IP on its gateway.
     addresses = [assigned["address"], *([FLOATING] if router == "r1" else [])]
     with traffic(site, router) as load, site.capture("outside", "eth0", "arp or (vlan and arp)") as seen:
         fault_ns = fail(site, PowerOff(lab=site.lab, node=active), router=router, active=active, standby=standby)
         delays_s = {}
         for address in addresses:
             words = (f"^[0-9.]+ {mac} > ff:ff:ff:ff:ff:ff", tag, f"Request who-has {address} tell {address}")
-            # The gateway that is lost may have announced just before, as it does once a minute.
+            # The failed gateway may have sent its once-a-minute announcement just before the fault.
             first = eventually_sync(lambda words=words: since(fault_ns, seen, *words), within_s=ANNOUNCED_WITHIN_S)[0]
             delays_s[address] = seconds_of(first) - fault_ns / 1e9
             assert ("vlan" in first) == bool(tag)

@@ -1,4 +1,4 @@
-"""A router with two external networks: a gateway for each, and packets that leave where they should."""
+"""A router with two external networks has a gateway for each, and packets leave through the right one."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def router(site: Site, *further: dict[str, str]) -> None:
 
 @pytest.fixture
 def two_ways(site: Site) -> Iterator[Site]:
-    """The cluster with workloads behind r2, which has one external network, and a client far away."""
+    """The cluster with workloads behind r2, which has one external network, and with a remote client."""
     site.apply(BEHIND)
     for port, node in PLACES.items():
         spec = {"type": "namespace", "address": "static"}
@@ -55,7 +55,7 @@ def two_ways(site: Site) -> Iterator[Site]:
 
 
 def first_leg(site: Site) -> list[object]:
-    """Everything in NB of the leg that was there first."""
+    """Return all NB rows of the original gateway port."""
     return [
         site.nb(
             "Logical_Router_Port", "_uuid", "name", "mac", "networks", "ha_chassis_group", where=["name=r2_public"]
@@ -76,7 +76,7 @@ def own(site: Site) -> list[str]:
     return [assigned["address"], *assigned.get("others", ())]
 
 
-def test_a_second_external_network_beside_the_first(two_ways: Site) -> None:
+def test_second_external_network_is_added_and_removed_without_affecting_the_first(two_ways: Site) -> None:
     site = two_ways
     vm8, vm9 = (site.lab.node(node).workload(port) for port, node in PLACES.items())
     eventually_sync(lambda: ping(vm8, OUTSIDE), within_s=20)
@@ -92,23 +92,23 @@ def test_a_second_external_network_beside_the_first(two_ways: Site) -> None:
     gap = largest(record, record.sent[0][1], record.received[-1][1])
     print("gap_ms", gap.ms)  # noqa: T201 - `pytest -rP` shows it
     assert gap.ms < 1000
-    assert first_leg(site) == before, "the leg that carries traffic is not touched"
+    assert first_leg(site) == before, "the gateway port that is in use is not touched"
 
-    # Each leg has a list of its own, and is moved by itself.
+    # Each gateway port has its own HA chassis group, and moves independently.
     other = next(name for name in ("g1", "g2") if name != site.bound_to("cr-r2_public"))
-    # One that was unfit a while ago is held down, and nothing is moved to it.
+    # A gateway that was unhealthy in an earlier test refuses moves until its hold-down ends.
     move = ("gateway", "move", "r2_tenant-uplink", "--to", other, "--wait")
     eventually_sync(lambda: site.cli(*move).status == 0, within_s=90, every_s=1)
     eventually_sync(lambda: site.bound_to("cr-r2_tenant-uplink") == other, within_s=10)
     assert site.bound_to("cr-r2_public") != other
 
     with site.capture("outside", "eth0", "icmp or (vlan and icmp)") as seen:
-        # Out: translated to the address of the leg that it leaves by.
+        # Outbound traffic is translated to the address of the gateway port that it leaves through.
         eventually_sync(lambda: ping(vm8, OUTSIDE_VLAN), within_s=10)
         eventually_sync(lambda: ping(vm8, OUTSIDE), within_s=10)
         eventually_sync(lambda: seen.matching(rf"{own(site)[1]} > {OUTSIDE_VLAN}: ICMP echo request"), within_s=5)
         eventually_sync(lambda: seen.matching(rf"{own(site)[0]} > {OUTSIDE}: ICMP echo request"), within_s=5)
-        # In, from the network itself and from far behind it: the answer leaves where the question came in.
+        # Inbound, from the network itself and from a remote client: the reply leaves where the request came in.
         eventually_sync(lambda: ping(site.outside, FLOATING, options=["-I", OUTSIDE_VLAN]), within_s=10)
         eventually_sync(lambda: ping(site.outside, FLOATING, options=["-I", FAR_CLIENT]), within_s=10)
         answer = rf"{FLOATING} > {FAR_CLIENT}: ICMP echo reply"
@@ -116,7 +116,7 @@ def test_a_second_external_network_beside_the_first(two_ways: Site) -> None:
     assert all(f"vlan {VLAN}," in line for line in seen.matching(answer))
     assert not seen.matching(r"192\.168\.9\.")
 
-    # One network less: what belongs to it goes, and nothing else.
+    # Removing the second network deletes its rows and nothing else.
     site.delete(("FloatingIP", "inward"))
     router(site)
     eventually_sync(

@@ -1,6 +1,6 @@
-"""Shared lists, gateway routers, active-active routers: packets through each, and what the loss of a gateway does.
+"""Traffic through shared, gateway-router and active-active routers, and the effect of a gateway failure.
 
-By IPv4 and by IPv6 at the same time: the networks behind have both.
+The internal networks are dual stack, so IPv4 and IPv6 are tested together.
 """
 
 from __future__ import annotations
@@ -29,14 +29,16 @@ TRANSIT = "169.254.64.2"
 PINNED6, FLOATING6, BALANCED6, TRANSIT6 = "2001:db8::140", "2001:db8::141", "2001:db8::142", "fd6f:7665:6e62:40::2"
 WIDE_FLOATING6, WIDE6 = "2001:db8::143", "2001:db8::144"
 ROUTED6 = "2001:db8:21::/64"
-"""Upstream routes this one to the gateway router; the active-active one's prefix is translated."""
+"""The upstream router routes this prefix to the gateway router. The active-active router's prefix is translated."""
 FLOWS, FLOWS6 = 24, 12
 FAR = tuple(f"203.0.113.{number}" for number in range(1, 13))
-"""Addresses behind the outside host: OVN chooses a flow's gateway by its addresses."""
+"""Addresses behind the upstream host. OVN chooses a flow's gateway by its addresses."""
 FAR6 = tuple(f"2001:db8:f::{number}" for number in range(1, 13))
 REHOMED_MS = 10_000.0
-"""BFD finds a lost gateway in 600 ms here, and the controller moves its routers within half a second more; the tight
-figure is a drill's."""
+"""BFD detects a gateway failure in 600 ms here, and the controller moves its routers within another 500 ms.
+
+The drills check the tight limit.
+"""
 
 MODES = f"""
 {DUAL_PUBLIC}
@@ -133,7 +135,7 @@ def modes(whole: Site) -> Iterator[Site]:
 
 @pytest.fixture
 def site(modes: Site, breakable: Site) -> Site:
-    """The cluster, whole again after the test."""
+    """The cluster, repaired after the test."""
     assert breakable is modes
     return modes
 
@@ -156,7 +158,7 @@ def carriers(site: Site) -> dict[str, str]:
 
 
 def settled_at_home(site: Site) -> None:
-    """Wait until every router is carried by its home, by a good gateway."""
+    """Wait until both gateways are healthy and every router is active on its preferred gateway."""
 
     def is_settled() -> bool:
         seen = site.api.get("/v1/gateways")
@@ -175,7 +177,7 @@ def chassis_of(site: Site, gateway_router: str) -> str:
 def test_packets_through_a_gateway_router(modes: Site) -> None:
     inside, served = vm(modes, "pinned-vm"), vm(modes, "pinned-served")
     reached(inside, TRANSIT)  # the gateway router, from a network behind it
-    reached(inside, PINNED_ADDRESS)  # its address outside, from within
+    reached(inside, PINNED_ADDRESS)  # its external address, from inside
     reached(inside, OUTSIDE)  # by SNAT
     reached(served, OUTSIDE)  # by the floating IP
     reached(modes.outside, FLOATING)
@@ -221,36 +223,38 @@ def test_load_balancers_of_a_gateway_router(modes: Site) -> None:
         process.wait(timeout=10)
 
 
-def test_what_comes_in_through_one_of_several_gateways_is_answered_there(modes: Site) -> None:
+def test_inbound_traffic_of_an_active_active_router_returns_through_the_same_gateway(modes: Site) -> None:
     reached(modes.outside, WIDE_FLOATING)
     reached(modes.outside, WIDE_FLOATING6)
     with flows(vm(modes, "wide-served"), modes.outside, [OUTSIDE, OUTSIDE6], 8) as running:
         running.wait_flowing()
         seen = {flow.addresses for flow in running.stop()}
-    assert seen == {(WIDE_FLOATING,), (WIDE_FLOATING6,)}, "no reply leaves by another gateway, under its address"
+    assert seen == {(WIDE_FLOATING,), (WIDE_FLOATING6,)}, (
+        "no reply may leave through another gateway with that gateway's address"
+    )
 
 
 def test_modes_are_shown(modes: Site) -> None:
     shown = {one["name"]: one["mode"] for one in modes.api.get("/v1/gateways")["routers"]}
     assert {shown[name] for name in SHARED} == {"shared"}
-    assert (shown[PINNED], *(shown[leg] for leg in LEGS)) == ("gateway-router", "active-active", "active-active")
-    legs = modes.cli("describe", "router", "wide", "-o", "json").json["legs"]
-    assert [leg["name"] for leg in legs] == list(LEGS)
-    # A gateway that was unfit a moment ago is held down; then each leg gets one of its own.
-    eventually_sync(lambda: {carriers(modes)[leg] for leg in LEGS} == {"g1", "g2"}, within_s=90)
-    told = modes.cli("gateway", "history", "--router", "wide", "-o", "json").json["changes"]
-    assert {change["router"] for change in told} == set(LEGS)
+    assert (shown[PINNED], *(shown[port] for port in LEGS)) == ("gateway-router", "active-active", "active-active")
+    ports = modes.cli("describe", "router", "wide", "-o", "json").json["legs"]
+    assert [port["name"] for port in ports] == list(LEGS)
+    # A recently unhealthy gateway is in hold-down. Afterwards, each gateway port gets its own gateway.
+    eventually_sync(lambda: {carriers(modes)[port] for port in LEGS} == {"g1", "g2"}, within_s=90)
+    changes = modes.cli("gateway", "history", "--router", "wide", "-o", "json").json["changes"]
+    assert {change["router"] for change in changes} == set(LEGS)
     text = modes.cli("status").out
-    assert all(f"{leg}" in text for leg in LEGS)
+    assert all(f"{port}" in text for port in LEGS)
 
 
-def test_the_loss_of_a_gateway(site: Site) -> None:
-    """One loss, seen by every mode: shared routers go together, gateway routers are moved, other flows feel nothing."""
+def test_gateway_failure_in_every_mode(site: Site) -> None:
+    """Shared routers fail over together, the controller moves gateway routers, and other flows are unaffected."""
     settled_at_home(site)
     lost = carriers(site)[PINNED]
     done = site.cli("gateway", "move", SHARED[0], "--to", lost, "--wait")
     assert done.status == 0, done.err
-    assert {carriers(site)[name] for name in SHARED} == {lost}, "a move of one is a move of all"
+    assert {carriers(site)[name] for name in SHARED} == {lost}, "moving one shared router moves all"
     addresses, addresses6 = (dict(zip(LEGS, each, strict=True)) for each in assigned(site, "wide"))
     on_lost = next(leg for leg in LEGS if carriers(site)[leg] == lost)
     with (
@@ -281,7 +285,9 @@ def test_the_loss_of_a_gateway(site: Site) -> None:
     (other,) = set(LEGS) - {on_lost}
     for seen, at, count in ((through_wide, addresses, FLOWS), (through_wide6, addresses6, FLOWS6)):
         by_address = {leg: [flow for flow in seen if flow.addresses == (at[leg],)] for leg in LEGS}
-        assert sum(map(len, by_address.values())) == count, "every flow kept its address: none was moved to another leg"
+        assert sum(map(len, by_address.values())) == count, (
+            "every flow kept its address, so none moved to another gateway port"
+        )
         assert by_address[on_lost] and by_address[other], "flows are spread over both"
         hit = [flow.gap_ms for flow in (*by_address[on_lost], *through_pinned, *through_pinned6)]
         assert max(flow.gap_ms for flow in by_address[other]) < max(hit)
@@ -290,14 +296,14 @@ def test_the_loss_of_a_gateway(site: Site) -> None:
     assert failover_of(site, lost, survivor)["decided_by"] == "controller"
     eventually_sync(lambda: failover_of(site, lost, survivor)["outside"] == "answered", within_s=30)
     settled_at_home(site)
-    assert carriers(site)[PINNED] == lost, "home again, once it has been good for long enough"
+    assert carriers(site)[PINNED] == lost, "it fails back once the gateway has been healthy for long enough"
     assert {carriers(site)[leg] for leg in LEGS} == {"g1", "g2"}
 
 
 def failover_of(site: Site, lost: str, survivor: str) -> dict[str, Any]:
-    """The latest change of the gateway router from one gateway to the other; nothing before it is written down.
+    """Return the gateway router's latest change between these gateways; empty until it is recorded.
 
-    Its agent tells of the dead switch, and its watchers that it is silent: what comes first is the cause.
+    The agent reports the dead switch, and the peers report BFD down. Whichever comes first becomes the cause.
     """
     changes = site.api.get("/v1/gateways/history", query={"router": PINNED})["changes"]
     found = next((one for one in changes if (one["from"], one["to"]) == (lost, survivor)), {})
@@ -307,7 +313,7 @@ def failover_of(site: Site, lost: str, survivor: str) -> dict[str, Any]:
 
 @contextlib.contextmanager
 def further_addresses(node: Node, addresses: Sequence[str]) -> Iterator[None]:
-    """Give a node more addresses for a while."""
+    """Add addresses to a node for the duration of the block."""
     for address in addresses:
         node.run(["ip", "addr", "replace", f"{address}/{length(address)}", "dev", "lo"]).checked()
     try:
@@ -322,12 +328,12 @@ def length(address: str) -> int:
 
 
 def assigned(site: Site, router: str) -> tuple[list[str], list[str]]:
-    """The addresses of a router's legs, by IPv4 and by IPv6."""
+    """Return the IPv4 and the IPv6 addresses of a router's gateway ports."""
     found = site.api.get(f"/v1/objects/Router/{router}")
     return [found["assigned"]["address"], *found["assigned"]["others"]], found["addresses6"]
 
 
-def test_another_mode_leaves_nothing_of_the_old_one(modes: Site) -> None:
+def test_changing_the_mode_leaves_no_routers_of_the_old_mode(modes: Site) -> None:
     for mode in ("active-active", "active-standby", "gateway-router"):
         modes.apply(
             f"kind: Router\nname: pinned\nspec: {{external: {{network: public, address: {PINNED_ADDRESS}}}, "

@@ -1,4 +1,4 @@
-"""What hosts do with traffic of a router that a gateway carries: who steers, who answers, what is translated."""
+"""Traffic through a router's gateway: gateway selection on compute hosts, ARP replies, and NAT."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def members(site: Site, router: str) -> list[str]:
     return [one["chassis"] for one in site.router(router)["gateways"]]
 
 
-def test_hypervisors_steer_by_an_active_backup_bundle_in_the_order_of_priorities(site: Site) -> None:
+def test_compute_hosts_select_the_gateway_with_an_active_backup_bundle_in_priority_order(site: Site) -> None:
     for compute in COMPUTES:
         tunnels = {
             str(row["ofport"]): row["options"]["remote_ip"]
@@ -75,13 +75,13 @@ def test_only_the_active_gateway_answers_arp_for_its_router(site: Site) -> None:
         asked = rf"Request who-has {R1} \(?.*tell {OUTSIDE}|Request who-has {R1} tell {OUTSIDE}"
         eventually_sync(lambda: len(seen.matching(rf"Reply {R1} is-at {mac}")) >= 3, within_s=5)
         eventually_sync(lambda: at_standby.matching(asked), within_s=5)
-    assert len(seen.matching(rf"Reply {R1} is-at")) == len(seen.matching(asked)), "one answer to each question"
-    # The standby's own wire: questions arrive there, no answer leaves.
+    assert len(seen.matching(rf"Reply {R1} is-at")) == len(seen.matching(asked)), "one reply per request"
+    # On the standby's uplink, requests arrive but no reply leaves.
     assert not at_standby.matching(rf"^[0-9.]+ {mac} > ", rf"Reply {R1} is-at")
     assert site.fdb(mac) == f"x-{active}"
 
 
-def test_a_gateway_that_had_to_give_its_router_away_no_longer_answers_for_it(breakable: Site) -> None:
+def test_previous_gateway_stops_answering_arp_after_a_move(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
@@ -92,14 +92,14 @@ def test_a_gateway_that_had_to_give_its_router_away_no_longer_answers_for_it(bre
             site.outside.run(["ip", "neighbour", "flush", "all"])
             eventually_sync(lambda: ping(site.outside, R1), within_s=5)
             eventually_sync(lambda: at_new.matching(rf"^[0-9.]+ {mac} > ", rf"Reply {R1} is-at {mac}"), within_s=5)
-        # It hears the question (flooded to it), and its own wire carries no answer of its own.
+        # It receives the flooded request, but sends no reply.
         assert at_former.matching(rf"Request who-has {R1} ")
         assert not at_former.matching(rf"^[0-9.]+ {mac} > ", rf"Reply {R1} is-at")
     finally:
         site.cli("gateway", "move", "r1", "--to", active, "--wait")
 
 
-async def test_an_ovn_controller_that_is_stopped_cleanly_hands_over_at_once(breakable: Site) -> None:
+async def test_cleanly_stopped_ovn_controller_hands_over_immediately(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     sockets = [f"unix:{site.lab.node(name).path('/run/ovn/ovnsb_db.sock')}" for name in CENTRALS]
@@ -115,14 +115,14 @@ async def test_an_ovn_controller_that_is_stopped_cleanly_hands_over_at_once(brea
     assert gap.ms < 5000
 
 
-def test_a_workload_that_sends_too_much_is_told_what_fits_by_its_router(site: Site) -> None:
+def test_router_sends_fragmentation_needed_for_an_oversized_packet(site: Site) -> None:
     vm1 = site.workload("vm1")
     try:
-        # A workload that does not believe DHCP.
+        # A workload that ignores the MTU from DHCP.
         vm1.run(["ip", "link", "set", "eth0", "mtu", "1500"]).checked()
         vm1.run(["ip", "route", "flush", "cache"])
-        told = re.compile(r"Frag needed and DF set \(mtu = 1442\)|mtu ?= ?1442")
-        eventually_sync(lambda: told.search(ping_output(vm1, OUTSIDE, size=1500)[1]), within_s=10)
+        pattern = re.compile(r"Frag needed and DF set \(mtu = 1442\)|mtu ?= ?1442")
+        eventually_sync(lambda: pattern.search(ping_output(vm1, OUTSIDE, size=1500)[1]), within_s=10)
         assert not ping(vm1, OUTSIDE, size=1500)
         eventually_sync(lambda: ping(vm1, OUTSIDE, size=1442), within_s=5)
     finally:
@@ -130,7 +130,7 @@ def test_a_workload_that_sends_too_much_is_told_what_fits_by_its_router(site: Si
         vm1.run(["ip", "route", "flush", "cache"])
 
 
-def test_ports_of_the_routers_own_address_are_forwarded_while_it_translates(site: Site) -> None:
+def test_port_forwards_on_the_routers_address_coexist_with_snat(site: Site) -> None:
     vms = ((2222, "vm1"), (2223, "vm2"))
     ports = [{"port": port, "targets": [{"port": vm, "target_port": 8080}]} for port, vm in vms]
     spec = {"network": "public", "address": R1, "ports": ports}
@@ -139,14 +139,14 @@ def test_ports_of_the_routers_own_address_are_forwarded_while_it_translates(site
         with serving(site.workload("vm1")), serving(site.workload("vm2")), serving(site.outside):
             for port, _ in vms:
                 eventually_sync(lambda port=port: asked(site.outside, R1, str(port)) == OUTSIDE, within_s=15)
-            # SNAT behind the same address goes on.
+            # SNAT with the same address still works.
             eventually_sync(lambda: asked(site.workload("vm1"), OUTSIDE, "8080") == R1, within_s=15)
             eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=10)
             # The router itself still answers.
             eventually_sync(lambda: ping(site.outside, R1), within_s=10)
-            assert asked(site.outside, R1, "8080") == "", "what is not forwarded stays closed"
+            assert asked(site.outside, R1, "8080") == "", "ports that are not forwarded stay closed"
 
-            # A target may have an address of its own as well, also one that is translated without any state.
+            # A target may also have its own floating IP, even a stateless one.
             floating = {"network": "public", "port": "vm1", "address": "172.16.0.152", "stateless": True}
             site.apply(json.dumps({"kind": "FloatingIP", "name": "moving", "spec": floating}))
             eventually_sync(lambda: asked(site.outside, "172.16.0.152", "8080") == OUTSIDE, within_s=15)
@@ -157,19 +157,19 @@ def test_ports_of_the_routers_own_address_are_forwarded_while_it_translates(site
 
 
 def asked(place: Node | Workload, address: str, port: str) -> str:
-    """Who the server thinks its client is; "" when there was no answer."""
+    """Return the client address that the server sees, or "" if it does not respond."""
     done = place.run(["timeout", "3", "python3", "-c", CLIENT, address, port], timeout_s=10)
     return done.stdout.strip() if done.ok else ""
 
 
 def tracked(site: Site, address: str) -> list[str]:
-    """Connections with an address that gateways track."""
-    said = [site.lab.node(name).run(["ovs-appctl", "dpctl/dump-conntrack"], timeout_s=10).stdout for name in GATEWAYS]
-    return [line for text in said for line in text.splitlines() if address in line]
+    """Return the gateways' conntrack entries that involve an address."""
+    dumps = [site.lab.node(name).run(["ovs-appctl", "dpctl/dump-conntrack"], timeout_s=10).stdout for name in GATEWAYS]
+    return [line for text in dumps for line in text.splitlines() if address in line]
 
 
 @pytest.mark.parametrize(("stateless", "address"), [(True, "172.16.0.150"), (False, "172.16.0.151")])
-def test_gateways_track_no_connection_of_a_stateless_floating_ip(site: Site, stateless: bool, address: str) -> None:
+def test_stateless_floating_ip_creates_no_conntrack_entries(site: Site, stateless: bool, address: str) -> None:
     spec = {"network": "public", "port": "vm1", "address": address, "stateless": stateless}
     site.apply(json.dumps({"kind": "FloatingIP", "name": "moving", "spec": spec}))
     try:

@@ -1,4 +1,4 @@
-"""Planned moves of gateways under traffic, and the return of a gateway that was lost: what a workload sees of them."""
+"""Planned moves and failback under traffic, as a workload experiences them."""
 
 from __future__ import annotations
 
@@ -29,23 +29,23 @@ from ovenbird_lab.lab.node import Node, start_agent
 pytestmark = pytest.mark.lab
 
 PLANNED_LIMIT_MS = 250.0
-"""A planned move takes some 20 ms, on a busy machine up to 100; an outage that BFD must find takes 600 and more."""
+"""A planned move takes about 20 ms, or up to 100 ms on a busy machine. A failover by BFD takes at least 600 ms."""
 FLOWS_S = 0.3
-"""New flows are in force after that time, on a slow machine too, for packets of which the switch knows others."""
+"""New flows take effect within this time, even on a slow machine and for packets with cached datapath flows."""
 TRIES = 3
 """On a busy machine some moves take half a second (docs/gateways.md, "Measured"): one of these many must not."""
 
 
 @pytest.fixture
 def site(breakable: Site) -> Iterator[Site]:
-    """The cluster, with every router at home again after the test."""
+    """The cluster. Every router is moved back to its preferred gateway after the test."""
     before = {router["name"]: router["home"] for router in gateways(breakable)["routers"]}
     yield breakable
     declared_with(breakable, "r1", "failback_delay_s: 5")
     for node in ("g1", "g2"):
         breakable.cli("gateway", "undrain", node)
-    for router, home in before.items():
-        done = breakable.cli("gateway", "move", router, "--to", home, "--wait", "--force")
+    for router, preferred in before.items():
+        done = breakable.cli("gateway", "move", router, "--to", preferred, "--wait", "--force")
         assert done.status == 0, done.err
 
 
@@ -71,7 +71,7 @@ def declared_with(site: Site, router: str, failback: str) -> None:
 
 
 def gap_of(site: Site, *words: str) -> tuple[float, float]:
-    """Run a command under traffic; return the worst gap of any stream before it, and from it until all flow again."""
+    """Run a command under traffic, and return the largest gap of any stream before it and during it."""
     with traffic(site) as load:
         assert load.wait_flowing(timeout_s=60) == ()
         quiet_ns = time.time_ns()
@@ -86,7 +86,7 @@ def gap_of(site: Site, *words: str) -> tuple[float, float]:
     return noise, max(outages_ms(records, start_ns, end_ns).values())
 
 
-def test_a_drain_and_the_way_back_lose_nothing_beyond_the_noise(site: Site) -> None:
+def test_drain_and_move_back_cause_no_outage_beyond_the_noise(site: Site) -> None:
     good(site, "g1", "g2")
     declared_with(site, "r1", "failback: manual")
     for _attempt in range(TRIES):
@@ -106,16 +106,16 @@ def test_a_drain_and_the_way_back_lose_nothing_beyond_the_noise(site: Site) -> N
         assert site.cli("gateway", "undrain", node).status == 0
         back_noise_ms, back_ms = gap_of(site, "gateway", "move", "r1", "--to", node, "--wait")
         print("drain", noise_ms, gap_ms, "move", back_noise_ms, back_ms)  # noqa: T201 - `pytest -rP` shows it
-        # What the machine itself holds up counts for nothing.
-        felt_ms = max(gap_ms - noise_ms, back_ms - back_noise_ms)
-        if felt_ms < PLANNED_LIMIT_MS:
+        # Subtract the gaps that the machine itself causes.
+        outage_ms = max(gap_ms - noise_ms, back_ms - back_noise_ms)
+        if outage_ms < PLANNED_LIMIT_MS:
             break
-    assert felt_ms < PLANNED_LIMIT_MS
+    assert outage_ms < PLANNED_LIMIT_MS
     causes = [one["cause"] for one in site.cli("gateway", "history", "--router", "r1", "-o", "json").json["changes"]]
     assert causes[:2] == ["move", "drain"]
 
 
-def test_undrain_under_manual_brings_nothing_back_by_itself_and_rebalance_does(site: Site) -> None:
+def test_undrain_with_manual_failback_moves_nothing_until_a_rebalance(site: Site) -> None:
     good(site, "g1", "g2")
     try:
         for router in ("r1", "r2", "r3", "tenant"):
@@ -124,7 +124,7 @@ def test_undrain_under_manual_brings_nothing_back_by_itself_and_rebalance_does(s
         assert site.cli("gateway", "drain", node, "--wait").status == 0
         shown = site.cli("gateway", "undrain", node, "-o", "json").json
         assert shown == {"moves": [], "later": []}
-        # Longer than any hold-down of this cluster's routers.
+        # Longer than any failback delay of this cluster's routers.
         deadline_s = time.monotonic() + 8
         while time.monotonic() < deadline_s:
             assert carried_by(site, node) == []
@@ -139,7 +139,7 @@ def test_undrain_under_manual_brings_nothing_back_by_itself_and_rebalance_does(s
             declared_with(site, router, "failback_delay_s: 5")
 
 
-def test_a_killed_gateway_does_not_take_back_at_once_and_its_return_is_not_felt(site: Site) -> None:
+def test_killed_gateway_does_not_preempt_and_its_failback_causes_no_outage(site: Site) -> None:
     good(site, "g1", "g2")
     for _attempt in range(TRIES):
         active, standby = site.active("r1"), site.standby("r1")
@@ -156,38 +156,38 @@ def test_a_killed_gateway_does_not_take_back_at_once_and_its_return_is_not_felt(
         back = next(one for one in history(site) if (one["to"], one["cause"]) == (active, "failback"))
         gap_ms = max(outages_ms(records, back["at_ms"] * 1_000_000 - 3_000_000_000, end_ns).values())
         print("away_s", away_s, "return", gap_ms)  # noqa: T201
-        assert away_s >= 4.0, "the hold-down is 5 s"
+        assert away_s >= 4.0, "the failback delay is 5 s"
         if gap_ms < PLANNED_LIMIT_MS:
             break
     assert gap_ms < PLANNED_LIMIT_MS
     eventually_sync(lambda: all(one["outside"] == "answered" for one in history(site)[:2]), within_s=30)
     planned, lost = history(site)[:2]
-    # The agent tells of a dead switch, and BFD of a silent gateway: what comes first is the cause.
+    # The agent reports the dead switch, and the peers report BFD down. Whichever comes first becomes the cause.
     assert planned["cause"] == "failback"
     assert lost["cause"] in ("failover", "unfit")
     print("history", planned, lost)  # noqa: T201
-    assert lost["outage_ms"] > lost["detected_ms"], "detection, the claim, and the answer of the outside"
-    assert lost["cause"] == "unfit" or lost["detected_ms"] >= 600, "BFD's detection"
+    assert lost["outage_ms"] > lost["detected_ms"], "the outage also includes the claim and the upstream router's reply"
+    assert lost["cause"] == "unfit" or lost["detected_ms"] >= 600, "BFD detection time"
     assert (planned["detected_ms"], planned["outage_ms"] < lost["outage_ms"]) == (None, True)
     shown = site.cli("gateway", "history", "--router", "r1", "--last", "2", "-o", "wide").out
     assert f"~{lost['outage_ms']} ms" in shown and "answered after" in shown
 
 
-def test_after_a_failover_each_router_goes_home_by_its_own_policy(site: Site) -> None:
+def test_each_router_fails_back_according_to_its_own_policy(site: Site) -> None:
     good(site, "g1", "g2")
-    home, other = site.active("r1"), site.standby("r1")
+    preferred, other = site.active("r1"), site.standby("r1")
     policies = {"r1": "failback: preempt", "r2": "failback: manual", "r3": "failback_delay_s: 5"}
     for router, failback in policies.items():
         declared_with(site, router, failback)
-        assert site.cli("gateway", "move", router, "--to", home, "--wait").status == 0
+        assert site.cli("gateway", "move", router, "--to", preferred, "--wait").status == 0
     try:
         fault_ms = time.time_ns() // 1_000_000
-        fault = PowerOff(lab=site.lab, node=home)
+        fault = PowerOff(lab=site.lab, node=preferred)
         fault.inject()
 
         def moves(router: str) -> list[tuple[str, str]]:
-            told = reversed(history(site, router))
-            return [(one["to"], one["cause"]) for one in told if one["at_ms"] >= fault_ms]
+            changes = reversed(history(site, router))
+            return [(one["to"], one["cause"]) for one in changes if one["at_ms"] >= fault_ms]
 
         def first(router: str) -> str:
             return next(one["order"][0] for one in gateways(site)["routers"] if one["name"] == router)
@@ -196,17 +196,17 @@ def test_after_a_failover_each_router_goes_home_by_its_own_policy(site: Site) ->
             eventually_sync(lambda router=router: other in dict(moves(router)), within_s=15)
         for router in ("r2", "r3"):
             eventually_sync(lambda router=router: first(router) == other, within_s=15)
-        assert first("r1") == home, "what OVN prefers is left as it is"
+        assert first("r1") == preferred, "with preempt, the order is not changed"
         fault.heal()
         for router in ("r1", "r3"):
-            eventually_sync(lambda router=router: site.active(router) == home, within_s=60)
-            eventually_sync(lambda router=router: moves(router)[-1][0] == home, within_s=10)
-        # While OVN gives a router back by itself, two gateways may claim it in turn for a moment.
+            eventually_sync(lambda router=router: site.active(router) == preferred, within_s=60)
+            eventually_sync(lambda router=router: moves(router)[-1][0] == preferred, within_s=10)
+        # While OVN preempts, the two gateways may briefly claim the router in turn.
         causes = [cause for _, cause in moves("r1")]
         assert (set(causes), causes[0], causes[-1]) == ({"failover", "preempted"}, "failover", "preempted")
         assert [cause for _, cause in moves("r3")] == ["failover", "failback"]
         returned_ms = {router: history(site, router)[0]["at_ms"] for router in ("r1", "r3")}
-        assert returned_ms["r1"] < returned_ms["r3"], "nothing is waited for, and the hold-down is"
+        assert returned_ms["r1"] < returned_ms["r3"], "preemption is immediate, while delayed failback waits"
         assert [to for to, _ in moves("r2")] == [other]
         assert site.active("r2") == other
     finally:
@@ -220,16 +220,16 @@ def history(site: Site, router: str = "r1") -> list[dict[str, Any]]:
 
 @dataclass(frozen=True)
 class Request:
-    """A controller's request to a host that waits."""
+    """A controller's pause request to a host."""
 
     client: Client
     replica: Replica
     uuid: str
 
     async def silence(self, mac: str) -> None:
-        """Ask it to tell the outside no more of a router; return when it says that it does not."""
+        """Ask the host to stop announcing a router, and wait for its acknowledgment."""
         rows = self.replica.table("Handover")
-        txn = Transaction("a controller that ends right after")
+        txn = Transaction("a controller that dies right after")
         txn.update("Handover", {"silence": {mac}}, uuid=self.uuid)
         await self.client.transact(txn, timeout_s=30)
         await self.replica.wait_until(lambda _: self.uuid not in rows or rows[self.uuid]["silent"], timeout_s=30)
@@ -237,7 +237,7 @@ class Request:
 
 @contextlib.asynccontextmanager
 async def requests(site: Site) -> AsyncIterator[tuple[Client, Replica]]:
-    """Who is asked to wait: the table of the Ovenbird database, read by its leader."""
+    """Yield a client of the Ovenbird database's leader, and a replica of the pause requests."""
     remotes = [f"unix:{site.lab.node(name).path('/run/ovenbird/db.sock')}" for name in CENTRALS]
     async with (
         Client(Database.OVENBIRD.value, remotes, leader_only=True) as client,
@@ -249,14 +249,14 @@ async def requests(site: Site) -> AsyncIterator[tuple[Client, Replica]]:
 
 @contextlib.asynccontextmanager
 async def asked_to_wait(site: Site, node: Node) -> AsyncIterator[Request]:
-    """A host that a controller has asked to wait, and which does; nobody lets it go."""
+    """Pause a host as a controller would, and never resume it."""
     async with requests(site) as (client, replica):
         rows = replica.table("Handover")
-        # The controller takes away what it did not ask for, whenever it ends a move of its own: asked again then.
+        # The controller deletes foreign requests whenever it finishes one of its own moves, so retry then.
         first = time.time_ns()
         for request in range(first, first + 10):
             uuid = row_uuid("Handover", f"{node.name} {request}")
-            txn = Transaction("a controller that ends right after")
+            txn = Transaction("a controller that dies right after")
             txn.insert("Handover", {"gateway": node.name, "request": request, "held": False}, uuid=uuid)
             await client.transact(txn, timeout_s=30)
             await replica.wait_until(lambda _: uuid not in rows or rows[uuid]["held"], timeout_s=30)  # noqa: B023
@@ -266,46 +266,46 @@ async def asked_to_wait(site: Site, node: Node) -> AsyncIterator[Request]:
             assert uuid in rows
             yield Request(client, replica, uuid)
         finally:
-            txn = Transaction("the end of it")
+            txn = Transaction("remove the pause request")
             txn.delete("Handover", uuid=uuid)
             await client.transact(txn, timeout_s=30)
 
 
 async def works_again(node: Node) -> None:
-    # It was paused, and says so only then; that it still is when we come to ask is nobody's promise.
+    # Check the log, because ovn-controller may already have resumed by the time its status is queried.
     log = node.path("/var/log/ovn/ovn-controller.log")
 
     def let_go() -> bool:
-        told = log.read_text(encoding="utf-8")
-        return 0 <= told.rfind("execution pause") < told.rfind("execution resume") < told.rfind("force recompute")
+        output = log.read_text(encoding="utf-8")
+        return 0 <= output.rfind("execution pause") < output.rfind("execution resume") < output.rfind("force recompute")
 
     await eventually(let_go, within_s=30)
-    # Whoever acts now may have it wait for a move of its own.
+    # The active controller may have paused it again for a move of its own.
     status = ["ovn-appctl", "-t", "ovn-controller", "debug/status"]
     await eventually(lambda: node.run(status, timeout_s=10).stdout.strip() == "running", within_s=30)
 
 
 @pytest.mark.parametrize("role", ["gateway", "compute"])
-async def test_who_waits_and_is_let_go_by_nobody_goes_on_by_itself(site: Site, role: str) -> None:
+async def test_paused_host_resumes_automatically(site: Site, role: str) -> None:
     node = site.lab.node(site.active("r1") if role == "gateway" else "n1")
     async with asked_to_wait(site, node):
         if role == "gateway":
-            # For some seconds what comes in for its routers is handed in, whatever its bridge has learnt.
-            told = node.run(["ovs-ofctl", "dump-flows", "br-ext", f"cookie={STEERED}/-1"], timeout_s=10).checked()
+            # For a few seconds, inbound traffic for its routers is steered to OVN regardless of MAC learning.
+            output = node.run(["ovs-ofctl", "dump-flows", "br-ext", f"cookie={STEERED}/-1"], timeout_s=10).checked()
             mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
-            assert f"dl_dst={mac} actions=output:" in told.stdout, told.stdout
+            assert f"dl_dst={mac} actions=output:" in output.stdout, output.stdout
         await works_again(node)
 
 
 def led_in_for_s(site: Site, mac: str) -> float:
-    """Return since when frames for this address are handed in on a gateway, in seconds; 0.0 if they are nowhere."""
+    """Return the age in seconds of the oldest steering flow for this MAC address, or 0.0 if there is none."""
     show = ["ovs-ofctl", "dump-flows", "br-ext", f"cookie={STEERED}/-1,dl_dst={mac}"]
-    told = "".join(site.lab.node(node).run(show, timeout_s=10).checked().stdout for node in ("g1", "g2"))
-    return max(map(float, re.findall(r"duration=([0-9.]+)s", told)), default=0.0)
+    output = "".join(site.lab.node(node).run(show, timeout_s=10).checked().stdout for node in ("g1", "g2"))
+    return max(map(float, re.findall(r"duration=([0-9.]+)s", output)), default=0.0)
 
 
-def test_nothing_is_handed_in_any_more_for_a_router_that_is_gone(site: Site) -> None:
-    """One of the same name gets the same address, and its network maybe another patch port."""
+def test_steering_stops_when_the_router_is_deleted(site: Site) -> None:
+    """A new router with the same name gets the same MAC address, but its network may get a different patch port."""
     good(site, "g1", "g2")
     for _ in range(TRIES):
         site.apply("{kind: Router, name: brief, spec: {external: {network: public}}}")
@@ -316,17 +316,17 @@ def test_nothing_is_handed_in_any_more_for_a_router_that_is_gone(site: Site) -> 
         longest_s = before_s = led_in_for_s(site, mac)
         site.delete(("Router", "brief"))
         deadline_s = time.monotonic() + 30
-        while led_s := led_in_for_s(site, mac):
-            longest_s = led_s
+        while steered_s := led_in_for_s(site, mac):
+            longest_s = steered_s
             assert time.monotonic() < deadline_s
-        if before_s and longest_s < LIFETIME_S - 1:  # on a busy machine they may have ended by themselves
+        if before_s and longest_s < LIFETIME_S - 1:  # on a busy machine, the flows may have simply expired
             return
-    pytest.fail(f"it was handed in for {longest_s} s")
+    pytest.fail(f"traffic was steered for {longest_s} s")
 
 
 @contextlib.contextmanager
 def asked_from_outside(site: Site) -> Iterator[None]:
-    """Somebody outside who pings r1 all the time, and asks everybody where it is."""
+    """Continuously ping r1 and broadcast ARP requests for it from the upstream host."""
     to = site.outside.run(["ip", "-o", "route", "get", R1], timeout_s=10).checked().stdout.split()
     interface = to[to.index("dev") + 1]
     commands = (["ping", "-n", "-i", "0.02", R1], ["arping", "-b", "-I", interface, R1])
@@ -339,10 +339,10 @@ def asked_from_outside(site: Site) -> Iterator[None]:
             process.wait(timeout=10)
 
 
-async def test_who_is_about_to_lose_a_router_does_not_draw_its_traffic_and_does_so_again_if_it_keeps_it(
+async def test_suppressed_gateway_attracts_no_traffic_and_announces_again_if_it_keeps_the_router(
     site: Site,
 ) -> None:
-    """Its packets still leave; who answers, and where from, nobody outside learns. Who keeps it after all says so."""
+    """It still forwards, but sends no ARP and hides the router's MAC address until the suppression ends."""
     node = site.lab.node(site.active("r1"))
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     announced = f"^[0-9.]+ {mac} > ff:ff:ff:ff:ff:ff.* who-has {R1} tell {R1}"
@@ -360,7 +360,7 @@ async def test_who_is_about_to_lose_a_router_does_not_draw_its_traffic_and_does_
                 await request.silence(mac)
                 silent_s = time.time() + FLOWS_S
             await works_again(node)
-            # It keeps the router: what others may have said of it meanwhile is put right.
+            # It keeps the router, so it overrides whatever another gateway may have announced in the meantime.
             await is_announced(seen, until_s)
             if until_s - silent_s > 0.25 * SUPPRESS_S:
                 break
@@ -369,7 +369,7 @@ async def test_who_is_about_to_lose_a_router_does_not_draw_its_traffic_and_does_
     assert [line for line in during if mac in line.split(", ethertype")[0] or "ARP" in line] == []
 
 
-async def test_who_waits_goes_on_though_its_agent_was_killed(site: Site) -> None:
+async def test_paused_host_resumes_even_if_its_agent_is_killed(site: Site) -> None:
     node = site.lab.node("n2")
     async with asked_to_wait(site, node):
         agent = node.daemon("agent")
@@ -381,12 +381,12 @@ async def test_who_waits_goes_on_though_its_agent_was_killed(site: Site) -> None
             start_agent(node)
 
 
-async def test_a_controller_that_dies_in_the_middle_of_a_move_keeps_nobody_waiting_and_the_next_one_ends_it(
+async def test_hosts_resume_and_the_next_controller_finishes_the_move_when_the_controller_dies(
     site: Site,
 ) -> None:
     before, after = site.active("r1"), site.standby("r1")
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
-    acting = site.lab.node(str(site.status()["controller"]["leader"]))
+    controller = site.lab.node(str(site.status()["controller"]["leader"]))
     async with requests(site) as (_client, replica):
         rows = replica.table("Handover")
         old = set(rows)
@@ -395,7 +395,7 @@ async def test_a_controller_that_dies_in_the_middle_of_a_move_keeps_nobody_waiti
             lambda _: any(rows[uuid]["gateway"] == before for uuid in rows.keys() - old), timeout_s=30
         )
         waiting = {str(rows[uuid]["gateway"]) for uuid in rows.keys() - old}
-        agent = acting.daemon("agent")
+        agent = controller.daemon("agent")
         agent.signal(signal.SIGKILL)
         assert agent.wait_gone(timeout_s=30)
         try:
@@ -405,10 +405,10 @@ async def test_a_controller_that_dies_in_the_middle_of_a_move_keeps_nobody_waiti
             await move
             await eventually(lambda: site.active("r1") == after, within_s=60)
         finally:
-            start_agent(acting)
+            start_agent(controller)
     with asked_from_outside(site), site.capture(after, "eth1", "-Q", "out", f"icmp and ether src {mac}") as answers:
         await eventually(lambda: answers.lines, within_s=30)
-        for _ in range(TRIES):  # the flows of who was let go end some time after it
+        for _ in range(TRIES):  # the old gateway's flows are removed some time after it resumes
             with site.capture(before, "eth1", "-Q", "out", f"ether src {mac}") as more:
                 so_far = len(answers.lines)
                 await eventually(lambda: len(answers.lines) > so_far + 50, within_s=30)  # noqa: B023

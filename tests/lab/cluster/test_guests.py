@@ -1,4 +1,4 @@
-"""Guests that nobody attaches, plugged in as libvirt and Incus do: where they start, and while they move."""
+"""Guests without an Attachment, plugged in as libvirt and Incus do it: at startup and during migration."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.lab
 ADDRESS, MAC = "192.168.1.70", "52:54:00:00:00:70"
 UUID = "09b11c53-8b5c-4eeb-8f00-d84eaa0aaa4f"
 TTL = {"n1": 61, "n2": 62}
-"""By which the answers of both hosts are told apart."""
+"""The TTL shows which host's guest replied."""
 PLUG = f"""
 ip netns add guest
 ip link add $1 type veth peer name eth0 netns guest
@@ -31,7 +31,7 @@ ovs-vsctl set interface $1 'external-ids:attached-mac="{MAC}"' external-ids:ifac
     external-ids:port-profile=guest external-ids:iface-status=active
 """
 INTERFACE = {"n1": "vnet0", "n2": "guest"}
-"""libvirt says which port it is; of Incus and LXC only the interface's name does."""
+"""libvirt sets the port's name in `external_ids`. Incus and LXC provide only the interface name."""
 UNPLUG = "ovs-vsctl --if-exists del-port $0; ip link del $0; ip netns del guest"
 ANNOUNCE = f"""
 import socket
@@ -40,7 +40,7 @@ wire = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
 wire.bind(("eth0", 0))
 wire.send(b"\\xff" * 6 + mac + b"\\x80\\x35\\0\\1\\x08\\0\\6\\4\\0\\3" + mac + bytes(4) + mac + bytes(4) + bytes(18))
 """
-"""What QEMU sends for a guest that has arrived."""
+"""The RARP frame that QEMU sends after a migration."""
 
 
 def declared(*hosts: str) -> str:
@@ -79,17 +79,17 @@ def unplug(site: Site, host: str) -> None:
     site.lab.node(host).run(["sh", "-c", UNPLUG, INTERFACE[host]], timeout_s=20)
 
 
-def test_a_guest_has_its_port_and_its_rules_wherever_it_starts_and_takes_them_along(site_with_guest: Site) -> None:
+def test_guest_gets_its_port_and_rules_on_any_host_and_keeps_them_when_it_migrates(site_with_guest: Site) -> None:
     site = site_with_guest
     plug(site, "n1")
     eventually_sync(lambda: answering(site) == "n1", within_s=20)
-    assert not ping(site.workload("vm1"), ADDRESS), "its rules let vm3 in alone"
+    assert not ping(site.workload("vm1"), ADDRESS), "its rules allow only vm3"
 
     done = site.cli("apply", "-f", "-", "--wait", given=declared("n1", "n2"))
     assert done.status == 0, done
     plug(site, "n2")
     eventually_sync(lambda: any(row["additional_chassis"] for row in binding(site)), within_s=20)
-    assert {answering(site) for _ in range(5)} == {"n1"}, "it speaks before it has arrived"
+    assert {answering(site) for _ in range(5)} == {"n1"}, "the destination is active before the migration has finished"
 
     argv = ["ip", "netns", "exec", "guest", "python3", "-c", ANNOUNCE]
     site.lab.node("n2").run(argv, timeout_s=10).checked(subject="n2")
@@ -98,14 +98,14 @@ def test_a_guest_has_its_port_and_its_rules_wherever_it_starts_and_takes_them_al
     site.apply(declared("n2"))
     eventually_sync(lambda: not any(row["additional_chassis"] for row in binding(site)), within_s=20)
     assert answering(site) == "n2"
-    assert not ping(site.workload("vm1"), ADDRESS), "its rules are left behind"
+    assert not ping(site.workload("vm1"), ADDRESS), "its rules did not follow it"
     assert site.cli("describe", "port", "guest", "-o", "json").json["host"] == "n2"
     assert ["guest", "n2", "guest", "attached"] in [
         line.split()[:4] for line in site.cli("port", "list").out.splitlines()
     ]
 
 
-def test_status_names_guests_that_claim_one_port_or_one_that_does_not_exist_or_has_another_mac(
+def test_status_reports_duplicate_claims_unknown_ports_and_wrong_mac_addresses(
     site_with_guest: Site,
 ) -> None:
     site = site_with_guest
@@ -116,9 +116,9 @@ def test_status_names_guests_that_claim_one_port_or_one_that_does_not_exist_or_h
     by_name = "ip link add wbe2 type veth peer name wbe2-peer; ovs-vsctl add-port br-int wbe2"
     site.lab.node("n1").run(["sh", "-e", "-c", by_name], timeout_s=10).checked()
     misspelt = (f"a guest on n1 is plugged in as {name}, and no Port is called so" for name in ("wbe1", "wbe2"))
-    told = ("guests on n1 and n2 claim Port/guest", *misspelt)
+    expected = ("guests on n1 and n2 claim Port/guest", *misspelt)
     try:
-        eventually_sync(lambda: all(each in site.cli("status").out for each in told), within_s=30, every_s=1)
+        eventually_sync(lambda: all(each in site.cli("status").out for each in expected), within_s=30, every_s=1)
         unplug(site, "n2")
         other_mac = declared().replace(MAC, "52:54:00:00:00:71")
         assert site.cli("apply", "-f", "-", "--force", given=other_mac).status == 0
@@ -134,7 +134,7 @@ def binding(site: Site) -> list[dict[str, object]]:
     return site.sb("Port_Binding", "chassis", "additional_chassis", where=["logical_port=guest"])
 
 
-def test_hosts_that_are_not_there_are_refused(site: Site) -> None:
+def test_unknown_hosts_are_refused(site: Site) -> None:
     done = site.cli("apply", "-f", "-", given=declared("n1", "n9"))
     assert done.status == 2
     assert "n9 is not a host that runs workloads" in done.err

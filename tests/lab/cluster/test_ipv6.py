@@ -1,4 +1,4 @@
-"""IPv6 beside IPv4, through gateways: addresses, routes, every way in and out, announcements, failover."""
+"""Dual stack through gateways: addresses, routes, inbound and outbound traffic, announcements and failover."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ VLAN_HOP, FAR = "fe80::fe", "2001:db8:ffff::1"
 WHERE = {"vm61": "n1", "vm62": "n2", "vm63": "n1", "vm64": "n2", "vm65": "n1", "vm66": "n2"}
 DNS6 = ["fd00::53", "fd00::54"]
 BEHIND, BEHIND_HOP = "2001:db8:7::1", "2001:db8:61::800:ff:fe00:61"
-"""An address behind a workload, and that workload's own."""
+"""An address behind a workload, and that workload's own address."""
 RACK6 = "2001:db8::65"
 CHANGED = {
     ("ExternalNetwork", "public"): {"cidr6": "2001:db8::/64", "gateway6": OUTSIDE6},
@@ -77,9 +77,9 @@ spec:
 {{kind: FloatingIP, name: own6, spec: {{network: public, port: vm64, address6: "{DISTRIBUTED6}", distributed: true}}}}
 """
 FIRST_WITHIN_S = 0.7
-"""After a claim. OVN announces no IPv6 address at all; its announcements of IPv4 begin after a second."""
+"""Measured from the claim. OVN never announces IPv6 addresses, and announces IPv4 only after a second."""
 REPEATED = 5
-"""Within two seconds."""
+"""Announcements within two seconds."""
 HANDED_OVER_S = 3.0
 FOREIGN_MAC = "0a:66:00:00:00:66"
 SERVER = """
@@ -127,7 +127,7 @@ print(json.dumps({"dns": addresses(found.get(23, b"")), "addresses": addresses(i
 
 @pytest.fixture(scope="module")
 def dual(whole: Site) -> Iterator[Site]:
-    """The cluster with IPv6 added to what is there, and workloads behind two of its routers."""
+    """The cluster with IPv6 added, and with workloads behind its routers."""
     site, before = whole, {}
     for (kind, name), more in CHANGED.items():
         before[kind, name] = site.api.get(f"/v1/objects/{kind}/{name}")["spec"]
@@ -156,7 +156,7 @@ def dual(whole: Site) -> Iterator[Site]:
             site.outside.run(["ip", "-6", words[0], "del", *words[2:5]], timeout_s=10)
         for port in WHERE:
             site.api.delete(f"/v1/attachments/{port}")
-        site.apply(json.dumps({"kind": "Router", "name": "r1", "spec": r1}))  # without a route through what goes
+        site.apply(json.dumps({"kind": "Router", "name": "r1", "spec": r1}))  # remove the route before its next hop
         site.delete(("LoadBalancer", "balanced6"), *(("FloatingIP", name) for name in ("floating6", "own6")))
         site.delete(*(("Port", port) for port in WHERE))
         site.delete(*(("Network", name) for name in ("routed6", "private6", "hidden6", "told6", "rack6-web")))
@@ -166,7 +166,7 @@ def dual(whole: Site) -> Iterator[Site]:
 
 
 def router6(site: Site, router: str) -> str:
-    """The IPv6 address that OVN has at a router's external port."""
+    """Return the IPv6 address of a router's gateway port."""
     networks = site.nb("Logical_Router_Port", "networks", where=[f"name={router}_public"])
     found = networks[0]["networks"]
     return next(each.partition("/")[0] for each in found if ":" in each)
@@ -181,12 +181,12 @@ def address6(site: Site, name: str) -> str:
 
 
 def reaches(place: Node | Workload, target: str, *, size: int | None = None) -> None:
-    """Wait until an echo comes back; `size`: of the whole packet."""
+    """Wait until a ping is answered. `size` is that of the whole packet."""
     options = ("-6",) if size is None else ("-6", "-M", "do", "-s", str(size - 48))
     eventually_sync(lambda: ping(place, target, options=options), within_s=10)
 
 
-def test_workloads_make_their_addresses_of_what_their_router_tells_them(dual: Site) -> None:
+def test_workloads_get_their_addresses_by_slaac(dual: Site) -> None:
     for name in WHERE.keys() - {"vm66"}:
         (row,) = dual.nb("Logical_Switch_Port", "addresses", where=[f"name={name}"])
         known = row["addresses"] if isinstance(row["addresses"], list) else [row["addresses"]]
@@ -195,7 +195,7 @@ def test_workloads_make_their_addresses_of_what_their_router_tells_them(dual: Si
     assert dual.api.get("/v1/objects/Router/tenant")["addresses6"] == ["2001:db8:101::9"]
 
 
-def test_every_way_in_and_out(dual: Site) -> None:
+def test_routed_floating_and_snat_traffic_passes(dual: Site) -> None:
     inside = address6(dual, "vm61")
     reaches(workload(dual, "vm61"), OUTSIDE6)
     reaches(dual.outside, inside)
@@ -212,7 +212,7 @@ def test_every_way_in_and_out(dual: Site) -> None:
     assert not seen.matching("fd00:63:")
 
 
-def test_connectivity_is_checked_by_ipv6_as_well(dual: Site) -> None:
+def test_connectivity_check_covers_ipv6(dual: Site) -> None:
     inside = {name: address6(dual, name) for name in ("vm61", "vm62", "vm64", "vm65")}
     for words in ([], ["--tcp", "22"], ["--udp", "53"]):
         done = dual.cli("check", "connectivity", *inside, *words, "-o", "json")
@@ -228,26 +228,26 @@ def test_connectivity_is_checked_by_ipv6_as_well(dual: Site) -> None:
         assert done.status == 0, done
 
 
-def test_an_answer_from_another_address_is_none(dual: Site) -> None:
-    """vm61 is not translated, so vm62, behind the same router, answers it from its own address."""
+def test_reply_from_another_address_does_not_count(dual: Site) -> None:
+    """vm61 is not translated, so vm62, behind the same router, replies from its own address."""
     done = dual.cli("check", "connectivity", "vm61", "--to", FLOATING6)
     assert (done.status, "answers from another one" in done.out) == (Degraded.exit_status, True), done
 
 
-def test_dhcpv6_tells_addresses_and_dns_servers(dual: Site) -> None:
-    told = ask_dhcpv6(dual, "vm63", INFORMATION)
-    assert (told["dns"], told["addresses"]) == (DNS6, [])
+def test_dhcpv6_provides_addresses_and_dns_servers(dual: Site) -> None:
+    response = ask_dhcpv6(dual, "vm63", INFORMATION)
+    assert (response["dns"], response["addresses"]) == (DNS6, [])
     given = dual.api.get("/v1/objects/Port/vm66")["addresses6"]
-    told = ask_dhcpv6(dual, "vm66", SOLICIT)
-    assert (told["dns"], told["addresses"]) == (DNS6, given)
+    response = ask_dhcpv6(dual, "vm66", SOLICIT)
+    assert (response["dns"], response["addresses"]) == (DNS6, given)
     shown = workload(dual, "vm66").run(["ip", "-6", "address", "show", "dev", "eth0", "scope", "global"], timeout_s=10)
-    assert not shown.stdout, "it is told, and makes none"
+    assert not shown.stdout, "it must not create a SLAAC address"
     workload(dual, "vm66").run(["ip", "-6", "address", "add", f"{given[0]}/128", "dev", "eth0", "nodad"]).checked()
     reaches(workload(dual, "vm66"), address6(dual, "vm61"))
 
 
 def ask_dhcpv6(site: Site, name: str, message: int) -> dict[str, list[str]]:
-    """What a workload that asks by DHCPv6 (RFC 8415) is answered."""
+    """Return the response to a workload's DHCPv6 request (RFC 8415)."""
 
     def answer() -> str:
         return workload(site, name).run(["python3", "-c", DHCPV6, str(message)], timeout_s=10).stdout
@@ -256,14 +256,14 @@ def ask_dhcpv6(site: Site, name: str, message: int) -> dict[str, list[str]]:
     return found
 
 
-def test_a_route_leads_to_what_is_behind_a_workload(dual: Site) -> None:
+def test_static_route_reaches_an_address_behind_a_workload(dual: Site) -> None:
     place = workload(dual, "vm61")
     place.run(["ip", "-6", "address", "add", f"{BEHIND}/128", "dev", "lo"], timeout_s=10).checked()
     reaches(workload(dual, "vm62"), BEHIND)
     reaches(dual.outside, BEHIND)
 
 
-def test_a_load_balancer_leads_to_workloads_by_ipv6(dual: Site) -> None:
+def test_load_balancer_reaches_workloads_over_ipv6(dual: Site) -> None:
     with contextlib.ExitStack() as stack:
         for name in ("vm61", "vm62"):
             started = workload(dual, name).popen(["python3", "-c", SERVER, name], start_new_session=True)
@@ -292,12 +292,12 @@ def test_a_distributed_address_leaves_on_its_workloads_own_host(dual: Site) -> N
         eventually_sync(lambda: seen.matching(f"{mac} > ", f" {DISTRIBUTED6} > {OUTSIDE6}: .*echo reply"), within_s=10)
 
 
-def test_full_frames_pass_where_there_is_no_tunnel(dual: Site) -> None:
+def test_full_size_frames_pass_where_there_is_no_tunnel(dual: Site) -> None:
     reaches(workload(dual, "vm65"), OUTSIDE6, size=1500)
     reaches(dual.outside, address6(dual, "vm65"), size=1500)
 
 
-def test_what_is_too_big_is_answered_with_the_size_that_fits(dual: Site) -> None:
+def test_oversized_packet_gets_packet_too_big(dual: Site) -> None:
     inside = address6(dual, "vm61")
     reaches(dual.outside, inside, size=1442)
     with dual.capture("outside", "eth0", "icmp6 and ip6[40]==2") as seen:
@@ -309,13 +309,13 @@ def test_what_is_too_big_is_answered_with_the_size_that_fits(dual: Site) -> None
 
 @pytest.fixture
 def at_home(dual: Site) -> Iterator[Site]:
-    """The same, with r1 at home again after the test."""
-    home = dual.active("r1")
+    """The dual-stack cluster. r1 is moved back to its original gateway after the test."""
+    original = dual.active("r1")
     yield dual
-    eventually_sync(lambda: dual.cli("gateway", "move", "r1", "--to", home, "--wait").status == 0, within_s=40)
+    eventually_sync(lambda: dual.cli("gateway", "move", "r1", "--to", original, "--wait").status == 0, within_s=40)
 
 
-async def test_each_address_is_announced_at_once_and_repeatedly(at_home: Site) -> None:
+async def test_each_address_is_announced_immediately_and_repeatedly(at_home: Site) -> None:
     site, addresses = at_home, (router6(at_home, "r1"), FLOATING6)
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     before, after = site.active("r1"), site.standby("r1")
@@ -343,8 +343,8 @@ async def test_each_address_is_announced_at_once_and_repeatedly(at_home: Site) -
     assert late == []
 
 
-def test_a_neighbor_that_had_another_address_learns_from_an_announcement(at_home: Site) -> None:
-    """As after the router got another MAC address: what the outside believes is put right by the announcement alone."""
+def test_announcement_corrects_a_stale_neighbor_entry(at_home: Site) -> None:
+    """As after a change of the router's MAC address, the announcement alone must correct the upstream router."""
     site, wrong = at_home, "0a:00:00:00:de:ad"
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     site.outside.run(
@@ -361,7 +361,7 @@ def test_a_neighbor_that_had_another_address_learns_from_an_announcement(at_home
 
 
 def test_a_mac_address_without_ipv4_is_announced_by_rarp(dual: Site) -> None:
-    """Ovenbird's own routers always have IPv4; a router that others made may have none."""
+    """Ovenbird's own routers always have IPv4, but a foreign router may not."""
     site, gateway = dual, dual.active("r1")
     words = f"""
     lr-add foreign -- lrp-add foreign foreign_out {FOREIGN_MAC} 2001:db8::66/64
@@ -377,7 +377,7 @@ def test_a_mac_address_without_ipv4_is_announced_by_rarp(dual: Site) -> None:
             undo = ["lsp-del", "out_foreign", "--", "lr-del", "foreign"]
             site.central().run(["ovn-nbctl", *nb_remotes(site), *undo], timeout_s=20).checked(subject="ovn-nbctl")
     assert all("> ff:ff:ff:ff:ff:ff" in line for line in seen.lines)
-    # OVN sends five as well, the last one half a minute after the first.
+    # OVN also sends five, but the last one half a minute after the first.
     assert seconds_of(seen.lines[REPEATED - 1]) - seconds_of(seen.lines[0]) < 10
 
 
@@ -397,23 +397,23 @@ def test_another_gateway_takes_over(dual: Site, breakable: Site) -> None:
 
 
 def found_by(site: Site, gateway: str, physnet: str = "ext") -> dict[str, str]:
-    """What a gateway's agent says of the next hops: "next hop of NETWORK" -> state."""
-    told = site.facts(gateway)["fitness"]["physnets"][physnet]
-    return {what: one["state"] for what, one in told.items() if what.startswith("next hop")}
+    """Return a gateway's next hop checks: "next hop of NETWORK" -> state."""
+    findings = site.facts(gateway)["fitness"]["physnets"][physnet]
+    return {what: one["state"] for what, one in findings.items() if what.startswith("next hop")}
 
 
 def test_a_gateway_that_does_not_reach_the_ipv6_next_hop_loses_its_routers(dual: Site, breakable: Site) -> None:
-    site, good = breakable, {f"next hop of {name}" for name in ("public", "tenant-uplink")}
-    good |= {f"{name} by IPv6" for name in good}
+    site, checks = breakable, {f"next hop of {name}" for name in ("public", "tenant-uplink")}
+    checks |= {f"{name} by IPv6" for name in checks}
     for gateway in GATEWAYS:
-        eventually_sync(lambda gateway=gateway: found_by(site, gateway) == dict.fromkeys(good, "ok"), within_s=10)
+        eventually_sync(lambda gateway=gateway: found_by(site, gateway) == dict.fromkeys(checks, "ok"), within_s=10)
     active, standby = eventually_sync(lambda: site.active("r1"), within_s=10), site.standby("r1")
     shown = site.lab.node(active).run(["cat", "/sys/class/net/br-ext/address"], timeout_s=10).checked().stdout
-    # Its IPv4 goes on.
+    # Its IPv4 keeps working.
     with site.upstream_drops(f"ether saddr {shown.strip()} icmpv6 type nd-neighbor-solicit"):
         eventually_sync(lambda: site.active("r1") == standby, within_s=15)
         state = {"next hop of public": "ok", "next hop of public by IPv6": "bad"}
         eventually_sync(lambda: state.items() <= found_by(site, active).items(), within_s=5)
     reaches(workload(dual, "vm61"), OUTSIDE6)
-    # Nobody's router has learnt who asked.
+    # No router has learned the probes' source address.
     assert not [row for row in site.sb("MAC_Binding", "mac", "ip") if row["mac"] == shown.strip()]

@@ -1,4 +1,4 @@
-"""Debian's Prometheus watches the cluster as docs/watch.md has it: each fault raises its alerts, and no others."""
+"""Debian's Prometheus monitors the cluster as in docs/watch.md: each fault raises its alerts, and no others."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ EMPTY_WHEN_WELL = {
     "Load balancer targets",
     "Load balancers without a live target",
 }
-"""Panels of the dashboard."""
+"""The dashboard panels that are empty while the cluster is healthy."""
 
 
 def hastened(alerts: str) -> str:
-    """Have them wait 4 s instead of minutes and hours; the catch-all still waits longer than the others."""
+    """Shorten the alerts' `for` durations to 4 s. The catch-all alert still waits longer than the others."""
     alerts = alerts.replace("for: 15m", "for: 60s")
     return re.sub(r"for: \d+[mh]", "for: 4s", alerts)
 
 
 def panels() -> Iterator[tuple[str, str]]:
-    """Yield the title of each panel of the dashboard, and what it asks."""
+    """Yield the title and the queries of each dashboard panel."""
     for panel in json.loads((EXAMPLES / "grafana.json").read_text(encoding="utf-8"))["panels"]:
         yield from ((panel["title"], target["expr"]) for target in panel["targets"])
 
@@ -60,15 +60,15 @@ def test_faults_raise_their_alerts_and_no_others(breakable: Site, tmp_path: Path
         lost = next(name for name in CENTRALS if name not in (leader, "c1"))
         standby = next(name for name in GATEWAYS if name != site.active("r1"))
         assert firing(watcher) == set()
-        asked_by = list(panels())
+        queries = list(panels())
         eventually_sync(
-            lambda: {title for title, asks in asked_by if not query_labels(watcher, asks)} == EMPTY_WHEN_WELL,
+            lambda: {title for title, query in queries if not query_labels(watcher, query)} == EMPTY_WHEN_WELL,
             within_s=20,
         )
         sockets = site.lab.central_sockets()
         assert sorted(ask(each, "GET", "/health/northd/active")[0] for each in sockets) == [200, 503, 503]
-        carried = ask(sockets[0], "GET", "/health/gateway/r1")
-        assert carried == (200, {"ok": True, "reason": f"r1 is carried by {site.active('r1')}"})
+        response = ask(sockets[0], "GET", "/health/gateway/r1")
+        assert response == (200, {"ok": True, "reason": f"r1 is carried by {site.active('r1')}"})
 
         site.lab.power_off(lost)
         assert site.cli("gateway", "drain", standby, "--wait").status == 0
@@ -98,12 +98,12 @@ print(answer.status, answer.read().decode())
 
 
 def got(node: Node, path: str, token: str = "secret") -> str:
-    """Return status and text of what a host answers at its own address; "" if nobody listens."""
+    """Return the status and body of a GET request to a host's own address; "" if nothing listens."""
     assert node.spec is not None
     return node.run([sys.executable, "-c", GET, node.spec.address, path, token], timeout_s=20).stdout
 
 
-def test_a_host_that_is_not_central_tells_of_itself_also_when_it_is_cut_off(breakable: Site) -> None:
+def test_non_central_host_serves_its_own_metrics_even_when_isolated(breakable: Site) -> None:
     node = breakable.lab.node("n1")
     printed = node.run(["ovenbird", "metrics"], timeout_s=30).checked(subject="metrics").stdout
     assert 'ovenbird_daemon_up{daemon="ovn-controller",host="n1"} 1.0' in printed

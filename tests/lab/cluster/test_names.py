@@ -1,4 +1,4 @@
-"""Names of workloads, as their own resolver finds them: by name, by address, and those of the outside."""
+"""Internal DNS as seen by a workload's resolver: forward and reverse lookups, and external names."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ getent "$@"
 
 @pytest.fixture(scope="module")
 def named(whole: Site) -> Iterator[Site]:
-    """The cluster with a domain in one of its networks, and a name server outside."""
+    """The cluster with a domain on one of its networks, and an external DNS server."""
     argv = ["python3", "-c", UPSTREAM]
     server = whole.outside.popen(argv, stdout=subprocess.PIPE, text=True, start_new_session=True)
     assert server.stdout.readline() == "up\n"
@@ -62,23 +62,23 @@ def named(whole: Site) -> Iterator[Site]:
 
 
 def told(site: Site, name: str) -> str:
-    """What DHCP tells a workload, as a resolver takes it."""
+    """Return the DNS settings that DHCP gives a workload, in resolv.conf format."""
     return site.workload(name).run(["sh", "-c", LEASE], timeout_s=20).stdout
 
 
 def found(site: Site, name: str, *words: str) -> set[str]:
-    """What a workload's resolver says, once each; it was told by DHCP whom to ask."""
+    """Return the distinct words of a lookup by a workload's resolver, with the settings that DHCP provides."""
     settings = "search blue.example\nnameserver " + OUTSIDE + "\n"
     argv = ["unshare", "-m", "sh", "-c", RESOLVE, "sh", settings, *words]
     return set(site.workload(name).run(argv, timeout_s=40).stdout.split())
 
 
-def test_dhcp_tells_the_domain_and_the_servers(named: Site) -> None:
+def test_dhcp_provides_the_domain_and_the_dns_servers(named: Site) -> None:
     wanted = f"search blue.example\nnameserver {OUTSIDE}\n"
     eventually_sync(lambda: told(named, "vm1") == wanted, within_s=10)
 
 
-def test_workloads_find_each_other_themselves_and_the_outside(named: Site) -> None:
+def test_workloads_resolve_each_other_themselves_and_external_names(named: Site) -> None:
     for name, other in product(("vm1", "vm3"), repeat=2):
         both = {ADDRESS[other], f"{other}.blue.example"}
         eventually_sync(
@@ -88,7 +88,7 @@ def test_workloads_find_each_other_themselves_and_the_outside(named: Site) -> No
     assert FAR in found(named, "vm1", "ahosts", "www.example.org")
 
 
-def test_a_workload_that_comes_has_its_name_at_once_and_loses_it_with_its_port(named: Site) -> None:
+def test_dns_record_is_added_and_removed_with_its_port(named: Site) -> None:
     named.apply("{kind: Port, name: late, spec: {network: blue, address: 192.168.1.77}}")
     try:
         eventually_sync(lambda: "192.168.1.77" in found(named, "vm1", "ahosts", "late"), within_s=10)

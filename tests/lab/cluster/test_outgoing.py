@@ -1,4 +1,4 @@
-"""Addresses by which the outside sees workloads that nobody reaches from there."""
+"""SNAT addresses that are chosen per network or per port."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ while True:
 ASK = f"import socket; print(socket.create_connection(('{OUTSIDE}', 9100), timeout=2).recv(99).decode())"
 
 
-def test_networks_and_ports_have_the_address_that_was_chosen_for_them(site: Site) -> None:
+def test_networks_and_ports_use_their_chosen_snat_address(site: Site) -> None:
     def seen_as(name: str, node: str) -> str:
         return site.lab.node(node).workload(name).run(["python3", "-c", ASK], timeout_s=10).stdout.strip()
 

@@ -1,4 +1,4 @@
-"""Machines outside are replaced, or die: upstream routers, servers, next hops of routes. Judged by packets."""
+"""External machines are replaced or fail: upstream routers, servers and next hops. Verified with real traffic."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from ovenbird_lab.lab.faults import LinkDown
 pytestmark = pytest.mark.lab
 
 MACHINES = {"m1": "172.16.0.50", "m2": "172.16.0.51"}
-"""Each in a network namespace of the outside host, on its switch. Both lead to FAR."""
+"""Each is a network namespace on the upstream host's switch. Both are next hops for FAR."""
 SERVER, FAR = "172.16.0.60", "10.50.0.0/16"
 BEHIND = [f"10.50.0.{number}" for number in range(1, 9)]
 HARDWARE_ADDRESS = "/sys/class/net/br-trunk/address"
 SOON_S = 10
-"""Far less than OVN takes to forget a machine by itself."""
+"""Far less than the time until OVN ages out a MAC binding."""
 ADDED = """
 {kind: Network, name: changing, spec: {cidr: 192.168.71.0/24, cidr6: "2001:db8:71::/64", router: r1}}
 ---
@@ -30,7 +30,7 @@ ADDED = """
 
 @pytest.fixture(scope="module")
 def changing(whole: Site) -> Iterator[Site]:
-    """The cluster with two machines outside, two routes by them, and a workload with IPv6."""
+    """The cluster with two external machines, a route through each, and a workload with IPv6."""
     site = whole
     public, r1 = (_spec(site, *key) for key in (("ExternalNetwork", "public"), ("Router", "r1")))
     _apply(site, "ExternalNetwork", "public", {**public, "cidr6": "2001:db8::/64", "gateway6": OUTSIDE6})
@@ -58,7 +58,7 @@ def changing(whole: Site) -> Iterator[Site]:
 
 
 def _lead_back(site: Site) -> None:
-    """Have the upstream router know the way to the workload's IPv6 network."""
+    """Add the upstream router's route to the workload's IPv6 network."""
     (address6,) = site.api.get("/v1/objects/Router/r1")["addresses6"]
     _outside(site, f"ip -6 route replace 2001:db8:71::/64 via {address6}")
 
@@ -77,14 +77,14 @@ def _outside(site: Site, script: str) -> None:
 
 
 def _replace_upstream(site: Site, setting: str) -> None:
-    """Give the upstream router another hardware address; the kernel takes its IPv6 addresses away with the old one."""
+    """Change the upstream router's MAC address, and restore the IPv6 address that the kernel removes with it."""
     before = site.outside.run(["cat", HARDWARE_ADDRESS], timeout_s=10).stdout
     _outside(site, f"ovs-vsctl {setting}")
     eventually_sync(lambda: site.outside.run(["cat", HARDWARE_ADDRESS], timeout_s=10).stdout != before, within_s=10)
     _outside(site, f"ip -6 addr replace {OUTSIDE6}/64 dev br-trunk nodad")
 
 
-def test_an_upstream_router_that_is_replaced_behind_its_address_is_found_at_once(changing: Site) -> None:
+def test_new_mac_of_the_upstream_router_is_learned_immediately(changing: Site) -> None:
     vm = changing.lab.node("n1").workload("vm71")
     own_address6(vm)
     for target in (OUTSIDE, OUTSIDE6):
@@ -95,7 +95,7 @@ def test_an_upstream_router_that_is_replaced_behind_its_address_is_found_at_once
         eventually_sync(lambda target=target: ping(vm, target), within_s=SOON_S)
 
 
-def test_any_machine_that_is_replaced_is_found_when_its_router_forgets_and_an_operator_says_when(
+def test_new_mac_of_any_machine_is_learned_after_a_configurable_aging_time(
     changing: Site,
 ) -> None:
     site, vm, key = changing, changing.workload("vm1"), "mac_binding_age_threshold"
@@ -113,12 +113,12 @@ def test_any_machine_that_is_replaced_is_found_when_its_router_forgets_and_an_op
     eventually_sync(lambda: ping(vm, SERVER), within_s=10)
     _outside(site, f"ip -n m1 addr del {SERVER}/24 dev m1; ip -n m2 addr add {SERVER}/24 dev m2")
     eventually_sync(lambda: ping(vm, SERVER), within_s=15)
-    assert threshold() == "5", "what an operator set stays"
+    assert threshold() == "5", "a value that an operator set is kept"
     set_option("remove", "Logical_Router", "r1", "options", key)
     eventually_sync(lambda: threshold() == "30", within_s=10)
 
 
-def test_of_two_routes_the_one_with_a_dead_next_hop_is_taken_out_and_comes_back(changing: Site) -> None:
+def test_ecmp_route_with_a_dead_next_hop_is_withdrawn_and_restored(changing: Site) -> None:
     site, vm = changing, changing.workload("vm1")
 
     def all_answer() -> bool:
@@ -132,16 +132,16 @@ def test_of_two_routes_the_one_with_a_dead_next_hop_is_taken_out_and_comes_back(
     _outside(site, "ip -n m1 link set m1 down")
     eventually_sync(all_answer, within_s=2 * SOON_S)
     assert hops() == {MACHINES["m2"]}
-    told = f"the route to {FAR} via {MACHINES['m1']} is out"
-    acting = site.lab.node(site.status()["controller"]["leader"])
-    asked = ("--server", str(acting.path("/run/ovenbird/api.sock")))
-    eventually_sync(lambda: told in site.cli(*asked, "status").out, within_s=5)
-    assert told in site.cli(*asked, "describe", "router", "r1").out
+    expected = f"the route to {FAR} via {MACHINES['m1']} is withdrawn"
+    controller = site.lab.node(site.status()["controller"]["leader"])
+    asked = ("--server", str(controller.path("/run/ovenbird/api.sock")))
+    eventually_sync(lambda: expected in site.cli(*asked, "status").out, within_s=5)
+    assert expected in site.cli(*asked, "describe", "router", "r1").out
     _outside(site, "ip -n m1 link set m1 up")
     eventually_sync(lambda: hops() == set(MACHINES.values()), within_s=30)
 
 
-def test_a_dead_next_hop_of_another_network_does_not_keep_a_router_on_a_gateway_without_carrier(
+def test_dead_next_hop_of_another_network_does_not_keep_a_router_on_a_gateway_without_carrier(
     breakable: Site,
 ) -> None:
     site, other = breakable, f"vlan{VLAN}"
@@ -157,9 +157,9 @@ def test_a_dead_next_hop_of_another_network_does_not_keep_a_router_on_a_gateway_
         LinkDown(lab=site.lab, node=active, interface="eth1").inject()
         eventually_sync(lambda: site.bound_to(PORTS["r1"]) == standby, within_s=SOON_S)
         eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=SOON_S)
-        told = {one["name"]: one["why"] for one in site.api.get("/v1/gateways")["gateways"]}
-        assert "eth1 has no carrier" in told[active]
-        assert OUTSIDE not in told[standby], "it lacks nothing that routers of the other network need"
-        assert "(for tenant)" in told[standby]
+        reasons = {one["name"]: one["why"] for one in site.api.get("/v1/gateways")["gateways"]}
+        assert "eth1 has no carrier" in reasons[active]
+        assert OUTSIDE not in reasons[standby], "it passes all checks that routers of the other network require"
+        assert "(for tenant)" in reasons[standby]
     finally:
         _outside(site, f"ip link set {other} up")

@@ -1,4 +1,4 @@
-"""`ovenbird pause`: what people do by hand stays, everybody sees who wanted it, and it ends by itself."""
+"""`ovenbird pause`: manual changes are kept, every host shows who paused and why, and the pause expires."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LATE = "kind: Network\nname: late\nspec: {cidr: 192.168.78.0/24}\n"
 
 
 def is_changed(site: Site) -> bool:
-    """Whether a row of ours is as somebody has left it."""
+    """Return whether the manual change to one of our rows is still there."""
     return [row["dhcpv4_options"] for row in site.nb("Logical_Switch_Port", "dhcpv4_options", where=["name=vm4"])] == [
         []
     ]
@@ -26,7 +26,7 @@ def is_late_there(site: Site) -> bool:
     return site.nb("Logical_Switch", "name", where=["name=late"]) != []
 
 
-def test_nothing_is_put_right_before_its_end_and_gateways_still_fail_over(breakable: Site) -> None:
+def test_drift_is_not_repaired_during_a_pause_and_gateways_still_fail_over(breakable: Site) -> None:
     site = breakable
     before, standby = site.lab.node("n1").daemon("ovn-controller"), site.standby("r1")
     assert site.cli("pause", "--for", "10m", "--reason", "new switch").status == 0
@@ -54,7 +54,7 @@ def test_nothing_is_put_right_before_its_end_and_gateways_still_fail_over(breaka
     site.delete(("Network", "late"))
 
 
-def test_it_ends_by_itself(site: Site) -> None:
+def test_pause_expires_automatically(site: Site) -> None:
     assert site.cli("pause", "--for", "3s", "--reason", "a look").status == 0
     site.apply(LATE)
     eventually_sync(lambda: is_late_there(site), within_s=10)
@@ -62,7 +62,7 @@ def test_it_ends_by_itself(site: Site) -> None:
     site.delete(("Network", "late"))
 
 
-def test_somebody_ends_it_early_and_a_pause_without_a_reason_is_none(site: Site) -> None:
+def test_resume_ends_a_pause_early_and_invalid_pauses_are_refused(site: Site) -> None:
     assert site.cli("pause", "--reason", " ").status == UserError.exit_status
     assert site.cli("pause", "--for", "2d", "--reason", "x").status == UserError.exit_status
     assert "was not paused" in site.cli("resume").out

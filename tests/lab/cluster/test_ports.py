@@ -1,4 +1,4 @@
-"""Ports in use: what is declared anew reaches the workload, and what may pass a port does, and nothing else.
+"""Attached ports: changed declarations reach the workload, and port security passes only the allowed traffic.
 
 near n1, far n2   apps    192.168.40.0/24, fd40:1::/64    on r1
 other n2          others  192.168.41.0/24, fd41:1::/64    on r1
@@ -46,7 +46,7 @@ ROUTER = f"{{external: {{network: public, address: {R1}}}, gateways: {{failback_
 
 @pytest.fixture(scope="module")
 def plugged(whole: Site) -> Iterator[Site]:
-    """The cluster with three workloads more: `near` and `far` by DHCP, `other` with a static address."""
+    """The cluster with three more workloads: `near` and `far` with DHCP, and `other` with a static address."""
     whole.apply(f"{NETWORKS}---{PORTS}")
     try:
         for port, node in WHERE.items():
@@ -63,14 +63,14 @@ def plugged(whole: Site) -> Iterator[Site]:
 
 @pytest.fixture
 def site(plugged: Site) -> Iterator[Site]:
-    """Those workloads, as declared at first when the test is over."""
+    """The same cluster. The original declarations are restored after the test."""
     yield plugged
     plugged.apply(f"{DECLARED}---{NETWORKS}---{PORTS}")
     assert plugged.cli("wait").status == 0
 
 
 def shown(site: Site, port: str) -> dict[str, Any]:
-    """Return what the API says of an attachment."""
+    """Return an attachment from the API."""
     found: list[dict[str, Any]] = site.api.get("/v1/attachments")["attachments"]
     return next((one for one in found if one["port"] == port), {})
 
@@ -84,12 +84,12 @@ def workload(site: Site, port: str) -> Workload:
 
 
 def do(site: Site, port: str, *words: str) -> str:
-    """Run a command in a workload; return what it wrote."""
+    """Run a command in a workload and return its output."""
     return workload(site, port).run(list(words), timeout_s=20).checked(subject=port).stdout
 
 
 def interface(site: Site, port: str) -> dict[str, Any]:
-    """Return what a workload's interface has, its default gateway beside it."""
+    """Return the configuration of a workload's interface, and its default gateway."""
     found: dict[str, Any] = json.loads(do(site, port, "ip", "-json", "address", "show", "eth0"))[0]
     routes = json.loads(do(site, port, "ip", "-json", "-4", "route", "show", "default") or "[]")
     addresses = [one["local"] for one in found["addr_info"] if one["family"] == "inet"]
@@ -101,14 +101,14 @@ def reaches(site: Site, port: str, address: str) -> None:
     eventually_sync(lambda: ping(workload(site, port), address), within_s=5)
 
 
-def test_a_workload_has_what_is_declared_when_apply_has_waited(site: Site) -> None:
+def test_workload_has_its_declared_settings_after_apply_wait(site: Site) -> None:
     do(site, "near", "ip", "address", "add", "192.168.40.99/24", "dev", "eth0")
     before = {port: interface(site, port) for port in ("near", "other")}
     changed = PORTS.replace("192.168.40.11}", "192.168.40.21, mac: '0a:00:00:00:40:21'}").replace("41.13", "41.23")
     networks = NETWORKS.replace('"fd41:1::/64"', '"fd41:2::/64", mtu: 1400, gateway: 192.168.41.254')
     assert site.cli("apply", "-f", "-", "--wait", given=f"{networks}---{changed}").status == 0
     near, other = interface(site, "near"), interface(site, "other")
-    # The interface is the same one, and what the workload has added itself stays.
+    # The interface is not recreated, and the address that the workload added is kept.
     assert near == {**before["near"], "mac": "0a:00:00:00:40:21", "has": ["192.168.40.21", "192.168.40.99"]}
     assert other == {**before["other"], "mtu": 1400, "has": ["192.168.41.23"], "via": "192.168.41.254"}
     assert shown(site, "near")["status"]["address"] == "192.168.40.21"
@@ -118,7 +118,7 @@ def test_a_workload_has_what_is_declared_when_apply_has_waited(site: Site) -> No
     do(site, "near", "ip", "address", "delete", "192.168.40.99/24", "dev", "eth0")
 
 
-def test_a_port_that_goes_to_another_network_takes_its_workload_along(site: Site) -> None:
+def test_workload_follows_its_port_to_another_network(site: Site) -> None:
     moved = PORTS.replace("{network: apps, address: 192.168.40.11}", "{network: others, address: 192.168.41.11}")
     assert site.cli("apply", "-f", "-", "--wait", given=moved).status == 0
     assert interface(site, "near")["has"] == ["192.168.41.11"]
@@ -127,7 +127,7 @@ def test_a_port_that_goes_to_another_network_takes_its_workload_along(site: Site
     assert own_address6(workload(site, "near")).startswith("fd41:1:")
 
 
-def test_apply_names_the_workload_that_has_not_followed_and_its_agent_mends_it_later(site: Site) -> None:
+def test_apply_names_the_outdated_workload_and_its_agent_updates_it_later(site: Site) -> None:
     agent = site.lab.node("n2").daemon("agent")
     agent.signal(signal.SIGTERM)
     assert agent.wait_gone(timeout_s=5)
@@ -140,9 +140,9 @@ def test_apply_names_the_workload_that_has_not_followed_and_its_agent_mends_it_l
     assert interface(site, "far")["has"] == ["192.168.40.22"]
 
 
-def test_a_state_that_does_not_hold_any_more_is_corrected(site: Site) -> None:
-    """As after a "failed" whose write was committed while its confirmation got lost."""
-    wrong = json.dumps({"state": "failed", "address": "", "detail": "gone by"})
+def test_stale_attachment_status_is_corrected(site: Site) -> None:
+    """As after a "failed" status whose write was committed although its confirmation was lost."""
+    wrong = json.dumps({"state": "failed", "address": "", "detail": "outdated"})
     update = {"op": "update", "table": "Attachment", "where": [["port", "==", "near"]], "row": {"status": wrong}}
     words = ["ovsdb-client", "--timeout=5", "transact", "unix:/run/ovenbird/db.sock", json.dumps(["Ovenbird", update])]
     assert '"count":1' in site.central().run(words, timeout_s=10).checked(subject="update").stdout
@@ -157,8 +157,8 @@ def all_answered(site: Site, *ports: str) -> bool:
     return True
 
 
-def test_a_machine_behind_an_interface_is_told_what_to_take(site: Site) -> None:
-    """Its host cannot set its address, but sees when it has taken it."""
+def test_status_says_which_address_the_machine_behind_an_interface_must_use(site: Site) -> None:
+    """Its host cannot set its address, but detects when it has changed."""
     declared = "{kind: Port, name: machine, spec: {network: apps, address: 192.168.40.31, mac: '0a:00:00:00:40:31'}}"
     site.apply(declared)
     node = site.lab.node("n1")
@@ -176,14 +176,14 @@ def test_a_machine_behind_an_interface_is_told_what_to_take(site: Site) -> None:
     try:
         assert site.cli("port", "attach", "machine", "--node", "n1", "--interface", "tap31", "--wait").status == 0
         reaches(site, "far", "192.168.40.31")
-        # Nobody can enter it, and still its own packets are seen to pass.
-        # It asks again and again for a router, and only then has an IPv6 address, too.
+        # Its connectivity can be checked without entering it. Retry, because it has an IPv6 address only after one of
+        # its router solicitations is answered.
         eventually_sync(lambda: all_answered(site, "machine", "far"), within_s=20, every_s=1)
         assert site.cli("apply", "-f", "-", given=declared.replace("40.31,", "40.32,")).status == 3
         done = site.cli("apply", "-f", "-", "--wait", "--force", given=declared.replace("40.31,", "40.32,"))
         assert done.status == 0
         assert "the machine behind tap31 on n1 must take the address 192.168.40.32/24" in done.err
-        wanted = "must take the address 192.168.40.32/24"
+        wanted = "must use the address 192.168.40.32/24"
         eventually_sync(lambda: wanted in shown(site, "machine")["status"]["detail"], within_s=10)
         assert state(site, "machine") == "pending"
         node.run(["ip", "-n", "guest31", "address", "add", "192.168.40.32/24", "dev", "guest31"])
@@ -196,24 +196,24 @@ def test_a_machine_behind_an_interface_is_told_what_to_take(site: Site) -> None:
         node.run(["ip", "link", "delete", "tap31"])
 
 
-def test_the_hosts_own_interfaces_are_not_taken(site: Site) -> None:
+def test_hosts_own_interfaces_cannot_be_attached(site: Site) -> None:
     site.apply("{kind: Port, name: machine, spec: {network: apps}}")
     node = site.lab.node("n1")
     node.run(["ip", "link", "add", "own31", "type", "bridge"]).checked(subject="bridge")
     node.run(["ip", "address", "add", "10.255.31.1/24", "dev", "own31"]).checked(subject="address")
     try:
         for name, why in {
-            "eth0": "n1's own address",
+            "eth0": "the cluster address of n1",
             "eth1": "uplink to ext",
-            "br-int": "a bridge of Ovenbird's own",
-            "../eth0": "not the name of an interface",
-            "tap1\n": "not the name of an interface",
+            "br-int": "one of Ovenbird's own bridges",
+            "../eth0": "not a valid interface name",
+            "tap1\n": "not a valid interface name",
         }.items():
             done = site.cli("port", "attach", "machine", "--node", "n1", "--interface", name)
             assert (done.status, why in done.err) == (2, True), done.err
         assert site.cli("port", "attach", "machine", "--node", "n1", "--interface", "own31").status == 0
         eventually_sync(lambda: state(site, "machine") == "failed", within_s=10)
-        assert "own31 has the address 10.255.31.1/24" in shown(site, "machine")["status"]["detail"]
+        assert "it has the address 10.255.31.1/24" in shown(site, "machine")["status"]["detail"]
         assert "own31" not in node.run(["ovs-vsctl", "list-ports", "br-int"]).stdout
     finally:
         site.api.delete("/v1/attachments/machine")
@@ -221,8 +221,8 @@ def test_the_hosts_own_interfaces_are_not_taken(site: Site) -> None:
         node.run(["ip", "link", "delete", "own31"])
 
 
-def test_without_port_security_others_behind_the_port_are_reached_and_may_move(site: Site) -> None:
-    """A virtual address that two workloads have in turn, and a machine with a MAC address of its own behind one."""
+def test_without_port_security_other_addresses_behind_a_port_are_reachable_and_may_move(site: Site) -> None:
+    """A virtual IP that two workloads hold in turn, and a nested machine with its own MAC address."""
     site.cli("apply", "-f", "-", "--wait", given=PORTS.replace("40.11}", "40.11, port_security: false}").replace(
         "40.12}", "40.12, port_security: false}"
     ))  # fmt: skip
@@ -244,7 +244,7 @@ def test_without_port_security_others_behind_the_port_are_reached_and_may_move(s
                 for address, _ in own:
                     target = address.partition("/")[0]
                     eventually_sync(lambda place=place, target=target: ping(place, target), within_s=5)
-            # The nested machine's own way out, through the router.
+            # The nested machine's own outbound traffic, through the router.
             do(site, port, "ip", "route", "add", "192.168.41.0/24", "via", "192.168.40.1", "dev", "nested")
             assert ping(workload(site, port), "192.168.41.13", options=["-I", "192.168.40.60"])
             do(site, port, "ip", "link", "delete", "nested")
@@ -256,7 +256,7 @@ def test_without_port_security_others_behind_the_port_are_reached_and_may_move(s
         site.delete(("Port", "watcher"))
 
 
-def test_a_route_through_a_workload_carries_what_is_routed_there_and_nothing_else(site: Site) -> None:
+def test_route_through_a_workload_allows_only_the_routed_prefixes(site: Site) -> None:
     behind, behind6, unrouted = "10.20.0.5", "fd99::5", "10.30.0.5"
     for address in (f"{behind}/32", f"{behind6}/128", f"{unrouted}/32"):
         do(site, "far", "ip", "address", "add", address, "dev", "lo")
@@ -270,7 +270,7 @@ def test_a_route_through_a_workload_carries_what_is_routed_there_and_nothing_els
             reaches(site, "near", address)
             assert ping(workload(site, "far"), "192.168.41.13", options=["-I", behind])
         assert not ping(workload(site, "far"), "192.168.40.11", options=["-I", unrouted])
-        # Without the route, nothing but its own address may pass again.
+        # Without the route, port security again allows only its own addresses.
         site.apply(f"{{kind: Router, name: r1, spec: {ROUTER}}}}}")
         assert site.cli("wait").status == 0
         security = site.nb("Logical_Switch_Port", "port_security", where=["name=far"])[0]["port_security"]
@@ -286,11 +286,11 @@ def revive(site: Site, port: str) -> None:
     do(site, port, "ip", "route", "replace", "default", "via", gateway)
 
 
-def test_of_two_workloads_that_lead_to_the_same_the_dead_one_is_left_out_until_it_answers(site: Site) -> None:
+def test_dead_workload_is_withdrawn_from_ecmp_routes_until_it_responds(site: Site) -> None:
     behind, hops = "10.60.0.0/16", {"near": "192.168.40.11", "far": "192.168.40.12"}
     behind6, hops6 = "fd60::/48", {port: own_address6(workload(site, port)) for port in ("near", "other")}
-    ways = [*((behind, via) for via in hops.values()), *((behind6, via) for via in hops6.values())]
-    routes = ", ".join(f"{{to: '{to}', via: '{via}'}}" for to, via in ways)
+    pairs = [*((behind, via) for via in hops.values()), *((behind6, via) for via in hops6.values())]
+    routes = ", ".join(f"{{to: '{to}', via: '{via}'}}" for to, via in pairs)
 
     def in_use(prefix: str = behind) -> set[str]:
         rows = site.nb("Logical_Router_Static_Route", "nexthop", where=[f'ip_prefix="{prefix}"'])
@@ -302,7 +302,7 @@ def test_of_two_workloads_that_lead_to_the_same_the_dead_one_is_left_out_until_i
     for port in hops:
         do(site, port, "ip", "route", "add", "local", behind, "dev", "lo")
     try:
-        do(site, "far", "ip", "link", "set", "eth0", "down")  # its host goes on
+        do(site, "far", "ip", "link", "set", "eth0", "down")  # its host stays up
         site.apply(f"{{kind: Router, name: r1, spec: {ROUTER}, routes: [{routes}]}}}}")
         eventually_sync(all_answer, within_s=20)
         assert in_use() == {hops["near"]}
@@ -314,7 +314,7 @@ def test_of_two_workloads_that_lead_to_the_same_the_dead_one_is_left_out_until_i
         revive(site, "near")
         eventually_sync(lambda: in_use() == set(hops.values()), within_s=20)
         eventually_sync(all_answer, within_s=10)
-        # This one is a next hop of IPv6 alone, and so asked by it.
+        # This workload is a next hop only for IPv6, so it is probed with neighbor solicitations.
         assert in_use(behind6) == set(hops6.values())
         do(site, "other", "ip", "link", "set", "eth0", "down")
         eventually_sync(lambda: in_use(behind6) == {hops6["near"]}, within_s=15)

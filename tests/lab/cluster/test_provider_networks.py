@@ -1,4 +1,4 @@
-"""The way to the physical network: bridge mappings, VLAN tags, packet sizes. Judged by what is on the wire."""
+"""Provider networks: bridge mappings, VLAN tags and MTU. Verified with packet captures."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.waiting import eventually_sync
 pytestmark = pytest.mark.lab
 PATCH = "patch-public_localnet-to-br-int"
 WORKLOAD_MTU = 1442
-"""What an underlay of 1500 leaves for a packet in Geneve: less 20 IPv4, 8 UDP, 16 Geneve with option, 14 Ethernet."""
+"""An underlay MTU of 1500, minus 20 for IPv4, 8 for UDP, 16 for Geneve with its option and 14 for Ethernet."""
 
 
 def test_chassis_with_an_uplink_have_the_mapping_and_the_patch_pair(site: Site) -> None:
@@ -48,7 +48,7 @@ def test_chassis_with_an_uplink_have_the_mapping_and_the_patch_pair(site: Site) 
         assert bridges == {"br-int", "br-ext"}
 
 
-def test_a_lost_patch_port_of_the_active_gateway_is_put_back(breakable: Site) -> None:
+def test_deleted_patch_port_of_the_active_gateway_is_restored(breakable: Site) -> None:
     site = breakable
     gateway = site.lab.node(site.active("r1"))
     eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=10)
@@ -71,7 +71,7 @@ def test_frames_of_a_vlan_network_are_tagged_on_the_wire_and_others_are_not(site
     assert not any("vlan" in line for line in seen.matching(OUTSIDE))
 
 
-def test_dhcp_tells_the_size_that_passes_and_it_passes_everywhere(site: Site) -> None:
+def test_dhcp_advertises_an_mtu_that_works_on_every_path(site: Site) -> None:
     for vm in HOME:
         assert site.workload(vm).run(["cat", "/sys/class/net/eth0/mtu"]).stdout.strip() == str(WORKLOAD_MTU)
     paths = {
@@ -84,12 +84,12 @@ def test_dhcp_tells_the_size_that_passes_and_it_passes_everywhere(site: Site) ->
     }
     for vm, target in paths.values():
         eventually_sync(lambda vm=vm, target=target: ping(site.workload(vm), target, size=WORKLOAD_MTU), within_s=5)
-    status, said = ping_output(site.workload("vm1"), OUTSIDE, size=WORKLOAD_MTU + 1)
+    status, output = ping_output(site.workload("vm1"), OUTSIDE, size=WORKLOAD_MTU + 1)
     assert status != 0
-    assert "message too long" in said.lower()
+    assert "message too long" in output.lower()
 
 
-def test_what_is_too_big_from_outside_is_answered_with_the_size_that_fits(site: Site) -> None:
+def test_oversized_inbound_packet_gets_fragmentation_needed(site: Site) -> None:
     router = {FLOATING: R1, DISTRIBUTED: DISTRIBUTED}
     for address, answers in router.items():
         site.outside.run(["ip", "route", "flush", "cache"])
@@ -98,13 +98,13 @@ def test_what_is_too_big_from_outside_is_answered_with_the_size_that_fits(site: 
         eventually_sync(
             lambda address=address, told=told: told in ping_output(site.outside, address, size=1500)[1], within_s=10
         )
-        # Told once, the sender cuts its packets: they arrive.
+        # After the ICMP error, the sender fragments its packets, and they arrive.
         free = ["ping", "-n", "-c1", "-W1", "-M", "dont", "-s", "1472", address]
         eventually_sync(lambda free=free: site.outside.run(free, timeout_s=10).ok, within_s=10)
         site.outside.run(["ip", "route", "flush", "cache"])
 
 
-def test_the_size_limit_is_exact_on_a_vlan(site: Site) -> None:
+def test_mtu_check_is_exact_on_a_vlan(site: Site) -> None:
     """ovn-northd allows 4 bytes more where a localnet port has a `tag_request`, but the check sees no tag."""
     address = "10.101.0.50"
     site.apply(f"kind: FloatingIP\nname: tagged\nspec: {{network: tenant-uplink, port: vm4, address: {address}}}")

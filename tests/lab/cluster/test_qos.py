@@ -1,4 +1,4 @@
-"""Limits of ports, floating IPs and routers by what arrives of a burst, and the mark that packets carry."""
+"""Rate limits of ports, floating IPs and routers, measured by how much of a burst arrives, and DSCP marking."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ovenbird_lab.lab.node import Node, Workload
 pytestmark = pytest.mark.lab
 
 SENT, KBIT = 400, 1400 * 8 / 1000
-"""Datagrams of a burst, and how much each carries."""
+"""The number of datagrams in a burst, and the kilobits in each."""
 LIMIT = "{rate_kbit_s: 500, burst_kbit: 1000}"
 VM1 = f"{{kind: Port, name: vm1, spec: {{network: blue, address: {ADDRESS['vm1']}, qos: QOS}}}}"
 VM2 = f"{{kind: Port, name: vm2, spec: {{network: green, address: {ADDRESS['vm2']}, qos: QOS}}}}"
@@ -49,7 +49,7 @@ for number in range(int(sys.argv[2])):
 
 
 def arrived(source: Node | Workload, sink: Node | Workload, address: str) -> tuple[float, list[int]]:
-    """Send a burst; return how many kilobits of it arrive, and their marks."""
+    """Send a burst, and return how many kilobits arrive and their DSCP values."""
     with sink.popen(["python3", "-c", SINK], stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout.readline() == "up\n"
         source.run(["python3", "-c", BURST, address, str(SENT)], timeout_s=20).checked(subject="burst")
@@ -62,14 +62,14 @@ def arrived(source: Node | Workload, sink: Node | Workload, address: str) -> tup
     [(VM1, "vm1", True), (VM2, "vm2", False), (ON_GATEWAY, "vm2", False), (LEG, "vm1", True)],
     ids=["port out", "port in", "floating IP in", "router out"],
 )
-def test_what_is_more_than_the_limit_is_dropped(site: Site, declared: str, workload: str, is_outward: bool) -> None:
+def test_traffic_above_the_rate_limit_is_dropped(site: Site, declared: str, workload: str, is_outward: bool) -> None:
     vm, outside = site.workload(workload), site.outside
 
     def burst() -> tuple[float, list[int]]:
         return arrived(vm, outside, OUTSIDE) if is_outward else arrived(outside, vm, FLOATING)
 
     def is_limited(mark: int) -> bool:
-        # The burst, and what the rate lets through while the datagrams are sent.
+        # The burst size, plus what the rate allows while the datagrams are being sent.
         kbit, marks = burst()
         return 500 < kbit < 2000 and marks == [mark]
 

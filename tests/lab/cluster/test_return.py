@@ -1,4 +1,4 @@
-"""A gateway that comes back while no controller acts takes its routers back, as in stock OVN, and serves if needed."""
+"""While no controller is active, a recovering gateway preempts as in stock OVN, and takes over other routers."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ def power_off(site: Site, *nodes: str) -> list[Fault]:
 
 
 def on_copy(site: Site, gateway: str) -> bool:
-    """Whether that gateway's ovn-controller works with a copy of SB."""
+    """Return whether this gateway's ovn-controller uses the local copy of SB."""
     (row,) = quiet(lambda: site.vswitch(gateway, "Open_vSwitch", "external_ids"))
     return str(row["external_ids"].get("ovn-remote", "")).startswith("unix:")
 
 
-def test_without_a_central_tier_routers_go_to_a_gateway_that_is_left_and_back_to_one_that_returns(
+def test_failover_and_preemption_work_without_the_central_hosts(
     breakable: Site,
 ) -> None:
     site = breakable

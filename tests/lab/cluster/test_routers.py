@@ -1,4 +1,4 @@
-"""Routers of a whole cluster: who carries them, whose address is seen outside, and what needs no gateway at all."""
+"""Routers in a full cluster: their gateways, the addresses seen externally, and traffic that needs no gateway."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ TUNNELS_WITH_BFD = {frozenset(GATEWAYS)} | {frozenset((gateway, host)) for gatew
 
 
 def groups(site: Site) -> dict[str, list[tuple[str, int]]]:
-    """Chassis and priorities of every router's HA chassis group, most wanted first."""
+    """Return the chassis and priorities of every router's HA chassis group, by descending priority."""
     members = {
         row["_uuid"]: (row["chassis_name"], row["priority"])
         for row in site.nb("HA_Chassis", "_uuid", "chassis_name", "priority")
@@ -44,7 +44,7 @@ def groups(site: Site) -> dict[str, list[tuple[str, int]]]:
 
 
 def bindings(site: Site) -> dict[str, str]:
-    """Per router the chassis that SB has its gateway port bound to."""
+    """Return the chassis that each router's gateway port is bound to in SB."""
     chassis = {row["_uuid"]: row["name"] for row in site.sb("Chassis", "_uuid", "name")}
     ports = site.sb("Port_Binding", "logical_port", "chassis", where=["type=chassisredirect"])
     return {
@@ -54,12 +54,12 @@ def bindings(site: Site) -> dict[str, str]:
     }
 
 
-def test_a_gateway_port_is_bound_to_its_most_wanted_chassis(site: Site) -> None:
+def test_gateway_port_is_bound_to_its_highest_priority_chassis(site: Site) -> None:
     found = groups(site)
     assert bindings(site) == {name: found[name][0][0] for name in ROUTERS}
 
 
-def test_routers_are_spread_over_all_suitable_gateways_and_no_other_host(site: Site) -> None:
+def test_routers_are_spread_over_all_eligible_gateways_and_no_other_host(site: Site) -> None:
     found = groups(site)
     assert all({chassis for chassis, _ in found[name]} == set(GATEWAYS) for name in ROUTERS)
     for members in found.values():
@@ -69,7 +69,7 @@ def test_routers_are_spread_over_all_suitable_gateways_and_no_other_host(site: S
     assert max(leaders[name] for name in GATEWAYS) - min(leaders[name] for name in GATEWAYS) <= 1
 
 
-def test_a_router_that_names_no_gateway_gets_all_and_evens_the_load(site: Site) -> None:
+def test_new_routers_get_all_gateways_and_balance_the_load(site: Site) -> None:
     text = "".join(f"---\nkind: Router\nname: extra{i}\nspec: {{external: {{network: public}}}}\n" for i in (1, 2, 3))
     site.apply(text)
     try:
@@ -87,7 +87,7 @@ def test_bfd_runs_on_the_tunnels_that_gateways_need_and_on_no_other(site: Site) 
     def sessions() -> bool:
         states, (options,) = {}, site.nb("NB_Global", "options")
         timers = {f"bfd-{key}": options["options"][f"bfd-{key}"] for key in TIMERS}
-        assert int(timers["bfd-min-rx"]) >= NORMAL.min_rx_ms, "the policy's, or slower on a busy machine"
+        assert int(timers["bfd-min-rx"]) >= NORMAL.min_rx_ms, "the policy's interval, or slower on a busy machine"
         for name in CHASSIS:
             for row in site.vswitch(name, "Interface", "name", "bfd", "bfd_status", where=["type=geneve"]):
                 peer = row["name"].removeprefix("ovn-").rpartition("-")[0]
@@ -102,7 +102,7 @@ def test_bfd_runs_on_the_tunnels_that_gateways_need_and_on_no_other(site: Site) 
     eventually_sync(sessions, within_s=10)
 
 
-def test_outside_sees_the_routers_address_and_never_a_workloads(site: Site) -> None:
+def test_snat_hides_the_workloads_address(site: Site) -> None:
     with site.capture("outside", "eth0", "icmp") as seen:
         eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=5)
         eventually_sync(lambda: seen.matching("echo reply"), within_s=5)
@@ -134,7 +134,7 @@ def test_a_distributed_floating_ip_leaves_on_its_workloads_own_host(site: Site) 
     assert site.fdb(assigned["mac"]) == "x-n2"
 
 
-def test_without_any_gateway_networks_still_meet_and_distributed_addresses_still_answer(breakable: Site) -> None:
+def test_east_west_traffic_and_distributed_floating_ips_work_without_any_gateway(breakable: Site) -> None:
     site = breakable
     streams = [
         Stream(name="east-west", node="n1", workload="vm1", target=ADDRESS["vm2"]),

@@ -1,4 +1,4 @@
-"""What runs where: guests and others' ports are seen, are not cut off without a refusal, and count for the verdict."""
+"""Running guests and foreign ports are listed, protected from disruptive commands, and part of the health status."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ ls-add their-net -- lsp-add their-net their-vm -- ls-add their-ext
 
 
 class Stage:
-    """Makes guests and ports, and removes them afterwards."""
+    """Creates guests and ports, and removes them afterwards."""
 
     def __init__(self, site: Site, undo: ExitStack) -> None:
         self.site, self.undo = site, undo
@@ -89,7 +89,7 @@ def port(name: str, number: int, more: str = "") -> str:
     return f"{{kind: Port, name: {name}, spec: {{{spec}}}}}"
 
 
-def test_commands_see_guests_and_what_others_created_and_refuse_to_cut_them_off(stage: Stage) -> None:
+def test_commands_list_guests_and_foreign_objects_and_refuse_to_disconnect_them(stage: Stage) -> None:
     site = stage.site
     stage.others()
     stage.declare("web", 71)
@@ -127,7 +127,7 @@ def test_commands_see_guests_and_what_others_created_and_refuse_to_cut_them_off(
     stage.await_reasons({("foreign_router.bad_gateway", "g1")})
 
 
-def test_running_workloads_without_a_network_degrade_the_cluster_and_a_guests_own_failure_does_not(
+def test_running_workloads_without_a_network_degrade_the_cluster_but_stopped_ones_do_not(
     stage: Stage,
 ) -> None:
     site = stage.site
@@ -173,5 +173,5 @@ def test_running_workloads_without_a_network_degrade_the_cluster_and_a_guests_ow
     )
     assert ("stopped", "n2") not in guests
 
-    site.apply(port("second", 74, "hosts: [n2]"))  # the cure needs no force
+    site.apply(port("second", 74, "hosts: [n2]"))  # the repair does not need --force
     eventually_sync(lambda: stage.guests()["second", "n2"][1] == "attached", within_s=10)

@@ -1,4 +1,4 @@
-"""Security groups by their result: what passes and what is dropped, through changes, restarts, moves and failovers."""
+"""Security groups, verified with real traffic across rule changes, restarts, migrations and failovers."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ EVERYTHING = ("tcp/5432", "tcp/8080", "tcp/8082", "tcp/8083", "tcp/8084", "udp/5
 
 
 class Guarded:
-    """The workloads of the guarded network, and who gets an answer from whom."""
+    """The workloads of the protected network, with helpers that test their reachability."""
 
     def __init__(self, site: Site) -> None:
         self.site = site
@@ -149,7 +149,7 @@ class Guarded:
         return self.site.lab.node(self.homes[name]).workload(name)
 
     def move(self, name: str, host: str) -> None:
-        """Start a workload anew on another host."""
+        """Restart a workload on another host."""
         self._servers[name].close()
         self.site.api.delete(f"/v1/attachments/{name}")
         self.homes[name] = host
@@ -157,7 +157,7 @@ class Guarded:
         self._servers[name] = serving(self.workload(name))
 
     def close(self) -> None:
-        """End what answers in the workloads."""
+        """Stop the servers in the workloads."""
         for server in self._servers.values():
             server.close()
 
@@ -165,7 +165,7 @@ class Guarded:
         return self.site.outside if name == "outside" else self.workload(name)
 
     def answered(self, asked: Mapping[str, Collection[str]]) -> dict[str, set[str]]:
-        """Per source: which of its targets answer, all asked at the same time."""
+        """Probe all targets concurrently, and return those that respond to each source."""
         running = {
             source: self.place(source).popen(["python3", "-c", CLIENT, *targets], stdout=subprocess.PIPE, text=True)
             for source, targets in asked.items()
@@ -194,16 +194,16 @@ def guarded(whole: Site) -> Iterator[Guarded]:
     eventually_sync(lambda: not site.nb("Port_Group", "name") and not site.nb("ACL", "match"), within_s=10)
 
 
-def attach(site: Site, homes: Mapping[str, str]) -> None:
-    """Attach ports, and wait until they are."""
-    for port, host in homes.items():
+def attach(site: Site, hosts: Mapping[str, str]) -> None:
+    """Attach ports, and wait until they are attached."""
+    for port, host in hosts.items():
         spec = {"type": "namespace", "address": "dhcp"}
         site.api.post("/v1/attachments", {"port": port, "node": host, "spec": spec})
 
     def attached() -> bool:
         there = site.api.get("/v1/attachments")["attachments"]
         states = {one["port"]: (one.get("status") or {}).get("state") for one in there}
-        assert {port: states.get(port) for port in homes} == dict.fromkeys(homes, "attached")
+        assert {port: states.get(port) for port in hosts} == dict.fromkeys(hosts, "attached")
         return True
 
     eventually_sync(attached, within_s=30)
@@ -220,7 +220,7 @@ def serving(place: Workload) -> ExitStack:
 
 
 def as_declared(guarded: Guarded) -> bool:
-    """Whether exactly what the rules allow is answered."""
+    """Assert that exactly the traffic that the rules allow gets a response."""
     at, upstream = guarded.at, f"ping@{OUTSIDE}"
     expected = {
         "outside": targets([FLOATING], {"tcp/8080", "tcp/8082", "tcp/8083", "ping"}) | targets([DISTRIBUTED]),
@@ -242,7 +242,7 @@ def as_declared(guarded: Guarded) -> bool:
 
 @contextmanager
 def talking(place: Node | Workload, address: str, port: int) -> Iterator[Callable[[], bool]]:
-    """Keep a connection; what is returned says whether an answer comes by it within half a second."""
+    """Keep a TCP connection open, and yield a function that checks for a reply within half a second."""
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
     with place.popen(["python3", "-c", TALK, address, str(port)], **pipes) as process:
 
@@ -254,7 +254,7 @@ def talking(place: Node | Workload, address: str, port: int) -> Iterator[Callabl
         process.stdin.close()
 
 
-def test_what_rules_allow_passes_and_nothing_else_also_after_a_restart(guarded: Guarded) -> None:
+def test_only_allowed_traffic_passes_before_and_after_a_restart(guarded: Guarded) -> None:
     site = guarded.site
     eventually_sync(lambda: as_declared(guarded), within_s=10)
     before = {name: site.lab.node(name).daemon("ovn-controller") for name in COMPUTES}
@@ -265,11 +265,11 @@ def test_what_rules_allow_passes_and_nothing_else_also_after_a_restart(guarded: 
 
 
 def is_new(node: Node, old: Process) -> bool:
-    """Whether a new ovn-controller runs in place of the old one."""
+    """Return whether a new ovn-controller has replaced the old one."""
     return node.pids().get("ovn-controller", old) != old
 
 
-def test_a_changed_rule_counts_for_running_connections_too(guarded: Guarded) -> None:
+def test_rule_change_applies_to_established_connections(guarded: Guarded) -> None:
     site, outside = guarded.site, guarded.site.outside
     with ExitStack() as stack:
         query = stack.enter_context(talking(guarded.workload("web1"), guarded.address["db1"], 5432))
@@ -278,7 +278,7 @@ def test_a_changed_rule_counts_for_running_connections_too(guarded: Guarded) -> 
         for each in (query, allowed, refused):
             eventually_sync(each, within_s=10)
         site.apply(DB.replace("5432", "5433"))
-        site.apply("{kind: Port, name: open1, spec: {network: guarded}}")  # its network's group counts
+        site.apply("{kind: Port, name: open1, spec: {network: guarded}}")  # its network's group now applies
         for each in (query, refused):
             eventually_sync(lambda each=each: not each(), within_s=10)
         eventually_sync(allowed, within_s=10)
@@ -289,7 +289,7 @@ def test_a_changed_rule_counts_for_running_connections_too(guarded: Guarded) -> 
     eventually_sync(lambda: as_declared(guarded), within_s=10)
 
 
-def test_hosts_write_down_what_a_rule_lets_pass_and_what_none_does(guarded: Guarded) -> None:
+def test_allowed_and_dropped_packets_are_logged(guarded: Guarded) -> None:
     logged = DB.replace("[web-servers]}", "[web-servers], log: true}", 1).replace("spec:", "spec:\n  log_dropped: true")
     guarded.site.apply(logged)
     asked = targets(guarded.at("db1"), {"tcp/5432", "tcp/8080"})
@@ -305,7 +305,7 @@ def test_hosts_write_down_what_a_rule_lets_pass_and_what_none_does(guarded: Guar
     eventually_sync(lambda: not guarded.site.nb("Meter", "name"), within_s=10)
 
 
-def test_hosts_count_what_each_rule_lets_pass_and_what_none_does(guarded: Guarded) -> None:
+def test_allowed_and_dropped_packets_are_counted_per_rule(guarded: Guarded) -> None:
     site = guarded.site
     before = counted(site)
     guarded.answered({"web1": [f"tcp/5432@{guarded.address['db1']}"]})
@@ -317,25 +317,25 @@ def test_hosts_count_what_each_rule_lets_pass_and_what_none_does(guarded: Guarde
         assert grown == {"in 1", "in dropped"}, (before, now)
         return True
 
-    eventually_sync(has_counted, within_s=10)  # a switch adds up what it has forwarded once a second or so
+    eventually_sync(has_counted, within_s=10)  # Open vSwitch updates its counters about once a second
     shown = site.cli("describe", "sg", "db").out
     assert "in 1 (tcp 5432 with web-servers): " in shown, shown
 
 
 def counted(site: Site) -> dict[str, int]:
-    """Packets of each rule of the group db, by every host."""
+    """Return the packet count of each rule of the group db, summed over all hosts."""
     counters = site.cli("describe", "sg", "db", "-o", "json").json["counters"]
     assert counters["not_counted"] == {}
     return {each["rule"]: each["packets"] for each in counters["rules"]}
 
 
-def test_they_go_along_when_workloads_move(guarded: Guarded) -> None:
+def test_rules_follow_workloads_that_move(guarded: Guarded) -> None:
     for name, host in (("db1", "n1"), ("web1", "n2")):
         guarded.move(name, host)
     eventually_sync(lambda: as_declared(guarded), within_s=20)
 
 
-def test_they_stay_in_force_when_another_gateway_takes_over(guarded: Guarded, breakable: Site) -> None:
+def test_rules_still_apply_after_a_gateway_failover(guarded: Guarded, breakable: Site) -> None:
     standby = breakable.standby("r1")
     PowerOff(lab=breakable.lab, node=breakable.active("r1")).inject()
     eventually_sync(lambda: breakable.active("r1") == standby, within_s=20)

@@ -1,4 +1,4 @@
-"""Gateways that lose sight of each other, of everybody, or of the central tier: one answers for a router, no other."""
+"""When gateways lose each other, all peers, or the central hosts, exactly one answers for each router."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from ovenbird_lab.lab.faults import Partition, PowerOff, Stop
 pytestmark = pytest.mark.lab
 
 OUTAGE_LIMIT_MS = 3000
-"""Several times what is measured (docs/gateways.md): for a machine that is slower and busy."""
+"""Several times the measured outage (docs/gateways.md), to allow for a slow and busy machine."""
 
 
 def members(site: Site, router: str) -> set[str]:
@@ -26,7 +26,7 @@ def members(site: Site, router: str) -> set[str]:
 
 
 def one_answers(site: Site, address: str) -> bool:
-    """Whether one gateway answers and no other; looks for 3 s."""
+    """Assert for 3 s that exactly one gateway answers ARP."""
     sent, received = answers(site, address)
     assert 1 < received <= sent, f"{received} answers to {sent} requests"
     return True
@@ -36,7 +36,7 @@ def reasons(site: Site, rule: str) -> list[str]:
     return [one["message"] for one in site.status()["reasons"] if one["rule"] == rule]
 
 
-def test_of_gateways_that_miss_only_each_other_each_router_keeps_one(breakable: Site) -> None:
+def test_each_router_keeps_one_of_two_partitioned_gateways(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     assert members(site, "r1") == {active, standby}
@@ -58,17 +58,19 @@ def test_of_gateways_that_miss_only_each_other_each_router_keeps_one(breakable: 
         healed_ns = time.time_ns()
         eventually_sync(lambda: members(site, "r1") == {active, standby}, within_s=40)
         together_s = time.monotonic() - healed_s
-        assert HOLD_DOWN_S <= together_s < GatewayTimes().hold_down_s, "the cluster file's, not what it is without"
+        assert HOLD_DOWN_S <= together_s < GatewayTimes().hold_down_s, (
+            "the configured hold-down applies, not the default"
+        )
         outages = outages_ms(load.stop()[0], healed_ns, time.time_ns())
     assert all(outage < OUTAGE_LIMIT_MS for outage in outages.values()), outages
     assert site.bound_to(PORTS["r1"]) == active
-    told = site.api.get("/v1/gateways/history", query={"router": "r1"})["changes"]
-    causes = {change["cause"] for change in told if change["at_ms"] * 1_000_000 >= fault_ns}
-    # While both claimed it, it went to and fro: what OVN gave back by itself is told as that.
+    changes = site.api.get("/v1/gateways/history", query={"router": "r1"})["changes"]
+    causes = {change["cause"] for change in changes if change["at_ms"] * 1_000_000 >= fault_ns}
+    # While both gateways claimed it, the router moved back and forth, which is partly recorded as preemption.
     assert causes <= {"partition", "preempted", "failover"}
 
 
-def test_a_gateway_that_is_cut_off_falls_silent_even_if_its_ovn_controller_hangs(breakable: Site) -> None:
+def test_isolated_gateway_stops_answering_even_if_its_ovn_controller_hangs(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     Stop(lab=site.lab, node=active, daemon="ovn-controller").inject()
@@ -82,7 +84,7 @@ def test_a_gateway_that_is_cut_off_falls_silent_even_if_its_ovn_controller_hangs
 FLOWS = ["ovs-ofctl", "dump-flows", "br-ext"]
 
 
-def test_gateways_fail_over_without_the_central_tier(breakable: Site) -> None:
+def test_gateways_fail_over_without_the_central_hosts(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     assert site.status()["autonomy"]["works_without_central"] is True
@@ -109,5 +111,5 @@ def test_gateways_fail_over_without_the_central_tier(breakable: Site) -> None:
 
 
 def remote(site: Site, name: str) -> str:
-    """Return whom a gateway's ovn-controller gets SB from."""
+    """Return the SB remote of a gateway's ovn-controller."""
     return str(site.vswitch(name, "Open_vSwitch", "external_ids")[0]["external_ids"]["ovn-remote"])

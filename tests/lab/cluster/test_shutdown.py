@@ -1,4 +1,4 @@
-"""A host that is switched off in order: others carry and lead what was its own before it is gone."""
+"""During an orderly shutdown, a host hands over its routers and leaderships before it powers off."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ STREAMS = [
     Stream(name="from-outside", node="outside", workload="", target=FLOATING),
 ]
 BFD_MS = 600
-"""What the loss of a gateway costs at least where it was not told before: `timers: normal`."""
+"""The minimum outage of an unplanned gateway failure with `timers: normal`."""
 
 
 def shut_down(site: Site, host: str) -> PowerOff:
-    """Do what the package's units do at a shutdown, then cut the power."""
+    """Do what the package's units do at shutdown, and return the fault that cuts the power."""
     node = site.lab.node(host)
     node.run(["touch", str(LAYOUT.shutdown_request)], timeout_s=10).checked()
     eventually_sync(lambda: node.path(str(LAYOUT.handed_over)).exists(), within_s=20)
     return PowerOff(lab=site.lab, node=host)
 
 
-def test_a_gateway_hands_its_routers_over_and_gets_them_back_by_itself(breakable: Site) -> None:
+def test_gateway_hands_over_its_routers_and_they_fail_back_automatically(breakable: Site) -> None:
     site = breakable
     gateway = site.active("r1")
     with Load(site.lab, STREAMS, interval_ms=20) as load:
@@ -50,7 +50,7 @@ def test_a_gateway_hands_its_routers_over_and_gets_them_back_by_itself(breakable
     eventually_sync(lambda: site.active("r1") == gateway, within_s=60)
 
 
-def test_a_central_hosts_databases_and_northd_act_elsewhere_before_it_is_gone(breakable: Site) -> None:
+def test_central_host_transfers_database_leadership_and_northd_before_it_powers_off(breakable: Site) -> None:
     site = breakable
     leader = site.status()["databases"]["nb"]["leader"]
     off = shut_down(site, leader)

@@ -1,4 +1,4 @@
-"""What the CLI says of a whole cluster that is well, wounded and down: verdicts, exit codes, culprits by name."""
+"""What the CLI reports for a healthy, degraded and down cluster: health status, exit codes and the failing parts."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def everything(site: Site) -> dict[str, dict[str, int]]:
 
 
 def test_lab_up_again_changes_nothing(site: Site, tmp_path) -> None:
-    # A cluster may be called healthy a moment before a standby's ovn-northd runs.
+    # The cluster may be healthy a moment before a standby ovn-northd is running.
     eventually_sync(lambda: all("ovn-northd" in site.lab.node(name).pids() for name in CENTRALS), within_s=10)
     before = everything(site)
     file = tmp_path / "lab.yaml"
@@ -46,9 +46,9 @@ def test_apply_again_changes_nothing(site: Site) -> None:
 
     def northbound() -> str:
         tables = dump("OVN_Northbound", "/run/ovn/ovnnb_db.sock").partition("NB_Global table")
-        # Two things move by themselves: NB_Global counts waits, and the acting controller's mark has a pulse.
+        # Two values change automatically: the counters in NB_Global, and the active controller's heartbeat.
         text = re.sub(r'ovenbird-beat="\d+"', "", tables[0] + tables[2].partition(" table\n")[2])
-        return re.sub(r" {2,}|-{2,}", " ", text)  # columns are as wide as the pulse's digits
+        return re.sub(r" {2,}|-{2,}", " ", text)  # the column widths depend on the heartbeat's digits
 
     before, revision = northbound(), site.api.get("/v1/objects")["revision"]
     assert "192.168.1.13" in before
@@ -66,8 +66,8 @@ def chassis_states(done: Done) -> dict[str, str]:
     return {one["name"]: one["state"] for one in done.json["chassis"]}
 
 
-def test_every_central_host_tells_what_cannot_be_realised(breakable: Site) -> None:
-    """Only the acting controller finds it out."""
+def test_every_central_host_reports_an_object_that_cannot_be_realised(breakable: Site) -> None:
+    """Only the active controller detects the problem."""
     site = breakable
     foreign = ["ovn-nbctl", "--timeout=10", "--no-leader-only"]
     site.central().run([*foreign, "ls-add", "theirs", "--", "lsp-add", "theirs", "vm9"]).checked(subject="ovn-nbctl")
@@ -76,8 +76,8 @@ def test_every_central_host_tells_what_cannot_be_realised(breakable: Site) -> No
 
         def is_told() -> bool:
             for name in CENTRALS:
-                told = site.lab.node(name).run(["ovenbird", "status"], timeout_s=20)
-                assert (told.status, "Port/vm9: " in told.stdout) == (DEGRADED, True), (name, told.stdout)
+                result = site.lab.node(name).run(["ovenbird", "status"], timeout_s=20)
+                assert (result.status, "Port/vm9: " in result.stdout) == (DEGRADED, True), (name, result.stdout)
                 shown = site.lab.node(name).run(["ovenbird", "describe", "port", "vm9"], timeout_s=20).stdout
                 assert "code: name_taken" in shown, (name, shown)
             return True
@@ -88,14 +88,14 @@ def test_every_central_host_tells_what_cannot_be_realised(breakable: Site) -> No
         site.central().run([*foreign, "ls-del", "theirs"]).checked(subject="ovn-nbctl")
 
 
-def test_ovns_own_tools_reach_whoever_leads(site: Site) -> None:
+def test_exec_connects_ovn_tools_to_the_leader(site: Site) -> None:
     leader = site.status()["databases"]["nb"]["leader"]
     follower = next((name for name in CENTRALS if name != leader), leader)
 
     def typed(host: str, *words: str) -> Completed:
         return site.lab.node(host).run(["ovenbird", "exec", *words], timeout_s=20)
 
-    # Only who leads takes this.
+    # Only the leader accepts this.
     typed(follower, "ovn-nbctl", "--", "set", "NB_Global", ".", "external_ids:tried=yes").checked(subject="exec")
     assert typed(follower, "ovn-nbctl", "remove", "NB_Global", ".", "external_ids", "tried").status == 0
     assert "n1" in typed("n1", "ovn-sbctl", "--bare", "--columns=name", "list", "Chassis").stdout.split()
@@ -103,7 +103,7 @@ def test_ovns_own_tools_reach_whoever_leads(site: Site) -> None:
     assert (refused.status, "type it on" in refused.stderr) == (UserError.exit_status, True)
 
 
-def test_wait_is_done_or_names_the_chassis_that_lags(breakable: Site) -> None:
+def test_wait_succeeds_or_names_the_lagging_chassis(breakable: Site) -> None:
     site = breakable
     done = site.cli("wait", "-o", "json")
     assert done.status == 0
@@ -115,14 +115,14 @@ def test_wait_is_done_or_names_the_chassis_that_lags(breakable: Site) -> None:
     late = site.cli("wait", "--timeout", "2", "-o", "json")
     assert late.status == NOT_DONE
     assert chassis_states(late) == dict.fromkeys(CHASSIS, "done") | {"n1": "lagging"}
-    told = site.cli("wait", "--timeout", "2")
-    assert told.status == NOT_DONE
-    assert "n1 lagging" in told.err
+    result = site.cli("wait", "--timeout", "2")
+    assert result.status == NOT_DONE
+    assert "n1 lagging" in result.err
     fault.heal()
     assert site.cli("wait", "--timeout", "20").status == 0
 
 
-def test_wait_calls_a_host_without_power_dead_and_does_not_hang(breakable: Site) -> None:
+def test_wait_reports_a_powered_off_host_as_dead_and_does_not_hang(breakable: Site) -> None:
     site = breakable
     site.lab.power_off("n1")
     limit_s = DEAD_AFTER_S * 2
@@ -133,7 +133,7 @@ def test_wait_calls_a_host_without_power_dead_and_does_not_hang(breakable: Site)
 
 
 def members(site: Site, done: Done, host: str) -> set[str]:
-    """States of a host's members of the databases."""
+    """Return the states of a host's database members."""
     return {
         member["state"]
         for one in done.json["databases"].values()
@@ -142,7 +142,7 @@ def members(site: Site, done: Done, host: str) -> set[str]:
     }
 
 
-def test_status_while_central_hosts_lose_their_power_one_by_one(breakable: Site) -> None:
+def test_status_while_central_hosts_lose_power_one_by_one(breakable: Site) -> None:
     site = breakable
 
     def status() -> Done:
@@ -162,7 +162,9 @@ def test_status_while_central_hosts_lose_their_power_one_by_one(breakable: Site)
         return done
 
     done = eventually_sync(degraded, within_s=30)
-    assert members(site, done, leader) == {"unknown"}, "no host answers: whether its members live is not known"
+    assert members(site, done, leader) == {"unknown"}, (
+        "the host does not respond, so the state of its members is unknown"
+    )
     assert site.cli("apply", "-f", "-", given=DECLARED).status == 0
 
     site.lab.power_off(others[0])
@@ -214,13 +216,13 @@ def test_packets_flow_and_gateways_fail_over_without_any_agent(breakable: Site) 
             return done
 
         done = eventually_sync(unheard, within_s=40)
-        assert all(one["active"] for one in done.json["routers"]), "OVN itself still tells who carries them"
+        assert all(one["active"] for one in done.json["routers"]), "SB still shows their active gateways"
         last = Kill(lab=site.lab, node=observer, daemon="agent")
         last.inject()
         last.verify_injected()
         assert site.cli("status").status == UNAVAILABLE
 
-        # Nor does a gateway's loss need an agent: the standby's ovn-controller sees it by BFD.
+        # Failover needs no agent either: the standby's ovn-controller detects the failure by BFD.
         fault_ns = time.time_ns()
         site.lab.power_off(active)
         eventually_sync(lambda: site.bound_to("cr-r1_public") == standby, within_s=15)

@@ -1,4 +1,4 @@
-"""A gateway's ovs-vswitchd that starts again, by whomever, gets no traffic before it has its flows."""
+"""However a gateway's ovs-vswitchd is restarted, it gets no traffic before it has its flows."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ pytestmark = pytest.mark.lab
 
 
 def serving(site: Site, node: str) -> tuple[str, bool]:
-    """Return the pid of the ovs-vswitchd that was let go, and whether the next one is to wait."""
+    """Return the pid of the released ovs-vswitchd, and whether the next one will be held."""
     (row,) = site.vswitch(node, "Open_vSwitch", "other_config", "external_ids")
     pid = row["external_ids"].get("ovenbird-serving", "").partition(" ")[0]
     return pid, row["other_config"].get("flow-restore-wait") == "true"
 
 
-def test_one_that_its_own_monitor_starts_again_is_held_and_let_go(breakable: Site) -> None:
+def test_vswitchd_restarted_by_its_monitor_is_held_and_released(breakable: Site) -> None:
     site = breakable
     active = site.active("r1")
     victim = site.lab.node(active).daemon("vswitchd")
@@ -40,12 +40,12 @@ def test_one_that_its_own_monitor_starts_again_is_held_and_let_go(breakable: Sit
 
 
 def controller(site: Site, node: str) -> str:
-    """Return whether ovn-controller is running or paused, by its own word."""
+    """Return ovn-controller's own status: running or paused."""
     words = 'ovn-appctl -t "/run/ovn/ovn-controller.$(cat /run/ovn/ovn-controller.pid).ctl" debug/status'
     return site.lab.node(node).run(["sh", "-c", words]).stdout.strip()
 
 
-def test_one_that_comes_back_decides_nothing_before_it_sees_the_other_gateways(breakable: Site) -> None:
+def test_ovn_controller_is_paused_until_a_restarted_vswitchd_sees_the_other_gateways(breakable: Site) -> None:
     site = breakable
     active = site.active("r1")
     (standby,) = (name for name in GATEWAYS if name != active)

@@ -1,4 +1,4 @@
-"""`ovenbird trace`: what it says of a packet is what becomes of real ones, also when a host on the way is dead."""
+"""`ovenbird trace` predicts what happens to real packets, even when a host on the path is dead."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def guarded(whole: Site) -> Iterator[Site]:
     whole.delete(("Port", "solo"), ("Port", "nowhere"), ("Network", "alone"), ("SecurityGroup", "pings-from-green"))
 
 
-def test_the_way_outside_names_the_gateway_and_the_translation(guarded: Site) -> None:
+def test_outbound_trace_names_the_gateway_and_the_nat(guarded: Site) -> None:
     gateway = guarded.active("r1")
     answer = traced(guarded, "vm1", "8.8.8.8", 443)
     expected = [("Port/vm1", "n1"), ("Network/blue", "n1"), ("Router/r1", gateway), ("ExternalNetwork/public", gateway)]
@@ -61,11 +61,11 @@ def test_the_way_outside_names_the_gateway_and_the_translation(guarded: Site) ->
     assert f"sender becomes {DISTRIBUTED}" in distributed["hops"][2]["notes"]
 
 
-def test_it_says_of_each_pair_what_a_ping_shows(guarded: Site) -> None:
+def test_trace_agrees_with_ping_for_each_pair(guarded: Site) -> None:
     asked = [("vm1", "vm2"), ("vm1", "vm3"), ("vm2", "vm3"), ("vm4", "vm2"), ("vm3", "vm1")]
     for source, target in asked:
         answer = traced(guarded, source, target)
-        address = FLOATING if source == "vm4" else ADDRESS[target]  # nobody outside leads there
+        address = FLOATING if source == "vm4" else ADDRESS[target]  # the private address is not routed externally
         arrives = answer["verdict"] == "arrives"
         ends = {"arrives": f"Port/{target}", "dropped": "Network/blue", "leaves": "ExternalNetwork/tenant-uplink"}
         eventually_sync(lambda: ping(guarded.workload(source), address) is arrives, within_s=5)  # noqa: B023
@@ -89,13 +89,13 @@ def test_it_says_of_each_pair_what_a_ping_shows(guarded: Site) -> None:
         (["vm1", "r1", 22], "routers_own", "Router/r1 has that address itself"),
     ],
 )
-def test_what_drops_a_packet_is_named(guarded: Site, words: list[Any], rule: str, said: str) -> None:
+def test_trace_names_the_reason_for_a_drop(guarded: Site, words: list[Any], rule: str, said: str) -> None:
     answer = traced(guarded, *words)
     assert (answer["verdict"], answer["why"]["rule"]) == ("dropped", rule), answer
     assert said in answer["why"]["message"]
 
 
-def test_a_dead_host_on_the_way_is_what_drops_it(breakable: Site) -> None:
+def test_dead_host_on_the_path_is_the_reason_for_a_drop(breakable: Site) -> None:
     PowerOff(lab=breakable.lab, node="n2").inject()
 
     def is_told() -> bool:
@@ -106,7 +106,7 @@ def test_a_dead_host_on_the_way_is_what_drops_it(breakable: Site) -> None:
     eventually_sync(is_told, within_s=20)
 
 
-def test_a_person_who_may_only_read_asks_from_elsewhere_and_several_at_once(site: Site) -> None:
+def test_read_only_user_runs_concurrent_traces_remotely(site: Site) -> None:
     desk, first = site.lab.node("n2"), site.lab.node(CENTRALS[0])
 
     def typed(*words: str, given: str = "") -> Completed:
@@ -124,7 +124,7 @@ def test_a_person_who_may_only_read_asks_from_elsewhere_and_several_at_once(site
         first.run(["ovenbird", "access", "remove", "rita"], timeout_s=60).checked(subject="access")
 
 
-def test_ends_that_nobody_declared_are_refused_with_a_near_name(site: Site) -> None:
+def test_unknown_endpoints_are_refused_with_a_suggestion(site: Site) -> None:
     unknown = site.cli("trace", "vm1", "vm22", "-o", "json")
     assert (unknown.status, unknown.json["error"]["hint"]) == (UserError.exit_status, "did you mean 'vm2'?")
     dropped = site.cli("trace", "vm1", "192.168.1.77")

@@ -44,7 +44,7 @@ def test_geneve_dropped_in_one_direction_is_a_fault_between_hosts_that_share_a_n
     site = breakable
     if not FEW_HOSTS:  # g3 has no router, so it shares nothing with n1
         Partition(lab=site.lab, nodes=("n1",), peers=("g3",), plane="data").inject()
-    Exit(lab=site.lab, node="n1", daemon="ovn-controller").inject()  # the next one removes the probes' flows
+    Exit(lab=site.lab, node="n1", daemon="ovn-controller").inject()  # its replacement removes the probe flows
     eventually_sync(lambda: all_answer(site) and why_vm1_misses_vm3(site)["state"] == "answered", within_s=30)
     fault = Partition(lab=site.lab, nodes=("n1",), peers=("n2",), direction="out", plane="data")
     fault.inject()

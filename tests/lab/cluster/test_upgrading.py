@@ -1,4 +1,4 @@
-"""`ovenbird upgrade host`: one host at a time hands over what it does, and is put back in service after its reboot."""
+"""`ovenbird upgrade host` takes one host at a time out of service, and returns it after its reboot."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.lab
 
 
 def has_rebooted(site: Site) -> None:
-    """Have the upgrade have begun in an earlier boot: all nodes of a lab share the one of their kernel."""
+    """Simulate a reboot by changing the stored boot ID, because all lab nodes share their kernel's."""
     (row,) = site.ovenbird_rows("Cluster", "marks")
     mark = dict(row["marks"][1])[MARK]
     before = json.dumps({**json.loads(mark), "boot_id": "an earlier one"})
@@ -29,7 +29,7 @@ def drained(site: Site) -> list[str]:
     return [one["name"] for one in site.api.get("/v1/gateways")["gateways"] if one["drained"]]
 
 
-def test_a_gateway_is_made_ready_and_comes_back_after_its_reboot(breakable: Site) -> None:
+def test_gateway_is_drained_and_returns_to_service_after_its_reboot(breakable: Site) -> None:
     site, name = breakable, breakable.active("r1")
     other = next(gateway for gateway in GATEWAYS if gateway != name)
     ready = site.cli("upgrade", "host", name)
@@ -43,15 +43,15 @@ def test_a_gateway_is_made_ready_and_comes_back_after_its_reboot(breakable: Site
     back = site.cli("upgrade", "host", name)
     assert (back.status, "back in service" in back.out) == (0, True), back
     assert drained(site) == []
-    assert "back in service" in site.cli("upgrade", "host", name).out, "it does not begin anew"
+    assert "back in service" in site.cli("upgrade", "host", name).out, "the upgrade must not start again"
 
 
-def test_it_is_called_off_and_a_drained_gateway_stays_drained(breakable: Site) -> None:
+def test_aborted_upgrade_leaves_a_previously_drained_gateway_drained(breakable: Site) -> None:
     site, standby = breakable, breakable.standby("r1")
     assert site.cli("gateway", "drain", standby).status == 0
     try:
         assert site.cli("upgrade", "host", standby).status == 0
-        assert site.cli("upgrade", "host", standby, "--call-off").status == 0
+        assert site.cli("upgrade", "host", standby, "--abort").status == 0
         assert drained(site) == [standby]
     finally:
         assert site.cli("gateway", "undrain", standby).status == 0

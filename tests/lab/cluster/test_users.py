@@ -1,4 +1,4 @@
-"""Somebody operates the cluster from a machine that is none of its central hosts, by a token alone."""
+"""A user operates the cluster with only a login token, from a machine that is not a central host."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.lab
 NETWORK = "kind: Network\nname: desk\nspec: {cidr: 192.168.77.0/24}\n"
 
 
-def test_a_person_works_from_their_own_machine_until_the_access_ends(site: Site) -> None:
+def test_user_works_from_their_own_machine_until_access_is_revoked(site: Site) -> None:
     desk, (first, *_, last) = site.lab.node("n2"), CENTRALS
 
     def typed(*words: str, given: str = "") -> Completed:
@@ -29,10 +29,10 @@ def test_a_person_works_from_their_own_machine_until_the_access_ends(site: Site)
     try:
         assert typed("apply", "-f", "-", "--wait", given=NETWORK).checked(subject="apply").stdout
         assert json.loads(typed("status", "-o", "json").stdout)["verdict"] == "healthy"
-        # Each central host tells the same of it.
+        # Every central host has the same audit entry.
         for name in (first, last):
-            told = site.lab.node(name).run(["ovenbird", "events", "-o", "json"], timeout_s=60).checked(subject=name)
-            newest = json.loads(told.stdout)["events"][0]
+            events = site.lab.node(name).run(["ovenbird", "events", "-o", "json"], timeout_s=60).checked(subject=name)
+            newest = json.loads(events.stdout)["events"][0]
             assert (newest["by"], newest["text"], newest["subject"]) == ("anna", "created Network/desk", "Network/desk")
             assert newest["address"] == site.lab.spec.cluster().host("n2").address  # type: ignore[union-attr]
         assert typed("delete", "net/desk").ok
@@ -42,7 +42,7 @@ def test_a_person_works_from_their_own_machine_until_the_access_ends(site: Site)
     assert (out.status, "`ovenbird access add anna" in out.stderr) == (3, True), out
 
 
-def test_nobody_takes_a_cluster_for_a_lab(site: Site, tmp_path: Path) -> None:
+def test_ambiguity_between_a_context_and_a_lab_is_refused(site: Site, tmp_path: Path) -> None:
     chosen = tmp_path / "ovenbird/contexts/chosen"
     chosen.parent.mkdir(parents=True)
     chosen.write_text("blue")

@@ -1,4 +1,4 @@
-"""An address that wanders between two workloads: who reaches it, also while its router's gateway is lost."""
+"""A virtual IP that moves between two workloads stays reachable, even during a gateway failover."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ while time.monotonic() < until:
     if frame[20:22] == b"\\0\\1" and frame[38:42] == address:
         send(2, frame[22:28], frame[28:32])
 """
-"""What MetalLB's speaker does in layer-2 mode: the address is on no interface."""
+"""What MetalLB's speaker does in layer 2 mode, where the address is not on any interface."""
 SERVE = f"""
 nft "table ip service {{ chain in {{ type nat hook prerouting priority -100; ip daddr {SERVICE} dnat to $0; }}; }}"
 """
@@ -76,7 +76,7 @@ def wandering(breakable: Site) -> Iterator[Site]:
     assert done.status == 0, done
 
 
-def test_neighbours_routers_and_the_outside_follow_it(wandering: Site) -> None:
+def test_virtual_ip_is_reachable_from_neighbors_other_networks_and_upstream_after_it_moves(wandering: Site) -> None:
     site = wandering
 
     def held_by(name: str) -> None:
@@ -99,7 +99,7 @@ def test_neighbours_routers_and_the_outside_follow_it(wandering: Site) -> None:
     assert site.cli("describe", "port", "vrrp", "-o", "json").json["held_by"] == "vm3"
 
 
-def test_an_address_follows_that_a_workload_only_answers_for(site: Site) -> None:
+def test_virtual_ip_follows_a_workload_that_only_answers_arp_for_it(site: Site) -> None:
     site.apply(SERVICE_DECLARED)
     try:
         for name in ("vm1", "vm3"):

@@ -1,4 +1,4 @@
-"""Networks that are VLANs of a physical network, and a router that needs no tunnel: judged by what is on the wire."""
+"""VLAN networks, and a router that needs no tunnel. Verified with packet captures."""
 
 from __future__ import annotations
 
@@ -79,22 +79,22 @@ def test_the_first_vlan_network_works_when_apply_returns(whole: Site) -> None:
         whole.delete(*(("Port", port) for port in places), ("Network", "first"))
 
 
-def test_full_frames_pass_everywhere_without_a_tunnel(racks: Site) -> None:
+def test_full_size_frames_pass_everywhere_without_a_tunnel(racks: Site) -> None:
     web1 = vm(racks, "rack-web1")
-    ways = {"same network": WEB2, "other network": DB1, "outside": OUTSIDE}
-    for target in ways.values():
+    paths = {"same network": WEB2, "other network": DB1, "outside": OUTSIDE}
+    for target in paths.values():
         eventually_sync(lambda target=target: ping(web1, target, size=FULL_MTU), within_s=30)
     assert web1.run(["cat", "/sys/class/net/eth0/mtu"]).stdout.strip() == str(FULL_MTU)
-    # BFD and the agents' probes use the tunnels all the time, with VNI 0; workloads' packets have another.
+    # BFD and the tunnel probes use the tunnels constantly with VNI 0. Workload traffic has other VNIs.
     with racks.capture("n1", "eth0", "udp port 6081 and udp[12:4] != 0") as tunnelled:
-        for target in ways.values():
+        for target in paths.values():
             eventually_sync(lambda target=target: ping(web1, target, size=FULL_MTU), within_s=10)
         for address in (FLOATING, DISTRIBUTED):
             eventually_sync(lambda address=address: ping(racks.outside, address, size=FULL_MTU), within_s=20)
     assert tunnelled.lines == []
 
 
-def test_between_hosts_a_router_sends_with_the_hosts_own_address(racks: Site) -> None:
+def test_routed_traffic_between_hosts_uses_the_chassis_mac(racks: Site) -> None:
     web1 = vm(racks, "rack-web1")
     eventually_sync(lambda: ping(web1, DB1), within_s=30)
     with (
@@ -109,11 +109,11 @@ def test_between_hosts_a_router_sends_with_the_hosts_own_address(racks: Site) ->
     assert chassis_mac("n1", "ext_vlans") in routed
     assert "vlan 202," in routed
     assert "vlan 201," in switched
-    assert chassis_mac("n1", "ext_vlans") not in switched, "the workload's own address"
+    assert chassis_mac("n1", "ext_vlans") not in switched, "switched traffic keeps the workload's own MAC address"
     assert not flooded.matching(WEB2, "echo request"), "the switches know where the workload is"
 
 
-def test_the_way_out_is_over_the_external_network_to_the_active_gateway(racks: Site) -> None:
+def test_outbound_traffic_reaches_the_active_gateway_over_the_external_network(racks: Site) -> None:
     web2 = vm(racks, "rack-web2")
     eventually_sync(lambda: ping(web2, OUTSIDE), within_s=30)
     gateway = racks.active("rack")
@@ -219,7 +219,7 @@ def test_a_host_that_boots_into_the_new_version_has_its_vlans(racks: Site, break
     eventually_sync(lambda: ping(vm(racks, "rack-web1"), OUTSIDE), within_s=20)
 
 
-def test_hosts_that_cannot_are_refused(racks: Site) -> None:
+def test_attaching_to_an_unsuitable_host_is_refused(racks: Site) -> None:
     racks.api.delete("/v1/attachments/rack-web2")
     refused, at_gateway = (racks.cli("port", "attach", "rack-web2", "--node", node) for node in ("g3", "g1"))
     again = racks.cli("port", "attach", "rack-web2", "--node", PLACES["rack-web2"], "--wait")
@@ -231,9 +231,9 @@ def test_hosts_that_cannot_are_refused(racks: Site) -> None:
     assert again.status == 0, again.err
 
 
-def test_what_is_too_big_is_answered(racks: Site) -> None:
+def test_oversized_packet_is_rejected(racks: Site) -> None:
     web1 = vm(racks, "rack-web1")
     eventually_sync(lambda: ping(web1, OUTSIDE), within_s=30)
-    status, said = ping_output(web1, OUTSIDE, size=FULL_MTU + 1)
+    status, output = ping_output(web1, OUTSIDE, size=FULL_MTU + 1)
     assert status != 0
-    assert "message too long" in said.lower()
+    assert "message too long" in output.lower()

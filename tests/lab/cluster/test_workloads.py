@@ -1,4 +1,4 @@
-"""Getting into workloads, and seeing where they are, from outside of their hosts."""
+"""Running commands in workloads and listing their locations, from outside their hosts."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ovenbird_lab.lab.faults import PowerOff
 pytestmark = [pytest.mark.lab, pytest.mark.daemons]
 
 
-def test_a_command_runs_in_a_workload_wherever_it_is(site: Site) -> None:
+def test_command_runs_in_a_workload_on_any_host(site: Site) -> None:
     for port in ("vm1", "Port/vm3"):
         done = site.cli("port", "exec", port, "--", "ip", "-4", "-br", "address", "show", "eth0")
         assert ADDRESS[port.removeprefix("Port/")] in done.out, done
@@ -21,13 +21,13 @@ def test_a_command_runs_in_a_workload_wherever_it_is(site: Site) -> None:
     assert "Port/vm9 is not attached" in site.cli("port", "exec", "vm9", "--", "true").err
 
 
-def test_the_list_of_workloads_says_where_each_is_reached(site: Site) -> None:
+def test_port_list_shows_each_workloads_host_and_addresses(site: Site) -> None:
     rows = {line.split()[0]: line.split() for line in site.cli("port", "list").out.splitlines()[1:]}
     assert rows["vm3"][1:6] == ["n2", "namespace", "attached", ADDRESS["vm3"], DISTRIBUTED]
 
 
-def test_a_workload_of_a_host_without_power_is_not_said_to_be_attached(breakable: Site) -> None:
-    """What its host last said of it is old as soon as its peers hear it no more."""
+def test_workload_on_a_powered_off_host_is_not_shown_as_attached(breakable: Site) -> None:
+    """Its host's last report is stale as soon as the peers report the host's BFD sessions down."""
     PowerOff(lab=breakable.lab, node="n2").inject()
 
     def told() -> bool:
