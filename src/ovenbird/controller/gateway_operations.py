@@ -96,8 +96,8 @@ class GatewayOverview:
         """Return the health shown to users. Placement evaluates readiness and health checks separately."""
         if any(name in gateways for gateways in self.lacking.values()):
             return False
-        good = self.readiness[name].healthy
-        return None if good and name in self.unverified else good
+        healthy = self.readiness[name].healthy
+        return None if healthy and name in self.unverified else healthy
 
     def _failed_checks(self, name: str) -> str:
         """Describe a gateway's failed health checks and the routers that they affect."""

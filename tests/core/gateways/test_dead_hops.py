@@ -137,8 +137,8 @@ def test_workload_next_hops_of_ecmp_routes_are_identified_by_port():
 
 
 def test_workload_state_comes_from_its_host_and_is_bad_if_the_host_is_dead() -> None:
-    def seen(told: dict[str, State], attached_to: str = "") -> State:
-        return workload_state(told, {"dead"}, attached_to)
+    def seen(reported: dict[str, State], attached_to: str = "") -> State:
+        return workload_state(reported, {"dead"}, attached_to)
 
     assert seen({"h1": OK}) == seen({"h1": BAD, "h2": OK}) == OK, "it has moved"
     assert seen({"h1": BAD}) == seen({"h1": BAD}, "h1") == BAD

@@ -32,19 +32,19 @@ from ovenbird.plan.gateways.rebalance import Assignment, Move, rebalance
 
 NAMES = ("g1", "g2", "g3")
 R1 = RouterState(name="r1", order=NAMES, eligible=frozenset(NAMES), preferred="g1", active="g1", delay_s=60)
-ALL_GOOD = Gateways(healthy_since_s=dict.fromkeys(NAMES, 0.0))
+ALL_HEALTHY = Gateways(healthy_since_s=dict.fromkeys(NAMES, 0.0))
 LOST_S = 300.0
 LONG_AGO = FailbackState(changed_s=0.0, settled=True)
 
 
 def test_failover_reorders_and_keeps_the_preferred_gateway():
-    decision = decide(replace(R1, active="g2"), LONG_AGO, ALL_GOOD, 100.0)
+    decision = decide(replace(R1, active="g2"), LONG_AGO, ALL_HEALTHY, 100.0)
     assert (decision.order, decision.preferred, decision.cause) == (("g2", "g1", "g3"), "g1", Cause.FAILOVER)
 
 
 def test_delayed_failback_waits_until_the_preferred_gateway_has_been_healthy_long_enough():
     away = replace(R1, order=("g2", "g1", "g3"), active="g2")
-    good = replace(ALL_GOOD, healthy_since_s={**ALL_GOOD.healthy_since_s, "g1": 100.0})
+    good = replace(ALL_HEALTHY, healthy_since_s={**ALL_HEALTHY.healthy_since_s, "g1": 100.0})
     assert decide(away, LONG_AGO, good, 159.9).cause is None
     decision = decide(away, LONG_AGO, good, 160.0)
     assert (decision.order, decision.cause) == (NAMES, Cause.FAILBACK)
@@ -54,17 +54,17 @@ def test_delayed_failback_waits_until_the_preferred_gateway_has_been_healthy_lon
 
 def test_manual_policy_never_fails_back_and_preempt_never_reorders():
     away = replace(R1, order=("g2", "g1", "g3"), active="g2")
-    assert decide(replace(away, failback=Failback.MANUAL), LONG_AGO, ALL_GOOD, 1e9).cause is None
+    assert decide(replace(away, failback=Failback.MANUAL), LONG_AGO, ALL_HEALTHY, 1e9).cause is None
     failed_over = replace(R1, active="g2", failback=Failback.PREEMPT)
-    assert decide(failed_over, LONG_AGO, ALL_GOOD, 1e9).order == NAMES
+    assert decide(failed_over, LONG_AGO, ALL_HEALTHY, 1e9).order == NAMES
 
 
 def test_newly_prioritized_gateway_gets_time_to_become_active():
     moved = FailbackState(changed_s=100.0, settled=False)
     late = replace(R1, order=("g2", "g1", "g3"), preferred="g2", active="g1")
-    assert decide(late, moved, ALL_GOOD, 100.0 + PENDING_S - 1).cause is None
-    assert decide(late, moved, ALL_GOOD, 100.0 + PENDING_S).cause is Cause.FAILOVER
-    died = replace(ALL_GOOD, dead=frozenset({"g2"}))
+    assert decide(late, moved, ALL_HEALTHY, 100.0 + PENDING_S - 1).cause is None
+    assert decide(late, moved, ALL_HEALTHY, 100.0 + PENDING_S).cause is Cause.FAILOVER
+    died = replace(ALL_HEALTHY, dead=frozenset({"g2"}))
     assert decide(late, moved, died, 100.0 + NEW_ORDER_S - 1).cause is None
     assert decide(late, moved, died, 100.0 + NEW_ORDER_S).cause is Cause.FAILOVER, (
         "otherwise g2 would preempt on its return"
@@ -73,30 +73,30 @@ def test_newly_prioritized_gateway_gets_time_to_become_active():
 
 def test_request_for_the_current_first_gateway_restarts_the_wait():
     waiting = replace(R1, order=("g2", "g1", "g3"), active="g1", requested="g2")
-    asked = decide(waiting, LONG_AGO, ALL_GOOD, 100.0)
-    assert (asked.order[0], asked.preferred, asked.cause) == ("g2", "g2", None)
-    assert decide(replace(waiting, requested="", preferred="g2"), asked.memory, ALL_GOOD, 101.0).order[0] == "g2"
+    requested = decide(waiting, LONG_AGO, ALL_HEALTHY, 100.0)
+    assert (requested.order[0], requested.preferred, requested.cause) == ("g2", "g2", None)
+    assert decide(replace(waiting, requested="", preferred="g2"), requested.memory, ALL_HEALTHY, 101.0).order[0] == "g2"
 
 
 def test_transient_claims_of_a_new_router_are_ignored():
-    new = decide(R1, None, ALL_GOOD, 100.0).memory
+    new = decide(R1, None, ALL_HEALTHY, 100.0).memory
     assert new.settled
     claimed = replace(R1, active="g2")
-    assert decide(claimed, new, ALL_GOOD, 100.2).cause is None
-    assert decide(claimed, new, ALL_GOOD, 100.0 + NEW_ORDER_S).cause is Cause.FAILOVER
+    assert decide(claimed, new, ALL_HEALTHY, 100.2).cause is None
+    assert decide(claimed, new, ALL_HEALTHY, 100.0 + NEW_ORDER_S).cause is Cause.FAILOVER
 
 
 def test_reordering_is_rate_limited_when_gateways_compete():
     fighting = replace(R1, active="g2")
-    first = decide(fighting, LONG_AGO, ALL_GOOD, 100.0)
+    first = decide(fighting, LONG_AGO, ALL_HEALTHY, 100.0)
     other = replace(R1, order=first.order, active="g1")
     settled = replace(first.memory, settled=True)
-    assert decide(other, settled, ALL_GOOD, 100.5).cause is None
-    assert decide(other, settled, ALL_GOOD, 100.0 + ADOPT_EVERY_S).cause is Cause.FAILOVER
+    assert decide(other, settled, ALL_HEALTHY, 100.5).cause is None
+    assert decide(other, settled, ALL_HEALTHY, 100.0 + ADOPT_EVERY_S).cause is Cause.FAILOVER
 
 
 def test_drained_gateway_goes_last_and_stays_a_member_during_the_move():
-    drained = replace(ALL_GOOD, drained=frozenset({"g1"}))
+    drained = replace(ALL_HEALTHY, drained=frozenset({"g1"}))
     decision = decide(R1, LONG_AGO, drained, 1.0)
     assert (decision.order, decision.cause) == (("g2", "g3", "g1"), Cause.DRAIN)
     only = replace(R1, order=("g1",), count=1)
@@ -106,26 +106,26 @@ def test_drained_gateway_goes_last_and_stays_a_member_during_the_move():
 
 
 def test_unhealthy_gateway_is_treated_as_drained_unless_there_is_no_replacement():
-    assert decide(R1, LONG_AGO, replace(ALL_GOOD, unhealthy=frozenset({"g1"})), 1.0).cause is Cause.UNFIT
+    assert decide(R1, LONG_AGO, replace(ALL_HEALTHY, unhealthy=frozenset({"g1"})), 1.0).cause is Cause.UNFIT
     nobody = Gateways(drained=frozenset({"g1"}))
     assert decide(R1, LONG_AGO, nobody, 1.0).order[0] == "g1"
-    everybody = replace(ALL_GOOD, unhealthy=frozenset(NAMES))
+    everybody = replace(ALL_HEALTHY, unhealthy=frozenset(NAMES))
     assert decide(R1, LONG_AGO, everybody, 1.0).order == NAMES
 
 
 def test_move_request_changes_the_first_and_the_preferred_gateway():
-    decision = decide(replace(R1, requested="g3"), LONG_AGO, ALL_GOOD, 1.0)
+    decision = decide(replace(R1, requested="g3"), LONG_AGO, ALL_HEALTHY, 1.0)
     assert (decision.order[0], decision.preferred, decision.cause) == ("g3", "g3", Cause.MOVE)
 
 
-carried = st.builds(
-    lambda order, home, asked, carrier, failback, count: RouterState(
+router_states = st.builds(
+    lambda order, preferred, requested, active, failback, count: RouterState(
         name="r",
         order=tuple(order),
         eligible=frozenset(NAMES),
-        preferred=home,
-        requested=asked,
-        active=carrier,
+        preferred=preferred,
+        requested=requested,
+        active=active,
         failback=failback,
         count=count,
     ),
@@ -145,7 +145,7 @@ known = st.builds(
 memories = st.none() | st.builds(FailbackState, changed_s=st.floats(0, 100), settled=st.booleans())
 
 
-@given(carried, memories, known, st.floats(100, 300))
+@given(router_states, memories, known, st.floats(100, 300))
 def test_no_group_is_emptied_and_the_decision_is_idempotent(router, memory, gateways, now_s):
     decision = decide(router, memory, gateways, now_s)
     assert decision.order
@@ -160,7 +160,7 @@ def test_no_group_is_emptied_and_the_decision_is_idempotent(router, memory, gate
     assert (again.order, again.preferred) == (decision.order, decision.preferred)
 
 
-@given(carried, memories, known, st.floats(100, 300))
+@given(router_states, memories, known, st.floats(100, 300))
 def test_only_a_healthy_or_active_gateway_is_put_first(router, memory, gateways, now_s):
     decision = decide(router, memory, gateways, now_s)
     if decision.order[0] != router.order[0]:
@@ -169,7 +169,7 @@ def test_only_a_healthy_or_active_gateway_is_put_first(router, memory, gateways,
         assert first in gateways.healthy_since_s or first == router.active
 
 
-@given(carried, memories, st.floats(100, 300))
+@given(router_states, memories, st.floats(100, 300))
 def test_nothing_moves_when_the_state_is_unknown(router, memory, now_s):
     decision = decide(replace(router, active=None), memory, Gateways(), now_s)
     assert decision.order[0] == router.order[0]
@@ -177,7 +177,7 @@ def test_nothing_moves_when_the_state_is_unknown(router, memory, now_s):
 
 # Readiness.
 
-GOOD = GatewayFacts(
+HEALTHY = GatewayFacts(
     name="g1",
     registered=True,
     behind=False,
@@ -209,32 +209,32 @@ GOOD = GatewayFacts(
     ],
 )
 def test_healthy_requires_all_evidence(fields, good):
-    found = evaluate_readiness(replace(GOOD, **fields))
+    found = evaluate_readiness(replace(HEALTHY, **fields))
     assert found.healthy is good
     assert bool(found.why) is (good is not True)
 
 
 def test_healthy_since_resets_on_restart_but_not_on_a_short_lag():
     watch = ReadinessWatch(LOST_S)
-    assert watch.update([GOOD], 1.0) == {"g1": 1.0}
-    behind = replace(GOOD, behind=True)
+    assert watch.update([HEALTHY], 1.0) == {"g1": 1.0}
+    behind = replace(HEALTHY, behind=True)
     assert watch.update([behind], 2.0) == {"g1": 1.0}
-    assert watch.update([GOOD], 3.0) == {"g1": 1.0}
-    assert watch.update([replace(GOOD, incarnation="b")], 4.0) == {"g1": 4.0}
+    assert watch.update([HEALTHY], 3.0) == {"g1": 1.0}
+    assert watch.update([replace(HEALTHY, incarnation="b")], 4.0) == {"g1": 4.0}
     watch.update([replace(behind, incarnation="b")], 5.0)
     assert watch.update([replace(behind, incarnation="b")], 5.0 + BEHIND_S) == {}
 
 
 def test_gateway_counts_as_lost_only_after_being_unhealthy_for_long():
     watch = ReadinessWatch(LOST_S)
-    off = replace(GOOD, name="g2", daemons_run=False)
-    watch.update([GOOD, off], 0.0)
+    off = replace(HEALTHY, name="g2", daemons_run=False)
+    watch.update([HEALTHY, off], 0.0)
     assert watch.lost(LOST_S - 1) == frozenset()
-    watch.update([GOOD, off], LOST_S)
+    watch.update([HEALTHY, off], LOST_S)
     assert watch.lost(LOST_S) == {"g2"}
-    watch.update([GOOD, replace(off, daemons_run=True)], LOST_S + 1)
+    watch.update([HEALTHY, replace(off, daemons_run=True)], LOST_S + 1)
     assert watch.lost(LOST_S + 1) == frozenset()
-    watch.update([replace(GOOD, registered=None), replace(off, registered=None)], LOST_S + 2)
+    watch.update([replace(HEALTHY, registered=None), replace(off, registered=None)], LOST_S + 2)
     assert watch.lost(LOST_S * 3) == frozenset(), "no gateway is known to be healthy, so the fault is in our own view"
 
 
@@ -242,26 +242,26 @@ def test_lost_gateway_goes_last_without_moving_traffic():
     lost = Gateways(healthy_since_s={"g1": 0.0, "g3": 0.0}, lost=frozenset({"g2"}))
     decision = decide(R1, LONG_AGO, lost, 1000.0)
     assert (decision.order, decision.cause) == (("g1", "g3", "g2"), None)
-    carries = replace(R1, order=("g2", "g1", "g3"), active="g2")
-    assert decide(replace(carries, preferred="g2"), LONG_AGO, lost, 1000.0).order[0] == "g2"
+    serving = replace(R1, order=("g2", "g1", "g3"), active="g2")
+    assert decide(replace(serving, preferred="g2"), LONG_AGO, lost, 1000.0).order[0] == "g2"
 
 
 # Operator requests.
 
 
 def test_last_gateway_is_not_drained_unless_forced():
-    drained = replace(ALL_GOOD, drained=frozenset({"g2", "g3"}))
+    drained = replace(ALL_HEALTHY, drained=frozenset({"g2", "g3"}))
     with pytest.raises(Refused) as refused:
         drain_moves("g1", NAMES, [R1], drained, force=False)
     assert refused.value.code == "last_gateway"
     assert drain_moves("g1", NAMES, [R1], drained, force=True) == ()
-    assert drain_moves("g1", NAMES, [R1], ALL_GOOD, force=False) == (Move("r1", "g1", "g2"),)
+    assert drain_moves("g1", NAMES, [R1], ALL_HEALTHY, force=False) == (Move("r1", "g1", "g2"),)
     with pytest.raises(Refused):
         drain_moves("g1", NAMES, [R1], Gateways(healthy_since_s={"g1": 0.0}), force=False)
 
 
 def test_undrain_lists_the_pending_failbacks():
-    drained = replace(ALL_GOOD, drained=frozenset({"g1"}))
+    drained = replace(ALL_HEALTHY, drained=frozenset({"g1"}))
     away = replace(R1, order=("g2", "g3", "g1"), active="g2")
     (later,) = undrain_moves("g1", NAMES, [away], drained)
     assert (later.move, later.after_s) == (Move("r1", "g2", "g1"), 60)
@@ -269,35 +269,35 @@ def test_undrain_lists_the_pending_failbacks():
 
 
 def test_move_to_a_drained_or_unhealthy_gateway_is_refused():
-    for gateways, code in ((replace(ALL_GOOD, drained=frozenset({"g2"})), "excluded"), (Gateways(), "not_good")):
+    for gateways, code in ((replace(ALL_HEALTHY, drained=frozenset({"g2"})), "excluded"), (Gateways(), "not_good")):
         with pytest.raises(Refused) as refused:
             single_move("r1", "g2", NAMES, [R1], gateways, force=False)
         assert refused.value.code == code
-    assert single_move("r1", "g1", NAMES, [R1], ALL_GOOD, force=False) == ()
+    assert single_move("r1", "g1", NAMES, [R1], ALL_HEALTHY, force=False) == ()
 
 
 @given(st.lists(st.sampled_from(NAMES), max_size=40), st.integers(1, 3))
-def test_rebalance_is_even_minimal_and_idempotent(places, good_count):
-    good = frozenset(NAMES[:good_count])
-    seats = [
+def test_rebalance_is_even_minimal_and_idempotent(places, healthy_count):
+    good = frozenset(NAMES[:healthy_count])
+    assignments = [
         Assignment(router=f"r{number:02}", at=at, preferred=at, candidates=good)
         for number, at in enumerate(places)
         if at in good
     ]
-    moves = rebalance(seats)
-    at = {seat.router: seat.at for seat in seats} | {move.router: move.after for move in moves}
+    moves = rebalance(assignments)
+    at = {assignment.router: assignment.at for assignment in assignments} | {move.router: move.after for move in moves}
     counts = [list(at.values()).count(name) for name in sorted(good)]
-    assert not seats or max(counts) - min(counts) <= 1
-    before = sorted((sum(seat.at == name for seat in seats) for name in good), reverse=True)
-    share, more = divmod(len(seats), len(good))
+    assert not assignments or max(counts) - min(counts) <= 1
+    before = sorted((sum(assignment.at == name for assignment in assignments) for name in good), reverse=True)
+    share, more = divmod(len(assignments), len(good))
     assert len(moves) == sum(max(0, count - share - (position < more)) for position, count in enumerate(before))
-    assert rebalance([replace(seat, at=at[seat.router]) for seat in seats]) == ()
+    assert rebalance([replace(assignment, at=at[assignment.router]) for assignment in assignments]) == ()
 
 
 def test_rebalance_uses_preferred_gateways_and_skips_pending_failbacks():
     away = [
-        replace(R1, name=name, order=("g2", "g1"), active="g2", preferred=home, failback=Failback.MANUAL)
-        for name, home in (("a", "g2"), ("b", "g1"))
+        replace(R1, name=name, order=("g2", "g1"), active="g2", preferred=preferred, failback=Failback.MANUAL)
+        for name, preferred in (("a", "g2"), ("b", "g1"))
     ]
     two = Gateways(healthy_since_s={"g1": 0.0, "g2": 0.0})
     assert rebalancing(away, two) == (Move("b", "g2", "g1"),)

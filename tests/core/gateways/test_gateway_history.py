@@ -9,7 +9,7 @@ from ovenbird.controller.declared.records import GatewayChangeRecord
 from ovenbird.controller.gateways.history import FIRST, GatewayHistory
 from ovenbird.plan.gateways.failback import Cause
 
-Told = tuple[str, str, str]
+Recorded = tuple[str, str, str]
 """From, to, cause."""
 
 
@@ -17,20 +17,20 @@ class Cluster:
     """A stand-in for the history's collaborators: one router, its active gateway and its planned moves."""
 
     def __init__(self, *changes: GatewayChangeRecord) -> None:
-        self.carrier = "g1"
-        self.meant: dict[str, Cause] = {}
+        self.active = "g1"
+        self.planned: dict[str, Cause] = {}
         self.knows = True
         self.first = "g1"
-        self.told: list[Told] = []
+        self.recorded: list[Recorded] = []
         self.leadership = SimpleNamespace(is_leader=True, epoch=1, on_change=lambda _wake: None)
         known = {(change.at_ms, change.router): change for change in changes}
         self.store = SimpleNamespace(synced=True, state=SimpleNamespace(gateway_changes=known))
-        sight = SimpleNamespace(active_gateways=lambda: {"r1": self.carrier})
-        parts: list[Any] = [self.store, self.leadership, sight, self, self]
+        view = SimpleNamespace(active_gateways=lambda: {"r1": self.active})
+        parts: list[Any] = [self.store, self.leadership, view, self, self]
         self.history = GatewayHistory(*parts, events=cast("Any", None), wall_clock=lambda: 1000.0)
 
     def moved_to(self, _router: str, gateway: str) -> Cause | None:
-        return self.meant.pop(gateway, None)
+        return self.planned.pop(gateway, None)
 
     def first_gateway(self, _router: str) -> str:
         return self.first if self.knows else ""
@@ -39,12 +39,12 @@ class Cluster:
         return None
 
     def note(self, change: GatewayChangeRecord) -> None:
-        self.told.append((change.before, change.after, change.cause))
+        self.recorded.append((change.before, change.after, change.cause))
 
     def moves(self, gateway: str, cause: Cause) -> None:
         """Move the router as the active controller would."""
-        self.first = self.carrier = gateway
-        self.meant[gateway] = cause
+        self.first = self.active = gateway
+        self.planned[gateway] = cause
 
 
 def change(before: str, after: str) -> GatewayChangeRecord:
@@ -60,7 +60,7 @@ def test_change_is_recorded_once_with_its_cause_despite_a_lost_connection() -> N
     cluster.history.observe()
     cluster.store.synced = True
     cluster.history.observe()
-    assert cluster.told == [("g1", "g2", "unfit")]
+    assert cluster.recorded == [("g1", "g2", "unfit")]
 
 
 def test_change_during_a_lost_connection_is_recorded_afterwards() -> None:
@@ -69,21 +69,21 @@ def test_change_during_a_lost_connection_is_recorded_afterwards() -> None:
     cluster.store.synced = False
     cluster.moves("g2", Cause.DRAIN)
     cluster.history.observe()
-    assert not cluster.told
+    assert not cluster.recorded
     cluster.store.synced = True
     cluster.history.observe()
-    assert cluster.told == [("g1", "g2", "drain")]
+    assert cluster.recorded == [("g1", "g2", "drain")]
 
 
 def test_new_controller_records_nothing_before_it_knows_the_order() -> None:
     cluster = Cluster(change("", "g1"))
-    cluster.carrier = cluster.first = "g2"
+    cluster.active = cluster.first = "g2"
     cluster.knows = False
     cluster.history.observe()
-    assert not cluster.told
+    assert not cluster.recorded
     cluster.knows = True
     cluster.history.observe()
-    assert cluster.told == [("g1", "g2", "preempted")], "g2 has the highest priority, so this is not a failover"
+    assert cluster.recorded == [("g1", "g2", "preempted")], "g2 has the highest priority, so this is not a failover"
 
 
 def test_next_controller_resumes_from_the_stored_history() -> None:
@@ -94,4 +94,4 @@ def test_next_controller_resumes_from_the_stored_history() -> None:
     cluster.leadership.epoch = 2
     cluster.store.state.gateway_changes[1000, "r1"] = change("g1", "g2")
     cluster.history.observe()
-    assert cluster.told == [("g1", "g2", "move")]
+    assert cluster.recorded == [("g1", "g2", "move")]

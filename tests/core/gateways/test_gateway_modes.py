@@ -26,7 +26,7 @@ from ovenbird.plan.northbound.diff import diff
 
 NAMES = ("g1", "g2", "g3")
 GATEWAYS = [Gateway(name=name, physnets=frozenset({"ext"})) for name in NAMES]
-ALL_GOOD = Gateways(healthy_since_s=dict.fromkeys(NAMES, 0.0))
+ALL_HEALTHY = Gateways(healthy_since_s=dict.fromkeys(NAMES, 0.0))
 LONG_AGO = FailbackState(changed_s=0.0, settled=True)
 ORDER = (("g1", 100), ("g2", 90), ("g3", 80))
 PLACED = CompileContext(
@@ -99,31 +99,31 @@ def test_gateway_ports_are_named_after_their_router():
 # Decisions.
 
 
-def carried(name: str, **changes: object) -> RouterState:
+def router_state(name: str, **changes: object) -> RouterState:
     router = RouterState(name=name, order=NAMES, eligible=frozenset(NAMES), preferred="g1", active="g1")
     return replace(router, **changes)  # type: ignore[arg-type]
 
 
 def test_gateway_router_leaves_a_dead_gateway_immediately_but_only_for_a_healthy_one():
-    pinned = carried("r1", pinned=True)
-    dead = replace(ALL_GOOD, healthy_since_s={"g2": 0.0, "g3": 0.0}, dead=frozenset({"g1"}))
+    pinned = router_state("r1", pinned=True)
+    dead = replace(ALL_HEALTHY, healthy_since_s={"g2": 0.0, "g3": 0.0}, dead=frozenset({"g1"}))
     decision = decide(pinned, FailbackState(changed_s=99.9), dead, 100.0)
     assert (decision.order[0], decision.preferred, decision.cause) == ("g2", "g1", Cause.FAILOVER)
     assert decide(pinned, LONG_AGO, replace(dead, healthy_since_s={}), 100.0).order == NAMES, (
         "no gateway is known to be healthy"
     )
-    assert decide(carried("r1"), LONG_AGO, dead, 100.0).order == NAMES, "OVN moves other routers itself"
-    both = replace(dead, dead=frozenset({"g1", "g2"}), healthy_since_s=ALL_GOOD.healthy_since_s)
+    assert decide(router_state("r1"), LONG_AGO, dead, 100.0).order == NAMES, "OVN moves other routers itself"
+    both = replace(dead, dead=frozenset({"g1", "g2"}), healthy_since_s=ALL_HEALTHY.healthy_since_s)
     assert decide(pinned, LONG_AGO, both, 100.0).order[0] == "g3"
 
 
 def test_gateway_router_order_never_follows_sb():
-    assert decide(carried("r1", pinned=True, active="g2"), LONG_AGO, ALL_GOOD, 1e6).order == NAMES
+    assert decide(router_state("r1", pinned=True, active="g2"), LONG_AGO, ALL_HEALTHY, 1e6).order == NAMES
 
 
 def test_routers_that_share_an_order_are_merged():
-    one, other = carried("a", together="ext"), carried("b", together="ext", active="g2", asked="g3")
-    alone = carried("c")
+    one, other = router_state("a", together="ext"), router_state("b", together="ext", active="g2", requested="g3")
+    alone = router_state("c")
     assert [[each.name for each in group] for group in as_groups([one, alone, other])] == [["a", "b"], ["c"]]
     merged = merge_group([one, other])
     assert (merged.active, merged.requested) == (None, "g3"), "not all of them have moved yet"
@@ -131,40 +131,42 @@ def test_routers_that_share_an_order_are_merged():
 
 
 def test_shared_routers_move_together_and_rebalance_skips_them():
-    routers = [carried(name, together="ext") for name in "abc"]
-    moves = single_move("b", "g2", NAMES, routers, ALL_GOOD, force=False)
+    routers = [router_state(name, together="ext") for name in "abc"]
+    moves = single_move("b", "g2", NAMES, routers, ALL_HEALTHY, force=False)
     assert [(move.router, move.after) for move in moves] == [("a", "g2"), ("b", "g2"), ("c", "g2")]
-    assert rebalancing(routers, ALL_GOOD) == ()
+    assert rebalancing(routers, ALL_HEALTHY) == ()
 
 
 def test_rebalance_keeps_the_gateway_ports_of_a_router_apart():
     gateway_ports = [
-        carried("r1_1", apart="r1"),
-        carried("r1_2", apart="r1", preferred="g2", active="g2", order=("g2", "g1", "g3")),
+        router_state("r1_1", apart="r1"),
+        router_state("r1_2", apart="r1", preferred="g2", active="g2", order=("g2", "g1", "g3")),
     ]
-    more_routers = [carried(f"x{number}", preferred="g2", active="g2", order=("g2", "g1", "g3")) for number in range(4)]
-    moved = {move.router: move.after for move in rebalancing([*gateway_ports, *more_routers], ALL_GOOD)}
+    more_routers = [
+        router_state(f"x{number}", preferred="g2", active="g2", order=("g2", "g1", "g3")) for number in range(4)
+    ]
+    moved = {move.router: move.after for move in rebalancing([*gateway_ports, *more_routers], ALL_HEALTHY)}
     assert moved.get("r1_2", "g2") != moved.get("r1_1", "g1")
 
 
 def test_moving_a_router_with_several_gateway_ports_lists_them():
-    gateway_ports = [carried("r1_1", apart="r1"), carried("r1_2", apart="r1")]
+    gateway_ports = [router_state("r1_1", apart="r1"), router_state("r1_2", apart="r1")]
     with pytest.raises(UserError, match="several gateway ports") as caught:
-        single_move("r1", "g2", NAMES, gateway_ports, ALL_GOOD, force=False)
+        single_move("r1", "g2", NAMES, gateway_ports, ALL_HEALTHY, force=False)
     assert "r1_1, r1_2" in caught.value.hint
 
 
 # Dead gateways.
 
 
-def watcher(host: str, peer: str, *, up: bool | None, is_heard: bool = True) -> BfdEndpoint:
-    return BfdEndpoint(host=host, peer=peer, up=up, has_heartbeat=is_heard)
+def endpoint(host: str, peer: str, *, up: bool | None, has_heartbeat: bool = True) -> BfdEndpoint:
+    return BfdEndpoint(host=host, peer=peer, up=up, has_heartbeat=has_heartbeat)
 
 
 def test_majority_of_bfd_peers_must_see_a_gateway_down():
     def votes(*states: bool | None) -> list[BfdEndpoint]:
-        return [watcher(f"n{at}", "g1", up=up) for at, up in enumerate(states)] + [
-            watcher(f"n{at}", "g2", up=True) for at in range(len(states))
+        return [endpoint(f"n{at}", "g1", up=up) for at, up in enumerate(states)] + [
+            endpoint(f"n{at}", "g2", up=True) for at in range(len(states))
         ]
 
     assert dead_peers(votes(False, False, True)) == {"g1"}
@@ -174,24 +176,24 @@ def test_majority_of_bfd_peers_must_see_a_gateway_down():
 
 
 def test_stale_reports_do_not_declare_a_gateway_dead():
-    silent = [watcher(name, "g1", up=False, is_heard=False) for name in ("n1", "n2", "n3")]
+    silent = [endpoint(name, "g1", up=False, has_heartbeat=False) for name in ("n1", "n2", "n3")]
     assert dead_peers(silent) == frozenset()
 
 
 def test_peer_that_sees_no_host_is_the_isolated_one():
-    cut_off = [watcher("n1", name, up=False) for name in NAMES]
-    assert dead_peers([*cut_off, watcher("g1", "g2", up=True), watcher("g2", "g1", up=True)]) == frozenset()
-    assert dead_peers([watcher("g2", "g1", up=False)]) == {"g1"}, "it is the only peer"
+    cut_off = [endpoint("n1", name, up=False) for name in NAMES]
+    assert dead_peers([*cut_off, endpoint("g1", "g2", up=True), endpoint("g2", "g1", up=True)]) == frozenset()
+    assert dead_peers([endpoint("g2", "g1", up=False)]) == {"g1"}, "it is the only peer"
 
 
 def test_peers_that_died_with_the_gateway_do_not_vote():
     rack = ("n1", "n2", "n3", "g1")
-    last_words = [watcher(name, "g1", up=True) for name in rack[:3]]
-    seen = [watcher(host, name, up=False) for host in ("g2", "g3") for name in rack]
-    others = [watcher("g2", "g3", up=True), watcher("g3", "g2", up=True)]
-    assert dead_peers([*last_words, *seen, *others]) >= {"g1"}
-    alive = [watcher("g2", name, up=True) for name in rack[:3]] + [watcher("g2", "g1", up=False), *others]
-    stale = [replace(each, has_heartbeat=False) for each in last_words]
+    last_reports = [endpoint(name, "g1", up=True) for name in rack[:3]]
+    seen = [endpoint(host, name, up=False) for host in ("g2", "g3") for name in rack]
+    others = [endpoint("g2", "g3", up=True), endpoint("g3", "g2", up=True)]
+    assert dead_peers([*last_reports, *seen, *others]) >= {"g1"}
+    alive = [endpoint("g2", name, up=True) for name in rack[:3]] + [endpoint("g2", "g1", up=False), *others]
+    stale = [replace(each, has_heartbeat=False) for each in last_reports]
     assert dead_peers([*stale, *alive]) == frozenset(), "they are alive, and their view is unknown"
     assert "g1" in dead_peers([*stale, *seen, *others])
 
@@ -337,11 +339,11 @@ def test_the_example_has_every_mode():
 def test_invalid_active_active_settings_are_refused_with_the_reason():
     ((line, message),) = refused(ROUTER % "mode: active-active", gateways=1)
     assert line == 8
-    assert "2 gateways are to carry it at the same time, but only 1 with an uplink to ext exists" in message
+    assert "needs 2 active gateways, but only 1 with an uplink to ext" in message
     ((_, message),) = refused(ROUTER % "mode: active-active, active: 3")
-    assert "no address is free" in message
+    assert "has no free address" in message
     ((_, message),) = refused(ROUTER % "mode: shared, active: 3")
-    assert 'active has no meaning with mode "shared"' in message
+    assert 'active applies only to mode "active-active", not "shared"' in message
 
 
 def test_shared_routers_with_conflicting_settings_are_refused():
@@ -349,7 +351,7 @@ def test_shared_routers_with_conflicting_settings_are_refused():
     other += "    count: 2\n"
     ((line, message),) = refused(ROUTER % "mode: shared" + other)
     assert line == 16
-    assert "count 2 differs from 5 of Router/r (line 6): shared routers on physnet 'ext' have one list" in message
+    assert "count 2 differs from 5 of Router/r (line 6): shared routers on physnet 'ext' use one list" in message
     assert admitted(ROUTER % "mode: shared, count: 2" + other)
 
 
@@ -388,7 +390,7 @@ def test_network_that_overlaps_the_transit_addresses_is_refused():
 
 def test_mode_without_a_gateway_port_is_refused():
     ((_, message),) = refused("kind: Router\nname: r\nspec: {gateways: {mode: shared}}\n")
-    assert "has no meaning without an external leg" in message
+    assert "requires an external network" in message
     assert admitted("kind: Router\nname: r\nspec: {gateways: {mode: active-standby}}\n")
 
 
@@ -403,4 +405,4 @@ def test_gateway_router_without_a_standby_causes_a_warning():
         around=AdmissionContext(gateways={"ext": 1}),
     )
     (warning,) = admission.warnings
-    assert "nobody can take the router over" in warning.message
+    assert "the router cannot fail over" in warning.message

@@ -47,7 +47,7 @@ def seen(
 def test_bfd_failover_lasts_from_the_last_bfd_packet_to_the_upstream_reply() -> None:
     found = seen("failover", {**ANSWERED, "lost": {"g1": 30, "g3": 9000}})
     assert (found.detected_ms, found.outage_ms, found.outside_ms) == (600, 638, 8)
-    assert "BFD to g1 down 30 ms before" in found.evidence
+    assert "BFD to g1 went down 30 ms before" in found.evidence
 
 
 def test_failover_without_a_failed_session_has_no_estimate() -> None:
@@ -100,9 +100,9 @@ def test_outage_does_not_end_before_the_upstream_router_replies() -> None:
     for state in ("waiting", "silent"):
         found = seen("failover", {**lost, "state": state})
         assert (found.detected_ms, found.outage_ms, found.outside) == (600, None, state)
-    nobody = seen("failover", {**lost, "state": "unknown"})
-    assert nobody.outage_ms == 630
-    assert "nobody outside could be asked" in nobody.evidence
+    unprobed = seen("failover", {**lost, "state": "unknown"})
+    assert unprobed.outage_ms == 630
+    assert "no upstream router to probe" in unprobed.evidence
 
 
 def test_no_estimate_for_initial_placement_partition_or_an_unrelated_claim() -> None:
@@ -130,28 +130,28 @@ def test_only_new_connections_are_affected_if_the_kernel_kept_forwarding() -> No
     )
     found = estimate(observed)
     assert (found.outage_ms, found.felt_by) == (638, "new connections")
-    assert "kernel went on forwarding" in found.evidence
+    assert "kernel kept forwarding" in found.evidence
     assert read_estimate(found.to_json()) == found
     assert estimate(replace(observed, kernel_kept_forwarding=False)).felt_by == ""
     assert estimate(replace(observed, cause="drain")).felt_by == "", "this does not apply to a planned move"
 
 
 def test_vswitchd_failure_counts_only_without_a_reboot_and_with_the_kernel_datapath() -> None:
-    def told(pid: int, *, boot_id: str = "b1", datapath: str = "system") -> dict[str, NodeRecord]:
+    def reported(pid: int, *, boot_id: str = "b1", datapath: str = "system") -> dict[str, NodeRecord]:
         facts = HostFacts(datapath=datapath, daemons={"ovs-vswitchd": DaemonReport(pid=pid, alive=bool(pid))})
         return {"g1": NodeRecord(name="g1", boot_id=boot_id, facts=facts)}
 
-    def lost(*looks: dict[str, NodeRecord]) -> bool:
+    def lost(*reports: dict[str, NodeRecord]) -> bool:
         switches = VswitchdFailures()
-        for number, nodes in enumerate(looks):
+        for number, nodes in enumerate(reports):
             switches.update(nodes, AT_MS + 1000 * number)
         return switches.failed_near("g1", AT_MS)
 
-    assert lost(told(7), told(0), told(8))
-    assert not lost(told(7), told(7))
-    assert not lost(told(7), told(8, boot_id="b2"))
-    assert not lost(told(7, datapath="netdev"), told(8, datapath="netdev"))
-    assert not lost(told(7), *[told(7)] * 60, told(8)), "that was a minute later"
+    assert lost(reported(7), reported(0), reported(8))
+    assert not lost(reported(7), reported(7))
+    assert not lost(reported(7), reported(8, boot_id="b2"))
+    assert not lost(reported(7, datapath="netdev"), reported(8, datapath="netdev"))
+    assert not lost(reported(7), *[reported(7)] * 60, reported(8)), "that was a minute later"
     assert not lost({"g1": NodeRecord(name="g1", facts=HostFacts(datapath="system"))})
 
 

@@ -30,15 +30,17 @@ HOLD_DOWN = HoldDown(first_s=8.0, longest_s=12.0)
 G12 = frozenset(("g1", "g2"))
 
 
-def host(name: str, *, silent_s: float = 1.0, confirms: bool = True, matters: bool = True, **bfd: bool) -> Host:
+def host(name: str, *, heartbeat_age_s: float = 1.0, confirms: bool = True, matters: bool = True, **bfd: bool) -> Host:
     is_gateway = name.startswith("g")
-    return Host(name=name, is_gateway=is_gateway, heartbeat_age_s=silent_s, confirms=confirms, bfd=bfd, matters=matters)
+    return Host(
+        name=name, is_gateway=is_gateway, heartbeat_age_s=heartbeat_age_s, confirms=confirms, bfd=bfd, matters=matters
+    )
 
 
 def keep(
-    order: Sequence[str], watch: PartitionState, *, carrier: str | None = None, members: Sequence[str] | None = None
+    order: Sequence[str], watch: PartitionState, *, active: str | None = None, members: Sequence[str] | None = None
 ) -> tuple[str, ...]:
-    return allowed_members(order, order if members is None else members, carrier, watch.partitions)
+    return allowed_members(order, order if members is None else members, active, watch.partitions)
 
 
 def run(watch: PartitionState, hosts: Iterable[Host], *moments_s: float) -> PartitionState:
@@ -48,9 +50,9 @@ def run(watch: PartitionState, hosts: Iterable[Host], *moments_s: float) -> Part
     return watch
 
 
-WELL = (host("g1", g2=True, n1=True), host("g2", g1=True, n1=True), host("n1", g1=True, g2=True))
+CONNECTED = (host("g1", g2=True, n1=True), host("g2", g1=True, n1=True), host("n1", g1=True, g2=True))
 CUT = (host("g1", g2=False, n1=True), host("g2", g1=False, n1=True), host("n1", g1=True, g2=True))
-STEADY = run(PartitionState(), WELL, 0.0, STEADY_S)
+STEADY = run(PartitionState(), CONNECTED, 0.0, STEADY_S)
 """The state after both gateways have worked for a long time."""
 
 
@@ -73,12 +75,20 @@ def test_gateway_that_just_came_into_service_gets_a_longer_delay() -> None:
 
 def test_dead_gateway_is_not_a_partition() -> None:
     # In its last report, g2 saw all of its peers.
-    hosts = (host("g1", g2=False, n1=True), host("g2", silent_s=5.0, g1=True, n1=True), host("n1", g1=True, g2=False))
+    hosts = (
+        host("g1", g2=False, n1=True),
+        host("g2", heartbeat_age_s=5.0, g1=True, n1=True),
+        host("n1", g1=True, g2=False),
+    )
     assert not run(STEADY, hosts, 10.0, 20.0, 30.0).partitions
 
 
 def test_stale_partition_report_of_a_dead_gateway_is_ignored() -> None:
-    hosts = (host("g1", silent_s=5.0, g2=False, n1=True), host("g2", g1=False, n1=True), host("n1", g1=False, g2=True))
+    hosts = (
+        host("g1", heartbeat_age_s=5.0, g2=False, n1=True),
+        host("g2", g1=False, n1=True),
+        host("n1", g1=False, g2=True),
+    )
     assert not run(STEADY, hosts, 10.0, 20.0, 30.0).partitions
 
 
@@ -90,51 +100,51 @@ def test_gateway_that_sees_no_peer_is_isolated_not_partitioned() -> None:
 def test_report_from_only_one_end_is_not_enough() -> None:
     one_way = (host("g1", g2=False, n1=True), host("g2", g1=True, n1=True), host("n1", g1=True, g2=True))
     assert not run(STEADY, one_way, 10.0, 20.0).partitions
-    silent = (CUT[0], replace(CUT[1], heartbeat_age_s=REPORT_VALID_S + 1), CUT[2])
-    assert not run(STEADY, silent, 10.0, 20.0).partitions
+    stale = (CUT[0], replace(CUT[1], heartbeat_age_s=REPORT_VALID_S + 1), CUT[2])
+    assert not run(STEADY, stale, 10.0, 20.0).partitions
     unknown = (CUT[0], replace(CUT[1], heartbeat_age_s=None), CUT[2])
     assert not run(STEADY, unknown, 10.0, 20.0).partitions
 
 
 def test_pair_rejoins_after_a_growing_hold_down() -> None:
     separated = run(STEADY, CUT, 10.0, 11.0)
-    healed = run(separated, WELL, 20.0)
-    assert run(healed, WELL, 20.0 + HOLD_DOWN.first_s - 1).partitions
-    together = run(healed, WELL, 20.0 + HOLD_DOWN.first_s)
+    healed = run(separated, CONNECTED, 20.0)
+    assert run(healed, CONNECTED, 20.0 + HOLD_DOWN.first_s - 1).partitions
+    together = run(healed, CONNECTED, 20.0 + HOLD_DOWN.first_s)
     assert not together.partitions
     again = run(together, CUT, 40.0, 41.0)
-    back = run(again, WELL, 50.0)
-    assert run(back, WELL, 50.0 + HOLD_DOWN.first_s).partitions, "a relapse doubles it"
-    assert run(back, WELL, 50.0 + HOLD_DOWN.longest_s - 1).partitions
-    assert not run(back, WELL, 50.0 + HOLD_DOWN.longest_s).partitions, "up to a limit"
+    back = run(again, CONNECTED, 50.0)
+    assert run(back, CONNECTED, 50.0 + HOLD_DOWN.first_s).partitions, "a relapse doubles it"
+    assert run(back, CONNECTED, 50.0 + HOLD_DOWN.longest_s - 1).partitions
+    assert not run(back, CONNECTED, 50.0 + HOLD_DOWN.longest_s).partitions, "up to a limit"
 
 
 def test_flap_restarts_the_hold_down() -> None:
     separated = run(STEADY, CUT, 10.0, 11.0)
-    flapped = run(separated, WELL, 20.0, 25.0)
-    flapped = run(run(flapped, CUT, 26.0), WELL, 27.0)
-    assert run(flapped, WELL, 20.0 + HOLD_DOWN.first_s).partitions
+    flapped = run(separated, CONNECTED, 20.0, 25.0)
+    flapped = run(run(flapped, CUT, 26.0), CONNECTED, 27.0)
+    assert run(flapped, CONNECTED, 20.0 + HOLD_DOWN.first_s).partitions
 
 
 def test_separation_ends_immediately_when_the_remaining_gateway_dies() -> None:
     separated = run(STEADY, CUT, 10.0, 11.0)
-    hosts = (host("g1", silent_s=1.0, g2=False, n1=True), host("g2", g1=False), host("n1", g1=False))
+    hosts = (host("g1", heartbeat_age_s=1.0, g2=False, n1=True), host("g2", g1=False), host("n1", g1=False))
     assert not run(separated, hosts, 12.0).partitions
 
 
 def test_dead_gateway_that_is_still_active_in_sb_is_removed() -> None:
-    dead = host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False, g2=True)
+    dead = host("g1", heartbeat_age_s=MISSED_HEARTBEAT_S, confirms=False, g2=True)
     watch = run(PartitionState(), (dead, host("g2", g1=False)), 100.0)
     assert watch.partitions[G12] == Partition(why=PairFault.UNPAIRED, lost="g1", failures_s=(100.0,))
-    assert keep(("g1", "g2"), watch, carrier="g1") == ("g2",)
-    assert keep(("g1", "g2"), watch, carrier="g2") == ("g1", "g2"), "OVN has already failed over"
-    assert keep(("g2", "g1"), watch, carrier="g2", members=("g2",)) == ("g2",), "a removed gateway is not added again"
-    assert keep(("g2", "g1"), watch, carrier=None) == ("g2",), "the live gateway has released its router"
+    assert keep(("g1", "g2"), watch, active="g1") == ("g2",)
+    assert keep(("g1", "g2"), watch, active="g2") == ("g1", "g2"), "OVN has already failed over"
+    assert keep(("g2", "g1"), watch, active="g2", members=("g2",)) == ("g2",), "a removed gateway is not added again"
+    assert keep(("g2", "g1"), watch, active=None) == ("g2",), "the live gateway has released its router"
 
 
 def test_declaring_a_gateway_dead_requires_all_evidence() -> None:
     alone = host("g2", g1=False)
-    dead = host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False, g2=True)
+    dead = host("g1", heartbeat_age_s=MISSED_HEARTBEAT_S, confirms=False, g2=True)
     for not_quite in (
         (replace(dead, heartbeat_age_s=MISSED_HEARTBEAT_S - 1), alone),
         (replace(dead, heartbeat_age_s=None), alone),
@@ -151,7 +161,7 @@ def test_declaring_a_gateway_dead_requires_all_evidence() -> None:
 
 
 def test_recovered_gateway_rejoins_after_a_hold_down() -> None:
-    dead = host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False, g2=True)
+    dead = host("g1", heartbeat_age_s=MISSED_HEARTBEAT_S, confirms=False, g2=True)
     watch = run(PartitionState(), (dead, host("g2", g1=False)), 100.0)
     watch = run(watch, (host("g1", g2=False), host("g2", g1=False)), 110.0)
     assert watch.partitions, "a heartbeat is not enough without a BFD session"
@@ -162,18 +172,22 @@ def test_recovered_gateway_rejoins_after_a_hold_down() -> None:
 
 def test_live_gateway_is_kept_when_the_two_die_in_turn() -> None:
     first = run(
-        PartitionState(), (host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False), host("g2", g1=False)), 100.0
+        PartitionState(), (host("g1", heartbeat_age_s=MISSED_HEARTBEAT_S, confirms=False), host("g2", g1=False)), 100.0
     )
-    then = run(first, (host("g1", g2=False), host("g2", silent_s=MISSED_HEARTBEAT_S, confirms=False, g1=False)), 110.0)
+    then = run(
+        first, (host("g1", g2=False), host("g2", heartbeat_age_s=MISSED_HEARTBEAT_S, confirms=False, g1=False)), 110.0
+    )
     assert then.partitions[G12].lost == "g2"
-    assert keep(("g2", "g1"), then, carrier="g2") == ("g1",)
+    assert keep(("g2", "g1"), then, active="g2") == ("g1",)
 
 
 def test_gateway_without_a_heartbeat_must_miss_nb_cfg_before_it_counts_as_dead() -> None:
-    assert needs_confirmation((host("g1", silent_s=MISSED_HEARTBEAT_S), host("g2", g1=False)))
-    assert not needs_confirmation((host("g1", silent_s=MISSED_HEARTBEAT_S), host("g2", g1=True)))
-    assert not needs_confirmation((host("g1", silent_s=MISSED_HEARTBEAT_S, matters=False), host("g2", g1=False)))
-    assert not needs_confirmation((host("g1", silent_s=MISSED_HEARTBEAT_S, confirms=False), host("g2", g1=False)))
+    assert needs_confirmation((host("g1", heartbeat_age_s=MISSED_HEARTBEAT_S), host("g2", g1=False)))
+    assert not needs_confirmation((host("g1", heartbeat_age_s=MISSED_HEARTBEAT_S), host("g2", g1=True)))
+    assert not needs_confirmation((host("g1", heartbeat_age_s=MISSED_HEARTBEAT_S, matters=False), host("g2", g1=False)))
+    assert not needs_confirmation(
+        (host("g1", heartbeat_age_s=MISSED_HEARTBEAT_S, confirms=False), host("g2", g1=False))
+    )
 
 
 def test_partitions_round_trip_through_text() -> None:
@@ -205,9 +219,11 @@ HOSTS = st.tuples(
 
 
 @given(st.lists(HOSTS, max_size=6), st.permutations(("g1", "g2", "g3")), st.sampled_from((None, "g1", "g2", "g3")))
-def test_router_always_keeps_a_gateway(looks: list[tuple[Host, ...]], order: list[str], carrier: str | None) -> None:
+def test_router_always_keeps_a_gateway(
+    observations: list[tuple[Host, ...]], order: list[str], active: str | None
+) -> None:
     watch = PartitionState()
-    for at, hosts in enumerate(looks):
+    for at, hosts in enumerate(observations):
         watch = evaluate(hosts, watch, 5.0 * at, HOLD_DOWN)
         for size in (1, 2, 3):
-            assert keep(order[:size], watch, carrier=carrier)
+            assert keep(order[:size], watch, active=active)

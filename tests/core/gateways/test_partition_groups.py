@@ -88,11 +88,11 @@ def test_single_member_group_gets_a_placeholder_and_bfd_keeps_running():
 def test_no_reordering_while_a_third_host_sees_the_first_gateway():
     router = RouterState(name="r", order=("g1", "g2"), eligible=frozenset({"g1", "g2"}), preferred="g1", active="g2")
     memory = FailbackState(changed_s=0.0, settled=True)
-    good = {"g1": 0.0, "g2": 0.0}
-    fought = decide(router, memory, Gateways(healthy_since_s=good, seen_by={"g1": frozenset({"n1", "g1"})}), 100.0)
+    healthy = {"g1": 0.0, "g2": 0.0}
+    fought = decide(router, memory, Gateways(healthy_since_s=healthy, seen_by={"g1": frozenset({"n1", "g1"})}), 100.0)
     assert fought.order[0] == "g1"
     for seen in ({}, {"g1": frozenset({"g2"})}):
-        followed = decide(router, memory, Gateways(healthy_since_s=good, seen_by=seen), 100.0)
+        followed = decide(router, memory, Gateways(healthy_since_s=healthy, seen_by=seen), 100.0)
         assert (followed.order[0], followed.cause) == ("g2", Cause.FAILOVER)
 
 

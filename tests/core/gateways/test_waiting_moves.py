@@ -41,7 +41,7 @@ def test_router_with_more_ports_than_the_batch_size_still_moves() -> None:
 
 def test_obsolete_move_is_dropped() -> None:
     waiting_moves = filled("r1", "r2")
-    assert names(waiting_moves.take(lambda leg: "g3" if leg == "r1" else "g2")) == ["r2"]
+    assert names(waiting_moves.take(lambda port: "g3" if port == "r1" else "g2")) == ["r2"]
     assert not waiting_moves.routers
 
 

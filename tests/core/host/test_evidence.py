@@ -41,5 +41,5 @@ def test_missing_evidence_depends_on_the_roles(host, changes, missing):
 
 def test_the_grace_period_starts_again_after_a_measurement():
     grace, missing = Grace(15), {"flows": "why"}
-    looks = [(missing, 0), (missing, 14), ({}, 15), (missing, 16), (missing, 30), (missing, 31)]
-    assert [grace.overdue(*look) for look in looks] == [{}, {}, {}, {}, {}, missing]
+    steps = [(missing, 0), (missing, 14), ({}, 15), (missing, 16), (missing, 30), (missing, 31)]
+    assert [grace.overdue(*step) for step in steps] == [{}, {}, {}, {}, {}, missing]

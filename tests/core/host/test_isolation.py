@@ -26,29 +26,29 @@ ONE: Sessions = {**CUT, "g2": True}
 ALL: Sessions = {**CUT, "g2": True, "g3": True}
 
 
-def last(*looks: tuple[float, Sessions, bool | None], fresh: bool = True) -> Isolation:
+def last(*observations: tuple[float, Sessions, bool | None], fresh: bool = True) -> Isolation:
     known = Isolation()
-    for now_s, sessions, works in looks:
+    for now_s, sessions, works in observations:
         known = evaluate(sessions, GATEWAYS, works, known, now_s, fresh=fresh)
     return known
 
 
-def silent(*looks: tuple[float, Sessions, bool | None]) -> bool:
-    return last(*looks).blocked
+def blocked(*observations: tuple[float, Sessions, bool | None]) -> bool:
+    return last(*observations).blocked
 
 
 def test_isolated_gateway_with_a_hung_controller_is_blocked() -> None:
-    assert not silent((0, CUT, False))
-    assert not silent((0, CUT, False), (FAILS_S / 2, CUT, False))
-    assert silent((0, CUT, False), (FAILS_S, CUT, False))
-    assert not silent((0, CUT, True), (60, CUT, False), (60 + FAILS_S / 2, CUT, False)), "it may be restarting"
-    lately = (60, CUT, False), (60 + ALONE_S / 2, CUT, False)
-    assert not silent((0, ONE, False), *lately), "the tunnels may recover"
+    assert not blocked((0, CUT, False))
+    assert not blocked((0, CUT, False), (FAILS_S / 2, CUT, False))
+    assert blocked((0, CUT, False), (FAILS_S, CUT, False))
+    assert not blocked((0, CUT, True), (60, CUT, False), (60 + FAILS_S / 2, CUT, False)), "it may be restarting"
+    recent = (60, CUT, False), (60 + ALONE_S / 2, CUT, False)
+    assert not blocked((0, ONE, False), *recent), "the tunnels may recover"
 
 
 def test_isolated_gateway_with_a_working_controller_is_not_blocked() -> None:
-    assert not silent((0, CUT, True), (60, CUT, True))
-    assert not silent((0, CUT, None), (60, CUT, None)), "not known to hang"
+    assert not blocked((0, CUT, True), (60, CUT, True))
+    assert not blocked((0, CUT, None), (60, CUT, None)), "not known to hang"
 
 
 def test_gateway_with_one_live_tunnel_or_no_tunnels_is_not_isolated() -> None:
@@ -59,11 +59,11 @@ def test_gateway_with_one_live_tunnel_or_no_tunnels_is_not_isolated() -> None:
 
 
 def test_block_ends_when_a_tunnel_recovers_or_the_controller_has_worked_long_enough() -> None:
-    silenced = ((0.0, CUT, False), (FAILS_S, CUT, False))
-    assert not silent(*silenced, (5, ONE, False))
-    assert silent(*silenced, (5, CUT, True))
-    assert not silent(*silenced, (5, CUT, True), (5 + WORKS_S, CUT, True))
-    assert silent(*silenced, (5, CUT, True), (6, CUT, False), (5 + WORKS_S, CUT, True)), (
+    isolated = ((0.0, CUT, False), (FAILS_S, CUT, False))
+    assert not blocked(*isolated, (5, ONE, False))
+    assert blocked(*isolated, (5, CUT, True))
+    assert not blocked(*isolated, (5, CUT, True), (5 + WORKS_S, CUT, True))
+    assert blocked(*isolated, (5, CUT, True), (6, CUT, False), (5 + WORKS_S, CUT, True)), (
         "it must work without interruption"
     )
 
@@ -96,10 +96,10 @@ def test_restriction_times_out_if_a_gateway_stays_down() -> None:
 
 
 def test_restriction_continues_while_sb_data_may_be_stale() -> None:
-    looks = (*CUT_OFF, (60.0, ALL, True), (60 + SETTLED_S, ALL, True))
-    assert last(*looks, fresh=False).restricted
+    observations = (*CUT_OFF, (60.0, ALL, True), (60 + SETTLED_S, ALL, True))
+    assert last(*observations, fresh=False).restricted
     assert last(*CUT_OFF, (60, ALL, False), (60 + SETTLED_S, ALL, False)).restricted
-    assert not last(*looks).restricted
+    assert not last(*observations).restricted
 
 
 def test_addresses_that_were_not_served_stay_muted_during_recovery() -> None:
@@ -126,7 +126,7 @@ def test_addresses_claimed_elsewhere_are_stale_only_while_ovn_controller_fails()
     assert stale_addresses(served, elsewhere, True, first, 11.0) == {}, "a working controller releases them itself"
 
 
-looks = st.lists(
+observations = st.lists(
     st.tuples(
         st.dictionaries(st.sampled_from(("g2", "g3", "n1")), st.sampled_from((None, True, False))),
         st.sampled_from((None, True, False)),
@@ -135,12 +135,12 @@ looks = st.lists(
 )
 
 
-@given(looks)
+@given(observations)
 def test_host_with_a_live_tunnel_is_never_blocked_and_only_briefly_restricted(
-    given_looks: list[tuple[dict[str, bool | None], bool | None]],
+    steps: list[tuple[dict[str, bool | None], bool | None]],
 ) -> None:
     known, sees = Isolation(), 0
-    for at, (sessions, works) in enumerate(given_looks):
+    for at, (sessions, works) in enumerate(steps):
         known = evaluate(sessions, GATEWAYS, works, known, float(at))
         alone = bool(sessions) and not any(up is not False for up in sessions.values())
         assert not known.blocked or alone

@@ -13,20 +13,20 @@ from ovenbird.plan.host.next_hop_answers import LOST_S, REPLY_TIMEOUT_S, REPORT_
 
 MAC, OTHER, HOP = "0a:00:00:00:00:01", "0a:00:00:00:00:02", "02:00:00:00:00:fe"
 UPSTREAM = Upstream(physnet="ext", vlan=7, address="172.16.0.254", cidr="172.16.0.0/24", mac=HOP)
-SILENT_UPSTREAM = Upstream(physnet="ext", vlan=7, address="172.16.0.254", cidr="172.16.0.0/24", mac="")
+DEAD_UPSTREAM = Upstream(physnet="ext", vlan=7, address="172.16.0.254", cidr="172.16.0.0/24", mac="")
 
 
 def one(address: str = "172.16.0.1", *, mac: str = MAC, vlan: int = 7) -> Announcement:
     return Announcement("public_localnet", "ext", vlan, mac, address)
 
 
-def carrying(*served: Announcement, lost: dict[str, float] | None = None) -> Claims:
+def serving(*served: Announcement, lost: dict[str, float] | None = None) -> Claims:
     claims = Claims()
     assert claims.set_served(served, lost or {}, 100.0, 5000)
     return claims
 
 
-def asked(claims: Claims, each: Announcement, now_s: float) -> bool:
+def requested(claims: Claims, each: Announcement, now_s: float) -> bool:
     upstream = claims.next_hop_to_probe(each, [UPSTREAM], now_s)
     if upstream is not None:
         claims.note_request(each, upstream, now_s)
@@ -61,11 +61,11 @@ def test_only_an_arp_reply_is_parsed_as_a_reply() -> None:
 
 
 def test_each_mac_gets_one_request_per_round_until_it_is_confirmed() -> None:
-    claims = carrying(one(), one("172.16.0.102"))
-    assert asked(claims, one(), 100.0)
-    assert not asked(claims, one("172.16.0.102"), 100.0)
+    claims = serving(one(), one("172.16.0.102"))
+    assert requested(claims, one(), 100.0)
+    assert not requested(claims, one("172.16.0.102"), 100.0)
     assert claims.awaited_physnets(100.0) == {"ext"}
-    assert asked(claims, one("172.16.0.102"), 100.05)
+    assert requested(claims, one("172.16.0.102"), 100.05)
     assert claims.handle_reply(MAC, "172.16.0.254", 7, 100.06)
     assert to_json(claims.report(100.1).claims[MAC]) == {
         "address": "172.16.0.102",
@@ -74,14 +74,14 @@ def test_each_mac_gets_one_request_per_round_until_it_is_confirmed() -> None:
         "next_hop": "172.16.0.254",
         "answered_ms": 60,
     }
-    assert not asked(claims, one(), 100.1)
+    assert not requested(claims, one(), 100.1)
     assert claims.unconfirmed == claims.awaited_physnets(100.1) == frozenset()
 
 
 def test_only_a_reply_from_the_probed_next_hop_counts() -> None:
-    claims = carrying(one())
+    claims = serving(one())
     assert not claims.handle_reply(MAC, "172.16.0.254", 7, 100.0)  # no request was sent
-    assert asked(claims, one(), 100.0)
+    assert requested(claims, one(), 100.0)
     assert not claims.handle_reply(MAC, "172.16.0.253", 7, 100.0)
     assert not claims.handle_reply(MAC, "172.16.0.254", 8, 100.0)
     assert not claims.handle_reply(OTHER, "172.16.0.254", 7, 100.0)
@@ -91,27 +91,27 @@ def test_only_a_reply_from_the_probed_next_hop_counts() -> None:
 def test_address_outside_the_next_hops_network_gets_no_request() -> None:
     far, other_wire, mac_alone = one("198.51.100.7"), one(vlan=8), one("")
     for each in (far, other_wire, mac_alone, one("fd00::1")):
-        assert not asked(carrying(each), each, 100.0)
+        assert not requested(serving(each), each, 100.0)
 
 
 def test_missing_reply_counts_only_for_a_live_next_hop_that_has_replied_before() -> None:
-    claims = carrying(one(), one("172.16.0.2", mac=OTHER))
-    assert asked(claims, one(), 100.0)
+    claims = serving(one(), one("172.16.0.2", mac=OTHER))
+    assert requested(claims, one(), 100.0)
     assert not claims.expire([UPSTREAM], 100.0 + REPLY_TIMEOUT_S / 2)
     assert claims.expire([UPSTREAM], 100.0 + REPLY_TIMEOUT_S)
     assert state(claims, 106.0) == "unknown"
-    assert asked(claims, one("172.16.0.2", mac=OTHER), 106.0)
+    assert requested(claims, one("172.16.0.2", mac=OTHER), 106.0)
     assert claims.handle_reply(OTHER, "172.16.0.254", 7, 106.0)
     assert claims.expire([UPSTREAM], 107.0)
     assert state(claims, 107.0) == "silent"
-    assert claims.expire([SILENT_UPSTREAM], 108.0)
+    assert claims.expire([DEAD_UPSTREAM], 108.0)
     assert state(claims, 108.0) == "unknown"
     assert claims.handle_reply(MAC, "172.16.0.254", 7, 109.0)
     assert state(claims, 109.0) == "answered"
 
 
 def test_releases_and_preceding_peer_failures_are_reported_for_a_while() -> None:
-    claims = carrying(one(), lost={"g1": 99.4, "g3": 99.0 - LOST_S})
+    claims = serving(one(), lost={"g1": 99.4, "g3": 99.0 - LOST_S})
     assert claims.report(100.0).claims[MAC].lost == {"g1": 600}
     assert claims.set_served([], {}, 101.0, 6000)
     assert claims.report(101.0) == AnnouncementsReport(released={MAC: 6000})
@@ -120,14 +120,14 @@ def test_releases_and_preceding_peer_failures_are_reported_for_a_while() -> None
 
 
 def test_claim_is_reconfirmed_after_the_old_gateway_releases_and_keeps_its_first_reply_time() -> None:
-    claims = carrying(one(), one("172.16.0.2", mac=OTHER))
+    claims = serving(one(), one("172.16.0.2", mac=OTHER))
     for each in (one(), one("172.16.0.2", mac=OTHER)):
-        assert asked(claims, each, 100.0)
+        assert requested(claims, each, 100.0)
     assert claims.handle_reply(MAC, "172.16.0.254", 7, 100.02)
     claims.reconfirm(100.4, 5.0)
     assert claims.unconfirmed == {MAC, OTHER}
     assert not claims.handle_reply(MAC, "172.16.0.254", 7, 100.41), "no request was sent since"
-    assert asked(claims, one(), 100.45)
+    assert requested(claims, one(), 100.45)
     assert claims.expire([UPSTREAM], 100.4 + REPLY_TIMEOUT_S)
     assert (state(claims, 105.5), state(claims, 105.5, OTHER)) == ("silent", "silent")
     assert claims.handle_reply(MAC, "172.16.0.254", 7, 105.5)

@@ -23,16 +23,16 @@ BRIDGE = "br-routed"
 R1, R9, FLOATING = "172.20.0.1", "172.20.0.9", "172.20.0.101"
 
 
-def carried(*addresses: str, physnet: str = "routed", vlan: int = 0) -> list[Announcement]:
+def served(*addresses: str, physnet: str = "routed", vlan: int = 0) -> list[Announcement]:
     return [Announcement("net_localnet", physnet, vlan, "0a:00:00:00:00:01", address) for address in addresses]
 
 
 def test_served_addresses_and_the_networks_behind_their_routers_get_routes() -> None:
-    assert advertised_routes(carried(R1, FLOATING), [NET]) == {
+    assert advertised_routes(served(R1, FLOATING), [NET]) == {
         AdvertisedRoute(R1, BRIDGE),
         AdvertisedRoute(FLOATING, BRIDGE),
     }
-    assert advertised_routes(carried(R9), [NET]) == {
+    assert advertised_routes(served(R9), [NET]) == {
         AdvertisedRoute(R9, BRIDGE),
         AdvertisedRoute("10.1.0.0/24", BRIDGE, R9),
         AdvertisedRoute("10.2.0.0/24", BRIDGE, R9),
@@ -41,9 +41,9 @@ def test_served_addresses_and_the_networks_behind_their_routers_get_routes() -> 
 
 
 def test_addresses_of_other_networks_get_no_route() -> None:
-    elsewhere = [*carried(R1, physnet="ext"), *carried(R1, vlan=7), *carried("192.0.2.1", "2001:db8::1", "")]
+    elsewhere = [*served(R1, physnet="ext"), *served(R1, vlan=7), *served("192.0.2.1", "2001:db8::1", "")]
     assert advertised_routes(elsewhere, [NET]) == frozenset()
-    assert advertised_routes(carried(R1), []) == frozenset()
+    assert advertised_routes(served(R1), []) == frozenset()
 
 
 def test_additions_precede_deletions_and_unchanged_routes_are_untouched() -> None:
@@ -130,7 +130,7 @@ def test_sessions_are_parsed_from_birds_reply() -> None:
     assert read_sessions([]) == ()
 
 
-UP, SILENT = Session("10.98.1.1", "Established", 1), Session("10.98.1.9", "Established", 0)
+UP, NO_DEFAULT = Session("10.98.1.1", "Established", 1), Session("10.98.1.9", "Established", 0)
 DEAD = Session("10.98.1.5", "Active", 0, "BFD session down")
 
 
@@ -140,7 +140,7 @@ DEAD = Session("10.98.1.5", "Active", 0, "BFD session down")
         ([UP], State.OK, "BGP with 10.98.1.1"),
         ([DEAD, UP], State.OK, "BGP with 10.98.1.1"),
         ([DEAD], State.BAD, "no BGP session with 10.98.1.5 (BFD session down)"),
-        ([DEAD, SILENT], State.BAD, "10.98.1.9 sends no default route"),
+        ([DEAD, NO_DEFAULT], State.BAD, "10.98.1.9 sends no default route"),
         ([], State.BAD, "no BGP neighbor"),
     ],
 )
@@ -165,6 +165,6 @@ def test_bgp_uses_its_own_bfd_timers_or_those_of_the_tunnels() -> None:
 
 def test_bird_under_systemd_also_logs_to_syslog() -> None:
     bgp = Bgp(asn=64601, physnets=("routed",), neighbors=(Neighbor(address="10.98.1.1", asn=64600),))
-    logs = [line for line in configuration(bgp, "l", Bfd(), "/l", tells_syslog=True).splitlines() if "log " in line]
+    logs = [line for line in configuration(bgp, "l", Bfd(), "/l", use_syslog=True).splitlines() if "log " in line]
     assert [line.split(" {")[0] for line in logs] == ['log "/l"', "log syslog"]
     assert "syslog" not in configuration(bgp, "l", Bfd(), "/l")

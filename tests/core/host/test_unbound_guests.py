@@ -5,23 +5,23 @@ from __future__ import annotations
 from ovenbird.plan.host.unbound_guests import Guest, update_guests
 
 
-def strays(*looks: tuple[float, dict[str, str]]) -> set[str]:
+def unstable(*observations: tuple[float, dict[str, str]]) -> set[str]:
     """Return the unstable guests after the last of these observations."""
     guests: dict[str, Guest] = {}
-    for now_s, installed_at in looks:
+    for now_s, installed_at in observations:
         guests = update_guests(guests, installed_at, now_s)
-    return {port for port, guest in guests.items() if guest.is_unstable(looks[-1][0])}
+    return {port for port, guest in guests.items() if guest.is_unstable(observations[-1][0])}
 
 
 def test_guest_may_be_unbound_for_a_grace_period() -> None:
-    assert strays((0, {"web": ""}), (14, {"web": ""})) == set()
-    assert strays((0, {"web": ""}), (14, {"web": ""}), (16, {"web": ""})) == {"web"}
-    assert strays((0, {"web": ""}), (16, {"web": "1"})) == set()
-    assert strays((0, {"web": ""}), (16, {})) == set()
+    assert unstable((0, {"web": ""}), (14, {"web": ""})) == set()
+    assert unstable((0, {"web": ""}), (14, {"web": ""}), (16, {"web": ""})) == {"web"}
+    assert unstable((0, {"web": ""}), (16, {"web": "1"})) == set()
+    assert unstable((0, {"web": ""}), (16, {})) == set()
 
 
 def test_port_that_keeps_losing_its_binding_is_flapping() -> None:
-    looks = [(float(now_s), {"web": str(now_s), "calm": "1" if now_s < 3 else "3"}) for now_s in range(4)]
-    assert strays(*looks[:3]) == set()
-    assert strays(*looks) == {"web"}
-    assert strays(*looks, (20, {"web": "3"})) == set()
+    observations = [(float(now_s), {"web": str(now_s), "calm": "1" if now_s < 3 else "3"}) for now_s in range(4)]
+    assert unstable(*observations[:3]) == set()
+    assert unstable(*observations) == {"web"}
+    assert unstable(*observations, (20, {"web": "3"})) == set()

@@ -364,15 +364,15 @@ class Capture:
         self._node = node
         self._argv = ["tcpdump", "-i", interface, "-nn", "-e", "-l", "--immediate-mode", "-tt", *expression]
         self._directory = tempfile.TemporaryDirectory(prefix="ovenbird-capture-")
-        self._packets, self._said = (Path(self._directory.name) / name for name in ("packets", "said"))
+        self._packets, self._stderr = (Path(self._directory.name) / name for name in ("packets", "said"))
         self._kept: list[str] | None = None
 
     def __enter__(self) -> Capture:
-        with self._packets.open("wb") as packets, self._said.open("wb") as said:
+        with self._packets.open("wb") as packets, self._stderr.open("wb") as errors:
             self._process = self._node.popen(
-                self._argv, stdin=subprocess.DEVNULL, stdout=packets, stderr=said, start_new_session=True
+                self._argv, stdin=subprocess.DEVNULL, stdout=packets, stderr=errors, start_new_session=True
             )
-        eventually_sync(lambda: "listening on" in self._said.read_text(encoding="utf-8"), within_s=10)
+        eventually_sync(lambda: "listening on" in self._stderr.read_text(encoding="utf-8"), within_s=10)
         return self
 
     def __exit__(self, *_error: object) -> None:

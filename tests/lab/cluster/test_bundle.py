@@ -13,8 +13,8 @@ pytestmark = pytest.mark.lab
 
 def test_bundle_has_the_logs_of_every_host(site: Site, tmp_path: Path) -> None:
     node = site.lab.node("c1")
-    node.run(["ovenbird", "bundle", "/run/question.tar.gz"], timeout_s=100).checked(subject="bundle")
-    with tarfile.open(node.path("/run/question.tar.gz")) as archive:
+    node.run(["ovenbird", "bundle", "/run/bundle.tar.gz"], timeout_s=100).checked(subject="bundle")
+    with tarfile.open(node.path("/run/bundle.tar.gz")) as archive:
         files = {Path(entry.name).relative_to(Path(entry.name).parts[0]).as_posix() for entry in archive}
     assert files >= {f"hosts/{name}/ovn-controller.log" for name in CHASSIS}
     assert files >= {f"hosts/{name}/ovn-northd.log" for name in set(CENTRALS) - {"c1"}}

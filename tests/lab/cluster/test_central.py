@@ -176,7 +176,7 @@ def test_member_rejoins_after_its_disk_was_full(breakable: Site) -> None:
         )
 
     # The resumed agent reports the problem as soon as it has found the new leader.
-    assert "MiB are free" in eventually_sync(reason, within_s=10)
+    assert "MiB free" in eventually_sync(reason, within_s=10)
     fault.heal()
     breakable.settled()
     breakable.lab.power_off(leader)  # its database files must still be readable

@@ -17,7 +17,7 @@ from ovenbird_lab.drill.record.outage import largest
 
 pytestmark = pytest.mark.lab
 
-FELT_MS = 1000
+OUTAGE_LIMIT_MS = 1000
 """Well above a busy machine's noise, and above the cost of a gateway list change that causes no move."""
 FOREIGN = """
 ls-add foreign-wire -- lsp-add foreign-wire foreign-ext -- lsp-set-type foreign-ext localnet
@@ -63,7 +63,7 @@ def nbctl(site: Site, words: str) -> None:
 def test_intact_cluster_has_no_findings(site: Site) -> None:
     done = site.cli("check", "-o", "json")
     assert (done.status, done.json["findings"], done.json["unknown"]) == (0, [], [])
-    assert "nothing unsafe" in site.cli("check").out
+    assert "no problems found" in site.cli("check").out
 
 
 def test_gateways_report_the_mac_address_of_the_upstream_router(site: Site) -> None:
@@ -74,12 +74,12 @@ def test_gateways_report_the_mac_address_of_the_upstream_router(site: Site) -> N
         for name, interface in networks.items()
     }
 
-    def told() -> bool:
+    def are_reported() -> bool:
         seen = {name: site.facts(name)["fitness"]["next_hops"] for name in ("g1", "g2")}
         assert seen == dict.fromkeys(("g1", "g2"), addresses)
         return True
 
-    eventually_sync(told, within_s=15)
+    eventually_sync(are_reported, within_s=15)
 
 
 def sbctl(site: Site, *words: str) -> None:
@@ -106,7 +106,7 @@ def test_unsafe_foreign_rows_are_reported_with_the_reason(site: Site) -> None:
         }
         done = site.cli("check")
         assert done.status == 4
-        wrong = "UNSAFE  foreign (foreign-wrong): its list of gateways names nobody, which is no chassis in SB"
+        wrong = "UNSAFE  foreign (foreign-wrong): its gateway list includes nobody, which is not a chassis in SB"
         assert wrong in done.out
         # The suggested command repairs it: the port gets a gateway list that OVN follows, and the obsolete key is gone.
         nbctl(site, seen[OLD]["hint"].removeprefix("ovn-nbctl "))
@@ -137,7 +137,7 @@ def test_gateway_chassis_converts_to_an_ha_chassis_group_without_an_outage(site:
             record = load.stop()[0][0]
         gap = largest(record, record.sent[0][1], record.received[-1][1])
         print("gap_ms", gap.ms, "lost", record.lost())  # noqa: T201 - `pytest -rP` shows it
-        assert gap.ms < FELT_MS
+        assert gap.ms < OUTAGE_LIMIT_MS
         assert site.bound_to(f"cr-{ELDER}-out") == first
     finally:
         # A group that a port references cannot be deleted, not even together with that port.

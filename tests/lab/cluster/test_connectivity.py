@@ -17,7 +17,7 @@ MTU = 1442
 """What Geneve leaves of an MTU of 1500."""
 
 
-def asked(site: Site, *ports: str) -> dict[tuple[str, str], dict[str, Any]]:
+def check(site: Site, *ports: str) -> dict[tuple[str, str], dict[str, Any]]:
     answer = site.api.post("/v1/connectivity", {"ports": list(ports)}, timeout_s=120)
     return {(ping["from"], ping["to"]): ping for ping in answer["pings"]}
 
@@ -44,21 +44,21 @@ def test_every_workload_pings_its_networks_and_the_upstream_router_at_full_size(
 
 
 def test_unresponsive_workload_is_distinguished_from_a_small_path_mtu(breakable: Site) -> None:
-    silent, narrow = breakable.workload("vm3"), breakable.lab.node("n2")
-    silent.run(["sysctl", "-qw", "net.ipv4.icmp_echo_ignore_all=1"], timeout_s=10).checked(subject="sysctl")
+    unresponsive, narrow = breakable.workload("vm3"), breakable.lab.node("n2")
+    unresponsive.run(["sysctl", "-qw", "net.ipv4.icmp_echo_ignore_all=1"], timeout_s=10).checked(subject="sysctl")
     narrow.run(["ip", "link", "set", "eth0", "mtu", "1400"], timeout_s=10).checked(subject="ip")
     try:
-        pings = asked(breakable, "vm1", "vm2", "vm3")
+        pings = check(breakable, "vm1", "vm2", "vm3")
         to_vm3, to_vm2 = (pings["Port/vm1", f"Port/{port} ({ADDRESS[port]})"] for port in ("vm3", "vm2"))
         assert (to_vm3["state"], to_vm3["why"]["rule"]) == ("silent", "no_answer")
-        assert "does Port/vm3" in to_vm3["why"]["message"]
+        assert "check that Port/vm3" in to_vm3["why"]["message"]
         assert to_vm2["state"] == "small"
         assert pings["Port/vm1", OUTSIDE]["state"] == "answered"
         done = breakable.cli("check", "connectivity", "vm1", "vm2")
         assert (done.status, "ONLY SMALL PACKETS" in done.out) == (Degraded.exit_status, True)
     finally:
         narrow.run(["ip", "link", "set", "eth0", "mtu", "1500"], timeout_s=10).checked(subject="ip")
-        silent.run(["sysctl", "-qw", "net.ipv4.icmp_echo_ignore_all=0"], timeout_s=10).checked(subject="sysctl")
+        unresponsive.run(["sysctl", "-qw", "net.ipv4.icmp_echo_ignore_all=0"], timeout_s=10).checked(subject="sysctl")
 
 
 def test_tcp_check_sends_a_syn_but_never_establishes_a_connection(site: Site) -> None:
@@ -90,7 +90,7 @@ def test_single_external_address_can_be_checked_with_any_protocol(site: Site) ->
             assert (done.status, [ping["state"] for ping in done.json["pings"]]) == (0, [state]), done
     # An external UDP receiver need not reply, but an unresolvable next hop is a failure.
     done = site.cli("check", "connectivity", "vm1", "--to", "9.9.9.9", "--udp", "53")
-    assert (done.status, "sent on; nothing came back" in done.out) == (0, True), done
+    assert (done.status, "sent; no reply" in done.out) == (0, True), done
     done = site.cli("check", "connectivity", "vm1", "--to", "172.16.0.77", "--udp", "53")
     assert (done.status, "next hop 172.16.0.77 does not answer" in done.out) == (Degraded.exit_status, True)
 
@@ -102,10 +102,10 @@ def test_drop_by_a_security_group_is_not_a_failure(site: Site) -> None:
     )
     try:
         assert site.cli("wait").status == 0
-        ping = asked(site, "vm1", "vm2")["Port/vm1", f"Port/vm2 ({ADDRESS['vm2']})"]
+        ping = check(site, "vm1", "vm2")["Port/vm1", f"Port/vm2 ({ADDRESS['vm2']})"]
         assert (ping["state"], ping["why"]["rule"]) == ("refused", "security_group")
         done = site.cli("check", "connectivity", "vm1", "vm2", "--udp", "53")
-        assert (done.status, "kept back by rules" in done.out) == (0, True)
+        assert (done.status, "blocked by a security group" in done.out) == (0, True)
     finally:
         site.apply(f"{{kind: Port, name: vm2, spec: {{network: green, address: {ADDRESS['vm2']}}}}}")
         site.delete(("SecurityGroup", "closed"))

@@ -54,7 +54,7 @@ def two_ways(site: Site) -> Iterator[Site]:
         site.settled()
 
 
-def first_leg(site: Site) -> list[object]:
+def first_port_rows(site: Site) -> list[object]:
     """Return all NB rows of the original gateway port."""
     return [
         site.nb(
@@ -81,7 +81,7 @@ def test_second_external_network_is_added_and_removed_without_affecting_the_firs
     vm8, vm9 = (site.lab.node(node).workload(port) for port, node in PLACES.items())
     eventually_sync(lambda: ping(vm8, OUTSIDE), within_s=20)
     eventually_sync(lambda: ping(vm9, OUTSIDE), within_s=20)
-    before = first_leg(site)
+    before = first_port_rows(site)
     with Load(site.lab, [Stream(name="snat", node="n1", workload="vm8", target=OUTSIDE)]) as load:
         assert load.wait_flowing(timeout_s=60) == ()
         router(site, FURTHER)
@@ -92,7 +92,7 @@ def test_second_external_network_is_added_and_removed_without_affecting_the_firs
     gap = largest(record, record.sent[0][1], record.received[-1][1])
     print("gap_ms", gap.ms)  # noqa: T201 - `pytest -rP` shows it
     assert gap.ms < 1000
-    assert first_leg(site) == before, "the gateway port that is in use is not touched"
+    assert first_port_rows(site) == before, "the gateway port that is in use is not touched"
 
     # Each gateway port has its own HA chassis group, and moves independently.
     other = next(name for name in ("g1", "g2") if name != site.bound_to("cr-r2_public"))
@@ -122,5 +122,5 @@ def test_second_external_network_is_added_and_removed_without_affecting_the_firs
     eventually_sync(
         lambda: not site.sb("Port_Binding", "logical_port", where=["logical_port=cr-r2_tenant-uplink"]), within_s=10
     )
-    assert first_leg(site) == before
+    assert first_port_rows(site) == before
     eventually_sync(lambda: ping(vm8, OUTSIDE), within_s=10)

@@ -31,12 +31,12 @@ BUSY_S = 2.0
 
 
 def expect_shown(site: Site, gateway: str, what: str) -> None:
-    def told() -> bool:
+    def is_reported() -> bool:
         reasons = [one["message"] for one in site.status()["reasons"] if one["rule"] == "gateway.bad"]
         members = {one["chassis"]: one["unfit"] for one in site.router("r1")["gateways"]}
         return any(gateway in one and what in one for one in reasons) and what in members[gateway]
 
-    eventually_sync(told, within_s=5)
+    eventually_sync(is_reported, within_s=5)
     assert what in site.cli("describe", "router", "r1").out
 
 
@@ -55,12 +55,12 @@ def test_killed_ovn_controller_is_restarted_and_nothing_moves(breakable: Site) -
         site.delete(("FloatingIP", "later"))
     print("took_s", took_s)  # noqa: T201 - `pytest -rP` shows it
     assert took_s < 4 * REPAIRED_WITHIN_S, "far below the timeout for a gateway without a heartbeat"
-    repaired = f"{active}: ovn-controller had ended"
+    repaired = f"{active}: ovn-controller exited"
 
-    def is_told() -> bool:
+    def is_logged() -> bool:
         return any(each["text"].startswith(repaired) for each in site.api.get("/v1/events")["events"])
 
-    eventually_sync(is_told, within_s=10)
+    eventually_sync(is_logged, within_s=10)
     assert site.bound_to(PORTS["r1"]) == active
 
 
@@ -90,8 +90,8 @@ def test_hung_ovn_controller_is_restarted_and_a_second_hang_causes_a_failover(br
     Stop(lab=site.lab, node=active, daemon="ovn-controller").inject()
     eventually_sync(lambda: site.bound_to(PORTS["r1"]) == standby, within_s=15)
     eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=5)
-    # The evidence is "hung 2 times" or, if the repair is slow on a busy machine, that it hangs.
-    expect_shown(site, active, "ovn-controller: it h")
+    # The evidence is "hung 2 times" or, if the repair is slow on a busy machine, "it is hung".
+    expect_shown(site, active, "hung")
     sent, received = answers(site, R1)
     # The reply to the last request may come too late. Two gateways would send nearly twice as many replies.
     assert 1 < received <= sent, "exactly one gateway must answer"
@@ -139,7 +139,7 @@ def test_dead_uplink_is_detected_on_a_gateway_whose_clock_is_behind(breakable: S
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     ClockJump(lab=site.lab, node=active, offset_s=-120).inject()
-    eventually_sync(lambda: f"the clock of {active} is" in site.cli("status").out, within_s=15, every_s=0.5)
+    eventually_sync(lambda: f"the clock on {active} is" in site.cli("status").out, within_s=15, every_s=0.5)
     eventually_sync(lambda: site.bound_to(PORTS["r1"]) == active, within_s=30)
     LinkDown(lab=site.lab, node=active, interface="eth1").inject()
     eventually_sync(lambda: site.bound_to(PORTS["r1"]) == standby, within_s=5)
@@ -151,7 +151,7 @@ def test_next_hop_that_no_gateway_reaches_moves_nothing(breakable: Site) -> None
     site = breakable
     fault = LinkDown(lab=site.lab, node="outside", interface="eth0")
     fault.inject()
-    eventually_sync(lambda: silent_on(site) >= set(GATEWAYS), within_s=10)
+    eventually_sync(lambda: without_next_hop(site) >= set(GATEWAYS), within_s=10)
     active = site.bound_to(PORTS["r1"])
     until_s = time.monotonic() + 4
     while time.monotonic() < until_s:
@@ -168,7 +168,7 @@ def estimated(site: Site, lost: str, active: str, since_ms: int) -> dict[str, An
     return found if found.get("outside") == "answered" and found["at_ms"] >= since_ms else {}
 
 
-def silent_on(site: Site) -> set[str]:
+def without_next_hop(site: Site) -> set[str]:
     """Return the gateways that report the next hop as down."""
     return {one["name"] for one in site.status().get("fitness", ()) if any(OUTSIDE in bad for bad in one["bad"])}
 
@@ -207,7 +207,7 @@ def test_stale_flows_are_muted_when_ovn_controller_cannot_be_restarted(breakable
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     node, program = site.lab.node(active), "/usr/bin/ovn-controller"
 
-    def is_silent() -> bool:
+    def is_muted() -> bool:
         with site.capture(active, "eth1", "-Q", "out", f"ether src {mac}") as output:
             for _ in range(3):
                 site.outside.run(["ip", "neighbour", "flush", "all"])
@@ -219,7 +219,7 @@ def test_stale_flows_are_muted_when_ovn_controller_cannot_be_restarted(breakable
         Kill(lab=site.lab, node=active, daemon="ovn-controller").inject()
         eventually_sync(lambda: site.bound_to(PORTS["r1"]) == standby, within_s=30)
         # The flows remain, because no ovn-controller removes them.
-        eventually_sync(is_silent, within_s=20)
+        eventually_sync(is_muted, within_s=20)
         eventually_sync(lambda: ping(site.outside, R1), within_s=10)
         assert f"dl_dst={mac}" in node.run(["ovs-ofctl", "dump-flows", "br-int", "table=8"], timeout_s=10).stdout
     finally:

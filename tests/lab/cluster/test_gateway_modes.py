@@ -22,7 +22,7 @@ from ovenbird_lab.lab.node import Node, Workload
 
 pytestmark = pytest.mark.lab
 
-SHARED, PINNED, LEGS = ("front", "back"), "pinned", ("wide_1", "wide_2")
+SHARED, PINNED, WIDE_PORTS = ("front", "back"), "pinned", ("wide_1", "wide_2")
 PINNED_ADDRESS, FLOATING, BALANCED = "172.16.0.140", "172.16.0.141", "172.16.0.142"
 WIDE_FLOATING = "172.16.0.143"
 TRANSIT = "169.254.64.2"
@@ -34,7 +34,7 @@ FLOWS, FLOWS6 = 24, 12
 FAR = tuple(f"203.0.113.{number}" for number in range(1, 13))
 """Addresses behind the upstream host. OVN chooses a flow's gateway by its addresses."""
 FAR6 = tuple(f"2001:db8:f::{number}" for number in range(1, 13))
-REHOMED_MS = 10_000.0
+MOVED_MS = 10_000.0
 """BFD detects a gateway failure in 600 ms here, and the controller moves its routers within another 500 ms.
 
 The drills check the tight limit.
@@ -153,17 +153,17 @@ def reached(place: Node | Workload, target: str) -> None:
     eventually_sync(lambda: ping(place, target), within_s=10)
 
 
-def carriers(site: Site) -> dict[str, str]:
+def active_gateways(site: Site) -> dict[str, str]:
     return {one["name"]: str(one["active"] or "") for one in site.api.get("/v1/gateways")["routers"]}
 
 
-def settled_at_home(site: Site) -> None:
+def wait_for_failback(site: Site) -> None:
     """Wait until both gateways are healthy and every router is active on its preferred gateway."""
 
     def is_settled() -> bool:
         seen = site.api.get("/v1/gateways")
-        good = {one["name"] for one in seen["gateways"] if one["good"]}
-        assert {"g1", "g2"} <= good, seen["gateways"]
+        healthy = {one["name"] for one in seen["gateways"] if one["good"]}
+        assert {"g1", "g2"} <= healthy, seen["gateways"]
         return all(one["active"] == one["home"] == one["order"][0] for one in seen["routers"])
 
     eventually_sync(is_settled, within_s=100)
@@ -237,26 +237,30 @@ def test_inbound_traffic_of_an_active_active_router_returns_through_the_same_gat
 def test_modes_are_shown(modes: Site) -> None:
     shown = {one["name"]: one["mode"] for one in modes.api.get("/v1/gateways")["routers"]}
     assert {shown[name] for name in SHARED} == {"shared"}
-    assert (shown[PINNED], *(shown[port] for port in LEGS)) == ("gateway-router", "active-active", "active-active")
+    assert (shown[PINNED], *(shown[port] for port in WIDE_PORTS)) == (
+        "gateway-router",
+        "active-active",
+        "active-active",
+    )
     ports = modes.cli("describe", "router", "wide", "-o", "json").json["legs"]
-    assert [port["name"] for port in ports] == list(LEGS)
+    assert [port["name"] for port in ports] == list(WIDE_PORTS)
     # A recently unhealthy gateway is in hold-down. Afterwards, each gateway port gets its own gateway.
-    eventually_sync(lambda: {carriers(modes)[port] for port in LEGS} == {"g1", "g2"}, within_s=90)
+    eventually_sync(lambda: {active_gateways(modes)[port] for port in WIDE_PORTS} == {"g1", "g2"}, within_s=90)
     changes = modes.cli("gateway", "history", "--router", "wide", "-o", "json").json["changes"]
-    assert {change["router"] for change in changes} == set(LEGS)
+    assert {change["router"] for change in changes} == set(WIDE_PORTS)
     text = modes.cli("status").out
-    assert all(f"{port}" in text for port in LEGS)
+    assert all(f"{port}" in text for port in WIDE_PORTS)
 
 
 def test_gateway_failure_in_every_mode(site: Site) -> None:
     """Shared routers fail over together, the controller moves gateway routers, and other flows are unaffected."""
-    settled_at_home(site)
-    lost = carriers(site)[PINNED]
+    wait_for_failback(site)
+    lost = active_gateways(site)[PINNED]
     done = site.cli("gateway", "move", SHARED[0], "--to", lost, "--wait")
     assert done.status == 0, done.err
-    assert {carriers(site)[name] for name in SHARED} == {lost}, "moving one shared router moves all"
-    addresses, addresses6 = (dict(zip(LEGS, each, strict=True)) for each in assigned(site, "wide"))
-    on_lost = next(leg for leg in LEGS if carriers(site)[leg] == lost)
+    assert {active_gateways(site)[name] for name in SHARED} == {lost}, "moving one shared router moves all"
+    addresses, addresses6 = (dict(zip(WIDE_PORTS, each, strict=True)) for each in assigned(site, "wide"))
+    on_lost = next(port for port in WIDE_PORTS if active_gateways(site)[port] == lost)
     with (
         further_addresses(site.outside, (*FAR, *FAR6)),
         site.capture("outside", "eth0", "icmp6 and ip6[40]==136") as advertised,
@@ -270,34 +274,34 @@ def test_gateway_failure_in_every_mode(site: Site) -> None:
             each.wait_flowing()
         before = len(advertised.lines)
         Kill(lab=site.lab, node=lost, daemon="vswitchd").inject()
-        for leg in (PINNED, on_lost):
-            eventually_sync(lambda leg=leg: carriers(site)[leg] not in ("", lost), within_s=15)
+        for port in (PINNED, on_lost):
+            eventually_sync(lambda port=port: active_gateways(site)[port] not in ("", lost), within_s=15)
         survivor = chassis_of(site, "pinned_gw")
         assert survivor != lost
         assert chassis_of(site, f"{on_lost}_gw") == survivor
-        eventually_sync(lambda: {carriers(site)[name] for name in SHARED} == {survivor}, within_s=10)
+        eventually_sync(lambda: {active_gateways(site)[name] for name in SHARED} == {survivor}, within_s=10)
         through_wide, through_wide6, through_pinned, through_pinned6 = (each.stop() for each in running)
         for address in (PINNED6, addresses6[on_lost]):
-            told = f" {address} > ff02::1: .*neighbor advertisement, .*tgt is {address}"
+            pattern = f" {address} > ff02::1: .*neighbor advertisement, .*tgt is {address}"
             eventually_sync(
-                lambda told=told: any(re.search(told, line) for line in advertised.lines[before:]), within_s=10
+                lambda pattern=pattern: any(re.search(pattern, line) for line in advertised.lines[before:]), within_s=10
             )
-    (other,) = set(LEGS) - {on_lost}
+    (other,) = set(WIDE_PORTS) - {on_lost}
     for seen, at, count in ((through_wide, addresses, FLOWS), (through_wide6, addresses6, FLOWS6)):
-        by_address = {leg: [flow for flow in seen if flow.addresses == (at[leg],)] for leg in LEGS}
+        by_address = {port: [flow for flow in seen if flow.addresses == (at[port],)] for port in WIDE_PORTS}
         assert sum(map(len, by_address.values())) == count, (
             "every flow kept its address, so none moved to another gateway port"
         )
         assert by_address[on_lost] and by_address[other], "flows are spread over both"
         hit = [flow.gap_ms for flow in (*by_address[on_lost], *through_pinned, *through_pinned6)]
         assert max(flow.gap_ms for flow in by_address[other]) < max(hit)
-        assert max(hit) < REHOMED_MS
+        assert max(hit) < MOVED_MS
     eventually_sync(lambda: failover_of(site, lost, survivor), within_s=10)
     assert failover_of(site, lost, survivor)["decided_by"] == "controller"
     eventually_sync(lambda: failover_of(site, lost, survivor)["outside"] == "answered", within_s=30)
-    settled_at_home(site)
-    assert carriers(site)[PINNED] == lost, "it fails back once the gateway has been healthy for long enough"
-    assert {carriers(site)[leg] for leg in LEGS} == {"g1", "g2"}
+    wait_for_failback(site)
+    assert active_gateways(site)[PINNED] == lost, "it fails back once the gateway has been healthy for long enough"
+    assert {active_gateways(site)[port] for port in WIDE_PORTS} == {"g1", "g2"}
 
 
 def failover_of(site: Site, lost: str, survivor: str) -> dict[str, Any]:

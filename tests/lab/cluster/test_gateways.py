@@ -53,11 +53,11 @@ def gateways(site: Site) -> dict[str, list[dict[str, str]]]:
     return site.api.get("/v1/gateways")  # type: ignore[return-value]
 
 
-def carried_by(site: Site, node: str) -> list[str]:
+def active_on(site: Site, node: str) -> list[str]:
     return next(list(one["carries"]) for one in gateways(site)["gateways"] if one["name"] == node)
 
 
-def good(site: Site, *names: str) -> None:
+def wait_healthy(site: Site, *names: str) -> None:
     def are() -> bool:
         return {one["name"] for one in gateways(site)["gateways"] if one["good"]} >= set(names)
 
@@ -87,7 +87,7 @@ def gap_of(site: Site, *words: str) -> tuple[float, float]:
 
 
 def test_drain_and_move_back_cause_no_outage_beyond_the_noise(site: Site) -> None:
-    good(site, "g1", "g2")
+    wait_healthy(site, "g1", "g2")
     declared_with(site, "r1", "failback: manual")
     for _attempt in range(TRIES):
         node = site.active("r1")
@@ -97,9 +97,9 @@ def test_drain_and_move_back_cause_no_outage_beyond_the_noise(site: Site) -> Non
             for one in site.cli("gateway", "drain", node, "--dry-run", "-o", "json").json["moves"]
         }
         assert expected.items() >= {"r1": other}.items()
-        assert carried_by(site, node), "a dry run moves nothing"
+        assert active_on(site, node), "a dry run moves nothing"
         noise_ms, gap_ms = gap_of(site, "gateway", "drain", node, "--wait")
-        assert carried_by(site, node) == []
+        assert active_on(site, node) == []
         assert {name: site.active(name) for name in expected} == expected
         refused = site.cli("gateway", "drain", other)
         assert (refused.status, f"{other} cannot be drained" in refused.err) == (3, True)
@@ -116,7 +116,7 @@ def test_drain_and_move_back_cause_no_outage_beyond_the_noise(site: Site) -> Non
 
 
 def test_undrain_with_manual_failback_moves_nothing_until_a_rebalance(site: Site) -> None:
-    good(site, "g1", "g2")
+    wait_healthy(site, "g1", "g2")
     try:
         for router in ("r1", "r2", "r3", "tenant"):
             declared_with(site, router, "failback: manual")
@@ -127,12 +127,12 @@ def test_undrain_with_manual_failback_moves_nothing_until_a_rebalance(site: Site
         # Longer than any failback delay of this cluster's routers.
         deadline_s = time.monotonic() + 8
         while time.monotonic() < deadline_s:
-            assert carried_by(site, node) == []
+            assert active_on(site, node) == []
             time.sleep(0.5)
         moves = site.cli("gateway", "rebalance", "--wait", "-o", "json").json["moves"]
         assert len(moves) == 2
         assert {move["to"] for move in moves} == {node}
-        assert len(carried_by(site, "g1")) == len(carried_by(site, "g2")) == 2
+        assert len(active_on(site, "g1")) == len(active_on(site, "g2")) == 2
         assert site.cli("gateway", "rebalance", "-o", "json").json["moves"] == []
     finally:
         for router in ("r1", "r2", "r3", "tenant"):
@@ -140,7 +140,7 @@ def test_undrain_with_manual_failback_moves_nothing_until_a_rebalance(site: Site
 
 
 def test_killed_gateway_does_not_preempt_and_its_failback_causes_no_outage(site: Site) -> None:
-    good(site, "g1", "g2")
+    wait_healthy(site, "g1", "g2")
     for _attempt in range(TRIES):
         active, standby = site.active("r1"), site.standby("r1")
         with traffic(site) as load:
@@ -170,11 +170,11 @@ def test_killed_gateway_does_not_preempt_and_its_failback_causes_no_outage(site:
     assert lost["cause"] == "unfit" or lost["detected_ms"] >= 600, "BFD detection time"
     assert (planned["detected_ms"], planned["outage_ms"] < lost["outage_ms"]) == (None, True)
     shown = site.cli("gateway", "history", "--router", "r1", "--last", "2", "-o", "wide").out
-    assert f"~{lost['outage_ms']} ms" in shown and "answered after" in shown
+    assert f"~{lost['outage_ms']} ms" in shown and "responded after" in shown
 
 
 def test_each_router_fails_back_according_to_its_own_policy(site: Site) -> None:
-    good(site, "g1", "g2")
+    wait_healthy(site, "g1", "g2")
     preferred, other = site.active("r1"), site.standby("r1")
     policies = {"r1": "failback: preempt", "r2": "failback: manual", "r3": "failback_delay_s: 5"}
     for router, failback in policies.items():
@@ -226,7 +226,7 @@ class Request:
     replica: Replica
     uuid: str
 
-    async def silence(self, mac: str) -> None:
+    async def suppress(self, mac: str) -> None:
         """Ask the host to stop announcing a router, and wait for its acknowledgment."""
         rows = self.replica.table("Handover")
         txn = Transaction("a controller that dies right after")
@@ -248,7 +248,7 @@ async def requests(site: Site) -> AsyncIterator[tuple[Client, Replica]]:
 
 
 @contextlib.asynccontextmanager
-async def asked_to_wait(site: Site, node: Node) -> AsyncIterator[Request]:
+async def paused(site: Site, node: Node) -> AsyncIterator[Request]:
     """Pause a host as a controller would, and never resume it."""
     async with requests(site) as (client, replica):
         rows = replica.table("Handover")
@@ -271,15 +271,15 @@ async def asked_to_wait(site: Site, node: Node) -> AsyncIterator[Request]:
             await client.transact(txn, timeout_s=30)
 
 
-async def works_again(node: Node) -> None:
+async def wait_resumed(node: Node) -> None:
     # Check the log, because ovn-controller may already have resumed by the time its status is queried.
     log = node.path("/var/log/ovn/ovn-controller.log")
 
-    def let_go() -> bool:
+    def has_resumed() -> bool:
         output = log.read_text(encoding="utf-8")
         return 0 <= output.rfind("execution pause") < output.rfind("execution resume") < output.rfind("force recompute")
 
-    await eventually(let_go, within_s=30)
+    await eventually(has_resumed, within_s=30)
     # The active controller may have paused it again for a move of its own.
     status = ["ovn-appctl", "-t", "ovn-controller", "debug/status"]
     await eventually(lambda: node.run(status, timeout_s=10).stdout.strip() == "running", within_s=30)
@@ -288,16 +288,16 @@ async def works_again(node: Node) -> None:
 @pytest.mark.parametrize("role", ["gateway", "compute"])
 async def test_paused_host_resumes_automatically(site: Site, role: str) -> None:
     node = site.lab.node(site.active("r1") if role == "gateway" else "n1")
-    async with asked_to_wait(site, node):
+    async with paused(site, node):
         if role == "gateway":
             # For a few seconds, inbound traffic for its routers is steered to OVN regardless of MAC learning.
             output = node.run(["ovs-ofctl", "dump-flows", "br-ext", f"cookie={STEERED}/-1"], timeout_s=10).checked()
             mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
             assert f"dl_dst={mac} actions=output:" in output.stdout, output.stdout
-        await works_again(node)
+        await wait_resumed(node)
 
 
-def led_in_for_s(site: Site, mac: str) -> float:
+def steered_for_s(site: Site, mac: str) -> float:
     """Return the age in seconds of the oldest steering flow for this MAC address, or 0.0 if there is none."""
     show = ["ovs-ofctl", "dump-flows", "br-ext", f"cookie={STEERED}/-1,dl_dst={mac}"]
     output = "".join(site.lab.node(node).run(show, timeout_s=10).checked().stdout for node in ("g1", "g2"))
@@ -306,17 +306,17 @@ def led_in_for_s(site: Site, mac: str) -> float:
 
 def test_steering_stops_when_the_router_is_deleted(site: Site) -> None:
     """A new router with the same name gets the same MAC address, but its network may get a different patch port."""
-    good(site, "g1", "g2")
+    wait_healthy(site, "g1", "g2")
     for _ in range(TRIES):
         site.apply("{kind: Router, name: brief, spec: {external: {network: public}}}")
         eventually_sync(lambda: site.active("brief"), within_s=30)
         mac = site.api.get("/v1/objects/Router/brief")["assigned"]["mac"]
         moved = site.cli("gateway", "move", "brief", "--to", site.standby("brief"), "--wait")
         assert moved.status == 0, moved.err
-        longest_s = before_s = led_in_for_s(site, mac)
+        longest_s = before_s = steered_for_s(site, mac)
         site.delete(("Router", "brief"))
         deadline_s = time.monotonic() + 30
-        while steered_s := led_in_for_s(site, mac):
+        while steered_s := steered_for_s(site, mac):
             longest_s = steered_s
             assert time.monotonic() < deadline_s
         if before_s and longest_s < LIFETIME_S - 1:  # on a busy machine, the flows may have simply expired
@@ -325,7 +325,7 @@ def test_steering_stops_when_the_router_is_deleted(site: Site) -> None:
 
 
 @contextlib.contextmanager
-def asked_from_outside(site: Site) -> Iterator[None]:
+def upstream_traffic(site: Site) -> Iterator[None]:
     """Continuously ping r1 and broadcast ARP requests for it from the upstream host."""
     to = site.outside.run(["ip", "-o", "route", "get", R1], timeout_s=10).checked().stdout.split()
     interface = to[to.index("dev") + 1]
@@ -353,30 +353,30 @@ async def test_suppressed_gateway_attracts_no_traffic_and_announces_again_if_it_
             lambda: [line for line in capture.matching(announced) if seconds_of(line) > after_s], within_s=30
         )
 
-    with asked_from_outside(site), site.capture(node.name, "eth1", *out) as seen:
+    with upstream_traffic(site), site.capture(node.name, "eth1", *out) as seen:
         for _ in range(TRIES):
-            async with asked_to_wait(site, node) as request:
+            async with paused(site, node) as request:
                 until_s = time.time() + 0.75 * SUPPRESS_S
-                await request.silence(mac)
-                silent_s = time.time() + FLOWS_S
-            await works_again(node)
+                await request.suppress(mac)
+                suppressed_s = time.time() + FLOWS_S
+            await wait_resumed(node)
             # It keeps the router, so it overrides whatever another gateway may have announced in the meantime.
             await is_announced(seen, until_s)
-            if until_s - silent_s > 0.25 * SUPPRESS_S:
+            if until_s - suppressed_s > 0.25 * SUPPRESS_S:
                 break
-        during = [line for line in seen.lines if silent_s < seconds_of(line) < until_s]
+        during = [line for line in seen.lines if suppressed_s < seconds_of(line) < until_s]
     assert any("ICMP echo reply" in line for line in during), "it forwards"
     assert [line for line in during if mac in line.split(", ethertype")[0] or "ARP" in line] == []
 
 
 async def test_paused_host_resumes_even_if_its_agent_is_killed(site: Site) -> None:
     node = site.lab.node("n2")
-    async with asked_to_wait(site, node):
+    async with paused(site, node):
         agent = node.daemon("agent")
         agent.signal(signal.SIGKILL)
         assert agent.wait_gone(timeout_s=30)
         try:
-            await works_again(node)
+            await wait_resumed(node)
         finally:
             start_agent(node)
 
@@ -401,12 +401,12 @@ async def test_hosts_resume_and_the_next_controller_finishes_the_move_when_the_c
         try:
             assert before in waiting
             for name in sorted(waiting):
-                await works_again(site.lab.node(name))
+                await wait_resumed(site.lab.node(name))
             await move
             await eventually(lambda: site.active("r1") == after, within_s=60)
         finally:
             start_agent(controller)
-    with asked_from_outside(site), site.capture(after, "eth1", "-Q", "out", f"icmp and ether src {mac}") as answers:
+    with upstream_traffic(site), site.capture(after, "eth1", "-Q", "out", f"icmp and ether src {mac}") as answers:
         await eventually(lambda: answers.lines, within_s=30)
         for _ in range(TRIES):  # the old gateway's flows are removed some time after it resumes
             with site.capture(before, "eth1", "-Q", "out", f"ether src {mac}") as more:

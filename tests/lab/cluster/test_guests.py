@@ -115,14 +115,14 @@ def test_status_reports_duplicate_claims_unknown_ports_and_wrong_mac_addresses(
                              "type=internal", "external_ids:iface-id=wbe1"], timeout_s=10).checked()  # fmt: skip
     by_name = "ip link add wbe2 type veth peer name wbe2-peer; ovs-vsctl add-port br-int wbe2"
     site.lab.node("n1").run(["sh", "-e", "-c", by_name], timeout_s=10).checked()
-    misspelt = (f"a guest on n1 is plugged in as {name}, and no Port is called so" for name in ("wbe1", "wbe2"))
+    misspelt = (f"a guest on n1 is plugged in as {name}, but no Port has that name" for name in ("wbe1", "wbe2"))
     expected = ("guests on n1 and n2 claim Port/guest", *misspelt)
     try:
         eventually_sync(lambda: all(each in site.cli("status").out for each in expected), within_s=30, every_s=1)
         unplug(site, "n2")
         other_mac = declared().replace(MAC, "52:54:00:00:00:71")
         assert site.cli("apply", "-f", "-", "--force", given=other_mac).status == 0
-        wrong = f"the guest of Port/guest on n1 has the MAC address {MAC}, and not the port's"
+        wrong = f"the guest of Port/guest on n1 uses the MAC address {MAC} instead of the port's"
         eventually_sync(lambda: wrong in site.cli("status").out, within_s=30, every_s=1)
     finally:
         site.lab.node("n1").run(

@@ -231,7 +231,7 @@ def test_connectivity_check_covers_ipv6(dual: Site) -> None:
 def test_reply_from_another_address_does_not_count(dual: Site) -> None:
     """vm61 is not translated, so vm62, behind the same router, replies from its own address."""
     done = dual.cli("check", "connectivity", "vm61", "--to", FLOATING6)
-    assert (done.status, "answers from another one" in done.out) == (Degraded.exit_status, True), done
+    assert (done.status, "replies from its internal address" in done.out) == (Degraded.exit_status, True), done
 
 
 def test_dhcpv6_provides_addresses_and_dns_servers(dual: Site) -> None:
@@ -308,15 +308,15 @@ def test_oversized_packet_gets_packet_too_big(dual: Site) -> None:
 
 
 @pytest.fixture
-def at_home(dual: Site) -> Iterator[Site]:
+def restored(dual: Site) -> Iterator[Site]:
     """The dual-stack cluster. r1 is moved back to its original gateway after the test."""
     original = dual.active("r1")
     yield dual
     eventually_sync(lambda: dual.cli("gateway", "move", "r1", "--to", original, "--wait").status == 0, within_s=40)
 
 
-async def test_each_address_is_announced_immediately_and_repeatedly(at_home: Site) -> None:
-    site, addresses = at_home, (router6(at_home, "r1"), FLOATING6)
+async def test_each_address_is_announced_immediately_and_repeatedly(restored: Site) -> None:
+    site, addresses = restored, (router6(restored, "r1"), FLOATING6)
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     before, after = site.active("r1"), site.standby("r1")
     sockets = [f"unix:{site.lab.node(name).path('/run/ovn/ovnsb_db.sock')}" for name in CENTRALS]
@@ -343,9 +343,9 @@ async def test_each_address_is_announced_immediately_and_repeatedly(at_home: Sit
     assert late == []
 
 
-def test_announcement_corrects_a_stale_neighbor_entry(at_home: Site) -> None:
+def test_announcement_corrects_a_stale_neighbor_entry(restored: Site) -> None:
     """As after a change of the router's MAC address, the announcement alone must correct the upstream router."""
-    site, wrong = at_home, "0a:00:00:00:de:ad"
+    site, wrong = restored, "0a:00:00:00:de:ad"
     mac = site.api.get("/v1/objects/Router/r1")["assigned"]["mac"]
     site.outside.run(
         ["ip", "-6", "neigh", "replace", FLOATING6, "lladdr", wrong, "nud", "reachable", "dev", "br-trunk"],

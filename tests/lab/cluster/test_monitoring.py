@@ -18,31 +18,31 @@ from ovenbird_lab.lab.faults import Partition
 from ovenbird_lab.lab.node import Node
 
 pytestmark = pytest.mark.lab
-EMPTY_WHEN_WELL = {
-    "Reasons why it is not healthy",
-    "Tunnels that BFD sees down",
-    "Load balancer targets",
-    "Load balancers without a live target",
+EMPTY_WHEN_HEALTHY = {
+    "max without (instance) (ovenbird_reasons)",
+    "count by (peer) (max without (instance) (ovenbird_bfd_up) == 0)",
+    "sum by (state) (max without (instance) (ovenbird_load_balancer_targets))",
+    "max without (instance) (ovenbird_load_balancer_down) == 1",
 }
-"""The dashboard panels that are empty while the cluster is healthy."""
+"""The dashboard queries that return nothing while the cluster is healthy."""
 
 
-def hastened(alerts: str) -> str:
+def shortened(alerts: str) -> str:
     """Shorten the alerts' `for` durations to 4 s. The catch-all alert still waits longer than the others."""
     alerts = alerts.replace("for: 15m", "for: 60s")
     return re.sub(r"for: \d+[mh]", "for: 4s", alerts)
 
 
-def panels() -> Iterator[tuple[str, str]]:
-    """Yield the title and the queries of each dashboard panel."""
+def dashboard_queries() -> Iterator[str]:
+    """Yield the queries of all dashboard panels."""
     for panel in json.loads((EXAMPLES / "grafana.json").read_text(encoding="utf-8"))["panels"]:
-        yield from ((panel["title"], target["expr"]) for target in panel["targets"])
+        yield from (target["expr"] for target in panel["targets"])
 
 
 def test_faults_raise_their_alerts_and_no_others(breakable: Site, tmp_path: Path) -> None:
     site, watcher = breakable, breakable.lab.node("n2")
     site.lab.node("c1").run(["ovenbird", "backup", "create"], timeout_s=60).checked(subject="backup")
-    configure(site.lab, watcher, hastened)
+    configure(site.lab, watcher, shortened)
 
     def all_healthy() -> bool:
         seen = query_labels(watcher, "ovenbird_verdict == 0")
@@ -60,15 +60,15 @@ def test_faults_raise_their_alerts_and_no_others(breakable: Site, tmp_path: Path
         lost = next(name for name in CENTRALS if name not in (leader, "c1"))
         standby = next(name for name in GATEWAYS if name != site.active("r1"))
         assert firing(watcher) == set()
-        queries = list(panels())
+        queries = list(dashboard_queries())
         eventually_sync(
-            lambda: {title for title, query in queries if not query_labels(watcher, query)} == EMPTY_WHEN_WELL,
+            lambda: {query for query in queries if not query_labels(watcher, query)} == EMPTY_WHEN_HEALTHY,
             within_s=20,
         )
         sockets = site.lab.central_sockets()
         assert sorted(ask(each, "GET", "/health/northd/active")[0] for each in sockets) == [200, 503, 503]
         response = ask(sockets[0], "GET", "/health/gateway/r1")
-        assert response == (200, {"ok": True, "reason": f"r1 is carried by {site.active('r1')}"})
+        assert response == (200, {"ok": True, "reason": f"r1 is active on {site.active('r1')}"})
 
         site.lab.power_off(lost)
         assert site.cli("gateway", "drain", standby, "--wait").status == 0
@@ -119,5 +119,5 @@ def test_non_central_host_serves_its_own_metrics_even_when_isolated(breakable: S
     Partition(lab=breakable.lab, nodes=("n1",)).inject()
     lost = 'ovenbird_host_connected{database="ovenbird",host="n1"} 0.0'
     eventually_sync(lambda: lost in got(node, "/metrics"), within_s=20, every_s=1)
-    assert re.match("503 .*n1 does not reach ovenbird", got(node, "/health/ready"))
+    assert re.match("503 .*n1 cannot reach ovenbird", got(node, "/health/ready"))
     assert got(node, "/health/live").startswith("200")

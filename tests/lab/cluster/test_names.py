@@ -61,7 +61,7 @@ def named(whole: Site) -> Iterator[Site]:
     eventually_sync(lambda: not whole.nb("DNS", "records"), within_s=10)
 
 
-def told(site: Site, name: str) -> str:
+def dhcp_settings(site: Site, name: str) -> str:
     """Return the DNS settings that DHCP gives a workload, in resolv.conf format."""
     return site.workload(name).run(["sh", "-c", LEASE], timeout_s=20).stdout
 
@@ -75,7 +75,7 @@ def found(site: Site, name: str, *words: str) -> set[str]:
 
 def test_dhcp_provides_the_domain_and_the_dns_servers(named: Site) -> None:
     wanted = f"search blue.example\nnameserver {OUTSIDE}\n"
-    eventually_sync(lambda: told(named, "vm1") == wanted, within_s=10)
+    eventually_sync(lambda: dhcp_settings(named, "vm1") == wanted, within_s=10)
 
 
 def test_workloads_resolve_each_other_themselves_and_external_names(named: Site) -> None:

@@ -14,7 +14,7 @@ OF_BLUE, OF_VM9 = "172.16.0.185", "172.16.0.186"
 CHOSEN = f"[{{address: {OF_BLUE}, networks: [blue]}}, {{address: {OF_VM9}, ports: [vm9]}}]"
 ROUTER = f"{{kind: Router, name: r1, spec: {{external: {{network: public, address: {R1}, outgoing: {CHOSEN}}}}}}}"
 PORT = "{kind: Port, name: vm9, spec: {network: blue}}"
-WHO = """
+SERVER = """
 import socket
 server = socket.create_server(("", 9100))
 print("up", flush=True)
@@ -23,14 +23,14 @@ while True:
     connection.sendall(client[0].encode())
     connection.close()
 """
-ASK = f"import socket; print(socket.create_connection(('{OUTSIDE}', 9100), timeout=2).recv(99).decode())"
+CLIENT = f"import socket; print(socket.create_connection(('{OUTSIDE}', 9100), timeout=2).recv(99).decode())"
 
 
 def test_networks_and_ports_use_their_chosen_snat_address(site: Site) -> None:
     def seen_as(name: str, node: str) -> str:
-        return site.lab.node(node).workload(name).run(["python3", "-c", ASK], timeout_s=10).stdout.strip()
+        return site.lab.node(node).workload(name).run(["python3", "-c", CLIENT], timeout_s=10).stdout.strip()
 
-    with site.outside.popen(["python3", "-c", WHO], stdout=subprocess.PIPE, text=True) as server:
+    with site.outside.popen(["python3", "-c", SERVER], stdout=subprocess.PIPE, text=True) as server:
         try:
             assert server.stdout.readline() == "up\n"
             site.apply(f"{PORT}\n---\n{ROUTER}")

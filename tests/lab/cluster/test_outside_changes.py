@@ -42,7 +42,7 @@ def changing(whole: Site) -> Iterator[Site]:
         _outside(site, f"ip netns add {name}; ovs-vsctl add-port br-trunk {name} -- set interface {name} type=internal")
         _outside(site, f"ip link set {name} netns {name}; ip -n {name} link set lo up; ip -n {name} link set {name} up")
         _outside(site, f"ip -n {name} addr add {address}/24 dev {name}; ip -n {name} route add local {FAR} dev lo")
-    _lead_back(site)
+    _add_return_route(site)
     try:
         yield site
     finally:
@@ -57,7 +57,7 @@ def changing(whole: Site) -> Iterator[Site]:
         site.settled()
 
 
-def _lead_back(site: Site) -> None:
+def _add_return_route(site: Site) -> None:
     """Add the upstream router's route to the workload's IPv6 network."""
     (address6,) = site.api.get("/v1/objects/Router/r1")["addresses6"]
     _outside(site, f"ip -6 route replace 2001:db8:71::/64 via {address6}")
@@ -90,7 +90,7 @@ def test_new_mac_of_the_upstream_router_is_learned_immediately(changing: Site) -
     for target in (OUTSIDE, OUTSIDE6):
         eventually_sync(lambda target=target: ping(vm, target), within_s=20)
     _replace_upstream(changing, "set bridge br-trunk other-config:hwaddr=02:00:00:00:71:01")
-    _lead_back(changing)
+    _add_return_route(changing)
     for target in (OUTSIDE, OUTSIDE6):
         eventually_sync(lambda target=target: ping(vm, target), within_s=SOON_S)
 
@@ -134,9 +134,9 @@ def test_ecmp_route_with_a_dead_next_hop_is_withdrawn_and_restored(changing: Sit
     assert hops() == {MACHINES["m2"]}
     expected = f"the route to {FAR} via {MACHINES['m1']} is withdrawn"
     controller = site.lab.node(site.status()["controller"]["leader"])
-    asked = ("--server", str(controller.path("/run/ovenbird/api.sock")))
-    eventually_sync(lambda: expected in site.cli(*asked, "status").out, within_s=5)
-    assert expected in site.cli(*asked, "describe", "router", "r1").out
+    server = ("--server", str(controller.path("/run/ovenbird/api.sock")))
+    eventually_sync(lambda: expected in site.cli(*server, "status").out, within_s=5)
+    assert expected in site.cli(*server, "describe", "router", "r1").out
     _outside(site, "ip -n m1 link set m1 up")
     eventually_sync(lambda: hops() == set(MACHINES.values()), within_s=30)
 
@@ -147,13 +147,13 @@ def test_dead_next_hop_of_another_network_does_not_keep_a_router_on_a_gateway_wi
     site, other = breakable, f"vlan{VLAN}"
     active, standby = site.active("r1"), site.standby("r1")
 
-    def is_silent() -> bool:
+    def is_down() -> bool:
         bad = [what for one in site.status().get("fitness", ()) for what in one["bad"]]
         return sum("next hop of tenant-uplink" in what for what in bad) == 2
 
     _outside(site, f"ip link set {other} down")
     try:
-        eventually_sync(is_silent, within_s=15)
+        eventually_sync(is_down, within_s=15)
         LinkDown(lab=site.lab, node=active, interface="eth1").inject()
         eventually_sync(lambda: site.bound_to(PORTS["r1"]) == standby, within_s=SOON_S)
         eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=SOON_S)

@@ -37,7 +37,7 @@ def test_drift_is_not_repaired_during_a_pause_and_gateways_still_fail_over(break
         nbctl(site, "clear Logical_Switch_Port vm4 dhcpv4_options")
         site.controller("n1", "exit", "--restart")
         done = site.cli("apply", "-f", "-", "--wait", given=LATE)
-        assert (done.status, "stored, and done afterwards" in done.err) == (Degraded.exit_status, True)
+        assert (done.status, "takes effect after the pause" in done.err) == (Degraded.exit_status, True)
         assert site.cli("gateway", "drain", "g1").status == Refused.exit_status
         PowerOff(lab=site.lab, node=site.active("r1")).inject()
         eventually_sync(lambda: site.bound_to("cr-r1_public") == standby, within_s=10)

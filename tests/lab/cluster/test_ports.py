@@ -134,7 +134,7 @@ def test_apply_names_the_outdated_workload_and_its_agent_updates_it_later(site: 
     changed = PORTS.replace("40.12", "40.22")
     late = site.cli("apply", "-f", "-", "--wait", "--timeout", "3", given=changed)
     assert late.status == 75
-    assert "workload far has not taken the address 192.168.40.22/24 (it has 192.168.40.12/24)" in late.err
+    assert "workload far has not applied the address 192.168.40.22/24 (currently 192.168.40.12/24)" in late.err
     site.lab.up()
     assert site.cli("wait").status == 0
     assert interface(site, "far")["has"] == ["192.168.40.22"]
@@ -152,8 +152,8 @@ def test_stale_attachment_status_is_corrected(site: Site) -> None:
 def all_answered(site: Site, *ports: str) -> bool:
     pings = site.api.post("/v1/connectivity", {"ports": list(ports)}, timeout_s=60)["pings"]
     assert {ping["from"] for ping in pings} == {f"Port/{port}" for port in ports}
-    silent = [ping for ping in pings if ping["state"] != "answered"]
-    assert not silent, f"{silent}"
+    failed = [ping for ping in pings if ping["state"] != "answered"]
+    assert not failed, f"{failed}"
     return True
 
 
@@ -182,7 +182,7 @@ def test_status_says_which_address_the_machine_behind_an_interface_must_use(site
         assert site.cli("apply", "-f", "-", given=declared.replace("40.31,", "40.32,")).status == 3
         done = site.cli("apply", "-f", "-", "--wait", "--force", given=declared.replace("40.31,", "40.32,"))
         assert done.status == 0
-        assert "the machine behind tap31 on n1 must take the address 192.168.40.32/24" in done.err
+        assert "the machine behind tap31 on n1 needs the address 192.168.40.32/24" in done.err
         wanted = "must use the address 192.168.40.32/24"
         eventually_sync(lambda: wanted in shown(site, "machine")["status"]["detail"], within_s=10)
         assert state(site, "machine") == "pending"

@@ -94,9 +94,10 @@ def test_oversized_inbound_packet_gets_fragmentation_needed(site: Site) -> None:
     for address, answers in router.items():
         site.outside.run(["ip", "route", "flush", "cache"])
         eventually_sync(lambda address=address: ping(site.outside, address, size=WORKLOAD_MTU), within_s=5)
-        told = f"From {answers} icmp_seq=1 Frag needed and DF set (mtu = {WORKLOAD_MTU})"
+        expected = f"From {answers} icmp_seq=1 Frag needed and DF set (mtu = {WORKLOAD_MTU})"
         eventually_sync(
-            lambda address=address, told=told: told in ping_output(site.outside, address, size=1500)[1], within_s=10
+            lambda address=address, expected=expected: expected in ping_output(site.outside, address, size=1500)[1],
+            within_s=10,
         )
         # After the ICMP error, the sender fragments its packets, and they arrive.
         free = ["ping", "-n", "-c1", "-W1", "-M", "dont", "-s", "1472", address]

@@ -21,7 +21,7 @@ VM2 = f"{{kind: Port, name: vm2, spec: {{network: green, address: {ADDRESS['vm2'
 ON_GATEWAY = (
     f"{{kind: FloatingIP, name: on-gateway, spec: {{network: public, port: vm2, address: {FLOATING}, qos: QOS}}}}"
 )
-LEG = f"{{kind: Router, name: r1, spec: {{external: {{network: public, address: {R1}, qos: QOS}}}}}}"
+ROUTER = f"{{kind: Router, name: r1, spec: {{external: {{network: public, address: {R1}, qos: QOS}}}}}}"
 SINK = """
 import json, socket
 sink = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
@@ -59,7 +59,7 @@ def arrived(source: Node | Workload, sink: Node | Workload, address: str) -> tup
 
 @pytest.mark.parametrize(
     ("declared", "workload", "is_outward"),
-    [(VM1, "vm1", True), (VM2, "vm2", False), (ON_GATEWAY, "vm2", False), (LEG, "vm1", True)],
+    [(VM1, "vm1", True), (VM2, "vm2", False), (ON_GATEWAY, "vm2", False), (ROUTER, "vm1", True)],
     ids=["port out", "port in", "floating IP in", "router out"],
 )
 def test_traffic_above_the_rate_limit_is_dropped(site: Site, declared: str, workload: str, is_outward: bool) -> None:

@@ -33,19 +33,19 @@ def test_failover_and_preemption_work_without_the_central_hosts(
     others_own = next(router for router in ROUTERS if site.active(router) == other)
     mac, others_mac = (site.api.get(f"/v1/objects/Router/{name}")["assigned"]["mac"] for name in ("r1", others_own))
 
-    def carried_by(gateway: str, address: str) -> bool:
+    def is_active_on(gateway: str, address: str) -> bool:
         return ping(site.outside, R1) and ping(site.workload("vm1"), OUTSIDE) and site.fdb(address) == f"x-{gateway}"
 
     centrals = power_off(site, *CENTRALS)
     eventually_sync(lambda: all(on_copy(site, gateway) for gateway in GATEWAYS), within_s=30)
     (first,) = power_off(site, lost)
-    eventually_sync(lambda: carried_by(other, mac), within_s=20)
+    eventually_sync(lambda: is_active_on(other, mac), within_s=20)
     first.heal()
-    eventually_sync(lambda: carried_by(lost, mac), within_s=60)
+    eventually_sync(lambda: is_active_on(lost, mac), within_s=60)
     (second,) = power_off(site, other)
-    eventually_sync(lambda: carried_by(lost, others_mac), within_s=20)
+    eventually_sync(lambda: is_active_on(lost, others_mac), within_s=20)
 
     for each in (second, *centrals):
         each.heal()
-    eventually_sync(lambda: carried_by(other, others_mac), within_s=120)
-    assert carried_by(lost, mac)
+    eventually_sync(lambda: is_active_on(other, others_mac), within_s=120)
+    assert is_active_on(lost, mac)

@@ -139,20 +139,20 @@ class Guarded:
 
     def __init__(self, site: Site) -> None:
         self.site = site
-        self.homes = dict(WHERE)
+        self.hosts = dict(WHERE)
         """Port -> its host."""
         self._servers = {name: serving(self.workload(name)) for name in WHERE}
         self.address6 = {name: own_address6(self.workload(name)) for name in WHERE}
         self.address = {name: site.api.get(f"/v1/objects/Port/{name}")["assigned"]["address"] for name in WHERE}
 
     def workload(self, name: str) -> Workload:
-        return self.site.lab.node(self.homes[name]).workload(name)
+        return self.site.lab.node(self.hosts[name]).workload(name)
 
     def move(self, name: str, host: str) -> None:
         """Restart a workload on another host."""
         self._servers[name].close()
         self.site.api.delete(f"/v1/attachments/{name}")
-        self.homes[name] = host
+        self.hosts[name] = host
         attach(self.site, {name: host})
         self._servers[name] = serving(self.workload(name))
 
@@ -164,11 +164,11 @@ class Guarded:
     def place(self, name: str) -> Node | Workload:
         return self.site.outside if name == "outside" else self.workload(name)
 
-    def answered(self, asked: Mapping[str, Collection[str]]) -> dict[str, set[str]]:
+    def answered(self, probes: Mapping[str, Collection[str]]) -> dict[str, set[str]]:
         """Probe all targets concurrently, and return those that respond to each source."""
         running = {
             source: self.place(source).popen(["python3", "-c", CLIENT, *targets], stdout=subprocess.PIPE, text=True)
-            for source, targets in asked.items()
+            for source, targets in probes.items()
         }
         return {source: set(json.loads(process.communicate(timeout=30)[0])) for source, process in running.items()}
 
@@ -233,8 +233,8 @@ def as_declared(guarded: Guarded) -> bool:
     balanced = {f"tcp/80@{BALANCED}", f"tcp/81@{BALANCED}"}
     for name in expected.keys() - {"db1"}:
         expected[name] |= {f"tcp/80@{BALANCED}"}
-    asked = {name: targets(at(*(WHERE.keys() - {name}))) | {upstream} | balanced for name in expected.keys() & WHERE}
-    found = guarded.answered({"outside": targets([FLOATING, DISTRIBUTED]) | balanced, **asked})
+    probes = {name: targets(at(*(WHERE.keys() - {name}))) | {upstream} | balanced for name in expected.keys() & WHERE}
+    found = guarded.answered({"outside": targets([FLOATING, DISTRIBUTED]) | balanced, **probes})
     differ = {name: sorted(expected[name] ^ found[name]) for name in expected}
     assert not any(differ.values()), f"differs from what is declared: {differ}"
     return True
@@ -292,12 +292,12 @@ def test_rule_change_applies_to_established_connections(guarded: Guarded) -> Non
 def test_allowed_and_dropped_packets_are_logged(guarded: Guarded) -> None:
     logged = DB.replace("[web-servers]}", "[web-servers], log: true}", 1).replace("spec:", "spec:\n  log_dropped: true")
     guarded.site.apply(logged)
-    asked = targets(guarded.at("db1"), {"tcp/5432", "tcp/8080"})
+    probes = targets(guarded.at("db1"), {"tcp/5432", "tcp/8080"})
 
     def is_written() -> bool:
-        guarded.answered({"web1": asked})
+        guarded.answered({"web1": probes})
         argv = ["sh", "-c", "grep -h acl_log /var/log/ovn/ovn-controller.log"]
-        found = guarded.site.lab.node(guarded.homes["db1"]).run(argv, timeout_s=10).stdout
+        found = guarded.site.lab.node(guarded.hosts["db1"]).run(argv, timeout_s=10).stdout
         return 'name="db in 1", verdict=allow' in found and 'name="db in dropped", verdict=drop' in found
 
     eventually_sync(is_written, within_s=20)

@@ -88,7 +88,7 @@ def test_gateways_fail_over_without_the_central_hosts(breakable: Site) -> None:
     site = breakable
     active, standby = site.active("r1"), site.standby("r1")
     assert site.status()["autonomy"]["works_without_central"] is True
-    assert "HA works without the central tier: yes" in site.cli("status").out
+    assert "failover works without the central hosts: yes" in site.cli("status").out
     faults = [PowerOff(lab=site.lab, node=name) for name in CENTRALS]
     for fault in faults:
         fault.inject()

@@ -74,7 +74,7 @@ def test_every_central_host_reports_an_object_that_cannot_be_realised(breakable:
     site.apply("{kind: Port, name: vm9, spec: {network: blue}}")
     try:
 
-        def is_told() -> bool:
+        def is_reported() -> bool:
             for name in CENTRALS:
                 result = site.lab.node(name).run(["ovenbird", "status"], timeout_s=20)
                 assert (result.status, "Port/vm9: " in result.stdout) == (DEGRADED, True), (name, result.stdout)
@@ -82,7 +82,7 @@ def test_every_central_host_reports_an_object_that_cannot_be_realised(breakable:
                 assert "code: name_taken" in shown, (name, shown)
             return True
 
-        eventually_sync(is_told, within_s=10)
+        eventually_sync(is_reported, within_s=10)
     finally:
         site.delete(("Port", "vm9"))
         site.central().run([*foreign, "ls-del", "theirs"]).checked(subject="ovn-nbctl")
@@ -92,15 +92,15 @@ def test_exec_connects_ovn_tools_to_the_leader(site: Site) -> None:
     leader = site.status()["databases"]["nb"]["leader"]
     follower = next((name for name in CENTRALS if name != leader), leader)
 
-    def typed(host: str, *words: str) -> Completed:
+    def run(host: str, *words: str) -> Completed:
         return site.lab.node(host).run(["ovenbird", "exec", *words], timeout_s=20)
 
     # Only the leader accepts this.
-    typed(follower, "ovn-nbctl", "--", "set", "NB_Global", ".", "external_ids:tried=yes").checked(subject="exec")
-    assert typed(follower, "ovn-nbctl", "remove", "NB_Global", ".", "external_ids", "tried").status == 0
-    assert "n1" in typed("n1", "ovn-sbctl", "--bare", "--columns=name", "list", "Chassis").stdout.split()
-    refused = typed("n1", "ovn-nbctl", "show")
-    assert (refused.status, "type it on" in refused.stderr) == (UserError.exit_status, True)
+    run(follower, "ovn-nbctl", "--", "set", "NB_Global", ".", "external_ids:tried=yes").checked(subject="exec")
+    assert run(follower, "ovn-nbctl", "remove", "NB_Global", ".", "external_ids", "tried").status == 0
+    assert "n1" in run("n1", "ovn-sbctl", "--bare", "--columns=name", "list", "Chassis").stdout.split()
+    refused = run("n1", "ovn-nbctl", "show")
+    assert (refused.status, "run the command on" in refused.stderr) == (UserError.exit_status, True)
 
 
 def test_wait_succeeds_or_names_the_lagging_chassis(breakable: Site) -> None:
@@ -208,14 +208,14 @@ def test_packets_flow_and_gateways_fail_over_without_any_agent(breakable: Site) 
             fault.inject()
             fault.verify_injected()
 
-        def unheard() -> Done:
+        def without_heartbeats() -> Done:
             done = site.cli("status", "-o", "json")
             assert done.status == DEGRADED
             silent = {one["subject"] for one in done.json["reasons"] if one["rule"] == "chassis.agent_silent"}
             assert silent == set(CHASSIS)
             return done
 
-        done = eventually_sync(unheard, within_s=40)
+        done = eventually_sync(without_heartbeats, within_s=40)
         assert all(one["active"] for one in done.json["routers"]), "SB still shows their active gateways"
         last = Kill(lab=site.lab, node=observer, daemon="agent")
         last.inject()

@@ -37,7 +37,7 @@ def traced(site: Site, source: str, target: str, tcp: int | None = None) -> dict
     return site.api.get("/v1/trace", query=query, timeout_s=60)
 
 
-def way(answer: dict[str, Any]) -> list[tuple[str, str]]:
+def path(answer: dict[str, Any]) -> list[tuple[str, str]]:
     return [(hop["object"], hop["host"]) for hop in answer["hops"]]
 
 
@@ -54,22 +54,22 @@ def test_outbound_trace_names_the_gateway_and_the_nat(guarded: Site) -> None:
     gateway = guarded.active("r1")
     answer = traced(guarded, "vm1", "8.8.8.8", 443)
     expected = [("Port/vm1", "n1"), ("Network/blue", "n1"), ("Router/r1", gateway), ("ExternalNetwork/public", gateway)]
-    assert (answer["verdict"], way(answer)) == ("leaves", expected)
+    assert (answer["verdict"], path(answer)) == ("leaves", expected)
     assert answer["hops"][2]["notes"] == [f"next hop {OUTSIDE}", f"sender becomes {R1}"]
     distributed = traced(guarded, "vm3", "8.8.8.8")
-    assert way(distributed)[-1] == ("ExternalNetwork/public", "n2")
+    assert path(distributed)[-1] == ("ExternalNetwork/public", "n2")
     assert f"sender becomes {DISTRIBUTED}" in distributed["hops"][2]["notes"]
 
 
 def test_trace_agrees_with_ping_for_each_pair(guarded: Site) -> None:
-    asked = [("vm1", "vm2"), ("vm1", "vm3"), ("vm2", "vm3"), ("vm4", "vm2"), ("vm3", "vm1")]
-    for source, target in asked:
+    pairs = [("vm1", "vm2"), ("vm1", "vm3"), ("vm2", "vm3"), ("vm4", "vm2"), ("vm3", "vm1")]
+    for source, target in pairs:
         answer = traced(guarded, source, target)
         address = FLOATING if source == "vm4" else ADDRESS[target]  # the private address is not routed externally
         arrives = answer["verdict"] == "arrives"
         ends = {"arrives": f"Port/{target}", "dropped": "Network/blue", "leaves": "ExternalNetwork/tenant-uplink"}
         eventually_sync(lambda: ping(guarded.workload(source), address) is arrives, within_s=5)  # noqa: B023
-        assert way(answer)[-1][0] == ends[answer["verdict"]]
+        assert path(answer)[-1][0] == ends[answer["verdict"]]
 
 
 @pytest.mark.parametrize(
@@ -78,15 +78,15 @@ def test_trace_agrees_with_ping_for_each_pair(guarded: Site) -> None:
         (
             ["vm1", "vm3"],
             "security_group",
-            "SecurityGroup/pings-from-green lets Port/vm3 receive icmp from 192.168.1.11",
+            "SecurityGroup/pings-from-green allows Port/vm3 to receive icmp from 192.168.1.11",
         ),
-        (["vm2", "vm3", 22], "security_group", "it may receive icmp with 192.168.2.0/24; tcp 8080"),
-        (["vm1", "nowhere"], "not_attached", "Port/nowhere is attached to no host"),
+        (["vm2", "vm3", 22], "security_group", "may receive icmp with 192.168.2.0/24; tcp 8080"),
+        (["vm1", "nowhere"], "not_attached", "Port/nowhere is not attached to a host"),
         (["vm1", "192.168.2.77"], "unknown_address", "no port of Network/green has the address 192.168.2.77"),
         (["vm1", "192.168.1.77"], "unknown_address", "no port of Network/blue has the address 192.168.1.77"),
         (["solo", "8.8.8.8"], "no_router", "Network/alone has no router"),
-        (["8.8.8.8", "vm1"], "no_way_in", "nothing outside leads to Port/vm1: it has no floating IP"),
-        (["vm1", "r1", 22], "routers_own", "Router/r1 has that address itself"),
+        (["8.8.8.8", "vm1"], "no_way_in", "Port/vm1 is not reachable from an external network: it has no floating IP"),
+        (["vm1", "r1", 22], "routers_own", "the address belongs to Router/r1"),
     ],
 )
 def test_trace_names_the_reason_for_a_drop(guarded: Site, words: list[Any], rule: str, said: str) -> None:
@@ -98,28 +98,28 @@ def test_trace_names_the_reason_for_a_drop(guarded: Site, words: list[Any], rule
 def test_dead_host_on_the_path_is_the_reason_for_a_drop(breakable: Site) -> None:
     PowerOff(lab=breakable.lab, node="n2").inject()
 
-    def is_told() -> bool:
+    def is_reported() -> bool:
         answer = traced(breakable, OUTSIDE, "vm2")
         assert answer["why"] and answer["why"]["rule"] == "host_dead", answer
-        return way(answer)[-1] == ("Port/vm2", "n2") and "n2, where Port/vm2 is, is dead" in answer["why"]["message"]
+        return path(answer)[-1] == ("Port/vm2", "n2") and "Port/vm2 is on n2, which is down" in answer["why"]["message"]
 
-    eventually_sync(is_told, within_s=20)
+    eventually_sync(is_reported, within_s=20)
 
 
 def test_read_only_user_runs_concurrent_traces_remotely(site: Site) -> None:
     desk, first = site.lab.node("n2"), site.lab.node(CENTRALS[0])
 
-    def typed(*words: str, given: str = "") -> Completed:
+    def run(*words: str, given: str = "") -> Completed:
         own = ["env", "-u", "OVENBIRD_LAB", "XDG_CONFIG_HOME=/tmp/rita", "ovenbird"]
         return desk.run([*own, *words], stdin=given, timeout_s=60)
 
     added = first.run(["ovenbird", "access", "add", "rita", "--role", "read"], timeout_s=60).checked(subject="access")
     try:
-        typed("login", "-", given=added.stdout.split()[-1]).checked(subject="login")
+        run("login", "-", given=added.stdout.split()[-1]).checked(subject="login")
         with ThreadPoolExecutor(4) as pool:
-            found = list(pool.map(lambda _: typed("trace", "vm1", "vm2", "-o", "json"), range(4)))
+            found = list(pool.map(lambda _: run("trace", "vm1", "vm2", "-o", "json"), range(4)))
         assert [json.loads(each.stdout)["verdict"] for each in found] == ["arrives"] * 4
-        assert 'ingress(dp="blue", inport="vm1")' in typed("trace", "vm1", "vm2", "--raw").stdout
+        assert 'ingress(dp="blue", inport="vm1")' in run("trace", "vm1", "vm2", "--raw").stdout
     finally:
         first.run(["ovenbird", "access", "remove", "rita"], timeout_s=60).checked(subject="access")
 

@@ -19,26 +19,26 @@ NETWORK = "kind: Network\nname: desk\nspec: {cidr: 192.168.77.0/24}\n"
 def test_user_works_from_their_own_machine_until_access_is_revoked(site: Site) -> None:
     desk, (first, *_, last) = site.lab.node("n2"), CENTRALS
 
-    def typed(*words: str, given: str = "") -> Completed:
+    def run(*words: str, given: str = "") -> Completed:
         own = ["env", "-u", "OVENBIRD_LAB", "XDG_CONFIG_HOME=/tmp/anna", "ovenbird"]
         return desk.run([*own, *words], stdin=given, timeout_s=60)
 
     added = site.lab.node(first).run(["ovenbird", "access", "add", "anna", "--role", "operate"], timeout_s=60)
     token = added.checked(subject=first).stdout.split()[-1]
-    assert typed("login", "-", given=token).checked(subject="login").stdout.startswith("anna may operate in cluster")
+    assert run("login", "-", given=token).checked(subject="login").stdout.count("as anna with role operate") == 1
     try:
-        assert typed("apply", "-f", "-", "--wait", given=NETWORK).checked(subject="apply").stdout
-        assert json.loads(typed("status", "-o", "json").stdout)["verdict"] == "healthy"
+        assert run("apply", "-f", "-", "--wait", given=NETWORK).checked(subject="apply").stdout
+        assert json.loads(run("status", "-o", "json").stdout)["verdict"] == "healthy"
         # Every central host has the same audit entry.
         for name in (first, last):
             events = site.lab.node(name).run(["ovenbird", "events", "-o", "json"], timeout_s=60).checked(subject=name)
             newest = json.loads(events.stdout)["events"][0]
             assert (newest["by"], newest["text"], newest["subject"]) == ("anna", "created Network/desk", "Network/desk")
             assert newest["address"] == site.lab.spec.cluster().host("n2").address  # type: ignore[union-attr]
-        assert typed("delete", "net/desk").ok
+        assert run("delete", "net/desk").ok
     finally:
         site.lab.node(last).run(["ovenbird", "access", "remove", "anna"], timeout_s=60).checked(subject=last)
-    out = typed("get")
+    out = run("get")
     assert (out.status, "`ovenbird access add anna" in out.stderr) == (3, True), out
 
 
@@ -47,4 +47,4 @@ def test_ambiguity_between_a_context_and_a_lab_is_refused(site: Site, tmp_path: 
     chosen.parent.mkdir(parents=True)
     chosen.write_text("blue")
     done = ovenbird("get", env={"XDG_CONFIG_HOME": str(tmp_path)})
-    assert (done.status, "which is meant?" in done.err, site.lab.name in done.err) == (69, True, True), done
+    assert (done.status, "ambiguous target" in done.err, site.lab.name in done.err) == (69, True, True), done

@@ -67,7 +67,7 @@ nft "table ip service {{ chain in {{ type nat hook prerouting priority -100; ip 
 
 
 @pytest.fixture
-def wandering(breakable: Site) -> Iterator[Site]:
+def with_vips(breakable: Site) -> Iterator[Site]:
     breakable.apply(DECLARED)
     yield breakable
     for name in ("vm1", "vm3"):
@@ -76,8 +76,8 @@ def wandering(breakable: Site) -> Iterator[Site]:
     assert done.status == 0, done
 
 
-def test_virtual_ip_is_reachable_from_neighbors_other_networks_and_upstream_after_it_moves(wandering: Site) -> None:
-    site = wandering
+def test_virtual_ip_is_reachable_from_neighbors_other_networks_and_upstream_after_it_moves(with_vips: Site) -> None:
+    site = with_vips
 
     def held_by(name: str) -> None:
         site.workload(name).run(["sh", "-e", "-c", TAKE], timeout_s=20).checked(subject=name)

@@ -224,10 +224,10 @@ def test_attaching_to_an_unsuitable_host_is_refused(racks: Site) -> None:
     refused, at_gateway = (racks.cli("port", "attach", "rack-web2", "--node", node) for node in ("g3", "g1"))
     again = racks.cli("port", "attach", "rack-web2", "--node", PLACES["rack-web2"], "--wait")
     assert refused.status == 3
-    assert "Port/rack-web2 cannot be on g3: g3 has no uplink to ext" in refused.err
+    assert "Port/rack-web2 cannot be attached to g3: g3 has no uplink to ext" in refused.err
     assert "Network/rack-web is VLAN 201 of ext" in refused.err
     assert at_gateway.status == 3
-    assert "a standby gateway would send with the active one's MAC address" in at_gateway.err
+    assert "a standby gateway would send with the MAC address of the active one" in at_gateway.err
     assert again.status == 0, again.err
 
 

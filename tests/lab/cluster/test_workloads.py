@@ -30,9 +30,9 @@ def test_workload_on_a_powered_off_host_is_not_shown_as_attached(breakable: Site
     """Its host's last report is stale as soon as the peers report the host's BFD sessions down."""
     PowerOff(lab=breakable.lab, node="n2").inject()
 
-    def told() -> bool:
+    def is_unknown() -> bool:
         rows = {one["port"]: one["status"] for one in breakable.api.get("/v1/attachments")["attachments"]}
         return (rows["vm1"]["state"], rows["vm3"]["state"]) == ("attached", "unknown")
 
-    eventually_sync(told, within_s=10)
-    assert "n2 is dead or cut off" in breakable.cli("port", "list").out
+    eventually_sync(is_unknown, within_s=10)
+    assert "n2 is down or unreachable" in breakable.cli("port", "list").out

@@ -157,17 +157,17 @@ class PlannedMove:
             name: {macs[move.router] for move in moves if move.before == name and macs.get(move.router)}
             for name in self._held
         }
-        asked = {(name, self._held[name]): lost[name] for name in lost if lost[name]}
-        if not asked or not self._store.asks_for_silence:
+        requests = {(name, self._held[name]): lost[name] for name in lost if lost[name]}
+        if not requests or not self._store.asks_for_silence:
             return True
         txn = begin_in_store(self._leadership.epoch, "suppress announcements of old gateways")
-        for each, names in asked.items():
+        for each, names in requests.items():
             txn.update("Handover", {"silence": names}, uuid=handover_uuid(*each))
         known = self._store.state.handovers
         try:
             await self._store.client.transact(txn, timeout_s=WRITE_S)
             await self._store.wait_for(
-                lambda: all(each not in known or known[each].silent for each in asked), timeout_s=SUPPRESS_TIMEOUT_S
+                lambda: all(each not in known or known[each].silent for each in requests), timeout_s=SUPPRESS_TIMEOUT_S
             )
         except (OvsdbError, TimeoutError):
             return False

@@ -141,7 +141,13 @@ class GatewayScheduler:
         barred = barred_gateways(needs, hosts, before, observed.partitions, observed.active_gateways)
         last, active_gateways = observed.gateways.last, observed.active_gateways
         scheduled = schedule(
-            needs, hosts, before, excluded=last, unfit=observed.unhealthy, carriers=active_gateways, barred=barred
+            needs,
+            hosts,
+            before,
+            excluded=last,
+            unhealthy=observed.unhealthy,
+            active_gateways=active_gateways,
+            barred=barred,
         )
         there = scheduled.placement.routers.keys()
         self._unsettled &= there
@@ -257,23 +263,23 @@ def router_states(
     cluster: Cluster,
     state: DeclaredState,
     placement: Placement,
-    carriers: Mapping[str, str | None],
+    active_gateways: Mapping[str, str | None],
     names: Collection[str],
-    unfit: Mapping[str, frozenset[str]],
+    unhealthy: Mapping[str, frozenset[str]],
 ) -> list[RouterState]:
     """Return the current and desired state of each named router that has gateways."""
     hosts = gateways(cluster, state.nodes)
     found = []
     needs = tuple(router_needs(state.inventory, names))
-    barred = barred_gateways(needs, hosts, placement, parse_partitions(placement.partitioned), carriers)
+    barred = barred_gateways(needs, hosts, placement, parse_partitions(placement.partitioned), active_gateways)
     for need in needs:
         order = tuple(name for name, _ in placement.routers.get(need.name, ()))
         spec = state.inventory.spec(Router, router_of(need.name))
         if not order or spec is None:
             continue
-        asked = state.homes.get(need.name)
-        if asked is not None and asked.request == placement.requests.get(need.name, 0):
-            asked = None
+        requested = state.homes.get(need.name)
+        if requested is not None and requested.request == placement.requests.get(need.name, 0):
+            requested = None
         found.append(
             RouterState(
                 name=need.name,
@@ -281,11 +287,11 @@ def router_states(
                 eligible=frozenset(host.name for host in hosts if is_eligible(host, need))
                 - barred.get(need.name, frozenset()),
                 barred=barred.get(need.name, frozenset()),
-                unhealthy=unfit.get(need.name, frozenset()),
+                unhealthy=unhealthy.get(need.name, frozenset()),
                 preferred=placement.preferred_gateway(need.name),
-                requested=asked.gateway if asked else "",
-                requested_cause=asked.cause if asked else Cause.MOVE,
-                active=carriers.get(need.name),
+                requested=requested.gateway if requested else "",
+                requested_cause=requested.cause if requested else Cause.MOVE,
+                active=active_gateways.get(need.name),
                 failback=Failback(spec.gateways.failback),
                 delay_s=float(spec.gateways.failback_delay_s or DEFAULT_DELAY_S),
                 count=need.count,
@@ -361,7 +367,7 @@ def shared_orders(inventory: InventoryView) -> dict[str, tuple[str, ...]]:
 
 def placement_in_nb(inventory: InventoryView, index: NbIndex) -> Placement:
     """Read our gateway ports' placement from NB: their gateways by descending priority, and the preferred ones."""
-    routers, preferred, requests, vacant, silent = {}, {}, {}, set(), {}
+    routers, preferred, requests, vacant, withdrawn = {}, {}, {}, set(), {}
     for name, declared in inventory.of_kind("Router").items():
         ports = gateway_port_names(name, declared.spec) if isinstance(declared.spec, Router) else ()
         for row in list(index.rows_of(Key("Router", name))):
@@ -378,8 +384,8 @@ def placement_in_nb(inventory: InventoryView, index: NbIndex) -> Placement:
             if row.columns["external_ids"].get(PREFERRED_KEY):
                 preferred[port] = row.columns["external_ids"][PREFERRED_KEY]
                 requests[port] = _number(row.columns["external_ids"].get(PREFERRED_REQUEST_KEY, ""))
-            if withdrawn := row.columns["external_ids"].get(UNREACHABLE_HOPS_KEY):
-                silent[port] = frozenset(withdrawn.split())
+            if hops := row.columns["external_ids"].get(UNREACHABLE_HOPS_KEY):
+                withdrawn[port] = frozenset(hops.split())
     apart = partitions_in_nb(inventory, index)
     return Placement(
         routers=routers,
@@ -387,7 +393,7 @@ def placement_in_nb(inventory: InventoryView, index: NbIndex) -> Placement:
         requests=requests,
         vacant=frozenset(vacant),
         partitioned=apart,
-        unreachable_hops=silent,
+        unreachable_hops=withdrawn,
     )
 
 

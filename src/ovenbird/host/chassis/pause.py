@@ -90,8 +90,8 @@ async def _start_watchdog(controller: DaemonSpec) -> asyncio.subprocess.Process:
     """Start a process that resumes ovn-controller if this agent dies first."""
     running = daemon.find(controller)
     control = controller.control.replace("{pid}", str(running.pid) if running else "none")
-    ask = "ovs-appctl --timeout=5 --target"
-    script = f'sleep {WATCHDOG_S}; {ask} "$0" {RESUME}; {ask} "$0" {RECOMPUTE}'
+    appctl = "ovs-appctl --timeout=5 --target"
+    script = f'sleep {WATCHDOG_S}; {appctl} "$0" {RESUME}; {appctl} "$0" {RECOMPUTE}'
     quiet = asyncio.subprocess.DEVNULL
     return await asyncio.create_subprocess_exec(
         "sh", "-c", script, control, stdin=quiet, stdout=quiet, stderr=quiet, start_new_session=True

@@ -46,7 +46,7 @@ class Bird:
 
     def __init__(self, cluster: Cluster, host: Host, bgp: Bgp, layout: Layout) -> None:
         log = str(layout.bird_log)
-        self._config = configuration(bgp, host.address, cluster.bfd, log, tells_syslog=unit.are_enabled())
+        self._config = configuration(bgp, host.address, cluster.bfd, log, use_syslog=unit.are_enabled())
         self._file = layout.bird_run / "bird.conf"
         self._control = layout.bird_run / "bird.ctl"
         self._kept = DaemonSupervisor(_spec(layout), before_start=self._prepare, on_up=self._configure)

@@ -154,7 +154,7 @@ class GatewayHealthChecks:
                 # holds a new ovs-vswitchd, which forwards nothing.
                 is_held = self._next_hops[physnet].has_suspect and self._chassis.held is not False
                 found = self._next_hops[physnet].tick(
-                    count_silence=not (late or is_held), switch_turned_s=self._vswitchd_alive_s
+                    count_misses=not (late or is_held), switch_alive_s=self._vswitchd_alive_s
                 )
                 for name, finding in found.items():
                     self._note(physnet, name, finding)

@@ -25,12 +25,12 @@ from ovenbird.plan.host.announcing import Announcement
 from ovenbird.plan.host.isolation import Isolation, evaluate, is_isolated, muted
 from ovenbird.process import daemon
 
-SILENCED = "isolation.silenced"
+BLOCKED = "isolation.silenced"
 RELEASED = "isolation.released"
-WARY = "isolation.wary"
-TRUSTING = "isolation.trusting"
-LEFT_BEHIND = "isolation.left_behind"
-NOT_SILENCED = "isolation.not_silenced"
+RESTRICTED = "isolation.wary"
+UNRESTRICTED = "isolation.trusting"
+STALE_FLOWS = "isolation.left_behind"
+BLOCK_FAILED = "isolation.not_silenced"
 POLL_S = 0.5
 RECOVERY_POLL_S = 0.1
 QUERY_TIMEOUT_S = 0.5
@@ -90,12 +90,12 @@ class IsolationGuard:
             if before.blocked and not now.blocked:
                 await self._rules.unblock_all()
         except OvenbirdError as error:
-            _log.error(NOT_SILENCED, extra={"error": str(error)})
+            _log.error(BLOCK_FAILED, extra={"error": str(error)})
         if now.blocked != before.blocked:
-            _log.warning(SILENCED if now.blocked else RELEASED)
+            _log.warning(BLOCKED if now.blocked else RELEASED)
             self._announcer.wake()
         if now.restricted != before.restricted:
-            _log.info(WARY if now.restricted else TRUSTING, extra={"addresses": len(self._muted)})
+            _log.info(RESTRICTED if now.restricted else UNRESTRICTED, extra={"addresses": len(self._muted)})
 
     async def _mute(self, now: Isolation, stale: frozenset[Announcement]) -> None:
         """Mute addresses that were not served in both this check and the previous one: flows may be ahead of BFD."""
@@ -109,7 +109,7 @@ class IsolationGuard:
             if self._rules.muted != before:
                 self._announcer.wake()
                 if stale:
-                    _log.warning(LEFT_BEHIND, extra={"addresses": len(stale)})
+                    _log.warning(STALE_FLOWS, extra={"addresses": len(stale)})
 
     def _sessions(self) -> dict[str, bool | None]:
         """Return the BFD session states by peer; empty while the startup gate, which has its own logic, is closed."""

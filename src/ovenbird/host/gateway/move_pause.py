@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from ovenbird.host.gateway.announcer import Announcer
 
 HELD = "handover.held"
-LET_GO = "handover.let_go"
+RESUMED = "handover.let_go"
 NOT_HELD = "handover.not_held"
 MAX_PAUSE_S = 3.5
 EARLY_S = 1.8
@@ -83,7 +83,7 @@ class MovePause:
 
     async def _watch(self) -> None:
         others: set[str] = set()
-        silent: set[str] = set()
+        suppressed: set[str] = set()
         async with Replica(self._client, TABLES) as replica:
             async for _ in replica.changes():
                 rows = replica.table("Handover")
@@ -96,8 +96,11 @@ class MovePause:
                 }
                 self._changed.set()
                 before, others = others, {uuid for uuid, row in rows.items() if row["gateway"] != self._name}
-                announcing, silent = others - silent, {uuid for uuid in others if knows and rows[uuid]["silent"]}
-                if before - others or announcing & silent:
+                announcing, suppressed = (
+                    others - suppressed,
+                    {uuid for uuid in others if knows and rows[uuid]["silent"]},
+                )
+                if before - others or announcing & suppressed:
                     self._early_until_s = -math.inf
                     if self._announcer is not None:
                         self._announcer.repeat()
@@ -127,7 +130,7 @@ class MovePause:
                     await self._wait(request)
         finally:
             self.holding = False
-        _log.info(LET_GO, extra={"request": request, "took_ms": round(1000 * (time.monotonic() - began_s))})
+        _log.info(RESUMED, extra={"request": request, "took_ms": round(1000 * (time.monotonic() - began_s))})
 
     async def _wait(self, request: int) -> None:
         """Acknowledge the pause, and wait until the request is withdrawn or the time is up."""
@@ -143,11 +146,11 @@ class MovePause:
             _log.warning(NOT_HELD, extra={"request": request, "error": str(error)})
 
     async def _until_released(self, request: int) -> None:
-        is_silent = False
+        is_suppressed = False
         while (wanted := self._wanted.get(request)) is not None:
             self._changed.clear()
-            if wanted.silence and not is_silent:
-                is_silent = True
+            if wanted.silence and not is_suppressed:
+                is_suppressed = True
                 if self._announcer is not None:
                     await self._announcer.suppress(wanted.silence)
                 if request in self._wanted:

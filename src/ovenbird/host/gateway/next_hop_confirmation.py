@@ -23,8 +23,8 @@ from ovenbird.ovsdb import Replica
 from ovenbird.plan.host.announcing import RECENT_S, Announcement
 from ovenbird.plan.host.next_hop_answers import Claims, Upstream
 
-LEARNT = "outside.learnt"
-CHANGED = "outside.not_learnt"
+CONFIRMED = "outside.learnt"
+NOT_CONFIRMED = "outside.not_learnt"
 LISTEN_FAILED = "outside.uplink_not_heard"
 POLL_S = 1.0
 RECENT_LOSS_S = 2.0
@@ -95,7 +95,7 @@ class NextHopConfirmation:
         while True:
             now_s = time.monotonic()
             if self._claims.expire(self._upstreams(), now_s):
-                _log.info(CHANGED, extra={"macs": sorted(self.unconfirmed)})
+                _log.info(NOT_CONFIRMED, extra={"macs": sorted(self.unconfirmed)})
                 self._chassis.news.set()
             self._listen_only_on(self._claims.awaited_physnets(now_s))
             await asyncio.sleep(POLL_S)
@@ -135,7 +135,7 @@ class NextHopConfirmation:
             mac = reply.destination.hex(":")
             if self._claims.handle_reply(mac, reply.responder.address, reply.responder.vlan, now_s - reply.ago_s):
                 claim = self._claims.report(now_s).claims.get(mac, ClaimReport())
-                _log.info(LEARNT, extra={"mac": mac, **to_json(claim)})
+                _log.info(CONFIRMED, extra={"mac": mac, **to_json(claim)})
                 self._chassis.news.set()
 
     # BFD sessions.

@@ -83,7 +83,7 @@ class NextHops:
         probings = (hop.probing for hop in self._hops.values())
         return any(each.state is not State.BAD and 0 < each.missed < FAILURE_THRESHOLD for each in probings)
 
-    def tick(self, *, count_silence: bool, switch_turned_s: float) -> dict[str, Finding]:
+    def tick(self, *, count_misses: bool, switch_alive_s: float) -> dict[str, Finding]:
         """Read the replies, send the probes that are due, and return the results. Call it every `pause_s`.
 
         `switch_alive_s` is the latest time (monotonic) after which ovs-vswitchd is known to have run. After a first
@@ -93,14 +93,14 @@ class NextHops:
             self.close()
             return {}
         try:
-            self._exchange(count_silence=count_silence, switch_turned_s=switch_turned_s)
+            self._exchange(count_misses=count_misses, switch_alive_s=switch_alive_s)
         except OSError as error:
             # The bridge is missing or was recreated. No probe could be sent, so the next hop's state is unknown.
             self.close()
             return {name: Finding(State.UNKNOWN, f"{self._bridge}: {error.strerror}") for name in self._hops}
         return {name: _finding(hop) for name, hop in self._hops.items()}
 
-    def _exchange(self, *, count_silence: bool, switch_turned_s: float) -> None:
+    def _exchange(self, *, count_misses: bool, switch_alive_s: float) -> None:
         ipv6 = any(hop.target.is_ipv6 for hop in self._hops.values())
         if self._socket is not None and self._socket.ipv6 != ipv6:
             self.close()
@@ -115,7 +115,7 @@ class NextHops:
             if now_s < hop.due_s - EARLY_S:
                 continue
             if hop.is_pending:
-                if count_silence and (not hop.probing.missed or switch_turned_s >= hop.sent_s):
+                if count_misses and (not hop.probing.missed or switch_alive_s >= hop.sent_s):
                     hop.probing = hop.probing.after_timeout()
                 # Its MAC address may have changed, for example after an upstream failover.
                 hop.mac = BROADCAST

@@ -138,8 +138,8 @@ def _reference(row: Mapping[str, Any], field: str, also: str = "") -> str:
 async def _read(client: Client, keys: Collection[Key], timeout_s: float = READ_S) -> dict[Key, Mapping[str, Any]]:
     if not keys:
         return {}
-    txn, asked = Transaction(), sorted(keys)
-    for key in asked:
+    txn, ordered = Transaction(), sorted(keys)
+    for key in ordered:
         txn.select("Object", where=[("_uuid", "==", row_uuid("Object", str(key)))], columns=["spec", "assigned"])
     result = await client.transact(txn, timeout_s=timeout_s)
-    return {key: rows[0] for at, key in enumerate(asked) if (rows := result.rows(at))}
+    return {key: rows[0] for at, key in enumerate(ordered) if (rows := result.rows(at))}

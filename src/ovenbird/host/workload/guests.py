@@ -85,12 +85,12 @@ class GuestBinder:
     async def _look_up(self, ports: set[str], revisions: Replica) -> dict[str, bool]:
         """Return whether each name is a declared Port, omitting names that could not be looked up."""
         self._undeclared = {port: version for port, version in self._undeclared.items() if port in ports}
-        asked, version = self._outdated(ports, revisions), revisions.version
+        outdated, version = self._outdated(ports, revisions), revisions.version
         found: frozenset[str] = frozenset()
-        if asked and revisions.synced:
+        if outdated and revisions.synced:
             with suppress(OvsdbError):
-                found = await declared_among(self._client, asked, timeout_s=LOOKUP_S)
-                self._undeclared |= dict.fromkeys(asked - found, version)
+                found = await declared_among(self._client, outdated, timeout_s=LOOKUP_S)
+                self._undeclared |= dict.fromkeys(outdated - found, version)
         return dict.fromkeys(self._undeclared, False) | dict.fromkeys(found, True)
 
     def _outdated(self, ports: set[str], revisions: Replica) -> set[str]:

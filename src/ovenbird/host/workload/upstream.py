@@ -57,5 +57,5 @@ class UpstreamProber:
             probes.set_targets(
                 {name: Target(hop.address, hop.vlan) for name, hop in hops.items() if ":" not in hop.address}
             )
-            found |= probes.tick(count_silence=self._chassis.held is False, switch_turned_s=time.monotonic())
+            found |= probes.tick(count_misses=self._chassis.held is False, switch_alive_s=time.monotonic())
         self.report = found

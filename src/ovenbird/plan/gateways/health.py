@@ -88,7 +88,7 @@ class Requirements:
 class HealthPolicy:
     """How long a change in health must persist before it counts, in seconds."""
 
-    patience_s: Mapping[str, float] = field(default_factory=lambda: {OVN_CONTROLLER: 2.0})
+    grace_s: Mapping[str, float] = field(default_factory=lambda: {OVN_CONTROLLER: 2.0})
     """Time for the local agent to repair a failure. Other checks count immediately, because agents debounce them."""
     next_hop_s: float = 0.2
     """Gateways notice a dead next hop at slightly different times, so wait until all could have reported it."""
@@ -202,7 +202,7 @@ def failed_checks(gateway: Measurements, need: Requirements) -> tuple[str, ...]:
 
 def is_waiting(statuses: HealthStatuses, now_s: float, policy: HealthPolicy) -> bool:
     """Return whether a recent failure may not have persisted long enough yet, so that a recheck is due soon."""
-    longest_s = 1.0 + max(policy.settle_s, policy.next_hop_s, *policy.patience_s.values())
+    longest_s = 1.0 + max(policy.settle_s, policy.next_hop_s, *policy.grace_s.values())
     return any(
         status.is_healthy and any(now_s - seen_s < longest_s for seen_s in status.failing_since_s.values())
         for status in statuses.values()
@@ -245,21 +245,21 @@ def _evaluate_all(
     evaluated = {}
     for name, status in before.items():
         # A failure that all other gateways share does not keep a gateway in hold-down.
-        noted = _update_timestamps(status, reported[name], now_s, policy, as_good=scores[name] <= least)
+        noted = _update_timestamps(status, reported[name], now_s, policy, is_no_worse=scores[name] <= least)
         evaluated[name] = _recover(noted, reported[name], now_s, policy, is_best=scores[name] < least)
     return _mark_unhealthy(reported, evaluated, need, now_s, policy)
 
 
 def _update_timestamps(
-    status: HealthStatus, findings: Mapping[str, Finding], now_s: float, policy: HealthPolicy, *, as_good: bool
+    status: HealthStatus, findings: Mapping[str, Finding], now_s: float, policy: HealthPolicy, *, is_no_worse: bool
 ) -> HealthStatus:
     """Record since when each check has failed, and since when an unhealthy gateway has been as good as the others."""
     seen = {what: status.failing_since_s.get(what, now_s) for what in _failing(findings)}
     failures_s = tuple(at_s for at_s in status.failures_s if at_s > now_s - policy.hold_down.memory_s)
     # A measurement that no longer exists (its network was deleted) counts as recovered; an unknown one does not.
     cause = findings.get(status.cause, Finding(State.OK))
-    good = not status.is_healthy and bool(findings) and as_good and cause.state is not State.UNKNOWN
-    since_s = (now_s if status.recovered_since_s is None else status.recovered_since_s) if good else None
+    recovering = not status.is_healthy and bool(findings) and is_no_worse and cause.state is not State.UNKNOWN
+    since_s = (now_s if status.recovered_since_s is None else status.recovered_since_s) if recovering else None
     return replace(status, failing_since_s=seen, failures_s=failures_s, recovered_since_s=since_s)
 
 
@@ -313,7 +313,7 @@ def _has_persisted(
 ) -> bool:
     """Return whether a failure has lasted long enough for a move. The wait is longer if most gateways report it."""
     states = [finding.state for findings in reported.values() if (finding := findings.get(what)) is not None]
-    own_s = policy.next_hop_s if what in need.next_hops else policy.patience_s.get(what, 0.0)
+    own_s = policy.next_hop_s if what in need.next_hops else policy.grace_s.get(what, 0.0)
     if what in need.routes:
         own_s = policy.settle_s  # by then, the route is withdrawn if an alternative exists
     wait_s = max(own_s, policy.settle_s if states.count(State.BAD) > states.count(State.OK) else 0.0)

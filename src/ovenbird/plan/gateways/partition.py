@@ -97,7 +97,7 @@ def evaluate(hosts: Sequence[Host], before: PartitionState, now_s: float, hold_d
     seen = {host.name: before.seen_since_s.get(host.name, now_s) for host in gateways if _sees_others(host, partner="")}
     partitions: dict[Pair, Partition] = {}
     suspects: dict[tuple[Pair, PairFault], float] = {}
-    falls = dict(before.failures_s)
+    failures = dict(before.failures_s)
     for one, other in combinations(gateways, 2):
         pair = frozenset((one.name, other.name))
         why, lost = _suspected_fault(one, other, hosts)
@@ -108,14 +108,14 @@ def evaluate(hosts: Sequence[Host], before: PartitionState, now_s: float, hold_d
         if why is not None and (now is None or (lost and now.lost != lost)):
             since_s = before.suspect_since_s.get((pair, why), now_s)
             if now_s - since_s >= _settle_s(why, pair, seen, now_s):
-                now = Partition(why=why, lost=lost, failures_s=hold_down.add_failure(falls.pop(pair, ()), now_s))
+                now = Partition(why=why, lost=lost, failures_s=hold_down.add_failure(failures.pop(pair, ()), now_s))
             else:
                 suspects[pair, why] = since_s
         if now is not None:
             partitions[pair] = now
         elif known is not None:
-            falls[pair] = known.failures_s
-    return PartitionState(partitions=partitions, suspect_since_s=suspects, seen_since_s=seen, failures_s=falls)
+            failures[pair] = known.failures_s
+    return PartitionState(partitions=partitions, suspect_since_s=suspects, seen_since_s=seen, failures_s=failures)
 
 
 def allowed_members(
@@ -211,9 +211,11 @@ def _misses(alive: Host, dead: Host) -> bool:
 
 def _is_dead(dead: Host, alive: Host, hosts: Sequence[Host]) -> bool:
     """Return whether a router depends on `dead`, which has no heartbeat, confirms nothing and has no session up."""
-    silent = dead.heartbeat_age_s is not None and dead.heartbeat_age_s >= MISSED_HEARTBEAT_S and dead.confirms is False
+    unresponsive = (
+        dead.heartbeat_age_s is not None and dead.heartbeat_age_s >= MISSED_HEARTBEAT_S and dead.confirms is False
+    )
     seen = seen_by(hosts).get(dead.name, frozenset()) - {dead.name, alive.name}
-    return dead.matters and silent and not seen
+    return dead.matters and unresponsive and not seen
 
 
 def _settle_s(why: PairFault, pair: Pair, seen: Mapping[str, float], now_s: float) -> float:

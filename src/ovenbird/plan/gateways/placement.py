@@ -96,15 +96,15 @@ def schedule(
     current: Placement,
     *,
     excluded: frozenset[str] = frozenset(),
-    unfit: Mapping[str, frozenset[str]] | None = None,
-    carriers: Mapping[str, str | None] | None = None,
+    unhealthy: Mapping[str, frozenset[str]] | None = None,
+    active_gateways: Mapping[str, str | None] | None = None,
     barred: Mapping[str, frozenset[str]] | None = None,
 ) -> Schedule:
     """Place every router. The result is deterministic, and equals `current` if nothing changed.
 
-    Gateways that are `excluded`, or `unfit` for a router (router -> gateways), are used only after all others. A
-    surplus member stays while `carriers` (router -> active gateway, None if unknown) shows that it is or may be active.
-    `barred` gateways (router -> gateways) are removed from a router's group even if they are active.
+    Gateways that are `excluded`, or `unhealthy` for a router (router -> gateways), are used only after all others. A
+    surplus member stays while `active_gateways` (router -> active gateway, None if unknown) shows that it is or may be
+    active. `barred` gateways (router -> gateways) are removed from a router's group even if they are active.
 
     Starting from an empty placement, with all gateways eligible and at least two per router, the number of active
     routers per gateway differs by at most 1, and by at most 2 after any one gateway fails. That holds for equal weights
@@ -135,13 +135,13 @@ def schedule(
             continue
         there = current.routers.get(router.name, ())
         members = [member for member in there if member[0] in eligible[router.name]]
-        held = _must_keep(router.name, members, carriers)
+        held = _must_keep(router.name, members, active_gateways)
         kept[router.name] = tuple(each for at, each in enumerate(members) if at < router.count or each[0] in held)
         load.add_all(
             _preferred_first([gateway for gateway, _ in kept[router.name]], current.preferred.get(router.name))
         )
     needs = {router.name: router for router in routers if router.name in kept}
-    last = {name: excluded | (unfit or {}).get(name, frozenset()) for name in needs}
+    last = {name: excluded | (unhealthy or {}).get(name, frozenset()) for name in needs}
     placement = _fill_orders(needs, kept, eligible, current, last, load)
     return Schedule(placement=placement, unplaced=tuple(unplaced))
 
@@ -216,12 +216,12 @@ def renumbered(members: Sequence[tuple[str, int]], order: Sequence[str]) -> tupl
 
 
 def _must_keep(
-    router: str, members: Sequence[tuple[str, int]], carriers: Mapping[str, str | None] | None
+    router: str, members: Sequence[tuple[str, int]], active_gateways: Mapping[str, str | None] | None
 ) -> frozenset[str]:
     """Return the members that must not be dropped now."""
-    if carriers is None:
+    if active_gateways is None:
         return frozenset()
-    active = carriers.get(router)
+    active = active_gateways.get(router)
     return frozenset(gateway for gateway, _ in members if active in (None, gateway))
 
 

@@ -46,8 +46,8 @@ class ProbeState:
     def after_reply(self) -> ProbeState:
         """Return the state after a reply."""
         answered = self.answered + 1
-        good = self.state is not State.BAD or answered >= SUCCESS_THRESHOLD
-        return self._after(State.OK if good else State.BAD, missed=0, answered=answered)
+        is_up = self.state is not State.BAD or answered >= SUCCESS_THRESHOLD
+        return self._after(State.OK if is_up else State.BAD, missed=0, answered=answered)
 
     def after_timeout(self) -> ProbeState:
         """Return the state after a missed probe."""

@@ -38,7 +38,7 @@ class Session:
         return self.state == ESTABLISHED
 
 
-def configuration(bgp: Bgp, router_id: str, tunnels: Bfd, log: str, *, tells_syslog: bool = False) -> str:
+def configuration(bgp: Bgp, router_id: str, tunnels: Bfd, log: str, *, use_syslog: bool = False) -> str:
     """Return the configuration file. The BFD timers of `tunnels` apply unless `bgp` has its own.
 
     A session is retried after about a second instead of up to two minutes, because a gateway is useless without one.
@@ -48,7 +48,7 @@ def configuration(bgp: Bgp, router_id: str, tunnels: Bfd, log: str, *, tells_sys
     parts = [
         "# Written by ovenbird; changes are lost.",
         f'log "{log}" {_LOGGED};',
-        *([f"log syslog {_LOGGED};"] if tells_syslog else []),
+        *([f"log syslog {_LOGGED};"] if use_syslog else []),
         f"router id {router_id};",
         "timeformat protocol iso short;",
         "protocol device {\n    scan time 5;\n}",
@@ -118,8 +118,8 @@ def read_sessions(answer: Iterable[tuple[str, str]]) -> tuple[Session, ...]:
 def uplink_finding(sessions: Iterable[Session]) -> Finding:
     """Check that at least one neighbor has an established session and sends a default route."""
     sessions = tuple(sessions)
-    if good := [each.address for each in sessions if each.is_up and each.imported]:
-        return Finding(State.OK, f"BGP with {', '.join(good)}")
+    if working := [each.address for each in sessions if each.is_up and each.imported]:
+        return Finding(State.OK, f"BGP with {', '.join(working)}")
     return Finding(State.BAD, "; ".join(_session_problem(each) for each in sessions) or "BIRD has no BGP neighbor")
 
 

@@ -57,12 +57,12 @@ class Claim:
     """The sender address of the request."""
     upstream: Upstream | None = None
     """The next hop that the request was sent to."""
-    asked_s: float | None = None
+    requested_s: float | None = None
     answered_s: float | None = None
     """The time of the first reply."""
     reopened_s: float | None = None
     """When a new confirmation became necessary, because the previous gateway released the address only then."""
-    learnt: ClaimState = ClaimState.WAITING
+    state: ClaimState = ClaimState.WAITING
 
     @property
     def is_open(self) -> bool:
@@ -82,7 +82,7 @@ class Claim:
             address=self.address,
             next_hop=self.upstream.address if self.upstream is not None else "",
             taken_ms=self.taken_ms,
-            state=self.learnt,
+            state=self.state,
             answered_ms=answered_ms,
             lost=self.lost,
         )
@@ -130,9 +130,9 @@ class Claims:
             claim.upstream.physnet
             for claim in self._claims.values()
             if claim.upstream is not None
-            and claim.asked_s is not None
+            and claim.requested_s is not None
             and claim.is_open
-            and now_s - claim.asked_s < REPLY_TIMEOUT_S
+            and now_s - claim.requested_s < REPLY_TIMEOUT_S
         )
 
     def next_hop_to_probe(self, one: Announcement, upstreams: Iterable[Upstream], now_s: float) -> Upstream | None:
@@ -141,26 +141,26 @@ class Claims:
         Each MAC address gets one request per round, however many IP addresses it has.
         """
         claim = self._claims.get(one.mac)
-        if claim is None or not claim.is_open or claim.asked_s == now_s:
+        if claim is None or not claim.is_open or claim.requested_s == now_s:
             return None
         return next((each for each in upstreams if each.mac and each.serves(one)), None)
 
     def note_request(self, one: Announcement, upstream: Upstream, now_s: float) -> None:
         """Record that a request was sent."""
         claim = self._claims[one.mac]
-        claim.upstream, claim.address, claim.asked_s = upstream, one.address, now_s
+        claim.upstream, claim.address, claim.requested_s = upstream, one.address, now_s
 
     def handle_reply(self, mac: str, next_hop: str, vlan: int, now_s: float) -> bool:
         """Process a reply to one of our MAC addresses, and return whether it was the expected one."""
         claim = self._claims.get(mac)
-        if claim is None or not claim.is_open or claim.upstream is None or claim.asked_s is None:
+        if claim is None or not claim.is_open or claim.upstream is None or claim.requested_s is None:
             return False
         if (claim.upstream.address, claim.upstream.vlan) != (next_hop, vlan):
             return False
-        if claim.asked_s < claim.open_since_s:
+        if claim.requested_s < claim.open_since_s:
             return False  # the reply to an earlier request
         claim.answered_s = now_s if claim.answered_s is None else claim.answered_s
-        claim.reopened_s, claim.learnt = None, ClaimState.ANSWERED
+        claim.reopened_s, claim.state = None, ClaimState.ANSWERED
         self._proven.add(next_hop)
         return True
 
@@ -170,10 +170,10 @@ class Claims:
         alive = {each.address for each in upstreams if each.mac}
         for claim in self._claims.values():
             if claim.is_open and now_s - claim.open_since_s >= REPLY_TIMEOUT_S:
-                asked = claim.upstream.address if claim.upstream is not None else ""
-                found = ClaimState.SILENT if asked in alive & self._proven else ClaimState.UNKNOWN
-                changed |= claim.learnt is not found
-                claim.learnt = found
+                next_hop = claim.upstream.address if claim.upstream is not None else ""
+                found = ClaimState.SILENT if next_hop in alive & self._proven else ClaimState.UNKNOWN
+                changed |= claim.state is not found
+                claim.state = found
         old = [mac for mac, (at_s, _) in self._released.items() if now_s - at_s > REPORT_FOR_S]
         for mac in old:
             del self._released[mac]
@@ -184,6 +184,6 @@ class Claims:
         claims = {
             mac: claim.report()
             for mac, claim in sorted(self._claims.items())
-            if claim.learnt is ClaimState.SILENT or now_s - claim.taken_s < REPORT_FOR_S
+            if claim.state is ClaimState.SILENT or now_s - claim.taken_s < REPORT_FOR_S
         }
         return AnnouncementsReport(claims=claims, released={mac: at_ms for mac, (_, at_ms) in self._released.items()})
