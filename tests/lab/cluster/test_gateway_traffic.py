@@ -23,20 +23,21 @@ pytestmark = pytest.mark.lab
 
 PORT = "cr-r1_public"
 SERVER = """
-import socket
+import socket, sys
 server = socket.create_server(("", 8080))
 print("up", flush=True)
 while True:
     connection, client = server.accept()
-    connection.sendall(client[0].encode())
+    connection.sendall(f"{sys.argv[1]} sees {client[0]}".encode())
     connection.close()
 """
 CLIENT = "import socket,sys; print(socket.create_connection((sys.argv[1], int(sys.argv[2])), 2).recv(99).decode())"
 
 
 @contextmanager
-def serving(place: Node | Workload) -> Iterator[None]:
-    started = place.popen(["python3", "-c", SERVER], stdout=subprocess.PIPE, text=True, start_new_session=True)
+def serving(place: Node | Workload, name: str) -> Iterator[None]:
+    """Run a server that replies with its name and the client address that it sees."""
+    started = place.popen(["python3", "-c", SERVER, name], stdout=subprocess.PIPE, text=True, start_new_session=True)
     try:
         assert started.stdout.readline() == "up\n"
         yield
@@ -72,10 +73,10 @@ def test_only_the_active_gateway_answers_arp_for_its_router(site: Site) -> None:
         for _ in range(3):
             site.outside.run(["ip", "neighbour", "flush", "all"])
             ping(site.outside, R1)
-        asked = rf"Request who-has {R1} \(?.*tell {OUTSIDE}|Request who-has {R1} tell {OUTSIDE}"
+        request = rf"Request who-has {R1} \(?.*tell {OUTSIDE}|Request who-has {R1} tell {OUTSIDE}"
         eventually_sync(lambda: len(seen.matching(rf"Reply {R1} is-at {mac}")) >= 3, within_s=5)
-        eventually_sync(lambda: at_standby.matching(asked), within_s=5)
-    assert len(seen.matching(rf"Reply {R1} is-at")) == len(seen.matching(asked)), "one reply per request"
+        eventually_sync(lambda: at_standby.matching(request), within_s=5)
+    assert len(seen.matching(rf"Reply {R1} is-at")) == len(seen.matching(request)), "one reply per request"
     # On the standby's uplink, requests arrive but no reply leaves.
     assert not at_standby.matching(rf"^[0-9.]+ {mac} > ", rf"Reply {R1} is-at")
     assert site.fdb(mac) == f"x-{active}"
@@ -136,28 +137,33 @@ def test_port_forwards_on_the_routers_address_coexist_with_snat(site: Site) -> N
     spec = {"network": "public", "address": R1, "ports": ports}
     site.apply(json.dumps({"kind": "LoadBalancer", "name": "ssh", "spec": spec}))
     try:
-        with serving(site.workload("vm1")), serving(site.workload("vm2")), serving(site.outside):
-            for port, _ in vms:
-                eventually_sync(lambda port=port: asked(site.outside, R1, str(port)) == OUTSIDE, within_s=15)
+        with (
+            serving(site.workload("vm1"), "vm1"),
+            serving(site.workload("vm2"), "vm2"),
+            serving(site.outside, "upstream"),
+        ):
+            for port, vm in vms:
+                first = eventually_sync(lambda port=port: reply(site.outside, R1, str(port)), within_s=15)
+                assert first == f"{vm} sees {OUTSIDE}"
             # SNAT with the same address still works.
-            eventually_sync(lambda: asked(site.workload("vm1"), OUTSIDE, "8080") == R1, within_s=15)
+            eventually_sync(lambda: reply(site.workload("vm1"), OUTSIDE, "8080") == f"upstream sees {R1}", within_s=15)
             eventually_sync(lambda: ping(site.workload("vm1"), OUTSIDE), within_s=10)
             # The router itself still answers.
             eventually_sync(lambda: ping(site.outside, R1), within_s=10)
-            assert asked(site.outside, R1, "8080") == "", "ports that are not forwarded stay closed"
+            assert reply(site.outside, R1, "8080") == "", "ports that are not forwarded stay closed"
 
             # A target may also have its own floating IP, even a stateless one.
             floating = {"network": "public", "port": "vm1", "address": "172.16.0.152", "stateless": True}
             site.apply(json.dumps({"kind": "FloatingIP", "name": "moving", "spec": floating}))
-            eventually_sync(lambda: asked(site.outside, "172.16.0.152", "8080") == OUTSIDE, within_s=15)
-            eventually_sync(lambda: asked(site.outside, R1, "2222") == OUTSIDE, within_s=15)
+            eventually_sync(lambda: reply(site.outside, "172.16.0.152", "8080") == f"vm1 sees {OUTSIDE}", within_s=15)
+            eventually_sync(lambda: reply(site.outside, R1, "2222") == f"vm1 sees {OUTSIDE}", within_s=15)
     finally:
         there = {item["name"] for item in site.api.get("/v1/objects", query={"kind": "FloatingIP"})["objects"]}
         site.delete(("LoadBalancer", "ssh"), *((("FloatingIP", "moving"),) if "moving" in there else ()))
 
 
-def asked(place: Node | Workload, address: str, port: str) -> str:
-    """Return the client address that the server sees, or "" if it does not respond."""
+def reply(place: Node | Workload, address: str, port: str) -> str:
+    """Return the reply of a `serving` server, or "" if it does not respond."""
     done = place.run(["timeout", "3", "python3", "-c", CLIENT, address, port], timeout_s=10)
     return done.stdout.strip() if done.ok else ""
 

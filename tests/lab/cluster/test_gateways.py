@@ -33,7 +33,7 @@ PLANNED_LIMIT_MS = 250.0
 FLOWS_S = 0.3
 """New flows take effect within this time, even on a slow machine and for packets with cached datapath flows."""
 TRIES = 3
-"""On a busy machine some moves take half a second (docs/gateways.md, "Measured"): one of these many must not."""
+"""On a busy machine, an occasional move takes half a second. One of this many attempts must stay within the limit."""
 
 
 @pytest.fixture
