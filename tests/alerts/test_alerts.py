@@ -76,7 +76,7 @@ CATCH_ALL_S = 90
 """The catch-all alerts must wait longer than `LONGEST_S` plus the 30 s after which a host counts as unreachable."""
 
 
-def hastened(alerts: str) -> str:
+def shorten_waits(alerts: str) -> str:
     """Cut waiting times to a fifteenth, at most 40 s, and the disk forecast from three days to five minutes."""
     for name in NOT_BY_HOSTS:
         alerts = re.sub(rf"(Ovenbird{name}\n.*?)for: \d+[mh]", rf"\1for: {SOON_S}s", alerts, count=1, flags=re.DOTALL)
@@ -95,7 +95,7 @@ def hastened(alerts: str) -> str:
     )
 
 
-class Watched:
+class MonitoredLab:
     """A lab, and the host whose Prometheus scrapes it."""
 
     def __init__(self, lab: Lab, watcher: str) -> None:
@@ -104,7 +104,7 @@ class Watched:
         self._authority = CertificateAuthority.new(lab.name)
         self.over = threading.Event()
         """Set to end the ongoing faults."""
-        self._going_on: list[threading.Thread] = []
+        self._threads: list[threading.Thread] = []
         self.short_lived = set[str]()
         """Hosts whose certificates expire soon."""
 
@@ -142,18 +142,18 @@ class Watched:
         active = self.api.get("/v1/status")["routers"][0]["active"]
         return "g2" if active == "g1" else "g1"
 
-    def go_on(self, fault: Callable[[], None]) -> None:
+    def run_in_background(self, fault: Callable[[], None]) -> None:
         """Run an ongoing fault in a thread. It must end once `over` is set."""
-        self._going_on.append(threading.Thread(target=fault))
-        self._going_on[-1].start()
+        self._threads.append(threading.Thread(target=fault))
+        self._threads[-1].start()
 
     def end(self) -> None:
         """End the ongoing faults."""
         self.over.set()
-        while self._going_on:
-            self._going_on.pop().join()
+        while self._threads:
+            self._threads.pop().join()
 
-    def mend(self) -> None:
+    def repair(self) -> None:
         """Restore the cluster to a healthy state, with backups."""
         self.end()
         heal(self.lab)  # first, because a hung agent does not respond
@@ -174,13 +174,13 @@ class Watched:
             if not any(self.lab.node(name).path(BACKUPS).glob("*")):
                 self.lab.node(name).run(["ovenbird", "backup", "create"], timeout_s=60).checked(subject="backup")
 
-    def is_seen_well(self) -> bool:
+    def is_healthy(self) -> bool:
         """Whether every central host reports HEALTHY and no alert is pending."""
         seen, found = query_labels(self.watcher, "ovenbird_verdict == 0"), self.alerts()
-        assert (len(seen), found) == (len(self.lab.spec.cluster().centrals), {}), (seen, self.told())
+        assert (len(seen), found) == (len(self.lab.spec.cluster().centrals), {}), (seen, self.reasons())
         return True
 
-    def told(self) -> list[str]:
+    def reasons(self) -> list[str]:
         """Return the current health reasons."""
         with suppress(Unavailable):
             return [one["message"] for one in self.api.get("/v1/status")["reasons"]]
@@ -195,18 +195,18 @@ class Watched:
 # Each function below injects one fault and returns the expected alerts.
 
 
-def name_taken(site: Watched) -> set[str]:
+def name_taken(site: MonitoredLab) -> set[str]:
     site.lab.node("c1").run([*NBCTL, "ls-add", "foreign", "--", "lsp-add", "foreign", "vm2"]).checked(subject="nb")
     site.declare("{kind: Port, name: vm2, spec: {network: blue, address: 192.168.1.12}}")
     return {"NotRealised"}
 
 
-def compute_off(site: Watched) -> set[str]:
+def compute_off(site: MonitoredLab) -> set[str]:
     site.lab.power_off("n1")
     return {"HostGone n1"}
 
 
-def target_host_off(site: Watched) -> set[str]:
+def target_host_off(site: MonitoredLab) -> set[str]:
     server = "import socket; s = socket.create_server(('', 80), backlog=512); input()"
     guest, over = site.lab.node("n1").workload("vm1"), site.over
 
@@ -214,7 +214,7 @@ def target_host_off(site: Watched) -> set[str]:
         with guest.popen(["python3", "-c", server], stdin=subprocess.PIPE, stderr=subprocess.DEVNULL):
             over.wait()
 
-    site.go_on(serve)
+    site.run_in_background(serve)
     site.declare(BALANCER.replace("TARGET", "vm1"))
     up = 'ovenbird_load_balancer_targets{state="up"} == 1'
     eventually_sync(lambda: query_labels(site.watcher, up), within_s=30, every_s=1)
@@ -222,12 +222,12 @@ def target_host_off(site: Watched) -> set[str]:
     return {"LoadBalancerDown", "HostGone n1"}
 
 
-def target_never_started(site: Watched) -> set[str]:
+def target_never_started(site: MonitoredLab) -> set[str]:
     site.declare("{kind: Port, name: idle, spec: {network: blue}}\n---" + BALANCER.replace("TARGET", "idle"))
     return {"LoadBalancerNoTarget"}
 
 
-def underlay_mtu_small(site: Watched) -> set[str]:
+def underlay_mtu_small(site: MonitoredLab) -> set[str]:
     node, over = site.lab.node("n1"), site.over
     before = node.run(["cat", "/sys/class/net/eth0/mtu"]).checked(subject="mtu").stdout.strip()
     node.run(["ip", "link", "set", "eth0", "mtu", "1400"]).checked(subject="mtu")
@@ -236,46 +236,46 @@ def underlay_mtu_small(site: Watched) -> set[str]:
         over.wait()
         node.run(["ip", "link", "set", "eth0", "mtu", before])
 
-    site.go_on(restore)
+    site.run_in_background(restore)
     return {"DataPath"}
 
 
-def stray_chassis(site: Watched) -> set[str]:
+def stray_chassis(site: MonitoredLab) -> set[str]:
     """Cause a health reason that has no alert of its own."""
     site.lab.node("c1").run([*SBCTL, "chassis-add", "stray", "geneve", "192.0.2.99"]).checked(subject="sb")
     return {"Degraded"}
 
 
-def gateways_off(site: Watched) -> set[str]:
+def gateways_off(site: MonitoredLab) -> set[str]:
     for name in ("g1", "g2"):
         site.lab.power_off(name)
     return {"RouterDown", "HostGone g1", "HostGone g2"}
 
 
-def standby_off(site: Watched) -> set[str]:
+def standby_off(site: MonitoredLab) -> set[str]:
     standby = site.standby()
     site.lab.power_off(standby)
     return {"NoStandby", f"HostGone {standby}"}
 
 
-def uplink_cut(site: Watched) -> set[str]:
+def uplink_cut(site: MonitoredLab) -> set[str]:
     standby = site.standby()
     site.fault("link-down", node=standby, interface="eth1")
     return {f"GatewayUnfit {standby}"}
 
 
-def drained(site: Watched) -> set[str]:
+def drained(site: MonitoredLab) -> set[str]:
     standby = site.standby()
     site.fault("drain", node=standby)
     return {f"GatewayDrained {standby}", "NoStandby"}
 
 
-def paused(site: Watched) -> set[str]:
+def paused(site: MonitoredLab) -> set[str]:
     site.api.post("/v1/pause", {"reason": "a new switch", "for_s": 600})
     return {"Paused"}
 
 
-def backups_lost(site: Watched) -> set[str]:
+def backups_lost(site: MonitoredLab) -> set[str]:
     """Delete the backup directory and prevent its recreation."""
     folder = site.lab.node("c1").path(BACKUPS)
     shutil.rmtree(folder)
@@ -283,55 +283,55 @@ def backups_lost(site: Watched) -> set[str]:
     return {"BackupOld"}
 
 
-def gone_back(site: Watched) -> set[str]:
+def downgraded(site: MonitoredLab) -> set[str]:
     """Simulate a downgrade to an Ovenbird that cannot read what the newer one has stored."""
     assert site.store({"op": "insert", "row": LATER})
     return {"ControllerNotActive"}
 
 
-def controller_hangs(site: Watched) -> set[str]:
+def controller_hangs(site: MonitoredLab) -> set[str]:
     """Freeze the active controller's agent, so that another controller takes over."""
-    acting = site.api.get("/v1/status")["controller"]["leader"]
-    site.fault("stop", node=acting, daemon="agent")
-    return {f"HostGone {acting}"}
+    active = site.api.get("/v1/status")["controller"]["leader"]
+    site.fault("stop", node=active, daemon="agent")
+    return {f"HostGone {active}"}
 
 
-def member_hangs(site: Watched) -> set[str]:
+def member_hangs(site: MonitoredLab) -> set[str]:
     follower = next(name for name in CENTRALS if name != site.leader("sb"))
     site.fault("stop", node=follower, daemon="sb")
     return {f"MemberDown {follower}"}
 
 
-def members_hang(site: Watched) -> set[str]:
+def members_hang(site: MonitoredLab) -> set[str]:
     leader = site.leader("sb")
     for name in (leader, next(name for name in CENTRALS if name != leader)):
         site.fault("stop", node=name, daemon="sb")
     return {"NoLeader"}
 
 
-def northds_paused(site: Watched) -> set[str]:
+def northds_paused(site: MonitoredLab) -> set[str]:
     """Pause every ovn-northd, as a forgetful operator might. A hung one would be restarted instead."""
     over = site.over
 
-    def tell(word: str) -> None:
+    def send(word: str) -> None:
         for name in CENTRALS:
             site.lab.node(name).run(["ovs-appctl", "-t", "/run/ovn/ovn-northd.ctl", word])
 
     def resume() -> None:
         over.wait()
-        tell("resume")
+        send("resume")
 
-    tell("pause")
-    site.go_on(resume)
+    send("pause")
+    site.run_in_background(resume)
     return {"NorthdNotActive"}
 
 
-def disk_full(site: Watched) -> set[str]:
+def disk_full(site: MonitoredLab) -> set[str]:
     site.fault("disk-full", node="c3")
     return {"Disk", "MemberDown c3"}
 
 
-def disk_fills(site: Watched) -> set[str]:
+def disk_fills(site: MonitoredLab) -> set[str]:
     """Write 50 MB per second to a disk of 8 GB."""
     file = site.lab.node("c2").path("/var/lib/somebody.log")
 
@@ -343,22 +343,22 @@ def disk_fills(site: Watched) -> set[str]:
                 os.posix_fallocate(grown.fileno(), 0, size * 50_000_000)
         file.unlink()
 
-    site.go_on(write)
+    site.run_in_background(write)
     return {"DiskFilling c2"}
 
 
-def certificate_short(site: Watched) -> set[str]:
+def certificate_short(site: MonitoredLab) -> set[str]:
     site.certify("c2", timedelta(days=20))
     site.short_lived.add("c2")
     return {"CertificateEnds c2"}
 
 
-def clock_wrong(site: Watched) -> set[str]:
+def clock_wrong(site: MonitoredLab) -> set[str]:
     site.fault("clock-jump", node="n1", offset_s=-300)
     return {"Clock n1"}
 
 
-def leaders_die(site: Watched) -> set[str]:
+def leaders_killed(site: MonitoredLab) -> set[str]:
     """Kill each leader once Prometheus has seen it: elections between two scrapes count as one."""
     steady = 'min by (host) (min_over_time(ovenbird_database_member_leader{database="nb"}[6s])) == 1'
 
@@ -374,13 +374,13 @@ def leaders_die(site: Watched) -> set[str]:
     return {"Elections"}
 
 
-def everything_off(site: Watched) -> set[str]:
+def everything_off(site: MonitoredLab) -> set[str]:
     for name in CENTRALS:
         site.lab.power_off(name)
     return {"StatusUnknown"}
 
 
-def two_clusters(site: Watched) -> set[str]:
+def two_clusters(site: MonitoredLab) -> set[str]:
     """Cause the split brain that `ovenbird db recover` warns of: the excluded hosts start while the survivor is off."""
     for name in ("c1", "c2"):
         site.lab.power_off(name)
@@ -407,7 +407,7 @@ FAULTS = {
         drained,
         paused,
         backups_lost,
-        gone_back,
+        downgraded,
     ),
     "databases": (
         controller_hangs,
@@ -418,7 +418,7 @@ FAULTS = {
         disk_fills,
         certificate_short,
         clock_wrong,
-        leaders_die,
+        leaders_killed,
         everything_off,
         two_clusters,
     ),
@@ -427,10 +427,10 @@ FAULTS = {
 
 
 @contextmanager
-def watched(spec: LabSpec, watcher: str, declared: str) -> Iterator[Watched]:
+def monitored_lab(spec: LabSpec, watcher: str, declared: str) -> Iterator[MonitoredLab]:
     try:
         lab = Lab.create(spec, agents=False)
-        site = Watched(lab, watcher)
+        site = MonitoredLab(lab, watcher)
         for name in lab.nodes:
             site.certify(name)
         with lab.file.change() as state:
@@ -441,7 +441,7 @@ def watched(spec: LabSpec, watcher: str, declared: str) -> Iterator[Watched]:
         site.api.post(
             "/v1/attachments", {"port": "vm1", "node": "n1", "spec": {"type": "namespace", "address": "dhcp"}}
         )
-        configure(lab, site.watcher, hastened)
+        configure(lab, site.watcher, shorten_waits)
         try:
             yield site
         finally:
@@ -451,7 +451,7 @@ def watched(spec: LabSpec, watcher: str, declared: str) -> Iterator[Watched]:
 
 
 @pytest.fixture(scope="module")
-def site(request: pytest.FixtureRequest) -> Iterator[Watched]:
+def site(request: pytest.FixtureRequest) -> Iterator[MonitoredLab]:
     """Run one lab at a time, because the other's daemons would slow it down."""
     if request.param == "gateways":
         spec, watcher = sized(f"alerts-g-{os.getpid()}", central=1, computes=1), "c1"
@@ -459,7 +459,7 @@ def site(request: pytest.FixtureRequest) -> Iterator[Watched]:
     else:
         spec, watcher = sized(f"alerts-d-{os.getpid()}", gateways=0, computes=1), "n1"
         declared = NETWORK.replace("ROUTER", "")
-    with watched(spec, watcher, declared) as made:
+    with monitored_lab(spec, watcher, declared) as made:
         yield made
 
 
@@ -470,11 +470,11 @@ def site(request: pytest.FixtureRequest) -> Iterator[Watched]:
     scope="module",
 )
 def test_fault_fires_its_alerts_and_no_others(
-    site: Watched, fault: Callable[[Watched], set[str]], tmp_path: Path
+    site: MonitoredLab, fault: Callable[[MonitoredLab], set[str]], tmp_path: Path
 ) -> None:
-    site.mend()
+    site.repair()
     with prometheus(site.watcher, tmp_path / "log"):
-        eventually_sync(site.is_seen_well, within_s=40, every_s=1)
+        eventually_sync(site.is_healthy, within_s=40, every_s=1)
         due = dict.fromkeys((f"Ovenbird{name}" for name in fault(site)), "firing")
         began_s, found = time.monotonic(), dict[str, str]()
         while found != due and time.monotonic() - began_s < 150:
@@ -482,5 +482,5 @@ def test_fault_fires_its_alerts_and_no_others(
             before, found = found, site.alerts()
             if found != before:
                 print(f"{time.monotonic() - began_s:5.0f} {found}", flush=True)  # noqa: T201
-            assert {name for name, state in found.items() if state == "firing"} <= due.keys(), site.told()
-        assert found == due, site.told()
+            assert {name for name, state in found.items() if state == "firing"} <= due.keys(), site.reasons()
+        assert found == due, site.reasons()

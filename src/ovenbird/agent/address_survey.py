@@ -40,11 +40,11 @@ class AddressSurvey(RequestHandler[SurveyRequest, SurveyReport]):
         super().__init__(SurveyRequest, news)
         self._host = host
 
-    async def _execute(self, order: SurveyRequest) -> SurveyReport | None:
-        if order.host != self._host:
+    async def _execute(self, request: SurveyRequest) -> SurveyReport | None:
+        if request.host != self._host:
             return None
         try:
-            wanted = {network: _addresses(network) for network in order.networks}
+            wanted = {network: _addresses(network) for network in request.networks}
             answers = await _probe(
                 [
                     (network.physnet, Target(address, network.vlan))
@@ -53,9 +53,9 @@ class AddressSurvey(RequestHandler[SurveyRequest, SurveyReport]):
                 ]
             )
         except (OSError, ValueError) as error:
-            return SurveyReport(id=order.id, trouble=str(error))
+            return SurveyReport(id=request.id, trouble=str(error))
         return SurveyReport(
-            id=order.id, taken={each.name: _addresses_in_use(each, wanted[each], answers) for each in wanted}
+            id=request.id, taken={each.name: _addresses_in_use(each, wanted[each], answers) for each in wanted}
         )
 
 

@@ -98,15 +98,15 @@ class CertificateRenewer:
     async def _maintain(self, found: CertificateReport) -> CertificateReport:
         """Renew the certificate or delete the CA key if necessary, and return the resulting report."""
         now_s = time.time()
-        course, order = ca_rotation(self._marks), requested_serial(self._marks, self._host.name)
-        why = renewal_reason(found, self._host, now_s, ordered=order, course=course)
+        rotation, serial = ca_rotation(self._marks), requested_serial(self._marks, self._host.name)
+        why = renewal_reason(found, self._host, now_s, requested=serial, rotation=rotation)
         if why == self._pending_reason and time.monotonic() - self._tried_s < self._retry_delay_s:
             return found
         if not why and (self._host.is_central or not found.signs):
             return replace(found, trouble="")
         try:
             if why:
-                source = ca_source(found, self._host, course)
+                source = ca_source(found, self._host, rotation)
                 await asyncio.to_thread(renew, self._cluster, self._host, self._keys, source)
             else:
                 await asyncio.to_thread(self._delete_ca_key)
@@ -117,7 +117,7 @@ class CertificateRenewer:
         if why:
             self._logged_error = ""
             # A reason remains if the CA itself expires soon.
-            self._schedule_retry(renewal_reason(renewed, self._host, now_s, course=course))
+            self._schedule_retry(renewal_reason(renewed, self._host, now_s, rotation=rotation))
             _log.warning(CERTIFICATE_RENEWED, extra={"why": why, "now": describe_expiry(renewed, now_s)})
         return renewed
 

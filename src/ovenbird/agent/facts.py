@@ -49,9 +49,9 @@ _known_versions: dict[Path, tuple[Running, str]] = {}
 async def gather_facts(
     tier: CentralTier | ActiveBackupTier | None,
     chassis: Chassis | None,
-    fitness: GatewayHealthChecks | None = None,
+    gateway_health: GatewayHealthChecks | None = None,
     southbound: Southbound | None = None,
-    strain: CpuPressureMonitor | None = None,
+    cpu_pressure: CpuPressureMonitor | None = None,
     outside: NextHopConfirmation | None = None,
     bird: Bird | None = None,
     *,
@@ -75,7 +75,7 @@ async def gather_facts(
             answered.add(tier.northd.spec.name)
     if chassis is not None:
         specs += chassis.specs
-        hangs = fitness is not None and fitness.hangs
+        hangs = gateway_health is not None and gateway_health.hangs
         controller = NOT_KNOWN if hangs else await _connection_status(chassis.controller_spec)
         if controller != NOT_KNOWN:
             answered.add(chassis.controller_spec.name)
@@ -97,9 +97,9 @@ async def gather_facts(
         else False,  # read after the pids, so a new ovs-vswitchd is reported as held
         southbound=southbound.report() if southbound is not None else None,
         bgp=bird.report() if bird is not None else (),
-        fitness=fitness.report() if fitness is not None else GatewayHealthReport(),
+        fitness=gateway_health.report() if gateway_health is not None else GatewayHealthReport(),
         outside=outside.report() if outside is not None else AnnouncementsReport(),
-        strain=strain.report() if strain is not None else CpuPressureReport(),
+        strain=cpu_pressure.report() if cpu_pressure is not None else CpuPressureReport(),
     )
 
 

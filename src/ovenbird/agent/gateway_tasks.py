@@ -49,36 +49,36 @@ def gateway_tasks(
     layout: Layout,
     chassis: Chassis,
     southbound: Southbound,
-    fitness: GatewayHealthChecks,
+    gateway_health: GatewayHealthChecks,
     client: Client,
     bird: Bird | None,
 ) -> GatewayTasks:
     """Return the tasks that announce active gateway ports, hand them over without an outage, and release them."""
     gateways = [each.name for each in cluster.hosts if Role.GATEWAY in each.roles]
     rows = SouthboundRows(cluster)
-    outside = NextHopConfirmation(host, chassis, fitness.upstreams, gateways)
+    outside = NextHopConfirmation(host, chassis, gateway_health.upstreams, gateways)
     rules = BridgeRules(host, chassis, layout)
     moves = MovePause(host, chassis, client, gateways=gateways)
 
     def is_ours() -> bool:
-        return not (fitness.controller_is_bad or moves.holding)
+        return not (gateway_health.controller_is_bad or moves.holding)
 
     def may_add() -> bool:
         early = moves.senders_wait and not outside.lost_gateway(time.monotonic())
         return is_ours() and not early and chassis.held is not True
 
     announcer = Announcer(host, chassis, layout, rows, is_ours, lambda: moves.senders_wait, outside, rules)
-    left_behind = StaleFlows(host.name, rows, announcer, lambda: not fitness.controller_is_bad)
+    left_behind = StaleFlows(host.name, rows, announcer, lambda: not gateway_health.controller_is_bad)
     isolated = IsolationGuard(host, chassis, southbound, announcer, rules, gateways, left_behind)
-    parts: dict[str, Callable[[], Awaitable[None]]] = {}
+    tasks: dict[str, Callable[[], Awaitable[None]]] = {}
     routed = None
     if host.bgp is not None and bird is not None:
         from ovenbird.host.gateway.routed import Routed
 
         arguments = (host.bgp, cluster, chassis, layout, client)
         routed = Routed(*arguments, may_add=may_add, is_silent=lambda: isolated.is_blocked)
-        parts |= {"routed": routed.run, "bird": bird.run}
-    parts |= {
+        tasks |= {"routed": routed.run, "bird": bird.run}
+    tasks |= {
         "southbound-rows": rows.run,
         "announcer": partial(announcer.run, routed),
         "isolation": isolated.run,
@@ -86,4 +86,4 @@ def gateway_tasks(
         "handover": partial(moves.run, announcer),
     }
     addresses = address_section(host, chassis, client, announcer, lambda: is_ours() and not isolated.is_blocked)
-    return GatewayTasks(parts, outside, lambda: len(rows.claimed_by(host.name)) + moves.holding, addresses)
+    return GatewayTasks(tasks, outside, lambda: len(rows.claimed_by(host.name)) + moves.holding, addresses)

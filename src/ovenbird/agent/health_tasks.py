@@ -25,14 +25,14 @@ from ovenbird.process.task_health import task_health
 def health_section(host: Host, layout: Layout, chassis: Chassis | None, client: Client, news: asyncio.Event) -> Section:
     """Return the tasks and their report. This section must come last, because it evaluates the others."""
     # Report a new interface at once, before the script that created it refers to it in an `apply`.
-    parts: dict[str, Callable[[], Awaitable[None]]] = {"links": lambda: watch_links(news)}
+    tasks: dict[str, Callable[[], Awaitable[None]]] = {"links": lambda: watch_links(news)}
     checks, upstream, grace = None, None, Grace(UNKNOWN_GRACE_S)
     if chassis is not None:
         checks = SwitchChecks(host, chassis, layout)
-        parts["switch-checks"] = checks.run
+        tasks["switch-checks"] = checks.run
         if host.uplinks and Role.GATEWAY not in host.roles:
             upstream = UpstreamProber(host, chassis, client)
-            parts["upstream"] = upstream.run
+            tasks["upstream"] = upstream.run
 
     def add_facts(facts: HostFacts) -> HostFacts:
         taken = {*chassis.workloads().values(), *in_other_bridges(chassis.replica)} if chassis is not None else ()
@@ -45,4 +45,4 @@ def health_section(host: Host, layout: Layout, chassis: Chassis | None, client: 
         unknown = grace.overdue(missing_evidence(host, facts), time.monotonic())
         return replace(facts, tasks=task_health.report(), unknown=unknown)
 
-    return Section(parts, add_facts)
+    return Section(tasks, add_facts)

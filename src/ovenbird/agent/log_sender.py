@@ -29,14 +29,14 @@ class LogSender(RequestHandler[LogRequest, LogReport]):
         self._node = node
         self._layout = layout
 
-    async def _execute(self, order: LogRequest) -> LogReport | None:
-        if self._node not in order.hosts:
+    async def _execute(self, request: LogRequest) -> LogReport | None:
+        if self._node not in request.hosts:
             return None
         try:
             journal_text = await run(*journalctl_command(JOURNAL_LINES)) if SYSTEMD.exists() else ""
-            return LogReport(id=order.id, packed=await asyncio.to_thread(packed_logs, self._layout, journal_text))
+            return LogReport(id=request.id, packed=await asyncio.to_thread(packed_logs, self._layout, journal_text))
         except (OvenbirdError, OSError) as error:
-            return LogReport(id=order.id, trouble=str(error) or type(error).__name__)
+            return LogReport(id=request.id, trouble=str(error) or type(error).__name__)
 
 
 def packed_logs(layout: Layout, journal_text: str) -> str:

@@ -181,23 +181,23 @@ class Agent:
         self.tier = tier
         if self._cluster.declared and self._cluster.tls:
             self._add("port-filter", tier.port_filter.run)
-        parts = {f"database-{database.short}": member.run for database, member in tier.members.items()}
+        tasks = {f"database-{database.short}": member.run for database, member in tier.members.items()}
         if self._cluster.is_active_backup:
-            parts["pacemaker"] = self._set_up_pacemaker
-        parts |= {"northd": tier.run_northd, "upkeep": tier.run_upkeep}
-        parts["northd-hangs"] = lambda: kill_hung_northd(tier.northd.spec)
-        parts["backups"] = Backups(self._cluster.name, self._host.name, self._layout).run
+            tasks["pacemaker"] = self._set_up_pacemaker
+        tasks |= {"northd": tier.run_northd, "upkeep": tier.run_upkeep}
+        tasks["northd-hangs"] = lambda: kill_hung_northd(tier.northd.spec)
+        tasks["backups"] = Backups(self._cluster.name, self._host.name, self._layout).run
         if self._cluster.declared and needs_conversion(self._cluster, self._layout):
-            self._add("databases", lambda: self._run_converted(parts))
+            self._add("databases", lambda: self._run_converted(tasks))
             return
-        for name, run in parts.items():
+        for name, run in tasks.items():
             self._add(name, run)
 
-    async def _run_converted(self, parts: Mapping[str, Callable[[], Awaitable[None]]]) -> None:
+    async def _run_converted(self, tasks: Mapping[str, Callable[[], Awaitable[None]]]) -> None:
         """Convert the databases to the declared service model, then run the tasks of a central host."""
         await convert(self._cluster, self._host, self._layout)
         async with asyncio.TaskGroup() as group:
-            for name, run in parts.items():
+            for name, run in tasks.items():
                 group.create_task(supervise_task(name, run), name=name)
 
     async def _set_up_pacemaker(self) -> None:
@@ -256,37 +256,41 @@ class Agent:
         news = self.chassis.news if self.chassis else asyncio.Event()
         shutdown = Shutdown(self._layout, self.tier, news)
         bird = self._bird()
-        fitness = self._add_gateway_health(client, bird)
+        gateway_health = self._add_gateway_health(client, bird)
         sections = self._add_sections(client)
-        outside = self._add_gateway_tasks(fitness, client, bird, shutdown, sections) if fitness is not None else None
-        if fitness is None and self.chassis is not None:
+        outside = (
+            self._add_gateway_tasks(gateway_health, client, bird, shutdown, sections)
+            if gateway_health is not None
+            else None
+        )
+        if gateway_health is None and self.chassis is not None:
             from ovenbird.host.gateway.move_pause import MovePause
 
             self._add("handover", MovePause(self._host, self.chassis, client).run)
-        strain = self._add_cpu_pressure()
+        cpu_pressure = self._add_cpu_pressure()
         certificate = self._add_certificate(client, news)
         if self._cluster.has_host_identities:
             from ovenbird.agent.rbac import AccessMigration
 
             self.access = AccessMigration(self._cluster, self._host, self._marks, self._layout, news)
 
-        orders = ClusterRequests(self._host.name, self.chassis, self._layout, client, self._marks, news)
-        self._add("orders", orders.run)
+        requests = ClusterRequests(self._host.name, self.chassis, self._layout, client, self._marks, news)
+        self._add("orders", requests.run)
         own_health = self._add_section(health_section(self._host, self._layout, self.chassis, client, news))
 
-        async def look() -> HostFacts:
-            sources = (self.tier, self.chassis, fitness, self.southbound, strain, outside, bird)
+        async def gather() -> HostFacts:
+            sources = (self.tier, self.chassis, gateway_health, self.southbound, cpu_pressure, outside, bird)
             facts = await gather_facts(*sources, leaving=shutdown.is_pending)
             if self.access is not None and isinstance(self.tier, CentralTier):
                 facts = replace(facts, access=self.access.report(self.tier.open_to_all))
-            facts = orders.add_responses(facts)
+            facts = requests.add_responses(facts)
             for section in sections:
                 facts = section.add_facts(facts)
-            acting = self._service.active_report() if self._service and self._service.leadership.is_leader else None
-            facts = replace(facts, acting=acting, certificate=certificate.report, repairs=repairs.latest())
+            active = self._service.active_report() if self._service and self._service.leadership.is_leader else None
+            facts = replace(facts, acting=active, certificate=certificate.report, repairs=repairs.latest())
             return own_health.add_facts(facts)
 
-        reporter = Reporter(self._host, client, look, news=news)
+        reporter = Reporter(self._host, client, gather, news=news)
         self._add(REPORTER, reporter.run)
         self._add("shutdown", shutdown.run)
         self._add_metrics_server(client, reporter.latest)
@@ -336,9 +340,9 @@ class Agent:
             return None
         from ovenbird.host.gateway.cpu_pressure import CpuPressureMonitor
 
-        strain = CpuPressureMonitor(self.chassis)
-        self._add("strain", strain.run)
-        return strain
+        cpu_pressure = CpuPressureMonitor(self.chassis)
+        self._add("strain", cpu_pressure.run)
+        return cpu_pressure
 
     async def _stop_bird(self) -> None:
         from ovenbird.host.gateway.bird import stop_leftover
@@ -359,13 +363,13 @@ class Agent:
             return None
         from ovenbird.host.gateway.health_checks import GatewayHealthChecks
 
-        fitness = GatewayHealthChecks(self._host, self.chassis, client, bird)
-        self._add("fitness", fitness.run)
-        return fitness
+        gateway_health = GatewayHealthChecks(self._host, self.chassis, client, bird)
+        self._add("fitness", gateway_health.run)
+        return gateway_health
 
     def _add_gateway_tasks(
         self,
-        fitness: GatewayHealthChecks,
+        gateway_health: GatewayHealthChecks,
         client: Client,
         bird: Bird | None,
         shutdown: Shutdown,
@@ -376,7 +380,7 @@ class Agent:
 
         assert self.chassis is not None
         assert self.southbound is not None
-        sources = (self.chassis, self.southbound, fitness, client, bird)
+        sources = (self.chassis, self.southbound, gateway_health, client, bird)
         found = gateway_tasks(self._cluster, self._host, self._layout, *sources)
         for name, run in found.tasks.items():
             self._add(name, run)

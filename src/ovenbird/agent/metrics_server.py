@@ -74,7 +74,7 @@ class MetricsServer:
     async def _write(self, _reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer):
             metrics = await asyncio.to_thread(importlib.import_module, "ovenbird.api.metrics")
-            writer.write(metrics.exposed(self._collector()))
+            writer.write(metrics.render_metrics(self._collector()))
 
     def _collector(self) -> ChassisCollector:
         from ovenbird.api.local_stats import read_expiry_s  # noqa: PLC0415

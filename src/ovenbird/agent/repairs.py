@@ -30,30 +30,30 @@ MAX_REPAIRS = 5
 MAX_TEXT_LENGTH = 200
 
 _TEXTS: Mapping[str, Callable[[Mapping[str, Any]], str]] = {
-    DAEMON_RETURNED: lambda told: f"{told['daemon']} exited{_exit_suffix(told['why'])} and was restarted",
-    DAEMON_START_FAILED: lambda told: f"{told['daemon']} fails to start: {told['error']}",
-    CONTROLLER_KILLED: lambda told: f"ovn-controller was killed and will be restarted: {told['evidence']}",
-    NORTHD_ENDED: lambda told: f"ovn-northd was killed and will be restarted: {told['evidence']}",
-    FILTER_RESTORED: lambda told: (
-        f"the nftables rules for {', '.join(told['interfaces'])} were missing and have been restored"
+    DAEMON_RETURNED: lambda fields: f"{fields['daemon']} exited{_exit_suffix(fields['why'])} and was restarted",
+    DAEMON_START_FAILED: lambda fields: f"{fields['daemon']} fails to start: {fields['error']}",
+    CONTROLLER_KILLED: lambda fields: f"ovn-controller was killed and will be restarted: {fields['evidence']}",
+    NORTHD_ENDED: lambda fields: f"ovn-northd was killed and will be restarted: {fields['evidence']}",
+    FILTER_RESTORED: lambda fields: (
+        f"the nftables rules for {', '.join(fields['interfaces'])} were missing and have been restored"
     ),
-    SWITCH_REPAIRED: lambda told: f"reverted an external change to Open vSwitch: {told['what']}",
-    DATABASE_FAILED: lambda told: (
-        f"the {told['database']} database server was stopped to protect its data: {told['why']}"
+    SWITCH_REPAIRED: lambda fields: f"reverted an external change to Open vSwitch: {fields['what']}",
+    DATABASE_FAILED: lambda fields: (
+        f"the {fields['database']} database server was stopped to protect its data: {fields['why']}"
     ),
-    DATABASE_FILE_MISSING: lambda told: f"the {told['database']} database file was missing and is being recreated",
-    DATABASE_INCONSISTENT: lambda told: (
-        f"the local {told['database']} member could not apply a change and will be replaced"
+    DATABASE_FILE_MISSING: lambda fields: f"the {fields['database']} database file was missing and is being recreated",
+    DATABASE_INCONSISTENT: lambda fields: (
+        f"the local {fields['database']} member could not apply a change and will be replaced"
     ),
-    DATABASE_ARCHIVED: lambda told: (
-        f"the {told['database']} database file was archived so that the member can rejoin: {told['to']}"
+    DATABASE_ARCHIVED: lambda fields: (
+        f"the {fields['database']} database file was archived so that the member can rejoin: {fields['to']}"
     ),
-    DATABASE_JOIN_RETRIED: lambda told: f"joining the {told['database']} cluster timed out and is being retried",
-    DATABASE_ELECTION_FORCED: lambda told: (
-        f"the {told['database']} database server was stopped: it is leaving the cluster but was elected leader again"
+    DATABASE_JOIN_RETRIED: lambda fields: f"joining the {fields['database']} cluster timed out and is being retried",
+    DATABASE_ELECTION_FORCED: lambda fields: (
+        f"the {fields['database']} database server was stopped: it is leaving the cluster but was elected leader again"
     ),
-    FORMER_KEPT: lambda told: _describe_lost_changes(told["changes_lost"], told["objects"], told["files"]),
-    REBUILT: lambda _told: "SB was rebuilt, so ovn-controller's cached state of the old database was reset",
+    FORMER_KEPT: lambda fields: _describe_lost_changes(fields["changes_lost"], fields["objects"], fields["files"]),
+    REBUILT: lambda _fields: "SB was rebuilt, so ovn-controller's cached state of the old database was reset",
 }
 """Log event -> the text that is reported for it."""
 

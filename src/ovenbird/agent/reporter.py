@@ -44,14 +44,14 @@ class Reporter:
         self,
         host: Host,
         client: Client,
-        look: Callable[[], Awaitable[HostFacts]],
+        gather: Callable[[], Awaitable[HostFacts]],
         *,
         news: asyncio.Event | None = None,
     ) -> None:
-        """`look` gathers the host report. `news` is set by any task that knows that the report has changed."""
+        """`gather` returns the host report. `news` is set by any task that knows that the report has changed."""
         self._host = host
         self._client = client
-        self._gather = look
+        self._gather = gather
         self._news = news or asyncio.Event()
         self._refusals = 0
         """Consecutive refused writes."""
@@ -60,8 +60,8 @@ class Reporter:
 
     def latest(self) -> HostFacts:
         """Return the last report gathered, whether or not it was written; an empty one if it is stale."""
-        looked_s, facts = self._latest
-        return facts if time.monotonic() - looked_s <= FRESH_S else NO_FACTS
+        polled_s, facts = self._latest
+        return facts if time.monotonic() - polled_s <= FRESH_S else NO_FACTS
 
     async def run(self) -> None:
         """Gather and write reports until cancelled."""
@@ -69,9 +69,9 @@ class Reporter:
         written, written_at = "", 0.0
         await self._report_own_failure()
         while True:
-            looked = time.monotonic()
+            polled = time.monotonic()
             seen = await self._gather()
-            self._latest, facts = (looked, seen), seen.to_text()
+            self._latest, facts = (polled, seen), seen.to_text()
             now = time.monotonic()
             if self._client.connected and (facts != written or now - written_at >= HEARTBEAT_S):
                 written = ""  # an unconfirmed write may have succeeded, so the row's content is unknown
@@ -83,7 +83,7 @@ class Reporter:
             with suppress(TimeoutError):
                 async with asyncio.timeout(POLL_S if now - began > STARTUP_S else STARTUP_POLL_S):
                     await self._news.wait()
-                await asyncio.sleep(max(0.0, looked + MIN_INTERVAL_S - time.monotonic()))
+                await asyncio.sleep(max(0.0, polled + MIN_INTERVAL_S - time.monotonic()))
             self._news.clear()
 
     async def _report_own_failure(self) -> None:

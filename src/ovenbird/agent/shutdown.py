@@ -40,9 +40,9 @@ class Shutdown:
 
     async def run(self) -> None:
         """Watch until cancelled."""
-        order, answer = self._layout.shutdown_request, self._layout.handed_over
+        request, answer = self._layout.shutdown_request, self._layout.handed_over
         while True:
-            if order.exists() != self.is_pending:
+            if request.exists() != self.is_pending:
                 self.is_pending = not self.is_pending
                 self._news.set()
                 if self.is_pending:

@@ -20,7 +20,7 @@ def workload_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chas
     """Return the tasks and their report."""
     hops, strays = WorkloadHops(chassis, client, cluster.underlay_mtu), UnboundGuests(chassis)
     attachments = Attachments(cluster, host.name, chassis, client, layout)
-    parts = {
+    tasks = {
         "attachments": attachments.run,
         "guests": GuestBinder(layout, client).run,
         "workload-hops": hops.run,
@@ -33,4 +33,4 @@ def workload_section(cluster: Cluster, host: Host, layout: Layout, chassis: Chas
             facts, workload_hops=hops.report, stray_guests=strays.ports, guest_macs=strays.macs, workloads=report
         )
 
-    return Section(parts, add_facts)
+    return Section(tasks, add_facts)

@@ -70,15 +70,15 @@ class HealthChecks:
         snapshot, health = await self._reporter.cached_status()
         if snapshot.routers is None:
             return health_response(False, f"the active gateway of {name} is unknown{because(snapshot.routers_why)}")
-        legs = [one for one in snapshot.routers if name in (one.name, router_of(one.name))]
-        if not legs:
+        ports = [one for one in snapshot.routers if name in (one.name, router_of(one.name))]
+        if not ports:
             hint = "`ovenbird gateway list` shows the routers that have a gateway port"
             raise UserError(
                 f"there is no router {name} with a gateway port", code=NOT_FOUND, subject=f"Router/{name}", hint=hint
             )
         conditions = Conditions(snapshot, health)
-        wrong = [why for leg in legs if (why := conditions.why_not_forwarding(leg))]
-        active = ", ".join(f"{leg.name} is active on {leg.active}" for leg in legs)
+        wrong = [why for port in ports if (why := conditions.why_not_forwarding(port))]
+        active = ", ".join(f"{port.name} is active on {port.active}" for port in ports)
         return health_response(not wrong, "; ".join(wrong) or active)
 
 

@@ -130,8 +130,8 @@ def _databases(snapshot: Snapshot) -> Iterator[Metric]:
         samples = [((view.name, member.host), member.state in states) for view, member in found]
         return _gauge(f"database_member_{name}", what, ("database", "host"), samples)
 
-    taking_part = (MemberState.LEADER, MemberState.FOLLOWER)
-    yield members("up", "Whether a member reports being leader or follower; 0 if it does not respond", *taking_part)
+    up_states = (MemberState.LEADER, MemberState.FOLLOWER)
+    yield members("up", "Whether a member reports being leader or follower; 0 if it does not respond", *up_states)
     yield members("leader", "Whether a member reports being the leader", MemberState.LEADER)
     late = [
         ((view.name, member.host), member.behind_s)
@@ -206,8 +206,12 @@ def _gateways(conditions: Conditions) -> Iterator[Metric]:
     names = [one.name for one in snapshot.autonomy] if snapshot.is_store_readable else []
     drained = [((name,), name in snapshot.drained) for name in names]
     yield _gauge("gateway_drained", "Whether an operator has drained a gateway", ("host",), drained)
-    unfit = [((name,), not is_fit) for name in names if (is_fit := conditions.is_gateway_healthy(name)) is not None]
-    yield _gauge("gateway_unfit", "Whether a gateway is unhealthy or in hold-down after a failure", ("host",), unfit)
+    unhealthy = [
+        ((name,), not is_healthy) for name in names if (is_healthy := conditions.is_gateway_healthy(name)) is not None
+    ]
+    yield _gauge(
+        "gateway_unfit", "Whether a gateway is unhealthy or in hold-down after a failure", ("host",), unhealthy
+    )
 
 
 def _routers(conditions: Conditions, failovers: Mapping[str, int]) -> Iterator[Metric]:

@@ -152,8 +152,8 @@ def _routers(snapshot: Snapshot, health: Health) -> list[dict[str, Any]] | None:
     if snapshot.routers is None:
         return None
     live = gateway_liveness(snapshot)
-    fit = {name: is_gateway_healthy(snapshot, name) for name in live}
-    return [_router(snapshot, health, each, live, fit) for each in snapshot.routers]
+    healthy = {name: is_gateway_healthy(snapshot, name) for name in live}
+    return [_router(snapshot, health, each, live, healthy) for each in snapshot.routers]
 
 
 def _router(
@@ -161,7 +161,7 @@ def _router(
     health: Health,
     router: RouterView,
     live: Mapping[str, bool | None],
-    fit: Mapping[str, bool | None],
+    healthy: Mapping[str, bool | None],
 ) -> dict[str, Any]:
     return {
         "name": router.name,
@@ -175,7 +175,7 @@ def _router(
                 "priority": priority,
                 "alive": live[name],
                 "unfit": why_unhealthy(snapshot, router, name),
-                "fit": fit[name],
+                "fit": healthy[name],
             }
             for name, priority in router.gateways
         ],

@@ -149,7 +149,7 @@ class StatusReporter:
         running = service.running.now()
         now_s = time.time()
         nodes = {node.name: node for node in service.store.nodes()}
-        heard = self._fresh_nodes(now_s)
+        fresh = self._fresh_nodes(now_s)
         centrals = [nodes[host.name].facts for host in service.cluster.centrals if host.name in nodes]
         views = with_inconsistent(views, centrals, self.layout)
         pacemaker = None
@@ -166,7 +166,7 @@ class StatusReporter:
         active_report = service.active_report()
         reports = {
             name: Report(facts=node.facts, host_now_s=node.heartbeat_s + node.age_s(now_s))
-            for name, node in heard.items()
+            for name, node in fresh.items()
         }
         snapshot = Snapshot(
             cluster=service.cluster.name,
@@ -195,7 +195,7 @@ class StatusReporter:
             sb_cfg_due=self._northd.due,
             disks=tuple(
                 BadDisk(host=node.name, directory=directory, trouble=trouble)
-                for node in heard.values()
+                for node in fresh.values()
                 for directory, trouble in node.facts.disks.items()
             ),
             certificates=reported_certificates(service),
@@ -206,8 +206,8 @@ class StatusReporter:
             routers=self._routers(seen, why),
             routers_why=why,
             fitness=tuple(self._gateway_health(nodes, now_s, active_report)),
-            autonomy=tuple(self._autonomy(heard)),
-            unlearned=tuple(self._unlearned_addresses(heard)),
+            autonomy=tuple(self._autonomy(fresh)),
+            unlearned=tuple(self._unlearned_addresses(fresh)),
             clock_ahead_s=service.realisation.clock_ahead_s,
             drained=frozenset(service.store.state.drained),
             apart=partitions_in_nb(service.store.inventory, service.nb.index) if service.nb.synced else frozenset(),
@@ -229,9 +229,9 @@ class StatusReporter:
         return {node.name: node for node in self._service.store.nodes() if node.age_s(now_s) <= HEARTBEAT_STALE_S}
 
     async def _contacts(self) -> dict[str, Contact]:
-        service, heard = self._service, self._fresh_nodes(time.time())
-        silent = [host for host in service.cluster.hosts if host.name not in heard and host.name != service.node]
-        return await contact_hosts(service.cluster, sorted(silent, key=lambda host: not host.is_central))
+        service, fresh = self._service, self._fresh_nodes(time.time())
+        unresponsive = [host for host in service.cluster.hosts if host.name not in fresh and host.name != service.node]
+        return await contact_hosts(service.cluster, sorted(unresponsive, key=lambda host: not host.is_central))
 
     def _problems(self) -> tuple[Problem, ...]:
         found = self._service.problems
@@ -303,7 +303,7 @@ class StatusReporter:
         if not service.store.synced:
             return Controller(why="the Ovenbird database is unreachable")
         record = service.store.state.cluster
-        control, pulse = service.nb.control, service.pulses.pulse
+        control, heartbeat = service.nb.control, service.pulses.pulse
         return Controller(
             holder=record.holder if record else "",
             epoch=record.epoch if record else 0,
@@ -311,7 +311,7 @@ class StatusReporter:
             declared_revision=service.store.revision,
             nb_revision=control.revision if control else None,
             confirmed_age_s=time.monotonic() - self._confirmed_s,
-            taken=pulse.taken if pulse and record and pulse.epoch == record.epoch else "",
+            taken=heartbeat.taken if heartbeat and record and heartbeat.epoch == record.epoch else "",
             why=self._why_idle() if control else "NB is unreachable",
         )
 
@@ -361,21 +361,21 @@ class StatusReporter:
                 bad = [f"{what}: {each.evidence}" for what, each in findings.items() if each.state is State.BAD]
                 unfit = active_report.unfit.get(sight.name, {}).get(physnet, "") if active_report else None
                 if (sight.is_fresh and bad) or unfit:
-                    heard = tuple(bad) if sight.is_fresh else ()
-                    yield GatewayHealthView(name=sight.name, physnet=physnet, bad=heard, unfit=unfit)
+                    failed = tuple(bad) if sight.is_fresh else ()
+                    yield GatewayHealthView(name=sight.name, physnet=physnet, bad=failed, unfit=unfit)
 
-    def _autonomy(self, heard: dict[str, Node]) -> Iterable[Autonomy]:
+    def _autonomy(self, fresh: dict[str, Node]) -> Iterable[Autonomy]:
         for host in self._service.cluster.hosts:
             if Role.GATEWAY in host.roles:
-                if (node := heard.get(host.name)) is None:
+                if (node := fresh.get(host.name)) is None:
                     yield Autonomy(name=host.name, why="its agent is not reporting")
                 elif (reported := node.facts.southbound) is None:
                     yield Autonomy(name=host.name, why="its agent does not report this")
                 else:
                     yield Autonomy(name=host.name, **asdict(reported))
 
-    def _unlearned_addresses(self, heard: dict[str, Node]) -> Iterable[UnlearnedAddress]:
-        for node in heard.values():
+    def _unlearned_addresses(self, fresh: dict[str, Node]) -> Iterable[UnlearnedAddress]:
+        for node in fresh.values():
             for mac, claim in node.facts.outside.claims.items():
                 if claim.state is ClaimState.SILENT:
                     yield UnlearnedAddress(gateway=node.name, address=claim.address, mac=mac, next_hop=claim.next_hop)

@@ -35,14 +35,14 @@ from ovenbird.plan.election.controller_heartbeat import (
 
 TIMERS = Timers()
 STANDBY = CandidateState(now_s=100.0, lock_held=True, store_epoch=4, nb=Control(epoch=4, seen={}))
-STILL = ControllerHeartbeat(epoch=4, holder="other", beat=7, since_s=99.0)
-WITHOUT_LOCK = replace(STANDBY, lock_held=False, pulse=STILL)
-DOUBTED = replace(WITHOUT_LOCK, doubt=Suspicion(epoch=4, beat=7, at_s=101.0))
+STALLED = ControllerHeartbeat(epoch=4, holder="other", beat=7, since_s=99.0)
+WITHOUT_LOCK = replace(STANDBY, lock_held=False, pulse=STALLED)
+SUSPECTED = replace(WITHOUT_LOCK, doubt=Suspicion(epoch=4, beat=7, at_s=101.0))
 LEADER = replace(STANDBY, store_epoch=5, nb=Control(epoch=5, seen={}), tenure=Tenure(epoch=5, confirmed_s=99.0))
 
 
 @pytest.mark.parametrize(
-    ("sight", "expected"),
+    ("state", "expected"),
     [
         (replace(STANDBY, lock_held=False), Queue(101.0)),
         # Poll: a database may become reachable again without any row changing.
@@ -80,22 +80,22 @@ LEADER = replace(STANDBY, store_epoch=5, nb=Control(epoch=5, seen={}), tenure=Te
         # A heartbeat is suspect when one is missed and the next is late. The grace period follows.
         (WITHOUT_LOCK, Queue(101.0)),
         (replace(WITHOUT_LOCK, now_s=100.5), Queue(101.0)),
-        (replace(WITHOUT_LOCK, now_s=101.0), RecordSuspicion(STILL)),
-        (replace(DOUBTED, now_s=101.5), Queue(102.0)),
-        (replace(DOUBTED, now_s=102.0), Claim(5, 4, Control(epoch=4, seen={}), preempted=STILL)),
+        (replace(WITHOUT_LOCK, now_s=101.0), RecordSuspicion(STALLED)),
+        (replace(SUSPECTED, now_s=101.5), Queue(102.0)),
+        (replace(SUSPECTED, now_s=102.0), Claim(5, 4, Control(epoch=4, seen={}), preempted=STALLED)),
         # A new heartbeat, or a period in which the database was unreachable, resets the suspicion.
-        (replace(DOUBTED, now_s=102.0, pulse=replace(STILL, beat=8, since_s=101.9)), Queue(103.0)),
-        (replace(DOUBTED, now_s=102.0, pulse=replace(STILL, since_s=101.9)), Queue(103.0)),
+        (replace(SUSPECTED, now_s=102.0, pulse=replace(STALLED, beat=8, since_s=101.9)), Queue(103.0)),
+        (replace(SUSPECTED, now_s=102.0, pulse=replace(STALLED, since_s=101.9)), Queue(103.0)),
         # No takeover by a candidate that cannot work, from a controller without heartbeats, or during backoff.
-        (replace(DOUBTED, now_s=102.0, nb=None), Queue(102.2)),
-        (replace(DOUBTED, now_s=102.0, store_epoch=None), Queue(102.2)),
-        (replace(DOUBTED, now_s=102.0, pulse=None), Queue(103.0)),
-        (replace(DOUBTED, now_s=102.0, store_epoch=5), Queue(103.0)),
-        (replace(DOUBTED, now_s=102.0, can_read_all=False), Idle()),
-        (replace(DOUBTED, now_s=102.0, eligible_from_s=105.0), Idle(105.0)),
+        (replace(SUSPECTED, now_s=102.0, nb=None), Queue(102.2)),
+        (replace(SUSPECTED, now_s=102.0, store_epoch=None), Queue(102.2)),
+        (replace(SUSPECTED, now_s=102.0, pulse=None), Queue(103.0)),
+        (replace(SUSPECTED, now_s=102.0, store_epoch=5), Queue(103.0)),
+        (replace(SUSPECTED, now_s=102.0, can_read_all=False), Idle()),
+        (replace(SUSPECTED, now_s=102.0, eligible_from_s=105.0), Idle(105.0)),
         # Overloaded hosts do not keep preempting each other.
         (replace(WITHOUT_LOCK, now_s=102.9, takeovers=1), Queue(103.0)),
-        (replace(WITHOUT_LOCK, now_s=103.0, takeovers=1), RecordSuspicion(STILL)),
+        (replace(WITHOUT_LOCK, now_s=103.0, takeovers=1), RecordSuspicion(STALLED)),
         (replace(LEADER, can_read_all=False), Resign(ResignReason.UNFIT)),
         (replace(STANDBY, can_read_all=False), Resign(ResignReason.UNFIT)),
         (replace(STANDBY, can_read_all=False, lock_held=False), Idle()),
@@ -104,24 +104,24 @@ LEADER = replace(STANDBY, store_epoch=5, nb=Control(epoch=5, seen={}), tenure=Te
         (replace(STANDBY, may_lead=False, lock_held=False), Idle()),
     ],
 )
-def test_decisions(sight: CandidateState, expected: Decision) -> None:
-    assert decide(sight, TIMERS) == expected
+def test_decisions(state: CandidateState, expected: Decision) -> None:
+    assert decide(state, TIMERS) == expected
 
 
-pulses = st.builds(
+heartbeats = st.builds(
     ControllerHeartbeat,
     epoch=st.integers(0, 3),
     holder=st.just("other"),
     beat=st.integers(0, 3),
     since_s=st.floats(0, 1000),
 )
-doubts = st.builds(Suspicion, epoch=st.integers(0, 3), beat=st.integers(0, 3), at_s=st.floats(0, 1000))
-sights = st.builds(
+suspicions = st.builds(Suspicion, epoch=st.integers(0, 3), beat=st.integers(0, 3), at_s=st.floats(0, 1000))
+states = st.builds(
     CandidateState,
     now_s=st.floats(0, 1000),
     checked_s=st.floats(0, 1000),
-    pulse=st.none() | pulses,
-    doubt=st.none() | doubts,
+    pulse=st.none() | heartbeats,
+    doubt=st.none() | suspicions,
     takeovers=st.integers(0, 5),
     lock_held=st.booleans(),
     store_epoch=st.none() | st.integers(0, 9),
@@ -138,26 +138,26 @@ sights = st.builds(
 )
 
 
-@given(sights)
-def test_claim_raises_both_epochs_and_needs_the_lock_and_both_views(sight: CandidateState) -> None:
-    decision = decide(sight, TIMERS)
+@given(states)
+def test_claim_raises_both_epochs_and_needs_the_lock_and_both_views(state: CandidateState) -> None:
+    decision = decide(state, TIMERS)
     if isinstance(decision, Claim):
-        assert (sight.lock_held or decision.preempted) and sight.can_read_all and sight.tenure is None
-        assert sight.store_epoch is not None and sight.nb is not None
-        assert decision.epoch > max(sight.store_epoch, sight.nb.epoch)
-        assert (decision.store_epoch, decision.nb) == (sight.store_epoch, sight.nb)
+        assert (state.lock_held or decision.preempted) and state.can_read_all and state.tenure is None
+        assert state.store_epoch is not None and state.nb is not None
+        assert decision.epoch > max(state.store_epoch, state.nb.epoch)
+        assert (decision.store_epoch, decision.nb) == (state.store_epoch, state.nb)
 
 
-@given(sights)
-def test_leader_resigns_without_lock_or_round_trip_or_on_a_higher_epoch(sight: CandidateState) -> None:
-    decision = decide(sight, TIMERS)
-    if sight.tenure is None or isinstance(decision, Resign):
+@given(states)
+def test_leader_resigns_without_lock_or_round_trip_or_on_a_higher_epoch(state: CandidateState) -> None:
+    decision = decide(state, TIMERS)
+    if state.tenure is None or isinstance(decision, Resign):
         return
-    allowed_s = TIMERS.deadline_s + TIMERS.row_s * (sight.tenure.in_flight_rows or 0)
-    assert sight.lock_held
-    assert sight.now_s < sight.tenure.confirmed_s + allowed_s
-    assert sight.store_epoch is None or sight.store_epoch <= sight.tenure.epoch
-    assert sight.nb is None or sight.nb.epoch <= sight.tenure.epoch
+    allowed_s = TIMERS.deadline_s + TIMERS.row_s * (state.tenure.in_flight_rows or 0)
+    assert state.lock_held
+    assert state.now_s < state.tenure.confirmed_s + allowed_s
+    assert state.store_epoch is None or state.store_epoch <= state.tenure.epoch
+    assert state.nb is None or state.nb.epoch <= state.tenure.epoch
 
 
 standbys = st.builds(
@@ -179,42 +179,44 @@ standbys = st.builds(
 
 
 @given(standbys)
-def test_controller_is_not_preempted_after_a_new_heartbeat_or_within_the_grace_period(sight: CandidateState) -> None:
-    decision = decide(sight, TIMERS)
+def test_controller_is_not_preempted_after_a_new_heartbeat_or_within_the_grace_period(state: CandidateState) -> None:
+    decision = decide(state, TIMERS)
     if isinstance(decision, Claim) and decision.preempted is not None:
-        pulse, doubt = sight.pulse, sight.doubt
+        pulse, doubt = state.pulse, state.doubt
         assert pulse is not None and doubt is not None and decision.preempted == pulse
         assert (doubt.epoch, doubt.beat) == (pulse.epoch, pulse.beat)
-        assert pulse.epoch == sight.store_epoch
-        assert pulse.since_s <= doubt.at_s <= sight.now_s - TIMERS.pulse.grace_s
-        assert sight.nb is not None
+        assert pulse.epoch == state.store_epoch
+        assert pulse.since_s <= doubt.at_s <= state.now_s - TIMERS.pulse.grace_s
+        assert state.nb is not None
 
 
-@given(pulses, st.integers(0, 9), st.lists(st.floats(0.001, 5.0), max_size=60))
+@given(heartbeats, st.integers(0, 9), st.lists(st.floats(0.001, 5.0), max_size=60))
 def test_takeovers_lengthen_timeouts_and_a_live_heartbeat_is_never_suspected(
-    pulse: ControllerHeartbeat, thefts: int, pauses: list[float]
+    pulse: ControllerHeartbeat, takeovers: int, pauses: list[float]
 ) -> None:
     """However irregularly a candidate polls, it never suspects a heartbeat that advances within `doubt_s`."""
     now_s, doubt = pulse.since_s, None
     for pause_s in pauses:
         now_s += pause_s
-        decision = check_heartbeat(pulse, doubt, thefts, now_s, TIMERS.pulse)
+        decision = check_heartbeat(pulse, doubt, takeovers, now_s, TIMERS.pulse)
         if isinstance(decision, RecordSuspicion):
             doubt = Suspicion(epoch=pulse.epoch, beat=pulse.beat, at_s=now_s)
         elif isinstance(decision, TakeOver):
-            least_s = (TIMERS.pulse.doubt_s + TIMERS.pulse.grace_s) * 2 ** min(thefts, 3)
+            least_s = (TIMERS.pulse.doubt_s + TIMERS.pulse.grace_s) * 2 ** min(takeovers, 3)
             assert now_s - pulse.since_s >= least_s - 1e-6
         else:
             assert decision.until_s > now_s
     beating = replace(pulse, beat=pulse.beat + 1, since_s=now_s)
-    assert isinstance(check_heartbeat(beating, doubt, thefts, now_s + 0.99 * TIMERS.pulse.doubt_s, TIMERS.pulse), Wait)
+    assert isinstance(
+        check_heartbeat(beating, doubt, takeovers, now_s + 0.99 * TIMERS.pulse.doubt_s, TIMERS.pulse), Wait
+    )
 
 
-@given(sights)
-def test_wait_times_are_in_the_future(sight: CandidateState) -> None:
-    decision = decide(sight, TIMERS)
+@given(states)
+def test_wait_times_are_in_the_future(state: CandidateState) -> None:
+    decision = decide(state, TIMERS)
     if isinstance(decision, Queue) or (isinstance(decision, Idle) and decision.until_s is not None):
-        assert decision.until_s > sight.now_s
+        assert decision.until_s > state.now_s
 
 
 def test_backoff_grows_up_to_a_limit() -> None:

@@ -18,16 +18,16 @@ from ovenbird.plan.health.reason import HealthStatus
 ADDRESSES = {"g1": "10.0.0.11", "c3": "10.0.0.3"}
 
 
-def matters(snapshot: Snapshot) -> tuple[Diagnosis, ...]:
+def diagnoses(snapshot: Snapshot) -> tuple[Diagnosis, ...]:
     return advise(snapshot, evaluate_health(snapshot), ADDRESSES)
 
 
 def test_healthy_cluster_has_no_diagnosis():
-    assert matters(healthy()) == ()
+    assert diagnoses(healthy()) == ()
 
 
 def test_failed_gateway_is_one_diagnosis_with_impact_and_commands():
-    (diagnosis,) = matters(told(**DEAD_G1))
+    (diagnosis,) = diagnoses(told(**DEAD_G1))
     assert diagnosis.title == "g1 is down or unreachable"
     assert "`ping 10.0.0.11`" in diagnosis.steps[0]
     assert "`ovenbird host remove g1`" in diagnosis.steps[-1]
@@ -38,7 +38,7 @@ def test_failed_gateway_is_one_diagnosis_with_impact_and_commands():
 def test_failed_central_host_reports_remaining_failure_tolerance():
     views = tuple(database(name, (L, F, U)) for name in ("nb", "sb", "ovenbird"))
     northds = (*healthy().northds[:2], Northd(host="c3", why="silent"))
-    (diagnosis,) = matters(healthy(databases=views, northds=northds))
+    (diagnosis,) = diagnoses(healthy(databases=views, northds=northds))
     assert diagnosis.title == "c3 is down or unreachable"
     assert diagnosis.effects == ("2 of 3 central hosts are serving the databases; one more failure blocks all changes",)
     assert "`ovenbird host replace c3 NEW`" in diagnosis.steps[-1]
@@ -47,7 +47,7 @@ def test_failed_central_host_reports_remaining_failure_tolerance():
 def test_central_host_whose_agent_still_reports_is_not_called_down():
     views = tuple(database(name, (L, F, U)) for name in ("nb", "sb", "ovenbird"))
     northds = (*healthy().northds[:2], replace(healthy().northds[2], age_s=2.0))
-    assert not any("is down" in diagnosis.title for diagnosis in matters(healthy(databases=views, northds=northds)))
+    assert not any("is down" in diagnosis.title for diagnosis in diagnoses(healthy(databases=views, northds=northds)))
 
 
 def test_diagnosis_warns_that_a_failed_host_may_have_newer_data():
@@ -57,7 +57,7 @@ def test_diagnosis_warns_that_a_failed_host_may_have_newer_data():
         for name in ("nb", "sb", "ovenbird")
     )
     northds = (healthy().northds[0], Northd(host="c2", why="silent"))
-    (diagnosis, *_) = matters(healthy(databases=views, northds=northds))
+    (diagnosis, *_) = diagnoses(healthy(databases=views, northds=northds))
     assert diagnosis.title == "c2 is down or unreachable"
     assert "c1 cannot be promoted: c2 may have newer data" in diagnosis.effects
 
@@ -65,7 +65,7 @@ def test_diagnosis_warns_that_a_failed_host_may_have_newer_data():
 def test_quorum_loss_is_one_diagnosis_that_names_the_hosts_to_restore():
     views = tuple(database(name, (D, U, U)) for name in ("nb", "sb", "ovenbird"))
     chassis = tuple(replace(one, heartbeat_age_s=99.0) for one in healthy().chassis)
-    (diagnosis,) = matters(healthy(databases=views, chassis=chassis, routers=None))
+    (diagnosis,) = diagnoses(healthy(databases=views, chassis=chassis, routers=None))
     assert (diagnosis.verdict, diagnosis.title) == (HealthStatus.DOWN, "nb, sb, ovenbird have no quorum")
     assert diagnosis.steps[0].startswith("Bring back one of these hosts: c2, c3")
     assert "Run `ping 10.0.0.3` to check whether c3 is reachable" in diagnosis.steps
@@ -74,13 +74,13 @@ def test_quorum_loss_is_one_diagnosis_that_names_the_hosts_to_restore():
 
 
 def test_drained_standby_suggests_undrain():
-    (diagnosis,) = matters(healthy(drained=frozenset({"g2"})))
+    (diagnosis,) = diagnoses(healthy(drained=frozenset({"g2"})))
     assert diagnosis.steps == ("Run `ovenbird gateway undrain g2` when the maintenance is finished",)
 
 
 def test_thousand_routers_with_the_same_fault_are_one_diagnosis():
     lonely = tuple(router(f"r{number}", active="", gateways=()) for number in range(1000))
-    (diagnosis,) = matters(healthy(routers=lonely))
+    (diagnosis,) = diagnoses(healthy(routers=lonely))
     assert (diagnosis.verdict, len(diagnosis.effects)) == (HealthStatus.DOWN, MAX_SIMILAR + 1)
     assert diagnosis.effects[-1] == f"and {999 - MAX_SIMILAR} more of the same kind"
 
@@ -89,22 +89,22 @@ def test_thousand_routers_with_the_same_fault_are_one_diagnosis():
 def test_no_reason_is_dropped(silent: set[str], drained: set[str]) -> None:
     chassis = tuple(replace(one, heartbeat_age_s=99.0) if one.name in silent else one for one in healthy().chassis)
     snapshot = healthy(chassis=chassis, drained=frozenset(drained))
-    text = " ".join(text for each in matters(snapshot) for text in (each.title, *each.effects, *each.signs))
+    text = " ".join(text for each in diagnoses(snapshot) for text in (each.title, *each.effects, *each.signs))
     assert [reason.message for reason in evaluate_health(snapshot).reasons if reason.message not in text] == []
 
 
 def test_fencing_failure_is_listed_before_its_consequences():
-    well = healthy()
+    base = healthy()
     states = {"c1": A, "c2": U}
     views = tuple(
         replace(
             view, is_active_backup=True, members=tuple(replace(one, state=states[one.host]) for one in view.members[:2])
         )
-        for view in well.databases
+        for view in base.databases
     )
     report = replace(FINE, online=("c1",), offline=("c2",), failed_fencing="c2 at noon: no route")
-    northds = tuple(replace(one, age_s=99.0) for one in well.northds[:2])
-    found = matters(replace(well, databases=views, pacemaker=report, northds=northds))
+    northds = tuple(replace(one, age_s=99.0) for one in base.northds[:2])
+    found = diagnoses(replace(base, databases=views, pacemaker=report, northds=northds))
     diagnosis = next(each for each in found if each.title == "c2 is down or unreachable")
     assert "fencing c2 failed" in diagnosis.effects[1]
 
@@ -119,9 +119,9 @@ def test_fencing_failure_is_listed_before_its_consequences():
 )
 def test_unresponsive_host_is_diagnosed_by_a_connection_attempt(reach: Reach, title: str) -> None:
     seen = replace(chassis("n2", heartbeat_age_s=60.0), contacts={"n2": Contact(reach=reach)})
-    assert [one.title for one in matters(seen)] == [title]
+    assert [one.title for one in diagnoses(seen)] == [title]
 
 
 def test_unresponsive_host_with_bfd_up_is_not_called_down() -> None:
     seen = replace(chassis("n1", heartbeat_age_s=60.0), contacts={"n1": Contact(reach=Reach.NO_ANSWER)})
-    assert [one.title for one in matters(seen)] == ["the agent on n1 is not reporting"]
+    assert [one.title for one in diagnoses(seen)] == ["the agent on n1 is not reporting"]

@@ -60,7 +60,7 @@ def of_days(left: int, *, life: int = 372, signs: bool = False) -> CertificateRe
 def test_certificate_is_renewed_before_expiry_and_on_mismatch(
     certificate: CertificateReport, host: Host, order: str, why: str
 ) -> None:
-    found = renewal_reason(certificate, host, NOW_S, ordered=order)
+    found = renewal_reason(certificate, host, NOW_S, requested=order)
     assert why in found
     assert bool(why) == bool(found)
 
@@ -91,7 +91,7 @@ def trusting(*authorities: str, signed_by: str = "") -> CertificateReport:
 )
 def test_hosts_follow_a_ca_rotation(certificate: CertificateReport, why: str) -> None:
     rotation = ca_rotation({CA_ROTATION_MARK: '{"at": "c1", "trusted": ["new", "old"]}'})
-    found = renewal_reason(certificate, COMPUTE, NOW_S, course=rotation)
+    found = renewal_reason(certificate, COMPUTE, NOW_S, rotation=rotation)
     assert why in found
     assert bool(found) == bool(why) == (not is_rotated(certificate, ("new", "old")))
     assert ca_source(certificate, COMPUTE, rotation) == ("c1" if "rotated" in why else "")
@@ -101,7 +101,7 @@ def test_hosts_follow_a_ca_rotation(certificate: CertificateReport, why: str) ->
 @pytest.mark.parametrize("mark", ["", "[]", '{"at": "c1"}', '{"trusted": ["new"]}'])
 def test_invalid_rotation_record_is_ignored(mark: str) -> None:
     assert ca_rotation({CA_ROTATION_MARK: mark}) is None
-    assert renewal_reason(trusting("old"), COMPUTE, NOW_S, course=None) == ""
+    assert renewal_reason(trusting("old"), COMPUTE, NOW_S, rotation=None) == ""
 
 
 def test_host_awaiting_its_first_certificate_gets_no_rejoin_hint():

@@ -48,17 +48,17 @@ def test_nodes_are_in_their_layers_and_the_active_gateway_is_marked():
 
 
 def test_layout_does_not_change_on_failure():
-    well, ill = drawn(measured()), drawn(measured(bfd=told(**DEAD_G1).bfd))
-    assert list(states(well)) == list(states(ill))
-    assert states(ill)["gateway g1"] == BAD
-    assert Link("outside public", "gateway g1", "broken") in ill.links
+    before, after = drawn(measured()), drawn(measured(bfd=told(**DEAD_G1).bfd))
+    assert list(states(before)) == list(states(after))
+    assert states(after)["gateway g1"] == BAD
+    assert Link("outside public", "gateway g1", "broken") in after.links
 
 
 def test_drained_and_unhealthy_gateways_and_unknown_workloads_are_marked():
     assert states(drawn(measured(drained=frozenset({"g2"}))))["gateway g2"] == DRAINED
-    unfit = measured(fitness=(GatewayHealthView(name="g1", physnet="ext", bad=("uplink: no carrier",)),))
-    assert states(drawn(unfit))["gateway g1"] == WARNING
-    assert Link("outside public", "gateway g1", "broken") in drawn(unfit).links
+    unhealthy = measured(fitness=(GatewayHealthView(name="g1", physnet="ext", bad=("uplink: no carrier",)),))
+    assert states(drawn(unhealthy))["gateway g1"] == WARNING
+    assert Link("outside public", "gateway g1", "broken") in drawn(unhealthy).links
     assert states(drawn(measured(running=running(state=State.PENDING))))["workloads blue n1"] == WARNING
     assert states(drawn(n1_down(measured())))["workloads blue n1"] == UNKNOWN
 

@@ -104,9 +104,9 @@ def nb(*states):
     return healthy(databases=(database(states=states), database("sb"), database("ovenbird")))
 
 
-def northds(*states, told_age_s=None):
+def northds(*states, report_age_s=None):
     """The first state is queried directly; the others come from host reports of the given age."""
-    ages = (None, told_age_s, told_age_s)
+    ages = (None, report_age_s, report_age_s)
     return healthy(
         northds=tuple(
             Northd(host=host, state=state, age_s=age) for host, state, age in zip(HOSTS, states, ages, strict=True)
@@ -206,7 +206,7 @@ TRIGGERS = {
         HealthStatus.DEGRADED,
     ),
     "northd.none_active": (northds(STANDBY, STOPPED, PAUSED), HealthStatus.DOWN),
-    "northd.taking_over": (northds(STANDBY, STANDBY, STOPPED, told_age_s=1.0), HealthStatus.DEGRADED),
+    "northd.taking_over": (northds(STANDBY, STANDBY, STOPPED, report_age_s=1.0), HealthStatus.DEGRADED),
     "northd.unknown_active": (northds(STANDBY, STANDBY, NOT_ASKED), HealthStatus.DEGRADED),
     "northd.two_active": (northds(ACTIVE, ACTIVE, STANDBY), HealthStatus.DEGRADED),
     "northd.missing": (northds(ACTIVE, STANDBY, STOPPED), HealthStatus.DEGRADED),
@@ -272,7 +272,7 @@ NEAR_MISSES = {
     "database.inconsistent": nb(L, F, A),
     "database.disk": nb(L, F, A),
     "northd.none_active": northds(STANDBY, STOPPED, NOT_ASKED),
-    "northd.taking_over": northds(STANDBY, PAUSED, STOPPED, told_age_s=1.0),
+    "northd.taking_over": northds(STANDBY, PAUSED, STOPPED, report_age_s=1.0),
     "northd.unknown_active": northds(ACTIVE, STANDBY, NOT_ASKED),
     "northd.two_active": northds(ACTIVE, STANDBY, STANDBY),
     "northd.missing": northds(ACTIVE, STANDBY, NOT_ASKED),
@@ -335,7 +335,7 @@ def test_rule_does_not_trigger_on_a_near_miss(rule):
 
 def test_every_rule_is_documented_and_has_an_example_and_a_near_miss():
     root = Path(__file__).parents[3]
-    documented = set(re.findall(r"^\| `([a-z_.]+)` \|", (root / "docs/health.md").read_text(), re.MULTILINE))
+    documented = set(re.findall(r"^\| `([a-z_.]+)` \|", (root / "docs/reference/health.md").read_text(), re.MULTILINE))
     package = root / "src/ovenbird/plan/health"
     sources = {path.stem: path.read_text() for path in (package / "assessment.py", *package.glob("rules/*.py"))}
     rules = {name: set(re.findall(r'"([a-z_]+\.[a-z_]+)"', text)) for name, text in sources.items()}

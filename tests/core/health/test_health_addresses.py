@@ -18,26 +18,26 @@ HOSTS = tuple(
 )
 
 
-def judged(**facts: HostFacts) -> list[Reason]:
+def reasons_for(**facts: HostFacts) -> list[Reason]:
     reports = {name: Report(facts=read_facts(each.to_text()), host_now_s=NOW_S) for name, each in facts.items()}
     return list(address_rules(Snapshot(cluster="c", observer="c1", at_s=NOW_S, hosts=HOSTS, reports=reports)))
 
 
-def seeing(*conflicts: AddressConflict) -> HostFacts:
+def with_conflicts(*conflicts: AddressConflict) -> HostFacts:
     return HostFacts(addresses=AddressesReport(conflicts=conflicts))
 
 
 def test_older_agent_and_report_without_conflicts_are_healthy() -> None:
-    assert judged(g1=HostFacts(), g2=seeing()) == []
-    assert read_facts(seeing().to_text()).addresses is not None
+    assert reasons_for(g1=HostFacts(), g2=with_conflicts()) == []
+    assert read_facts(with_conflicts().to_text()).addresses is not None
 
 
 def test_two_active_gateways_for_one_router_are_one_reason_naming_both() -> None:
-    facts = seeing(TWICE, replace(TWICE, address="172.16.0.102"))
-    (both,) = judged(g1=facts, g2=facts)
+    facts = with_conflicts(TWICE, replace(TWICE, address="172.16.0.102"))
+    (both,) = reasons_for(g1=facts, g2=facts)
     assert (both.rule, both.subject) == ("address.duplicate_gateway", "r1_public")
     assert ("g1" in both.message, "g2" in both.message) == (True, True)
-    (silent,) = judged(g1=facts)
+    (silent,) = reasons_for(g1=facts)
     assert "g2" in silent.hint
 
 
@@ -45,8 +45,8 @@ def test_gateway_that_does_not_probe_is_unknown_unless_a_fault_explains_it() -> 
     def unchecked(for_s: float) -> HostFacts:
         return HostFacts(addresses=AddressesReport(unchecked={"ext": Unchecked(why="no", since_s=NOW_S - for_s)}))
 
-    assert judged(g1=unchecked(UNKNOWN_GRACE_S - 1)) == []
-    (reason,) = judged(g1=unchecked(UNKNOWN_GRACE_S + 1))
+    assert reasons_for(g1=unchecked(UNKNOWN_GRACE_S - 1)) == []
+    (reason,) = reasons_for(g1=unchecked(UNKNOWN_GRACE_S + 1))
     assert (reason.rule, reason.subject, reason.is_unknown) == ("address.unchecked", "g1", True)
     broken = GatewayHealthReport(physnets={"ext": {"uplink": Finding(State.BAD)}})
-    assert judged(g1=replace(unchecked(60), fitness=broken)) == []
+    assert reasons_for(g1=replace(unchecked(60), fitness=broken)) == []

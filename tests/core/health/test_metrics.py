@@ -71,7 +71,7 @@ def read(snapshot: Snapshot, **changes) -> dict[str, float]:
     }
 
 
-WELL = {
+HEALTHY_SAMPLES = {
     "verdict{}": 0,
     "paused{}": 0,
     "database_member_up{nb,c3}": 1,
@@ -105,7 +105,7 @@ WELL = {
 
 def test_metrics_of_a_healthy_cluster():
     found = read(measured(autonomy=GATEWAYS))
-    assert {name: found.get(f"ovenbird_{name}") for name in WELL} == WELL
+    assert {name: found.get(f"ovenbird_{name}") for name in HEALTHY_SAMPLES} == HEALTHY_SAMPLES
     assert not [name for name in found if name.startswith("ovenbird_reasons")]
     assert found["ovenbird_process_resident_memory_bytes{}"] > 1_000_000
 
@@ -193,8 +193,8 @@ def test_unknown_values_are_omitted():
 
 
 def test_failovers_are_counted_once_even_after_their_records_expire():
-    def changes(*told: tuple[int, str]) -> dict[tuple[int, str], GatewayChangeRecord]:
-        records = [GatewayChangeRecord(at_ms=at, router="r1", before="g1", after="g2", cause=why) for at, why in told]
+    def changes(*moves: tuple[int, str]) -> dict[tuple[int, str], GatewayChangeRecord]:
+        records = [GatewayChangeRecord(at_ms=at, router="r1", before="g1", after="g2", cause=why) for at, why in moves]
         return {(one.at_ms, one.router): one for one in records}
 
     failovers = Failovers(began_ms=100)
@@ -209,8 +209,8 @@ def test_failovers_are_counted_once_even_after_their_records_expire():
 
 def test_outage_is_counted_once_its_length_is_known():
     def changes(outage_ms: int | None) -> dict[tuple[int, str], GatewayChangeRecord]:
-        told = {"at_ms": 150, "router": "r1", "before": "g1", "after": "g2", "cause": "failover"}
-        return {(150, "r1"): GatewayChangeRecord(**told, estimate=Estimate(outage_ms=outage_ms))}
+        fields = {"at_ms": 150, "router": "r1", "before": "g1", "after": "g2", "cause": "failover"}
+        return {(150, "r1"): GatewayChangeRecord(**fields, estimate=Estimate(outage_ms=outage_ms))}
 
     failovers = Failovers(began_ms=100)
     for outage_ms, total_ms in ((None, 0), (700, 700), (700, 700)):
@@ -235,7 +235,7 @@ def test_alerts_and_dashboard_use_only_existing_metrics(file):
 
 
 def test_manual_lists_every_metric():
-    page = (ROOT / "docs/metrics.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/metrics.md").read_text(encoding="utf-8")
     section = page.partition("\n## Central hosts\n")[2].partition("\n## ")[0]
     rows = [line.split(" | ") for line in section.splitlines() if line.startswith("| `")]
     written = {name: set(re.findall(r"`(\w+)`", row[1])) for row in rows for name in re.findall(r"`(\w+)`", row[0])}

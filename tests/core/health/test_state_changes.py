@@ -115,18 +115,19 @@ def test_invalid_stored_state_reads_as_empty():
 
 
 def test_each_repair_is_reported_exactly_once():
-    def sight(*times_ms: int) -> dict[str, HostView]:
+    def host_views(*times_ms: int) -> dict[str, HostView]:
         return {"g1": HostView(HostFacts(repairs=tuple(RepairReport(at_ms=at_ms, text="") for at_ms in times_ms)), 1)}
 
-    def new(told: ReportedState, hosts: Mapping[str, HostView]) -> list[int]:
-        return [each.at_ms for each in unreported_repairs(told.repairs, hosts).get("g1", ())]
+    def new(reported: ReportedState, hosts: Mapping[str, HostView]) -> list[int]:
+        return [each.at_ms for each in unreported_repairs(reported.repairs, hosts).get("g1", ())]
 
-    assert new(ReportedState(), sight(5, 6)) == [5, 6]
-    told = read_reported_state(changes(ReportedState(), ReportedState(), sight(5, 6), {}, 0)[1].to_text())
-    assert new(told, sight(5, 6)) == []
-    assert new(told, sight(5, 6, 7)) == [7]
-    assert new(told, sight(8, 9)) == [8, 9], "more repairs happened than the agent keeps"
-    assert new(told, sight(2)) == [2], "its clock was set back"
-    assert new(read_reported_state(changes(told, ReportedState(), sight(), {}, 0)[1].to_text()), sight(5, 6)) == [], (
-        "an agent that does not report"
-    )
+    assert new(ReportedState(), host_views(5, 6)) == [5, 6]
+    reported = read_reported_state(changes(ReportedState(), ReportedState(), host_views(5, 6), {}, 0)[1].to_text())
+    assert new(reported, host_views(5, 6)) == []
+    assert new(reported, host_views(5, 6, 7)) == [7]
+    assert new(reported, host_views(8, 9)) == [8, 9], "more repairs happened than the agent keeps"
+    assert new(reported, host_views(2)) == [2], "its clock was set back"
+    assert (
+        new(read_reported_state(changes(reported, ReportedState(), host_views(), {}, 0)[1].to_text()), host_views(5, 6))
+        == []
+    ), "an agent that does not report"

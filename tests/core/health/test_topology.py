@@ -39,11 +39,11 @@ def cluster(centrals: int = 3, gateways: int = 2, *, compute_uplink: bool = True
     return Cluster(name="t", hosts=(*hosts, host("n1", Role.COMPUTE, uplink=compute_uplink)))
 
 
-def sight(name: str, *encapsulations: str, **mappings: str) -> ChassisView:
+def chassis_view(name: str, *encapsulations: str, **mappings: str) -> ChassisView:
     return ChassisView(name=name, mappings=mappings, encapsulations=frozenset(encapsulations or ("geneve",)))
 
 
-CHASSIS = {name: sight(name, ext="br-ext") for name in ("g1", "g2", "n1")}
+CHASSIS = {name: chassis_view(name, ext="br-ext") for name in ("g1", "g2", "n1")}
 PORT = GatewayPort(name="r1_public", router="r1", listed=("g1", "g2"), physnets=frozenset({"ext"}), has_group=True)
 SAFE = Topology(
     cluster=cluster(),
@@ -93,8 +93,8 @@ CASES = {
         ),
     ),
     "gateway.unknown_chassis": replace(SAFE, ports=(replace(PORT, listed=("g1", "g9")),)),
-    "gateway.unmapped": replace(SAFE, chassis={**CHASSIS, "g2": sight("g2")}),
-    "gateway.encapsulation": replace(SAFE, chassis={**CHASSIS, "g2": sight("g2", "vxlan", ext="br-ext")}),
+    "gateway.unmapped": replace(SAFE, chassis={**CHASSIS, "g2": chassis_view("g2")}),
+    "gateway.encapsulation": replace(SAFE, chassis={**CHASSIS, "g2": chassis_view("g2", "vxlan", ext="br-ext")}),
     "gateway.not_one_l2": replace(SAFE, next_hops={"public": {"g1": "aa:aa", "g2": "bb:bb"}}),
     "floating_ip.no_uplink": replace(SAFE, cluster=cluster(compute_uplink=False)),
     "network.unfit_host": replace(
@@ -106,7 +106,7 @@ CASES = {
         cluster=cluster(compute_uplink=False),
     ),
     "loop.two_localnets": replace(SAFE, switches=(SwitchView(name="joined", physnets=("dmz", "ext")),)),
-    "loop.one_bridge": replace(SAFE, chassis={**CHASSIS, "n1": sight("n1", ext="br-ext", dmz="br-ext")}),
+    "loop.one_bridge": replace(SAFE, chassis={**CHASSIS, "n1": chassis_view("n1", ext="br-ext", dmz="br-ext")}),
     "obsolete.redirect_chassis": replace(
         SAFE, ports=(GatewayPort(name="old", router="theirs", redirect_chassis="g1"),)
     ),

@@ -22,10 +22,10 @@ from ovenbird.plan.pacemaker.promotion import (
 )
 
 HOSTS = ("h1", "h2")
-LOOKS = st.sampled_from((0, 4))
+ROUNDS = st.sampled_from((0, 4))
 
 
-def told(text: str) -> ReplicaStatus:
+def status(text: str) -> ReplicaStatus:
     return read_replica_status(text)
 
 
@@ -43,7 +43,7 @@ def seen_by(host: str, record: str, **others: str) -> PromotionState:
     )
 
 
-def verdict(seen: PromotionState, *, was_heir: bool = False) -> tuple[int | None, str]:
+def promotion_score(seen: PromotionState, *, was_heir: bool = False) -> tuple[int | None, str]:
     step = decide_promotion(seen, was_heir=was_heir)
     return step.score, step.why
 
@@ -56,26 +56,26 @@ def test_replica_status_round_trips():
 
 
 def test_last_active_host_resumes_alone_if_it_had_no_successor():
-    assert verdict(seen_by("h1", "7 h1 h1")) == (100, "")
+    assert promotion_score(seen_by("h1", "7 h1 h1")) == (100, "")
 
 
 def test_last_active_host_waits_for_a_successor_that_may_have_been_promoted():
-    assert verdict(seen_by("h1", "7 h1 h1 h2")) == (None, "h2 may have newer data")
-    assert verdict(seen_by("h1", "7 h1 h1 h2", h2="- 8 h2 h2")) == (
+    assert promotion_score(seen_by("h1", "7 h1 h1 h2")) == (None, "h2 may have newer data")
+    assert promotion_score(seen_by("h1", "7 h1 h1 h2", h2="- 8 h2 h2")) == (
         None,
         "its replica is not in sync: the latest data was on h2",
     )
-    assert verdict(seen_by("h2", "8 h2 h2", h1="- 7 h1 h1 h2")) == (100, "")
-    assert verdict(seen_by("h1", "7 h1 h1 h2", h2="- 7 h1 h1 h2")) == (100, "")
+    assert promotion_score(seen_by("h2", "8 h2 h2", h1="- 7 h1 h1 h2")) == (100, "")
+    assert promotion_score(seen_by("h1", "7 h1 h1 h2", h2="- 7 h1 h1 h2")) == (100, "")
 
 
 def test_replica_in_sync_until_the_failure_is_promoted():
-    assert verdict(seen_by("h2", "7 h1 h1 h2"), was_heir=True) == (50, "")
-    assert verdict(seen_by("h2", "7 h1 h1 h2")) == (None, "h1 may have newer data")
+    assert promotion_score(seen_by("h2", "7 h1 h1 h2"), was_heir=True) == (50, "")
+    assert promotion_score(seen_by("h2", "7 h1 h1 h2")) == (None, "h1 may have newer data")
 
 
 def test_new_databases_have_no_active_host():
-    assert verdict(seen_by("h1", "")) == (None, "no host has ever been active")
+    assert promotion_score(seen_by("h1", "")) == (None, "no host has ever been active")
 
 
 def test_host_that_pacemaker_keeps_after_split_brain_starts_a_later_term():
@@ -100,7 +100,7 @@ class Machine:
     standing: ReplicaStatus = field(default_factory=ReplicaStatus)
 
 
-class Successions(RuleBasedStateMachine):
+class Promotions(RuleBasedStateMachine):
     """Two hosts and a witness. Hosts lose power, return, are partitioned, and reevaluate early or late.
 
     When no host is active, Pacemaker promotes one that has a score and quorum. A write reaches all replicating
@@ -132,36 +132,36 @@ class Successions(RuleBasedStateMachine):
         for each in HOSTS if self.hosts[name].acts else (name,):
             self.hosts[each].replicates = False
 
-    @rule(name=st.sampled_from(HOSTS), looks=LOOKS)
-    def switch(self, name: str, looks: int) -> None:
+    @rule(name=st.sampled_from(HOSTS), rounds=ROUNDS)
+    def switch(self, name: str, rounds: int) -> None:
         host = self.hosts[name]
         self.break_off(name)
         host.on, host.apart, host.acts, host.is_heir, host.followed = not host.on, False, False, False, 0
         host.score, host.standing = None, ReplicaStatus(term=host.record)
-        self.look_around(looks)
+        self.evaluate_all(rounds)
 
-    @rule(name=st.sampled_from(HOSTS), looks=LOOKS)
-    def cut_off(self, name: str, looks: int) -> None:
+    @rule(name=st.sampled_from(HOSTS), rounds=ROUNDS)
+    def cut_off(self, name: str, rounds: int) -> None:
         """Partition a host. Without quorum Pacemaker demotes it, and its agent sees that before it reconnects."""
         if self.hosts[name].on and sum(host.apart for host in self.hosts.values()) == 0:
             self.break_off(name)
             self.hosts[name].apart = True
-            self.look(name)
+            self.evaluate(name)
             self.hosts[name].acts = False
-            self.look(name)
-            self.look_around(looks)
+            self.evaluate(name)
+            self.evaluate_all(rounds)
 
-    @rule(name=st.sampled_from(HOSTS), looks=LOOKS)
-    def come_back(self, name: str, looks: int) -> None:
+    @rule(name=st.sampled_from(HOSTS), rounds=ROUNDS)
+    def come_back(self, name: str, rounds: int) -> None:
         self.hosts[name].apart = False
-        self.look_around(looks)
+        self.evaluate_all(rounds)
 
-    def look_around(self, times: int) -> None:
+    def evaluate_all(self, times: int) -> None:
         for name in HOSTS * times:
-            self.look(name)
+            self.evaluate(name)
 
     @rule(name=st.sampled_from(HOSTS))
-    def look(self, name: str) -> None:
+    def evaluate(self, name: str) -> None:
         if self.hosts[name].on:
             self.follow(name, self.see(name))
 
@@ -222,7 +222,7 @@ class Successions(RuleBasedStateMachine):
 
 
 def test_former_successor_is_not_promoted_over_a_host_that_continued_without_it():
-    site = Successions()
+    site = Promotions()
     site.switch("h2", 4)
     site.switch("h2", 0)
     site.write()
@@ -235,7 +235,7 @@ def test_former_successor_is_not_promoted_over_a_host_that_continued_without_it(
 
 
 def test_host_partitioned_while_active_does_not_resume_alone():
-    site = Successions()
+    site = Promotions()
     site.switch("h2", 4)
     site.cut_off("h1", 4)
     site.promote("h2")
@@ -249,8 +249,8 @@ def test_host_partitioned_while_active_does_not_resume_alone():
     site.the_active_one_has_everything()
 
 
-TestSuccessions = Successions.TestCase
-TestSuccessions.settings = settings(max_examples=150, stateful_step_count=60, deadline=None)
+TestPromotions = Promotions.TestCase
+TestPromotions.settings = settings(max_examples=150, stateful_step_count=60, deadline=None)
 
 
 @pytest.mark.parametrize(
@@ -264,7 +264,7 @@ TestSuccessions.settings = settings(max_examples=150, stateful_step_count=60, de
 )
 def test_forced_promotion_is_refused_while_another_host_may_have_newer_data(record, others, gone, why):
     with pytest.raises((Refused, UserError), match=why):
-        force_promotion("h2", read_term(record), {name: told(text) for name, text in others.items()}, gone)
+        force_promotion("h2", read_term(record), {name: status(text) for name, text in others.items()}, gone)
 
 
 def test_forced_promotion_succeeds_without_a_permanently_lost_host():

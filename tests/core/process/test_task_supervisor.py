@@ -13,7 +13,7 @@ async def test_task_survives_a_timeout_after_its_task_group_failed() -> None:
     async def fail() -> None:
         raise OSError("one of its loops failed")
 
-    async def part() -> None:
+    async def task() -> None:
         tries.append(len(tries))
         if len(tries) == 1:
             async with asyncio.TaskGroup() as group:
@@ -22,5 +22,5 @@ async def test_task_survives_a_timeout_after_its_task_group_failed() -> None:
             async with asyncio.timeout(0):
                 await asyncio.Event().wait()
 
-    await asyncio.wait([asyncio.create_task(supervise_task("part", part))], timeout=30)
+    await asyncio.wait([asyncio.create_task(supervise_task("task", task))], timeout=30)
     assert tries == [0, 1, 2]

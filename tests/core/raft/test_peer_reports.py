@@ -26,7 +26,7 @@ LEADER = RaftStatus(status="cluster member", role="leader", cid="c", sid="1111-x
 NOW_S = 1000.0
 
 
-def said(files: dict[str, dict[str, str]], age_s: int = 0, **statuses: RaftStatus) -> Reports:
+def reports(files: dict[str, dict[str, str]], age_s: int = 0, **statuses: RaftStatus) -> Reports:
     """Return the reports of hosts whose cluster files list these central hosts."""
     facts = {
         name: HostFacts(databases={"nb": member_report(statuses.get(name, LEADER), hosts)})
@@ -36,36 +36,38 @@ def said(files: dict[str, dict[str, str]], age_s: int = 0, **statuses: RaftStatu
 
 
 def test_member_whose_host_has_no_file_is_lost() -> None:
-    assert lost_members(LEADER, HOSTS, said({"c2": HOSTS}, c2=RaftStatus(status=NO_FILE))) == {
+    assert lost_members(LEADER, HOSTS, reports({"c2": HOSTS}, c2=RaftStatus(status=NO_FILE))) == {
         "2222": "c2 has lost its database file"
     }
-    assert lost_members(LEADER, HOSTS, said({"c2": HOSTS})) == {}
-    assert lost_members(LEADER, HOSTS, said({"c2": HOSTS}, age_s=int(FRESH_S) + 1, c2=RaftStatus(status=NO_FILE))) == {}
+    assert lost_members(LEADER, HOSTS, reports({"c2": HOSTS})) == {}
+    assert (
+        lost_members(LEADER, HOSTS, reports({"c2": HOSTS}, age_s=int(FRESH_S) + 1, c2=RaftStatus(status=NO_FILE))) == {}
+    )
 
 
 def test_member_missing_from_a_majority_of_cluster_files_is_lost() -> None:
-    assert list(lost_members(LEADER, FEWER, said({"c1": FEWER, "c2": FEWER}))) == ["3333"]
-    assert lost_members(LEADER, FEWER, said({"c1": FEWER, "c2": HOSTS})) == {}, "the file is not on every host yet"
-    assert lost_members(LEADER, HOSTS, said({"c1": HOSTS, "c2": FEWER, "c3": FEWER})) == {}, (
+    assert list(lost_members(LEADER, FEWER, reports({"c1": FEWER, "c2": FEWER}))) == ["3333"]
+    assert lost_members(LEADER, FEWER, reports({"c1": FEWER, "c2": HOSTS})) == {}, "the file is not on every host yet"
+    assert lost_members(LEADER, HOSTS, reports({"c1": HOSTS, "c2": FEWER, "c3": FEWER})) == {}, (
         "the leader's own file has it"
     )
 
 
 def test_live_member_is_retired_when_no_central_host_lists_its_host() -> None:
-    assert list(retired_members(LEADER, FEWER, said({"c1": FEWER, "c2": FEWER}))) == ["3333"]
-    assert retired_members(LEADER, FEWER, said({"c1": FEWER, "c3": HOSTS})) == {}, (
+    assert list(retired_members(LEADER, FEWER, reports({"c1": FEWER, "c2": FEWER}))) == ["3333"]
+    assert retired_members(LEADER, FEWER, reports({"c1": FEWER, "c3": HOSTS})) == {}, (
         "c3 is new, and c1 does not know it yet"
     )
     assert retired_members(LEADER, FEWER, {}) == {}, "there are no reports"
 
 
 def test_only_the_leader_of_the_same_cluster_decides_membership() -> None:
-    known = said({"c1": HOSTS})
+    known = reports({"c1": HOSTS})
     assert is_listed(known, "c", sid="2222-x") is True
     assert is_listed(known, "c", sid="9999-x") is False
     assert is_listed(known, "c", address="tcp:10.0.0.3:6643") is True
     assert is_listed(known, "other", sid="9999-x") is None
-    assert is_listed(said({"c1": HOSTS}, c1=replace(LEADER, role="follower")), "c", sid="9999-x") is None
+    assert is_listed(reports({"c1": HOSTS}, c1=replace(LEADER, role="follower")), "c", sid="9999-x") is None
     assert is_listed({}, "c", sid="9999-x") is None
 
 

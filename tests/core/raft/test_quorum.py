@@ -23,10 +23,10 @@ from ovenbird.plan.raft.quorum import (
 )
 
 HOSTS = {f"tcp:10.0.0.{n}:6643": f"c{n}" for n in range(1, 6)}
-LIVES, AWAY, UNKNOWN, GONE, LEAVING = Liveness.UP, Liveness.DOWN, Liveness.UNKNOWN, Liveness.GONE, Liveness.LEAVING
+UP, DOWN, UNKNOWN, GONE, LEAVING = Liveness.UP, Liveness.DOWN, Liveness.UNKNOWN, Liveness.GONE, Liveness.LEAVING
 
 
-def heard(sid: str, host: int, ms: int | None = 100, *, is_self: bool = False) -> Member:
+def member(sid: str, host: int, ms: int | None = 100, *, is_self: bool = False) -> Member:
     return Member(nickname=sid, sid=sid, address=f"tcp:10.0.0.{host}:6643", last_message_ms=ms, is_self=is_self)
 
 
@@ -35,70 +35,70 @@ def seen(*members: Member, timer_ms: int = 1000, lost: dict[str, str] | None = N
     return {voter.sid: voter.life for voter in voters_seen_by_leader(status, HOSTS, lost)}
 
 
-def seats(*lives: Liveness) -> tuple[Voter, ...]:
-    return tuple(Voter(sid=f"{n:04x}", address=f"a{n}", host=f"c{n}", life=life) for n, life in enumerate(lives, 1))
+def voters(*states: Liveness) -> tuple[Voter, ...]:
+    return tuple(Voter(sid=f"{n:04x}", address=f"a{n}", host=f"c{n}", life=life) for n, life in enumerate(states, 1))
 
 
 def test_member_is_lost_if_another_serves_its_address_but_not_if_merely_unresponsive() -> None:
-    leader = heard("aaaa", 1, None, is_self=True)
-    assert seen(leader, heard("bbbb", 2, 9000), heard("cccc", 3), heard("dddd", 2)) == {
-        "aaaa": LIVES,
+    leader = member("aaaa", 1, None, is_self=True)
+    assert seen(leader, member("bbbb", 2, 9000), member("cccc", 3), member("dddd", 2)) == {
+        "aaaa": UP,
         "bbbb": GONE,
-        "cccc": LIVES,
-        "dddd": LIVES,
+        "cccc": UP,
+        "dddd": UP,
     }
-    assert seen(leader, heard("bbbb", 2, 9_000_000), heard("cccc", 3))["bbbb"] is AWAY
-    both_silent = seen(leader, heard("bbbb", 2, None), heard("cccc", 3), heard("dddd", 2, 5000))
-    assert (both_silent["bbbb"], both_silent["dddd"]) == (AWAY, AWAY), "it is unknown which of them is lost"
+    assert seen(leader, member("bbbb", 2, 9_000_000), member("cccc", 3))["bbbb"] is DOWN
+    both_silent = seen(leader, member("bbbb", 2, None), member("cccc", 3), member("dddd", 2, 5000))
+    assert (both_silent["bbbb"], both_silent["dddd"]) == (DOWN, DOWN), "it is unknown which of them is lost"
 
 
 def test_member_is_up_within_a_long_election_timer() -> None:
-    assert seen(heard("aaaa", 1, None, is_self=True), heard("bbbb", 2, 3300), timer_ms=10_000)["bbbb"] is LIVES
+    assert seen(member("aaaa", 1, None, is_self=True), member("bbbb", 2, 3300), timer_ms=10_000)["bbbb"] is UP
 
 
 def test_member_whose_server_exited_is_down_at_once() -> None:
-    ended = replace(heard("bbbb", 2, 3300), is_connected=False)
-    leader, lost = heard("aaaa", 1, None, is_self=True), {"bbbb": "c2 has no file"}
-    assert seen(leader, ended, heard("cccc", 3), timer_ms=64_000)["bbbb"] is AWAY
-    assert seen(leader, ended, heard("cccc", 3), timer_ms=64_000, lost=lost)["bbbb"] is GONE
+    ended = replace(member("bbbb", 2, 3300), is_connected=False)
+    leader, lost = member("aaaa", 1, None, is_self=True), {"bbbb": "c2 has no file"}
+    assert seen(leader, ended, member("cccc", 3), timer_ms=64_000)["bbbb"] is DOWN
+    assert seen(leader, ended, member("cccc", 3), timer_ms=64_000, lost=lost)["bbbb"] is GONE
 
 
 def test_long_election_timer_does_not_keep_a_replaced_member_up() -> None:
-    leader = heard("aaaa", 1, None, is_self=True)
-    found = seen(leader, heard("bbbb", 2, 3300), heard("cccc", 2, 100), heard("dddd", 1, 5000), timer_ms=64_000)
-    assert found == {"aaaa": LIVES, "bbbb": GONE, "cccc": LIVES, "dddd": GONE}
+    leader = member("aaaa", 1, None, is_self=True)
+    found = seen(leader, member("bbbb", 2, 3300), member("cccc", 2, 100), member("dddd", 1, 5000), timer_ms=64_000)
+    assert found == {"aaaa": UP, "bbbb": GONE, "cccc": UP, "dddd": GONE}
 
 
 def test_lost_file_report_applies_only_to_unresponsive_members() -> None:
     lost = {"bbbb": "c2 has no file", "cccc": "c3 has no file"}
-    found = seen(heard("aaaa", 1, None, is_self=True), heard("bbbb", 2, 9000), heard("cccc", 3), lost=lost)
-    assert (found["bbbb"], found["cccc"]) == (GONE, LIVES)
+    found = seen(member("aaaa", 1, None, is_self=True), member("bbbb", 2, 9000), member("cccc", 3), lost=lost)
+    assert (found["bbbb"], found["cccc"]) == (GONE, UP)
 
 
 def test_lost_member_is_removed_only_with_quorum() -> None:
-    step = next_removal(seats(LIVES, GONE, LIVES, LIVES))
+    step = next_removal(voters(UP, GONE, UP, UP))
     assert step is not None
     assert step.leaving.sid == "0002"
     assert step.quorum_check == "3 of 4 members are up, quorum is 3; after this step 3 of 3, quorum is 2"
-    assert next_removal(seats(LIVES, GONE, LIVES, AWAY)) is None
-    assert next_removal(seats(LIVES, AWAY, LIVES, LIVES)) is None
+    assert next_removal(voters(UP, GONE, UP, DOWN)) is None
+    assert next_removal(voters(UP, DOWN, UP, UP)) is None
 
 
 def test_retired_live_member_is_removed_only_when_all_others_are_up() -> None:
-    status = RaftStatus(role="leader", members=(heard("aaaa", 1, None, is_self=True), heard("bbbb", 2)))
+    status = RaftStatus(role="leader", members=(member("aaaa", 1, None, is_self=True), member("bbbb", 2)))
     seen_leaving = voters_seen_by_leader(status, HOSTS, unwanted={"bbbb": "no central host"})
-    assert [voter.life for voter in seen_leaving] == [LIVES, LEAVING]
+    assert [voter.life for voter in seen_leaving] == [UP, LEAVING]
     step = next_removal(seen_leaving)
     assert step is not None
     assert step.quorum_check == "2 of 2 members are up, quorum is 2; after this step 1 of 1, quorum is 1"
-    assert next_removal(seats(LIVES, LIVES, LIVES, LEAVING, AWAY)) is None
-    first_the_dead = next_removal(seats(LIVES, LIVES, LEAVING, GONE))
+    assert next_removal(voters(UP, UP, UP, LEAVING, DOWN)) is None
+    first_the_dead = next_removal(voters(UP, UP, LEAVING, GONE))
     assert first_the_dead is not None
     assert first_the_dead.leaving.life is GONE
 
 
 def test_two_lost_members_are_removed_one_at_a_time() -> None:
-    before = seats(LIVES, GONE, GONE, LIVES, LIVES)
+    before = voters(UP, GONE, GONE, UP, UP)
     first = next_removal(before)
     assert first is not None
     second = next_removal(first.rest)
@@ -108,20 +108,20 @@ def test_two_lost_members_are_removed_one_at_a_time() -> None:
 
 
 def test_removal_that_would_lose_quorum_is_unsafe_and_names_the_hosts_to_restore() -> None:
-    three = seats(LIVES, LIVES, AWAY)
+    three = voters(UP, UP, DOWN)
     step = MemberRemoval(three, three[1])
     assert not step.is_safe
     assert step.hosts_to_restore == ("c3",)
-    whole = seats(LIVES, LIVES, LIVES)
+    whole = voters(UP, UP, UP)
     assert MemberRemoval(whole, whole[0]).is_safe
     assert not MemberRemoval(whole[:1], whole[0]).is_safe, "the last member is never removed"
 
 
 def test_restart_that_would_lose_quorum_is_unsafe_and_names_the_hosts_to_restore() -> None:
-    whole = seats(LIVES, LIVES, LIVES)
+    whole = voters(UP, UP, UP)
     assert MemberRestart(whole, whole[0]).is_safe
     assert MemberRestart(whole, whole[0]).quorum_check == "3 of 3 members are up, quorum is 2; without c1 2 of 3"
-    missing = seats(LIVES, LIVES, AWAY)
+    missing = voters(UP, UP, DOWN)
     two_left = MemberRestart(missing, missing[0])
     assert not two_left.is_safe
     assert remedy(two_left.rest) == "first bring back c3"
@@ -129,20 +129,20 @@ def test_restart_that_would_lose_quorum_is_unsafe_and_names_the_hosts_to_restore
 
 
 @given(st.lists(st.sampled_from(Liveness), min_size=1, max_size=7))
-def test_permitted_restart_never_loses_quorum(lives: list[Liveness]) -> None:
-    these = seats(*lives)
+def test_permitted_restart_never_loses_quorum(states: list[Liveness]) -> None:
+    these = voters(*states)
     for voter in these:
-        meanwhile = tuple(replace(one, life=AWAY) if one is voter else one for one in these)
+        meanwhile = tuple(replace(one, life=DOWN) if one is voter else one for one in these)
         if MemberRestart(these, voter).is_safe:
             assert has_quorum(meanwhile)
 
 
 @given(st.lists(st.sampled_from(Liveness), min_size=1, max_size=7))
-def test_removing_a_dead_member_never_reduces_failure_tolerance(lives: list[Liveness]) -> None:
-    these = seats(*lives)
+def test_removing_a_dead_member_never_reduces_failure_tolerance(states: list[Liveness]) -> None:
+    these = voters(*states)
     for voter in these:
         step = MemberRemoval(these, voter)
-        if voter.life not in (LIVES, LEAVING) and has_quorum(these) and step.rest:
+        if voter.life not in (UP, LEAVING) and has_quorum(these) and step.rest:
             assert step.is_safe
             assert count_up(step.rest) - majority(len(step.rest)) >= count_up(these) - majority(len(these))
 
@@ -158,7 +158,7 @@ class Membership(RuleBasedStateMachine):
 
     def _new(self, host: str) -> Voter:
         self.made += 1
-        return Voter(sid=f"{self.made:04x}", address=host, host=host, life=LIVES)
+        return Voter(sid=f"{self.made:04x}", address=host, host=host, life=UP)
 
     def _step(self, after: tuple[Voter, ...]) -> None:
         self.lost_by_a_step |= has_quorum(self.seats) and not has_quorum(after)
@@ -175,15 +175,15 @@ class Membership(RuleBasedStateMachine):
 
     @rule(n=st.integers(1, 5))
     def goes_off(self, n: int) -> None:
-        self._turn(f"c{n}", LIVES, AWAY)
+        self._turn(f"c{n}", UP, DOWN)
 
     @rule(n=st.integers(1, 5))
     def comes_back(self, n: int) -> None:
-        self._turn(f"c{n}", AWAY, LIVES)
+        self._turn(f"c{n}", DOWN, UP)
 
     @rule(n=st.integers(1, 5))
     def loses_its_disk(self, n: int) -> None:
-        for life in (LIVES, AWAY):
+        for life in (UP, DOWN):
             self._turn(f"c{n}", life, GONE)
 
     @rule(n=st.integers(1, 5))
@@ -194,7 +194,7 @@ class Membership(RuleBasedStateMachine):
 
     @rule(n=st.integers(1, 5))
     def loses_central_role(self, n: int) -> None:
-        self._turn(f"c{n}", LIVES, LEAVING)
+        self._turn(f"c{n}", UP, LEAVING)
 
     @rule()
     def leader_removes_next_member(self) -> None:
@@ -214,7 +214,7 @@ class Membership(RuleBasedStateMachine):
     def no_currently_permitted_step_would_lose_the_quorum(self) -> None:
         steps = [MemberRemoval(self.seats, voter) for voter in self.seats]
         after = [step.rest for step in (*steps, next_removal(self.seats)) if step is not None and step.is_safe]
-        assert all(2 * sum(voter.life in (LIVES, LEAVING) for voter in rest) > len(rest) for rest in after)
+        assert all(2 * sum(voter.life in (UP, LEAVING) for voter in rest) > len(rest) for rest in after)
 
     @invariant()
     def lost_members_can_be_removed_with_quorum(self) -> None:

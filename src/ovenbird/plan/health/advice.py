@@ -64,7 +64,7 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
     causes = [reason for reason in left if reason.rule in ("database.inconsistent", "tunnel.mtu")]
     found += [Diagnosis(verdict=each.verdict, title=each.message, steps=_steps(each)) for each in causes]
     left = [reason for reason in left if reason not in causes]
-    for host, is_off in (unresponsive_hosts(snapshot, health) if hosts is None else hosts).items():
+    for host, is_down in (unresponsive_hosts(snapshot, health) if hosts is None else hosts).items():
         about, others = list[Reason](), list[Reason]()
         names = re.compile(rf"(?<![\w.-]){re.escape(host)}(?![\w-])")
         for reason in left:
@@ -72,13 +72,13 @@ def advise(snapshot: Snapshot, health: Health, addresses: Mapping[str, str]) -> 
         left = others
         if any(reason.rule == _REJECTED for reason in about if reason.subject == host):
             found.append(_certificate_rejected(host, about, _failure_tolerance(snapshot) if host in centrals else ""))
-        elif is_off and not is_reachable(snapshot, host):
+        elif is_down and not is_reachable(snapshot, host):
             found.append(
                 _host_down(
                     host, about, addresses.get(host, host), _failure_tolerance(snapshot) if host in centrals else ""
                 )
             )
-        elif is_off:
+        elif is_down:
             found.append(_host_isolated(host, about, _failure_tolerance(snapshot) if host in centrals else ""))
         else:
             found.append(_agent_unresponsive(host, about))
@@ -116,8 +116,8 @@ def unreachable_centrals(snapshot: Snapshot) -> frozenset[str]:
     found = set[str]()
     for one in snapshot.northds:
         states = [member.state for view in snapshot.databases for member in view.members if member.host == one.host]
-        is_heard = one.host == snapshot.observer or (one.age_s is not None and one.age_s <= REPORT_TIMEOUT_S)
-        if states and not is_heard and all(state is MemberState.UNKNOWN for state in states):
+        is_reporting = one.host == snapshot.observer or (one.age_s is not None and one.age_s <= REPORT_TIMEOUT_S)
+        if states and not is_reporting and all(state is MemberState.UNKNOWN for state in states):
             found.add(one.host)
     return frozenset(found)
 

@@ -57,25 +57,25 @@ def is_valid_at(certificate: CertificateReport, now_s: float) -> bool:
     return (certificate.begins_s or 0) <= now_s < (certificate.ends_s or 0)
 
 
-def ca_source(certificate: CertificateReport, host: Host, course: CaRotation | None) -> str:
+def ca_source(certificate: CertificateReport, host: Host, rotation: CaRotation | None) -> str:
     """Return the central host from which a host must fetch the current CAs; "" if it already has them."""
-    if course is None or course.at == host.name or certificate.trusted == course.trusted:
+    if rotation is None or rotation.at == host.name or certificate.trusted == rotation.trusted:
         return ""
-    return course.at
+    return rotation.at
 
 
 def renewal_reason(
-    certificate: CertificateReport, host: Host, now_s: float, *, ordered: str = "", course: CaRotation | None = None
+    certificate: CertificateReport, host: Host, now_s: float, *, requested: str = "", rotation: CaRotation | None = None
 ) -> str:
     """Return why a host needs a new certificate; "" if it does not.
 
-    `ordered` is the serial number of the certificate that an operator wants replaced.
+    `requested` is the serial number of the certificate that an operator wants replaced.
     """
     life_s = (certificate.ends_s or 0) - (certificate.begins_s or 0)
     reasons = (
-        (ca_source(certificate, host, course), "the cluster's CA is being rotated"),
+        (ca_source(certificate, host, rotation), "the cluster's CA is being rotated"),
         (certificate.trusted and certificate.signed_by != certificate.trusted[0], "a new CA is signing certificates"),
-        (ordered and certificate.serial == ordered, "`ovenbird cert renew`"),
+        (requested and certificate.serial == requested, "`ovenbird cert renew`"),
         (remaining_validity_s(certificate, now_s) < life_s / 3, f"it {describe_expiry(certificate, now_s)}"),
         (now_s < (certificate.begins_s or 0), "it is not valid yet"),
         (certificate.host != host.name, f"it was issued to {certificate.host}"),

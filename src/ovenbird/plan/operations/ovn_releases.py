@@ -54,13 +54,15 @@ def rolling_targets(release: str) -> str:
     )
 
 
-def schema_upgrade_blockers(cluster: Cluster, acting: str, versions: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
+def schema_upgrade_blockers(
+    cluster: Cluster, active_host: str, versions: Mapping[str, Mapping[str, str]]
+) -> Iterator[str]:
     """Yield the reasons why the schemas cannot be upgraded to the OVN version of the active controller's host.
 
     `versions` has the running daemons' versions for each host with a recent report. A host that is down blocks the
     upgrade only if it is central.
     """
-    newest = versions.get(acting, {})
+    newest = versions.get(active_host, {})
     for host in cluster.hosts:
         running = versions.get(host.name, {})
         if host.name not in versions:

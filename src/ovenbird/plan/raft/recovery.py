@@ -99,7 +99,7 @@ def databases_to_recover(
     if not inconsistent and (with_quorum := next((each for each in lost if not each.is_lost), None)):
         hosts = ", ".join(member.host for member in with_quorum.members if member.is_inconsistent)
         raise Refused(
-            f"too few members of {with_quorum.database.short} are consistent to replace the others: nothing was changed",
+            f"{with_quorum.database.short} has too few consistent members to replace the others: nothing was changed",
             code="inconsistent",
             subject=with_quorum.database.short,
             evidence=f"a change could not be applied on {hosts}",

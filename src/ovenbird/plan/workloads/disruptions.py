@@ -140,8 +140,8 @@ def _without_gateways(cause: Key, old: InventoryView, new: InventoryView) -> Por
     """Yield the ports behind routers whose physical network loses its last gateway."""
     lost = _served(old) - _served(new)
     for name, router in new.of_kind("Router").items() if lost else ():
-        legs = gateway_port_networks(router.spec) if isinstance(router.spec, Router) else ()
-        externals = (new.spec(ExternalNetwork, network) for network in legs)
+        networks = gateway_port_networks(router.spec) if isinstance(router.spec, Router) else ()
+        externals = (new.spec(ExternalNetwork, network) for network in networks)
         if physnet := next((each.physnet for each in externals if each and each.physnet in lost), None):
             disruption = PortDisruption(by=cause, why=f"Router/{name} would have no gateway to {physnet}")
             yield from ((port, disruption) for network in new.networks_of(name) for port in _ports_in(network.key, new))

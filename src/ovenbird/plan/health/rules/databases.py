@@ -168,4 +168,8 @@ def _hosts(members: Iterable[Member]) -> str:
 
 
 def _states(members: list[Member]) -> str:
-    return ", ".join(f"{member.host} is {member.state.value}{because(member.why)}" for member in members)
+    return ", ".join(f"{member.host} is {_state(member)}{because(member.why)}" for member in members)
+
+
+def _state(member: Member) -> str:
+    return "permanently lost" if member.state is MemberState.GONE else member.state.value

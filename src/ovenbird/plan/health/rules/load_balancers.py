@@ -85,7 +85,7 @@ def load_balancer_health(snapshot: Snapshot) -> tuple[LoadBalancerHealth, ...]:
         return ()
     lost, stale = _lost_ports(snapshot), _stale_hosts(snapshot)
 
-    def judged(view: LoadBalancerView, target: TargetView) -> TargetHealth:
+    def evaluate(view: LoadBalancerView, target: TargetView) -> TargetHealth:
         host = snapshot.running.bound.get(target.port)
         if snapshot.running.unreadable:
             return TargetHealth(TargetState.UNKNOWN, "SB cannot be read")
@@ -98,7 +98,7 @@ def load_balancer_health(snapshot: Snapshot) -> tuple[LoadBalancerHealth, ...]:
         return _by_check(view, target, host)
 
     return tuple(
-        LoadBalancerHealth(view, {target: judged(view, target) for target in view.targets})
+        LoadBalancerHealth(view, {target: evaluate(view, target) for target in view.targets})
         for view in snapshot.load_balancers
     )
 
@@ -119,8 +119,8 @@ def _lost_ports(snapshot: Snapshot) -> dict[str, str]:
     """Return the ports that are down because of a fault in the cluster, each with the cause."""
     running = snapshot.running
     # A host whose agent does not report is not down as long as BFD to it is up.
-    heard = {one.peer for one in snapshot.bfd if one.up and one.host in snapshot.reports} - down_by_bfd(snapshot)
-    dead = {host: f"{host} is down" for host in running.down if host not in heard}
+    bfd_up = {one.peer for one in snapshot.bfd if one.up and one.host in snapshot.reports} - down_by_bfd(snapshot)
+    dead = {host: f"{host} is down" for host in running.down if host not in bfd_up}
     found = {port: dead[host] for port, host in running.bound.items() if host in dead}
     for each in running.workloads():
         if running.bound.get(each.port, each.host) != each.host:
