@@ -1,6 +1,7 @@
-# Prometheus alerts for an Ovenbird cluster. Every central host reports on the whole cluster; most alerts use the one
-# that sees most, so a host that is cut off raises none for what it cannot see.
-# Severity info is about a guest, not the cluster: do not route it to a pager.
+# Prometheus alert rules for an Ovenbird cluster. The annotation `page` names each alert's runbook, which
+# `ovenbird docs PAGE` prints. Every central host reports on the whole cluster. Most rules use the host with the most
+# complete view, so a partitioned host raises no alerts about what it cannot see.
+# Severity info concerns a guest, not the cluster: do not route it to a pager.
 groups:
   - name: ovenbird
     rules:
@@ -9,27 +10,30 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "No central host says how the cluster is. Type `ovenbird status` on one of them."
-          page: docs/recover.md
+          summary: "No central host can be scraped. Run `ovenbird status` on one of them."
+          description: "The state of the cluster is unknown, and the other Ovenbird alerts cannot fire."
+          page: docs/runbooks/OvenbirdStatusUnknown.md
 
       - alert: OvenbirdNoLeader
         expr: max without (instance) (sum without (host) (ovenbird_database_member_leader)) == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Database {{ $labels.database }} has no leader: nothing can be changed, packets go on. `ovenbird status` names the hosts to bring back."
-          page: docs/databases.md#without-a-quorum
+          summary: "Database {{ $labels.database }} has no leader. Run `ovenbird status` to see which hosts to bring back."
+          description: "Changes are blocked. Existing traffic and gateway failover by BFD are not affected."
+          page: docs/runbooks/OvenbirdNoLeader.md
 
       - alert: OvenbirdSeveralLeaders
         expr: max without (instance) (sum without (host) (ovenbird_database_member_leader)) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} members claim to lead database {{ $labels.database }}. `ovenbird status` names them."
-          page: docs/databases.md
+          summary: "Possible split brain: database {{ $labels.database }} has {{ $value }} leaders. Run `ovenbird status` to identify them."
+          description: "Both sides may accept writes, and those of one side will be lost. Stop making changes."
+          page: docs/runbooks/OvenbirdSeveralLeaders.md
 
       - alert: OvenbirdMemberDown
-        # Without a leader no member takes part: that is another alert.
+        # Databases without a leader are left to OvenbirdNoLeader.
         expr: |
           min without (database) (
             max without (instance) (ovenbird_database_member_up)
@@ -38,11 +42,12 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.host }} takes no part in a database. `ovenbird host list` tells how many more may fail."
-          page: docs/databases.md
+          summary: "A database member on {{ $labels.host }} is down. Run `ovenbird db members` to see how many more can fail."
+          description: "The database still has a leader, but its redundancy is reduced."
+          page: docs/runbooks/OvenbirdMemberDown.md
 
       - alert: OvenbirdElections
-        # Terms also grow while nobody can be elected: that is another alert.
+        # Count only terms with a leader. Failed elections are left to OvenbirdNoLeader.
         expr: |
           max without (instance) (changes((
             ovenbird_database_term
@@ -50,11 +55,12 @@ groups:
           )[1h:15s])) >= 5
         labels: {severity: warning}
         annotations:
-          summary: "Database {{ $labels.database }} elected a leader {{ $value }} times within an hour. `ovenbird status` names slow disks; see also the load of the central hosts and the network between them."
-          page: docs/databases.md
+          summary: "Database {{ $labels.database }} has had {{ $value }} elections in the last hour. Run `ovenbird events --since 1h` to see the causes."
+          description: "Writes stall during each election. Check the central hosts' load and disks, and the network between them."
+          page: docs/runbooks/OvenbirdElections.md
 
       - alert: OvenbirdNorthdNotActive
-        # It needs NB and SB. While one of them cannot be asked, that may be the active one.
+        # ovn-northd needs leaders for NB and SB. An instance whose state is unknown may be the active one.
         expr: |
           max without (instance, host) (ovenbird_northd_active) == 0
           and on (job) ovenbird_reasons{rule=~"northd[.](none_active|taking_over|hangs|missing)"}
@@ -63,11 +69,12 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "No ovn-northd is active: no change reaches a host, packets go on. `ovenbird status` says what each of them does."
-          page: docs/architecture.md#processes
+          summary: "No ovn-northd is active. Run `ovenbird status` to see the state of each instance."
+          description: "Changes do not reach the hosts. Existing traffic is not affected."
+          page: docs/runbooks/OvenbirdNorthdNotActive.md
 
       - alert: OvenbirdControllerNotActive
-        # It needs NB.
+        # The controller needs a leader for NB.
         expr: |
           max without (instance, host) (ovenbird_controller_active) == 0
           unless on (job)
@@ -75,8 +82,9 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "No controller acts: what is declared waits. `ovenbird status` says why."
-          page: docs/architecture.md#who-acts
+          summary: "No Ovenbird controller is active. Run `ovenbird status` to find the cause."
+          description: "Changes are not applied, and routers fail over only where OVN does that by BFD."
+          page: docs/runbooks/OvenbirdControllerNotActive.md
 
       - alert: OvenbirdNotRealised
         expr: |
@@ -88,24 +96,27 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "What is declared is not in force{{ with $labels.host }} on {{ . }}{{ end }}. `ovenbird status` says what is in the way."
-          page: docs/networks.md#when-it-goes-wrong
+          summary: "The desired state is not applied{{ with $labels.host }} on {{ . }}{{ end }}. Run `ovenbird status` to see what blocks it."
+          description: "The affected objects or hosts keep their previous configuration."
+          page: docs/runbooks/OvenbirdNotRealised.md
 
       - alert: OvenbirdHostGone
         expr: min without (instance) (ovenbird_host_silent_seconds) > 30
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.host }} gives no sign: it is off, cut off, or its agent does not run. `ovenbird status` says whether others still hear it."
-          page: docs/failover.md#what-happens-when-x-dies
+          summary: "Host {{ $labels.host }} has stopped reporting. Run `ovenbird status` to see whether the host or only its agent is down."
+          description: "If the host is down, its workloads are unreachable. If only the agent is down, traffic continues."
+          page: docs/runbooks/OvenbirdHostGone.md
 
       - alert: OvenbirdRouterDown
         expr: max without (instance) (ovenbird_reasons{rule=~"(foreign_)?router.no_gateway"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} routers have no gateway: their networks are cut off from outside. `ovenbird gateway list` shows what gateways lack."
-          page: docs/failover.md#what-happens-when-x-dies
+          summary: "Routers have no active gateway ({{ $labels.rule }}: {{ $value }}). Run `ovenbird gateway list` to see the state of the gateways."
+          description: "North-south traffic of these routers is down."
+          page: docs/runbooks/OvenbirdRouterDown.md
 
       - alert: OvenbirdDataPath
         # A host that is down is left to OvenbirdHostGone, missing measurements to OvenbirdDegraded.
@@ -120,16 +131,18 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Workloads lose traffic ({{ $labels.rule }}). `ovenbird status` names the hosts, addresses or ports."
-          page: docs/find-out-why.md
+          summary: "Workloads are losing traffic ({{ $labels.rule }}). Run `ovenbird status` to see the affected hosts, addresses or ports."
+          description: "The hosts are up, but the data path has a fault that no failover repairs."
+          page: docs/runbooks/OvenbirdDataPath.md
 
       - alert: OvenbirdLoadBalancerDown
         expr: max without (instance) (ovenbird_load_balancer_down{cause="cluster"}) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Load balancer {{ $labels.load_balancer }} has no live target because a host failed. `ovenbird status` names the host."
-          page: docs/kinds.md#loadbalancer
+          summary: "Load balancer {{ $labels.load_balancer }} has no live target after a host or port failure. Run `ovenbird status` to find the cause."
+          description: "Connections to at least one of its listeners fail."
+          page: docs/runbooks/OvenbirdLoadBalancerDown.md
 
       - alert: OvenbirdLoadBalancerNoTarget
         expr: |
@@ -138,82 +151,92 @@ groups:
         for: 5m
         labels: {severity: info}
         annotations:
-          summary: "Load balancer {{ $labels.load_balancer }} has no live target: its guests are stopped or fail the health check. `ovenbird describe lb {{ $labels.load_balancer }}` lists them."
-          page: docs/kinds.md#loadbalancer
+          summary: "Load balancer {{ $labels.load_balancer }} has no live target. Run `ovenbird describe lb {{ $labels.load_balancer }}` to list its targets."
+          description: "Its guests are stopped or fail the health check. The cluster itself is not at fault."
+          page: docs/runbooks/OvenbirdLoadBalancerNoTarget.md
 
       - alert: OvenbirdNoStandby
         expr: max without (instance) (sum without (rule) (ovenbird_reasons{rule=~"router.last_gateway|router.drained_standby"})) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} routers have no gateway left to fail over to. `ovenbird gateway list` shows which are dead or drained."
-          page: docs/gateways.md
+          summary: "{{ $value }} router(s) have no standby gateway. Run `ovenbird gateway list` to see which gateways are down or drained."
+          description: "One more gateway failure can stop their north-south traffic."
+          page: docs/runbooks/OvenbirdNoStandby.md
 
       - alert: OvenbirdGatewayUnfit
         expr: max without (instance) (ovenbird_gateway_unfit) == 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Something speaks against gateway {{ $labels.host }}. `ovenbird gateway list` says what it lacks."
-          page: docs/failover.md#when-a-gateway-is-unfit
+          summary: "Gateway {{ $labels.host }} is unhealthy. Run `ovenbird gateway list` to see which check fails."
+          description: "Declared routers have moved to a healthier gateway, if there is one."
+          page: docs/runbooks/OvenbirdGatewayUnfit.md
 
       - alert: OvenbirdGatewayDrained
         expr: max without (instance) (ovenbird_gateway_drained) == 1
         for: 12h
         labels: {severity: warning}
         annotations:
-          summary: "Gateway {{ $labels.host }} is still drained. `ovenbird gateway undrain {{ $labels.host }}` when the work on it is done."
-          page: docs/gateways.md#work-on-a-gateway
+          summary: "Gateway {{ $labels.host }} is still drained. Run `ovenbird gateway undrain {{ $labels.host }}` if its maintenance is finished."
+          description: "A drain never expires. The gateway takes over routers only as a last resort."
+          page: docs/runbooks/OvenbirdGatewayDrained.md
 
       - alert: OvenbirdPaused
         expr: max without (instance) (ovenbird_paused) == 1
         for: 4h
         labels: {severity: warning}
         annotations:
-          summary: "The cluster is still paused: nothing is repaired, and what is declared waits. `ovenbird status` says why, `ovenbird resume` ends it."
-          page: docs/pause.md
+          summary: "The cluster is still paused. Run `ovenbird status` to see why, and `ovenbird resume` to end the pause."
+          description: "Changes are not applied, nothing is repaired, and gateway routers and active-active routers do not fail over."
+          page: docs/runbooks/OvenbirdPaused.md
 
       - alert: OvenbirdBackupOld
         expr: time() - max without (instance, host) (ovenbird_backup_newest_timestamp_seconds) > 3 * 3600
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "No central host has made a backup for hours. `ovenbird backup create` on one of them says why."
-          page: docs/recover.md#backups
+          summary: "The newest backup is more than 3 hours old. Run `ovenbird backup create` on a central host to see the error."
+          description: "A restore would lose the changes since the last backup."
+          page: docs/runbooks/OvenbirdBackupOld.md
 
       - alert: OvenbirdDisk
         expr: max without (instance) (ovenbird_reasons{rule="database.disk"}) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "A disk under databases has too little room, or is too slow. `ovenbird status` names it."
-          page: docs/recover.md#old-files
+          summary: "A database disk is nearly full or too slow. Run `ovenbird status` to identify the host."
+          description: "The host's database members stop before the disk is full. A slow disk delays changes and causes elections."
+          page: docs/runbooks/OvenbirdDisk.md
 
       - alert: OvenbirdDiskFilling
         expr: predict_linear(ovenbird_database_disk_free_bytes[6h], 3 * 86400) < 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "The disk under database {{ $labels.database }} of {{ $labels.host }} will be full within three days. `ovenbird metrics | grep bytes` there tells whether the database grows, or something else."
-          page: docs/recover.md#old-files
+          summary: "The disk of database {{ $labels.database }} on {{ $labels.host }} will be full within 3 days. Run `ovenbird metrics | grep bytes` there to see whether the database is growing."
+          description: "There is no impact yet. The host's database members stop when the disk is nearly full."
+          page: docs/runbooks/OvenbirdDiskFilling.md
 
       - alert: OvenbirdClock
-        # Who is wrong itself finds all others wrong: what most central hosts say counts.
+        # Use the median: a central host with a wrong clock sees all other clocks as wrong.
         expr: abs(quantile without (instance) (0.5, ovenbird_clock_ahead_seconds)) > 5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The clock of {{ $labels.host }} is wrong by {{ $value | humanizeDuration }}: certificates and the order of events go by it. `ovenbird status` says which way; `timedatectl` there tells whether it follows a time server."
-          page: docs/install.md
+          summary: "The clock on {{ $labels.host }} is off by {{ $value | humanizeDuration }}. Run `ovenbird status` to see the direction, and `timedatectl` on the host to check NTP."
+          description: "Certificate checks, the order of events and automatic database repairs depend on the clocks."
+          page: docs/runbooks/OvenbirdClock.md
 
       - alert: OvenbirdCertificateEnds
         expr: ovenbird_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The certificate {{ $labels.certificate }}.pem of {{ $labels.host }} ends in {{ $value | humanizeDuration }}; daemons refuse it then. `ovenbird metrics | grep certificate` tells when."
-          page: docs/cluster-file.md
+          summary: "Certificate {{ $labels.certificate }}.pem on {{ $labels.host }} expires in {{ $value | humanizeDuration }}. Run `ovenbird cert list` to see why it was not renewed."
+          description: "After it expires, the other hosts reject this host's connections."
+          page: docs/runbooks/OvenbirdCertificateEnds.md
 
-      # The last two cover every reason of `ovenbird status` that has no alert above. They wait longer than those do.
+      # These two catch-all alerts cover every health reason that has no alert above, and wait longer than those.
       - alert: OvenbirdDown
         expr: |
           min without (instance) (ovenbird_verdict) == 2
@@ -221,11 +244,12 @@ groups:
         for: 6m
         labels: {severity: critical}
         annotations:
-          summary: "The cluster is DOWN. `ovenbird status` says why, and what to do."
-          page: docs/alerts.md#catch-all-alerts
+          summary: "The cluster is DOWN. Run `ovenbird status` to see the cause and the steps to take."
+          description: "No other critical alert explains it. An inconsistent database leader is the most likely cause."
+          page: docs/runbooks/OvenbirdDown.md
 
       - alert: OvenbirdDegraded
-        # Not for what a drain or a pause explains, nor beside an alert about a fault. Reminders do not silence it.
+        # Ignores the effects of a drain or pause. Alerts about faults suppress it; reminders do not.
         expr: |
           count without (instance, rule) (
             ovenbird_reasons{rule!="router.drained_standby"}
@@ -243,5 +267,6 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The cluster has not been HEALTHY for a while, and no other alert explains it. `ovenbird status` on each central host says why."
-          page: docs/alerts.md#catch-all-alerts
+          summary: "The cluster is degraded. Run `ovenbird status` on each central host to find the cause."
+          description: "No other alert explains it. Redundancy may be reduced, or a measurement may be missing."
+          page: docs/runbooks/OvenbirdDegraded.md

@@ -1,4 +1,5 @@
-# Prometheus watches a cluster by its central hosts. As /etc/prometheus/prometheus.yml: docs/watch.md has the steps.
+# Prometheus configuration that scrapes a cluster's central hosts. Install it as /etc/prometheus/prometheus.yml;
+# docs/how-to/monitoring.md has the steps.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -11,5 +12,5 @@ scrape_configs:
     authorization: {credentials_file: ovenbird-token}
     tls_config: {ca_file: ovenbird-ca.pem}
     static_configs:
-      # Every central host, by its name or its address; and any other host that has the token.
+      # All central hosts, by name or address, and optionally any other host that has the token.
       - targets: ["h1:6660", "h2:6660", "h3:6660"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import subprocess
+import textwrap
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ from ovenbird.cli.example import examples
 from ovenbird.cli.main import LazyGroup
 
 RULES = examples()["alerts"]
+DOCS = RULES.parents[1] / "docs"
 ALERTS: dict[str, dict[str, Any]] = {
     rule["alert"]: rule for group in yaml.safe_load(RULES.read_text())["groups"] for rule in group["rules"]
 }
@@ -202,7 +204,7 @@ def test_each_alert_fires_for_its_fault_and_not_for_its_near_miss(tmp_path: Path
 
 
 def test_every_health_rule_leads_to_exactly_one_alert(tmp_path: Path) -> None:
-    manual = (RULES.parents[1] / "docs/health.md").read_text(encoding="utf-8")
+    manual = (DOCS / "reference/health.md").read_text(encoding="utf-8")
     rules = set(re.findall(r"^\| `([a-z_.]+)` \|", manual, re.M))
     assert {"chassis.dead", "gateway.bad", "router.no_gateway", "database.no_quorum"} <= rules
     rules.add("not.yet_written")
@@ -234,19 +236,30 @@ def test_catch_all_is_suppressed_by_faults_and_planned_work_but_not_by_reminders
 
 @pytest.mark.parametrize("name", ALERTS)
 def test_alert_names_a_command_and_its_runbook(name: str) -> None:
-    told = ALERTS[name]["annotations"]
-    commands = re.findall(r"`ovenbird ([a-z-]+)", told["summary"])
+    annotations = ALERTS[name]["annotations"]
+    commands = re.findall(r"`ovenbird ([a-z-]+)", annotations["summary"])
     assert commands
     assert set(commands) <= LazyGroup.TABLE.keys()
-    page, _, anchor = told["page"].partition("#")
-    text = (RULES.parents[1] / page).read_text(encoding="utf-8")
-    titles = [re.sub(r"[^a-z0-9 -]", "", line.lower()) for line in re.findall(r"^#+ (.*)$", text, re.M)]
-    assert not anchor or anchor in {title.replace(" ", "-") for title in titles}
+    assert annotations["description"]
+    assert annotations["page"] == f"docs/runbooks/{name}.md"
 
 
-def test_manual_lists_every_alert() -> None:
-    page = (RULES.parents[1] / "docs/alerts.md").read_text(encoding="utf-8")
-    assert set(re.findall(r"^\| `(Ovenbird\w+)` \|", page, re.M)) == ALERTS.keys()
+def test_every_alert_has_a_runbook_and_every_runbook_an_alert() -> None:
+    assert {path.name for path in (DOCS / "runbooks").iterdir()} == {f"{name}.md" for name in ALERTS}
+
+
+@pytest.mark.parametrize("name", ALERTS)
+def test_runbook_has_the_standard_sections(name: str) -> None:
+    text = (DOCS / "runbooks" / f"{name}.md").read_text(encoding="utf-8")
+    assert text.startswith(f"# {name}: ")
+    assert re.findall(r"^## (.*)$", text, re.M) == ["Meaning", "Impact", "Diagnosis", "Mitigation", "Verification"]
+
+
+def test_manual_lists_every_alert_with_its_duration_and_severity() -> None:
+    page = (DOCS / "reference/alerts.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^\| \[(\w+)\]\(\.\./runbooks/\1\.md\) \|.*\| (.+) \| (\w+) \|$", page, re.M)
+    listed = {name: (wait.replace(" min", "m").replace(" h", "h"), severity) for name, wait, severity in rows}
+    assert listed == {name: (rule.get("for", "At once"), rule["labels"]["severity"]) for name, rule in ALERTS.items()}
 
 
 def test_dashboard_queries_are_valid_promql(tmp_path: Path) -> None:
@@ -266,4 +279,6 @@ def test_example_configuration_is_valid_and_matches_the_manual(tmp_path: Path) -
     (tmp_path / "prometheus.yml").write_text(text, encoding="utf-8")
     promtool("check", "config", str(tmp_path / "prometheus.yml"))
     shown = text.partition("\nscrape_configs:")[2]
-    assert shown in (RULES.parents[1] / "docs/watch.md").read_text(encoding="utf-8")
+    assert textwrap.indent(f"scrape_configs:{shown}", "    ") in (DOCS / "how-to/monitoring.md").read_text(
+        encoding="utf-8"
+    )
