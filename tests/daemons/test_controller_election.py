@@ -184,7 +184,7 @@ async def test_hung_leader_is_preempted_by_one_candidate_and_resigns_when_it_res
             old.send_signal(signal.SIGSTOP)
             (new,) = await eventually(lambda: leaders([one, two]), within_s=20)
             # The takeover must not come from the server's inactivity probe, which drops a client after 10 s.
-            assert "from old: beat" in new.events.named(LEADERSHIP_TAKEN)[0].fields["evidence"]
+            assert "from old: heartbeat" in new.events.named(LEADERSHIP_TAKEN)[0].fields["evidence"]
             epoch = new.leadership.epoch
             assert epoch is not None and epoch >= 2
             await new.store.ready(10)

@@ -153,7 +153,7 @@ async def test_agent_sees_no_handover_requests(
 async def test_planned_move_is_held_without_the_silence_columns(
     old: tuple[ControllerService, Chassis, tuple[str, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name in ("HELD_S", "MOVED_S", "SILENT_S"):
+    for name in ("PAUSE_TIMEOUT_S", "CLAIM_TIMEOUT_S", "SUPPRESS_TIMEOUT_S"):
         monkeypatch.setattr(planned_move, name, 30.0)
     service, chassis, remotes = old
     await begin_nb(service)

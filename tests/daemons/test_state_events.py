@@ -31,7 +31,7 @@ async def test_elections_and_failovers_are_logged_once_across_controllers(
 ) -> None:
     await chassis.report("c1", **nb("leader", 1), northd="active")
     await chassis.report("c2", **nb("follower", 1), northd="standby")
-    first = ["c1 is the active controller", "c1 has the active ovn-northd", "c1 is the leader of nb, term 1"]
+    first = ["c1 has the active ovn-northd", "c1 is the active controller", "c1 is the leader of nb, term 1"]
     await eventually(lambda: sorted(logged(service)) == first, within_s=15)
 
     await declare(service, r1="{failback: manual}", r2="{failback: manual}")
@@ -51,8 +51,8 @@ async def test_elections_and_failovers_are_logged_once_across_controllers(
             await chassis.report("c1", **nb("follower", 2), northd="standby", controller="connected")
             new = sorted(logged(other)[-3:])
             assert new == [
-                "c2 is the active controller: c1 is up, and either transferred the role or did not respond in time",
                 "c2 has the active ovn-northd: ovn-northd on c1 is standby",
+                "c2 is the active controller: c1 is up, and either transferred the role or did not respond in time",
                 "c2 is the leader of nb, term 2: c1 is up, and either transferred the role or did not respond in time",
             ], logged(other)
             return True
