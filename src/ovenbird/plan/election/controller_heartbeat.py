@@ -4,7 +4,7 @@ The active controller writes its heartbeat to the Ovenbird database, which also 
 proof of a hang: the database may be busy or leaderless, or this candidate may be partitioned. So time counts only while
 the database is reachable, the candidate first commits a suspicion to prove that writes succeed, and the controller then
 gets a grace period. The takeover is a transaction that fails if the heartbeat has advanced after all
-(`controller.fence.raise_epoch`).
+(`controller.declared.fence.raise_epoch`).
 
 A controller that has sent no heartbeat in its own epoch must never be preempted, because older versions send none.
 """

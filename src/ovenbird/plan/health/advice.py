@@ -148,7 +148,7 @@ def _quorum_loss(
         f"Only if they are permanently lost: run `ovenbird db recover` on {snapshot.observer}",
     )
     title = f"{', '.join(names)} {'has' if len(names) == 1 else 'have'} no quorum"
-    effects = ("changes are blocked; traffic and gateway failover are not affected",)
+    effects = ("changes are blocked; traffic and gateway failover by BFD are not affected",)
     signs = tuple(_first_messages([reason for reason in reasons if reason not in others], MAX_SYMPTOMS))
     return [Diagnosis(verdict=HealthStatus.DOWN, title=title, steps=steps, effects=effects, signs=signs)], others
 

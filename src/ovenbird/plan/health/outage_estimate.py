@@ -40,7 +40,7 @@ class Estimate:
     outage_ms: int | None = None
     """From that sign (if planned: from the old gateway's release) until the upstream router replied to the new one."""
     outside: str = ""
-    """Whether the upstream network has learned the move: a `model.facts.Learnt` value; "" if not reported."""
+    """Whether the upstream network has learned the move: a `ClaimState` value; "" if not reported."""
     outside_ms: int | None = None
     """From the claim until the upstream router replied."""
     felt_by: str = ""
