@@ -198,12 +198,12 @@ def test_global_lab_option_selects_the_lab() -> None:
         run("--lab", name, "lab", "up", "--central", "1", "--gateways", "0", "--computes", "0", "--no-wait")
         nodes = json.loads(run("--lab", name, "lab", "ps", "-o", "json"))["nodes"]
         assert {node["lab"] for node in nodes} == {name}
-        assert name in run("lab", "ls")
+        assert name in run("lab", "list")
         # Simulate the state file of a newer version. Listing must still work, and the lab must be removable.
         state = StateFile(name)
         data = json.loads(state.path.read_text())
         state.path.write_text(json.dumps({**data, "spec": {**data["spec"], "gizmos": 3}}))
-        labs = {one["name"]: one for one in json.loads(run("lab", "ls", "-o", "json"))["labs"]}
+        labs = {one["name"]: one for one in json.loads(run("lab", "list", "-o", "json"))["labs"]}
         assert labs[name] == {"name": name, "nodes": None, "up": None}
         assert "created by a newer version of Ovenbird" in run("lab", "ls")
         assert run("lab", "destroy", name) == f"lab {name} was removed\n"

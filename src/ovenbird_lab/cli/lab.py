@@ -152,7 +152,7 @@ def _one_name(argument: str | None, option: str | None) -> str | None:
     return argument or option
 
 
-@lab.command("ls", epilog="Example: ovenbird lab list")
+@lab.command("list", epilog="Example: ovenbird lab list")
 @output_option
 def list_(output: str) -> None:
     """List the labs on this machine."""
@@ -165,6 +165,11 @@ def list_(output: str) -> None:
     ]
     rows = [[one["name"], NEWER if one["nodes"] is None else f"{one['up']} of {one['nodes']} nodes"] for one in data]
     emit({"labs": data}, output, lambda: table(["lab", "up"], rows) if rows else "there are no labs")
+
+
+_ls = copy.copy(list_)
+_ls.hidden = True
+lab.add_command(_ls, "ls")
 
 
 @lab.command(epilog="Example: ovenbird lab ps -o json")
