@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from pathlib import Path
 
 import pytest
 from tests.core.drill.test_invariants import event, final_with, run, write
+from tests.waiting import eventually
 
 from ovenbird.client.client import Client
 from ovenbird.model.documents import parse_documents
@@ -42,7 +45,7 @@ def test_write_is_refused_only_if_certainly_not_applied(error: OvenbirdError, ou
 
 
 def test_client_without_servers_raises_unavailable() -> None:
-    with pytest.raises(Unavailable, match="no server could answer"):
+    with pytest.raises(Unavailable, match="no API server"):
         Client([]).post("/v1/apply", {})
 
 
@@ -172,19 +175,37 @@ def test_burst_summary_separates_cpu_time_from_cpu_wait() -> None:
     assert "250 ms at most (g2)" in alone
 
 
-async def test_drill_waits_until_bfd_has_its_configured_timers(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(runner, "BFD_POLL_S", 0.0)
-    told_ms = [300.0, None, 200.0, 150.0]
+class StatusApi:
+    """A fake API that reports a BFD detection time, or is unavailable if that is None."""
 
-    class Busy:
-        def get(self, _path: str, **_options: object) -> dict[str, object]:
-            if (detect_ms := told_ms.pop(0)) is None:
-                raise Unavailable("nobody to ask")
-            return {"bfd_detect_ms": detect_ms}
+    def __init__(self, detect_ms: float | None) -> None:
+        self.detect_ms = detect_ms
+        self.requests = 0
 
-    await runner.wait_for_normal_bfd(Busy(), 150.0)
-    assert not told_ms
-    told_ms = [600.0] * 100_000
-    monkeypatch.setattr(runner, "BFD_WAIT_S", 0.01)
-    await runner.wait_for_normal_bfd(Busy(), 150.0)
-    assert told_ms, "one that stays busy is measured as it is"
+    def get(self, _path: str, **_options: object) -> dict[str, object]:
+        self.requests += 1
+        if self.detect_ms is None:
+            raise Unavailable("no server available")
+        return {"bfd_detect_ms": self.detect_ms}
+
+
+@pytest.mark.parametrize("slow_ms", [300.0, 151.0, None])
+async def test_drill_waits_until_bfd_has_its_configured_timers(
+    monkeypatch: pytest.MonkeyPatch, slow_ms: float | None
+) -> None:
+    monkeypatch.setattr(runner, "BFD_POLL_S", 0.001)
+    api = StatusApi(slow_ms)
+    waiting = asyncio.create_task(runner.wait_for_normal_bfd(api, 150.0))
+    await eventually(lambda: api.requests >= 3 or waiting.done(), within_s=10)
+    assert not waiting.done(), "the wait ended while BFD was slow or its state was unknown"
+
+    api.detect_ms = 150.0
+    await asyncio.wait_for(waiting, timeout=10)  # far less than BFD_WAIT_S
+
+
+async def test_drill_proceeds_after_a_timeout_if_bfd_stays_slow(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(runner, "BFD_POLL_S", 0.001)
+    monkeypatch.setattr(runner, "BFD_WAIT_S", 0.2)
+    started_s = time.monotonic()
+    await asyncio.wait_for(runner.wait_for_normal_bfd(StatusApi(600.0), 150.0), timeout=10)
+    assert time.monotonic() - started_s >= 0.2
