@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import signal
 from collections.abc import Iterator
+from datetime import datetime
 
 import pytest
 from tests.lab.conftest import unique_name
@@ -14,8 +15,7 @@ from ovenbird.model.errors import Refused, UserError
 from ovenbird.model.raft_status import RaftStatus
 from ovenbird.process.supervisor import DAEMON_DIED, DAEMON_START_FAILED
 from ovenbird_lab.drill.run.fault import Fault, make_fault
-from ovenbird_lab.lab.faults import ClockJump, active, heal
-from ovenbird_lab.lab.faults.clock import library
+from ovenbird_lab.lab.faults import active, clock, heal
 from ovenbird_lab.lab.faults.database_file import raft_status
 from ovenbird_lab.lab.lab import Lab, remove
 from ovenbird_lab.lab.spec import sized
@@ -177,20 +177,37 @@ def test_crash_loop_kills_each_process_that_the_agent_restarts(healthy: Lab) -> 
     assert 2 <= len(ends) <= 3
 
 
-def test_a_clock_jump_needs_its_library_and_changes_what_the_agent_sees(healthy: Lab) -> None:
+def agent_clock_offset_s(lab: Lab, node: str) -> float | None:
+    """Return how far the timestamp of the agent's last log line is from the time at which the line was written."""
+    log = lab.node(node).logs()["agent"]
+    try:
+        logged = datetime.fromisoformat(json.loads(log.read_text().splitlines()[-1])["at"])
+    except ValueError:  # the line is still being written
+        return None
+    return logged.timestamp() - log.stat().st_mtime
+
+
+def test_clock_jump_is_refused_without_libfaketime(healthy: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(clock, "library", lambda: None)
+    agent = healthy.node("c3").daemon("agent")
+    with pytest.raises(Refused, match="libfaketime"):
+        make_fault(healthy, "clock-jump", ["c3"], offset_s=-7200).inject()
+    assert agent.is_alive
+    assert active(healthy) == []
+
+
+@pytest.mark.skipif(clock.library() is None, reason="requires the Debian package libfaketime")
+def test_clock_jump_shifts_the_agents_clock_until_healed(healthy: Lab) -> None:
+    server = healthy.node("c3").daemon("nb")
     fault = make_fault(healthy, "clock-jump", ["c3"], offset_s=-7200)
-    if library() is None:
-        with pytest.raises(Refused, match="libfaketime"):
-            fault.inject()
-        return
-    inject(fault)
-    servers = healthy.node("c3").daemon("nb")
+    fault.inject()
+    eventually_sync(lambda: agent_clock_offset_s(healthy, "c3") == pytest.approx(-7200, abs=60), within_s=40)
+    fault.verify_injected()
+
     fault.heal()
-    sane = make_fault(healthy, "clock-jump", ["c3"], offset_s=-7200)
-    eventually_sync(lambda: "agent" in healthy.node("c3").pids(), within_s=40)
-    assert isinstance(sane, ClockJump)
-    assert not sane.took_effect()
-    assert servers.is_alive, "daemons outlive the agent, and these never had the shifted clock"
+    eventually_sync(lambda: agent_clock_offset_s(healthy, "c3") == pytest.approx(0, abs=60), within_s=40)
+    assert "agent" in healthy.node("c3").pids()
+    assert server.is_alive, "daemons outlive the agent, and this one never had the shifted clock"
 
 
 def test_invalid_faults_are_rejected(healthy: Lab) -> None:
