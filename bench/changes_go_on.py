@@ -118,7 +118,7 @@ def writing(*writers: Writer) -> Iterator[None]:
         while not over.wait(PACE_S):
             writer.once()
 
-    def go_on() -> None:
+    def await_writes() -> None:
         before = [len(writer.acknowledged_s) for writer in writers]
         eventually_sync(
             lambda: all(len(writer.acknowledged_s) > count for writer, count in zip(writers, before, strict=True)),
@@ -130,9 +130,9 @@ def writing(*writers: Writer) -> Iterator[None]:
     for thread in threads:
         thread.start()
     try:
-        go_on()
+        await_writes()
         yield
-        go_on()
+        await_writes()
     finally:
         over.set()
         for thread in threads:

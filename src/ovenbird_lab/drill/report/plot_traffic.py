@@ -83,7 +83,7 @@ def draw_stream(record: RunRecord, stream: Record, view: View, top: float) -> Ma
     crowded = outage is not None and late is not None and view.x(late.end_ns) - view.x(outage.end_ns) < GAP_LABEL_WIDTH
     parts.append(_draw_gap(late, view, top, "on recovery", line=1 if crowded else 0))
     parts += [
-        tag("text", "✕", tag("title", f"connection broke: {why}"), x=view.x(at), y=top + 12, class_="told")
+        tag("text", "✕", tag("title", f"connection broke: {why}"), x=view.x(at), y=top + 12, class_="note")
         for at, why in stream.breaks
         if view.shows(at, at)
     ]
@@ -128,7 +128,7 @@ def _draw_gap(gap: Gap | None, view: View, top: float, noun: str, line: int = 0)
     return tag(
         "g",
         tag("path", d=bracket, class_="gap"),
-        tag("text", text, x=x, y=top + 11 + 13 * line, text_anchor=anchor, class_="told"),
+        tag("text", text, x=x, y=top + 11 + 13 * line, text_anchor=anchor, class_="note"),
     )
 
 

@@ -73,7 +73,7 @@ class Keeper:
         self._seen: tuple[int, int] = (0, 0)
         self._due_s: float | None = None
         self._retry: dict[int, float] = {}
-        self._acting: dict[int, threading.Event] = {}
+        self._running: dict[int, threading.Event] = {}
 
     def run(self) -> None:
         """Run until no fault needs the keeper, the lab is removed, or another keeper is recorded."""
@@ -81,7 +81,7 @@ class Keeper:
             pass
         while self._step():
             time.sleep(_POLL_S)
-        for over in self._acting.values():
+        for over in self._running.values():
             over.set()
 
     def _step(self) -> bool:
@@ -106,15 +106,15 @@ class Keeper:
 
     def _attend(self, records: list[dict[str, Any]]) -> None:
         present = {item["id"] for item in records}
-        for number in [number for number in self._acting if number not in present]:
-            self._acting.pop(number).set()
+        for number in [number for number in self._running if number not in present]:
+            self._running.pop(number).set()
         for item in records:
             number, limit_s = item["id"], item.get("heal_at_s")
             if limit_s is not None and now_s() >= max(limit_s, self._retry.get(number, 0.0)):
                 self._heal(number)
-            elif item.get("kept") and number not in self._acting:
-                self._acting[number] = threading.Event()
-                threading.Thread(target=self._act, args=(number, self._acting[number]), daemon=True).start()
+            elif item.get("kept") and number not in self._running:
+                self._running[number] = threading.Event()
+                threading.Thread(target=self._act, args=(number, self._running[number]), daemon=True).start()
 
     def _heal(self, number: int) -> None:
         fault = find(self._file, number)
