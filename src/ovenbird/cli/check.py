@@ -10,6 +10,7 @@ import click
 from ovenbird.cli.completion import complete_hosts
 from ovenbird.cli.connectivity import connectivity
 from ovenbird.cli.help_text import example_list
+from ovenbird.cli.labels import label
 from ovenbird.cli.output import emit, output_option, say
 from ovenbird.cli.servers import Servers
 from ovenbird.cli.tables import wrapped_table
@@ -47,9 +48,9 @@ def check(ctx: click.Context, host: str, output: str) -> None:
     servers: Servers = ctx.obj
     if host:
         lost = servers.client().get(path_to("hosts", host, "loss"), timeout_s=CHECK_TIMEOUT_S)
-        rows = [[one["fate"], one["text"]] for one in lost["consequences"]]
+        rows = [[label(one["fate"]), one["text"]] for one in lost["consequences"]]
         emit(lost, output, lambda: wrapped_table(["impact", "detail"], rows))
-        ctx.exit(Degraded.exit_status if any(fate == "stops" for fate, _ in rows) else 0)
+        ctx.exit(Degraded.exit_status if any(one["fate"] == "stops" for one in lost["consequences"]) else 0)
     response = servers.client().get("/v1/check", timeout_s=CHECK_TIMEOUT_S)
     emit(response, output, lambda: as_text(response))
     for unknown in response["unknown"]:

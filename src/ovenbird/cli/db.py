@@ -12,6 +12,7 @@ from ovenbird.cli.completion import complete_kind
 from ovenbird.cli.exec import exec_
 from ovenbird.cli.groups import AliasGroup, check_global_options
 from ovenbird.cli.help_text import example_list
+from ovenbird.cli.labels import label
 from ovenbird.cli.output import emit, output_option, table
 from ovenbird.cli.recover import recover
 from ovenbird.cli.servers import Servers
@@ -143,7 +144,9 @@ def as_text(response: Mapping[str, Any]) -> str:
     for name, database in response["databases"].items():
         for member in database["members"]:
             why = f" ({member['why']})" if member["why"] else ""
-            rows.append([name, member["host"] or "-", member["address"], member["sid"], f"{member['life']}{why}"])
+            rows.append(
+                [name, member["host"] or "-", member["address"], member["sid"], f"{label(member['life'])}{why}"]
+            )
     sums = [
         (
             f"{name}: {database['living']} of {database['counted']} members are up, quorum is "

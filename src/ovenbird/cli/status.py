@@ -11,6 +11,7 @@ import click
 
 from ovenbird.cli.gateway import since
 from ovenbird.cli.help_text import example_list
+from ovenbird.cli.labels import label
 from ovenbird.cli.output import ago, emit, say, table
 from ovenbird.cli.pause import as_text as paused
 from ovenbird.cli.servers import Servers
@@ -144,7 +145,7 @@ def _databases(seen: Status) -> str:
 
 def _member(member: Mapping[str, Any]) -> str:
     late = member.get("behind_s")
-    return f"{member['host']} {member['state']}{'' if late is None else f' ({late} s behind)'}"
+    return f"{member['host']} {label(member['state'])}{'' if late is None else f' ({late} s behind)'}"
 
 
 def _central(seen: Status) -> Iterator[str]:
@@ -161,7 +162,7 @@ def _central(seen: Status) -> Iterator[str]:
         f"revision declared {_known(controller['declared_revision'])}, in NB {_known(controller['nb_revision'])}"
     )
     if controller.get("taken"):
-        yield f"             took over {controller['taken']}"
+        yield f"takeover:    {controller['taken']}"
     if backup := seen.get("backup"):
         made_s = backup["made_s"]
         newest = "none" if made_s is None else f"latest {ago(seen['at_s'] - made_s)}"

@@ -73,7 +73,7 @@ def rows_of(found: Sequence[Mapping[str, Any]], *, wide: bool = False) -> list[l
         status = one.get("status") or {}
         shown = next((each for each in one.get("addresses", ()) if each), None) or status.get("address")
         outside = [address for each in one.get("floating_ips", ()) for address in each["addresses"]]
-        usual = [one["port"], one["node"], one["spec"].get("type"), status.get("state", "wanted"), shown]
+        usual = [one["port"], one["node"], one["spec"].get("type"), status.get("state", "requested"), shown]
         more = [one.get("network"), one["spec"].get("interface")] if wide else []
         rows.append([*usual, ", ".join(outside), *more, status.get("detail")])
     return rows
