@@ -108,7 +108,7 @@ def test_damaged_backup_is_refused(tier: Central, tmp_path: Path) -> None:
         (tmp_path / name).write_bytes(content)
         for verb in ("verify", "restore"):
             done = ovenbird("backup", verb, str(tmp_path / name), server=tier.socket())
-            assert (done.status, "not a whole backup" in done.err) == (2, True), done
+            assert (done.status, "not a valid backup" in done.err) == (2, True), done
     missing = ovenbird("backup", "verify", str(tmp_path / "none"))
     assert "does not exist" in missing.err
 
@@ -116,7 +116,7 @@ def test_damaged_backup_is_refused(tier: Central, tmp_path: Path) -> None:
 def test_full_disk_leaves_no_partial_backup(tier: Central, tmp_path: Path) -> None:
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64k", "tmpfs", str(tmp_path)], check=True)
     try:
-        with pytest.raises(Refused, match="MB left"):
+        with pytest.raises(Refused, match="MB free"):
             asyncio.run(Backups("test", "c1", tier.layout("c1")).make(tmp_path / "b.tar.gz"))
         assert list(tmp_path.iterdir()) == []
     finally:

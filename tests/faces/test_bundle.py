@@ -58,7 +58,7 @@ def key() -> str:
 
 
 def test_bundle_contains_state_and_logs_but_no_secrets(host: Layout, tmp_path: Path) -> None:
-    file = tmp_path / "question.tar.gz"
+    file = tmp_path / "support.tar.gz"
     done = ovenbird("bundle", file, "--root", host.root)
     assert (done.status, done.out.strip(), file.stat().st_mode & 0o777) == (0, str(file), 0o600), done
     texts = content(file)
@@ -120,7 +120,7 @@ def content(file: Path) -> dict[str, str]:
 
 
 def test_commands_work_on_a_bundle(host: Layout, tmp_path: Path) -> None:
-    file = tmp_path / "question.tar.gz"
+    file = tmp_path / "support.tar.gz"
     ovenbird("bundle", file, "--root", host.root)
     status = ovenbird("--bundle", file, "status")
     assert "cluster test, as seen from c1" in status.out

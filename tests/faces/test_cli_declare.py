@@ -199,7 +199,7 @@ def test_ports_are_attached_listed_and_detached(declared):
     tier, _ = declared
     assert ovenbird("port", "attach", "vm1", "--node", "n1", "--static", server=tier.socket()).status == 0
     listed = ovenbird("port", "list", server=tier.socket()).out.splitlines()
-    assert listed[1].split()[:4] == ["vm1", "n1", "namespace", "wanted"]
+    assert listed[1].split()[:4] == ["vm1", "n1", "namespace", "requested"]
     refused = ovenbird("port", "attach", "vm1", "--node", "g1", server=tier.socket())
     assert refused.status == 3
     assert "n1" in refused.err

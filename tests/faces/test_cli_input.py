@@ -89,7 +89,7 @@ def test_utf16_is_accepted_and_latin1_is_refused(tier, tmp_path):
     file.write_bytes(f"# B\u00fcro\n{NETWORK}".encode("latin-1"))
     done = ovenbird("apply", "-f", file, server=tier.socket())
     assert done.status == 2
-    assert f"{file}:1: byte 0xFC here is not UTF-8 text (save the file as UTF-8)" in done.err
+    assert f"{file}:1: byte 0xFC is not valid UTF-8 (save the file as UTF-8)" in done.err
 
 
 def test_oversized_input_is_neither_fully_read_nor_sent(tmp_path):

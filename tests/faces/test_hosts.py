@@ -50,34 +50,34 @@ def test_stale_member_is_counted_shown_and_removed(tier):
     seen = status(tier)
     nb = seen["databases"]["nb"]
     assert (nb["counted"], nb["majority"], len(nb["members"])) == (4, 3, 3)
-    [stranger] = nb["strangers"]
-    assert (stranger["host"], stranger["state"]) == ("c2", "gone for good")
+    [stale] = nb["strangers"]
+    assert (stale["host"], stale["state"]) == ("c2", "gone for good")
     assert seen["databases"]["sb"]["counted"] == 3
-    assert "c2 gone for good" in ovenbird("status", server=tier.socket()).out
+    assert "c2 permanently lost" in ovenbird("status", server=tier.socket()).out
 
     shown = ovenbird("host", "remove", "c2", "--dry-run", server=tier.socket())
     assert shown.status == 0, shown.err
-    assert "after this step 3 of 3, a majority is 2" in shown.out
+    assert "after this step 3 of 3, quorum is 2" in shown.out
     assert status(tier)["databases"]["nb"]["counted"] == 4
 
     # With another host down, 2 of 4 members are up. Nothing can be removed, and the hint names the host that is down.
     tier.kill("c3", Database.NB)
     [lost] = eventually_sync(lambda: reasons(tier, "database.no_quorum"), within_s=20)
-    assert lost["hint"] == "bring back c3: 3 of 4 members are needed, 2 run"
+    assert lost["hint"] == "bring back c3: quorum needs 3 of 4 members, 2 running"
     refused = ovenbird("host", "remove", "c2", server=tier.socket())
     assert refused.status == 3, refused
-    assert "bring back first: c3" in refused.err
+    assert "first bring back c3" in refused.err
     tier.start("c3", Database.NB)
     eventually_sync(lambda: status(tier)["databases"]["nb"]["quorum"], within_s=20)
 
     [gone] = eventually_sync(lambda: reasons(tier, "database.member_gone"), within_s=20)
     by_id = gone["hint"].rpartition("remove ")[2].strip("`")
-    assert by_id == stranger["sid"]
+    assert by_id == stale["sid"]
     done = eventually_sync(
         lambda: (one := ovenbird("host", "remove", by_id, "-o", "json", server=tier.socket())).status == 0 and one,
         within_s=10,
     )
-    assert [(one["database"], one["sid"]) for one in done.json["removed"]] == [("nb", stranger["sid"])]
+    assert [(one["database"], one["sid"]) for one in done.json["removed"]] == [("nb", stale["sid"])]
     assert status(tier)["databases"]["nb"]["counted"] == 3
     again = ovenbird("host", "remove", by_id, server=tier.socket())
     assert again.status == 2, "the id must never refer to the running member"
@@ -85,9 +85,9 @@ def test_stale_member_is_counted_shown_and_removed(tier):
 
 
 def test_host_that_is_down_is_removed_and_one_that_is_up_is_not(tier):
-    lives = ovenbird("host", "remove", "c2", server=tier.socket())
-    assert lives.status == 3, lives
-    assert "would join again" in lives.err
+    is_up = ovenbird("host", "remove", "c2", server=tier.socket())
+    assert is_up.status == 3, is_up
+    assert "would rejoin" in is_up.err
     unknown = ovenbird("host", "remove", "c22", server=tier.socket())
     assert unknown.status == 2, unknown
     assert "did you mean 'c2'" in unknown.err
@@ -115,7 +115,7 @@ def test_running_member_of_a_host_that_is_no_longer_central_is_removed(tmp_path)
         assert f"ovenbird host remove {former.address}" in found[0]["hint"]
         done = ovenbird("host", "remove", former.address, server=tier.socket())
         assert done.status == 0, done.err
-        assert done.out.count("after this step 2 of 2, a majority is 2") == 3
+        assert done.out.count("after this step 2 of 2, quorum is 2") == 3
         assert {one["counted"] for one in status(tier)["databases"].values()} == {2}
 
 
@@ -152,24 +152,26 @@ def test_slow_member_is_waited_for_and_never_reported_as_down(tier):
     finally:
         resume.cancel()
         server.send_signal(signal.SIGCONT)
-    assert f"{follower} did not answer" in refused
+    assert f"{follower} did not respond" in refused
     assert "bring back" not in refused
     assert len(waited["steps"]) == len(Database)
 
 
 def test_maintenance_that_would_lose_quorum_is_refused(tier):
     assert "did you mean 'c2'" in why_not(tier, "host", "restart", "c22")
-    assert "g1 is no central host" in why_not(tier, "move-leader", "g1")
-    assert "the agent of c2 is silent" in why_not(tier, "host", "restart", "c2")  # this test runs no agents
+    assert "g1 is not a central host" in why_not(tier, "move-leader", "g1")
+    assert "the agent on c2 must perform this operation, but it is not reporting" in why_not(
+        tier, "host", "restart", "c2"
+    )  # this test runs no agents
     shown = ovenbird("host", "restart", "c2", "--dry-run", server=tier.socket())
-    assert shown.out.count("3 of 3 members live, a majority is 2; without c2 2 of 3") == 3
+    assert shown.out.count("3 of 3 members are up, quorum is 2; without c2 2 of 3") == 3
 
     tier.kill("c3", Database.NB)
     refused = eventually_sync(
         lambda: (why := why_not(tier, "host", "restart", "c2")).startswith("quorum") and why, within_s=10
     )
-    assert refused.endswith("without c2 1 of 3; bring back first: c3")
-    assert "c3 has no living member of nb" in why_not(tier, "host", "restart", "c3")
+    assert refused.endswith("without c2 1 of 3; first bring back c3")
+    assert "c3 has no running member of nb" in why_not(tier, "host", "restart", "c3")
     assert ovenbird("move-leader", "c2", "--dry-run", server=tier.socket()).status == 0
     tier.kill("c2", Database.NB)
     eventually_sync(lambda: "no quorum" in why_not(tier, "move-leader", "c1"), within_s=10)

@@ -82,7 +82,7 @@ def test_deleted_row_no_longer_marks_a_host_as_unresponsive(api, report):
         return api.get("/v1/attachments")["attachments"][0]["status"]
 
     report("n1", json.dumps(FACTS), age_s=100)
-    eventually_sync(lambda: "silent" in status().get("detail", ""), within_s=10)
+    eventually_sync(lambda: "no heartbeat" in status().get("detail", ""), within_s=10)
     report("n1", None)
     eventually_sync(lambda: status() == {}, within_s=10)
 
@@ -97,7 +97,7 @@ def test_long_raft_log_is_reported_with_the_command_that_compacts_it(api, report
     def warnings():
         status = parse_raft_status(run("ovs-appctl -t /run/ovenbird/db.ctl cluster/status Ovenbird"))
         report("c1", HostFacts(databases={"ovenbird": peer_reports.member_report(status, {})}).to_text())
-        return [each for each in api.get("/v1/status")["warnings"] if "the log of ovenbird on c1" in each]
+        return [each for each in api.get("/v1/status")["warnings"] if "the ovenbird log on c1" in each]
 
     for _ in range(60):
         report("n1", "{}")

@@ -119,26 +119,26 @@ def test_health_endpoints_report_by_status_code(tmp_path: Path) -> None:
     with central(tmp_path, centrals=3) as tier:
         for host in ("c2", "c3"):
             tier.start_api(host)
-        assert health(tier, "live") == (200, "the agent of c1 answers")
-        eventually_sync(lambda: health(tier, "ready") == (200, "c1 reaches all databases"), within_s=20)
+        assert health(tier, "live") == (200, "the agent on c1 is responding")
+        eventually_sync(lambda: health(tier, "ready") == (200, "c1 is connected to all databases"), within_s=20)
         for database in Database:
             results = {host: health(tier, f"{database.short}/leader", host) for host in ("c1", "c2", "c3")}
             assert sorted(status for status, _ in results.values()) == [200, 503, 503], results
             for host, (status, reason) in results.items():
                 state = "leader" if status == 200 else "follower"
-                assert reason == f"the member of {host} in {database.short} is {state}"
+                assert reason == f"the {database.short} member on {host} is {state}"
         assert health(tier, "northd/active") == (503, "ovn-northd on c1 is not running (no control socket)")
-        assert health(tier, "gateway/r1") == (404, "no gateway carries a router r1")
+        assert health(tier, "gateway/r1") == (404, "there is no router r1 with a gateway port")
         assert health(tier, "nothing/leader")[0] == 404
         Client([tier.socket()]).post("/v1/apply", {"documents": [{"file": "r1.yaml", "text": ROUTER}]})
         eventually_sync(lambda: health(tier, "gateway/r1")[0] == 503, within_s=10)
-        assert health(tier, "gateway/r1")[1].startswith("r1 has no gateway: no gateway has claimed it")
+        assert health(tier, "gateway/r1")[1].startswith("r1 has no active gateway: no gateway has claimed")
         assert ovenbird("wait", "--for", "leader", server=tier.socket()).status == 0
 
         for host in ("c2", "c3"):
             tier.kill(host, Database.NB)
         eventually_sync(lambda: health(tier, "nb/leader")[0] == 503, within_s=20)
-        eventually_sync(lambda: health(tier, "ready") == (503, "c1 does not reach nb"), within_s=20)
+        eventually_sync(lambda: health(tier, "ready") == (503, "c1 is not connected to nb"), within_s=20)
         assert health(tier, "live")[0] == 200
         late = ovenbird("wait", "--for", "leader", "--timeout", "1", server=tier.socket())
         assert late.status == 75

@@ -154,7 +154,7 @@ def test_user_logs_in_and_works_remotely(encrypted: Central, workstation: Callab
     assert texts == [
         ("anna", "deleted Network/blue"),
         ("anna", "created Network/blue"),
-        ("root", "gave anna access with the role operate"),
+        ("root", "granted anna access with the role operate"),
     ]
     assert received[0]["address"].startswith("127.")
     assert received[0]["revision"] == received[1]["revision"] + 1

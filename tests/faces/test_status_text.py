@@ -28,46 +28,46 @@ ovenbird  c1      3     yes     c1 leader, c2 follower, c3 follower
 northd:      c1 active, c2 standby, c3 standby
 controller:  c2, epoch 7, last confirmed write 1 s ago; revision declared 4, in NB 4
 
-CHASSIS  REGISTERED  NB_CFG   AGENT HEARD  BFD
-g1       yes         current  2 s ago      2 up
-g2       yes         current  2 s ago      2 up
-n1       yes         current  2 s ago      2 up
-n2       yes         current  2 s ago      -
+CHASSIS  REGISTERED  NB_CFG   HEARTBEAT  BFD
+g1       yes         current  2 s ago    2 up
+g2       yes         current  2 s ago    2 up
+n1       yes         current  2 s ago    2 up
+n2       yes         current  2 s ago    -
 
 ROUTER  MODE            ACTIVE GATEWAY  SINCE            STANDBYS
 r1      active-standby  g1              3 h ago (unfit)  g2 (99)"""
 
 DEGRADED = """\
 DEGRADED  cluster lab, as seen from c1 at 13:46:40
-   ! g1 is off or cut off
-       r1 is carried by g2, most wanted is g1
-       r1 has no standby left: g1 dead
-     > `ping g1` tells whether it answers at all
-     > Switch g1 on, or see to its network: it comes back by itself
-     > Only if it is gone for good: `ovenbird host remove g1`
-   ! nb: c3 could not be asked (no answer within 1 s)
-     > If c3 is on and reached, its server hangs: `systemctl restart 'ovenbird-*_db'` there
-   ! ovn-northd on c3 could not be asked (its agent has been silent for 40 s)
-     > On its host, `journalctl -u ovenbird` says why
-   ! who acts as controller is not known (the Ovenbird database cannot be reached)
-     > On a central host, `journalctl -u ovenbird` says why
+   ! g1 is down or unreachable
+       r1 is active on g2 instead of its preferred gateway g1
+       r1 has no standby gateway (down: g1)
+     > Run `ping g1` to check whether it is reachable
+     > Power on g1 or repair its network; it rejoins automatically
+     > Only if it is permanently lost: run `ovenbird host remove g1`
+   ! nb: no response from c3 (no response within 1 s)
+     > If c3 is up and reachable, its database server is hung: run `systemctl restart 'ovenbird-*_db'` on it
+   ! the state of ovn-northd on c3 is unknown (no heartbeat for 40 s)
+     > On the affected host, run `journalctl -u ovenbird` to find the cause
+   ! the active controller is unknown (the Ovenbird database cannot be reached)
+     > On a central host, run `journalctl -u ovenbird` to find the cause
 
 DATABASE  LEADER  TERM  QUORUM  MEMBERS
 nb        c1      3     yes     c1 leader, c2 follower, c3 unknown
 sb        c1      3     yes     c1 leader, c2 follower, c3 follower
 ovenbird  c1      3     yes     c1 leader, c2 follower, c3 follower
 
-northd:      c1 active, c2 standby, c3 unknown (its agent has been silent for 40 s)
+northd:      c1 active, c2 standby, c3 unknown (no heartbeat for 40 s)
 controller:  unknown, epoch unknown, last confirmed write unknown; revision declared unknown, in NB unknown
 
-CHASSIS  REGISTERED  NB_CFG   AGENT HEARD  BFD
-g1       yes         current  2 s ago      NOT HEARD by its peers
-g2       yes         current  2 s ago      1 up, DOWN to g1
-n1       yes         current  2 s ago      1 up, DOWN to g1
-n2       yes         current  2 s ago      -
+CHASSIS  REGISTERED  NB_CFG   HEARTBEAT  BFD
+g1       yes         current  2 s ago    UNREACHABLE from its peers
+g2       yes         current  2 s ago    1 up, DOWN to g1
+n1       yes         current  2 s ago    1 up, DOWN to g1
+n2       yes         current  2 s ago    -
 
 ROUTER  MODE            ACTIVE GATEWAY  SINCE            STANDBYS
-r1      active-standby  g2              3 h ago (unfit)  g1 (100) DEAD"""
+r1      active-standby  g2              3 h ago (unfit)  g1 (100) DOWN"""
 
 
 def text_of(snapshot, monkeypatch) -> str:
@@ -95,7 +95,7 @@ def test_wide_output_shows_who_performs_each_task(monkeypatch):
     seen = render_status(healthy(), evaluate_health(healthy())) | {"tasks": tasks}
     text = click.unstyle(as_text(seen, is_wide=True))
     assert text.endswith("""
-TASK                DONE BY   WHY NOT BY OVN
+TASK                DONE BY   WHY NOT OVN
 remember neighbors  Ovenbird  OVN forgets them
 forward             OVN       -""")
     assert as_text(seen, is_wide=True).startswith(as_text(seen))
@@ -106,14 +106,14 @@ forward             OVN       -""")
 
 def test_degraded_cluster_lists_its_problems_first(monkeypatch):
     seen = told(**DEAD_G1)
-    unknown = Member(host="c3", remote="tcp:10.0.0.3:6641", state=MemberState.UNKNOWN, why="no answer within 1 s")
+    unknown = Member(host="c3", remote="tcp:10.0.0.3:6641", state=MemberState.UNKNOWN, why="no response within 1 s")
     first, *others = seen.databases
     trouble = replace(
         seen,
         databases=(replace(first, members=(*first.members[:2], unknown)), *others),
         northds=(
             *seen.northds[:2],
-            replace(seen.northds[2], state=NorthdState.UNKNOWN, why="its agent has been silent for 40 s"),
+            replace(seen.northds[2], state=NorthdState.UNKNOWN, why="no heartbeat for 40 s"),
         ),
         controller=type(seen.controller)(why="the Ovenbird database cannot be reached"),
         routers=(router(active="g2"),),
@@ -125,15 +125,15 @@ def test_controller_takeover_is_reported_in_one_line(monkeypatch):
     pulse = ControllerHeartbeat(epoch=12345, holder="central-1", beat=12_345_678, since_s=100.0)
     seen = replace(healthy(), controller=replace(healthy().controller, taken=takeover_evidence(pulse, 103.04)))
     lines = text_of(seen, monkeypatch).splitlines()
-    (line,) = [line for line in lines if "took over" in line]
-    assert line.strip().startswith("took the place from central-1: beat 12345678 of epoch 12345 stood still for 3.0")
+    (line,) = [line for line in lines if "takeover:" in line]
+    assert line.startswith("takeover:    from central-1: heartbeat 12345678 of epoch 12345 stalled for 3.0 s")
     assert len(line) <= 120
 
 
 def test_unknown_routers_are_shown_as_unknown(monkeypatch):
-    text = text_of(replace(healthy(), routers=None, routers_why="SB: no answer"), monkeypatch)
+    text = text_of(replace(healthy(), routers=None, routers_why="SB: no response"), monkeypatch)
     assert text.endswith("routers: unknown")
-    assert "who carries the routers is not known (SB: no answer)" in text
+    assert "the routers' active gateways are unknown (SB: no response)" in text
 
 
 def test_every_line_fits_a_terminal_of_120_columns(monkeypatch):

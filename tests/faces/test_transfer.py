@@ -185,7 +185,7 @@ def test_name_conflicts_are_reported_together_and_nothing_is_imported(tier: Cent
     refused = transfer(tier, "import", file, "-o", "json")
     problems = {(one["kind"], one["name"]): one["message"] for one in refused.json["error"]["problems"]}
     assert (refused.status, problems.keys()) == (3, {("Logical_Switch", "blue"), ("port", "web")})
-    assert "Port/web, which is declared here" in problems["port", "web"]
+    assert "declared object Port/web" in problems["port", "web"]
     assert rows(tier, "Logical_Switch", "name") == before
 
 
@@ -230,7 +230,7 @@ def test_raft_member_file_is_read_completely_or_refused(tier: Central, tmp_path:
         for source in (file, remote):
             done = transfer(tier, "import", source, "--dry-run")
             whole = "Logical_Switch: first, second" in done.out
-            assert whole or (source == file and "cannot be read whole" in done.err), done
+            assert whole or (source == file and f"cannot read {file} completely" in done.err), done
 
 
 def test_source_that_is_not_a_northbound_database_is_refused(tier: Central, tmp_path: Path) -> None:
@@ -240,7 +240,7 @@ def test_source_that_is_not_a_northbound_database_is_refused(tier: Central, tmp_
         tmp_path / "text": "unexpected file format",
         tmp_path / "none": "No such file",
         southbound: "is OVN_Southbound",
-        "ssl:127.0.0.1:1": "needs keys",
+        "ssl:127.0.0.1:1": "requires the TLS keys",
         f"unix:{tmp_path}/none": "failed to connect",
     }.items():
         done = transfer(tier, "import", source)
@@ -250,7 +250,7 @@ def test_source_that_is_not_a_northbound_database_is_refused(tier: Central, tmp_
 def test_plain_ovn_works_with_the_exported_files(tier: Central, tmp_path: Path) -> None:
     done = transfer(tier, "export", tmp_path, "-o", "json")
     assert done.status == 0, done.out
-    assert "exists already" in transfer(tier, "export", tmp_path).err
+    assert "already exist" in transfer(tier, "export", tmp_path).err
     with contextlib.ExitStack() as running:
         for database, file in done.json["files"].items():
             remote = f"--remote=punix:{tmp_path}/{database}"

@@ -56,7 +56,7 @@ def knowing(host: Attachment, *peers: str) -> Attachment:
 
 
 def test_the_docs_have_the_table_of_ports():
-    text = (HERE.parents[2] / "docs" / "install.md").read_text()
+    text = (HERE.parents[2] / "docs" / "requirements.md").read_text()
     rows = re.findall(r"^\| (TCP|UDP) ([\d, ]+) \| (.+?) \| (.+?) \| (.+) \|$", text, re.M)
     assert [row[:4] for row in rows] == [
         (one.protocol.upper(), ", ".join(map(str, one.ports)), one.servers.value, one.clients.value) for one in SERVICES
