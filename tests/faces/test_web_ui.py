@@ -165,4 +165,4 @@ def test_browser_lists_finished_drills_and_opens_their_reports(address: str, tmp
         assert re.search(r"gateway-crash.*fail.*30\d\d ms.*unreadable", window.text("#drills"), re.S)
         assert not re.search("null|undefined|NaN", window.text("#drills"))
         window.open(window.run("return document.querySelector('#drills a').href"))
-        assert "Run it again" in window.text()
+        assert "Reproduce this run" in window.text()
