@@ -115,7 +115,7 @@ def test_status_reports_duplicate_claims_unknown_ports_and_wrong_mac_addresses(
                              "type=internal", "external_ids:iface-id=wbe1"], timeout_s=10).checked()  # fmt: skip
     by_name = "ip link add wbe2 type veth peer name wbe2-peer; ovs-vsctl add-port br-int wbe2"
     site.lab.node("n1").run(["sh", "-e", "-c", by_name], timeout_s=10).checked()
-    misspelt = (f"a guest on n1 is plugged in as {name}, but no Port has that name" for name in ("wbe1", "wbe2"))
+    misspelt = (f"on n1 has no network: it is plugged in as {name}, but no Port has" for name in ("wbe1", "wbe2"))
     expected = ("guests on n1 and n2 claim Port/guest", *misspelt)
     try:
         eventually_sync(lambda: all(each in site.cli("status").out for each in expected), within_s=30, every_s=1)
