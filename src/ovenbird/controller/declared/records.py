@@ -137,7 +137,7 @@ class JoinTokenRecord:
 
     host: str
     secret: str
-    """Hash of the secret, from `pki.token.hidden`."""
+    """Hash of the secret, from `pki.token.hash_secret`."""
     expires_s: int
     """Unix seconds, by the cluster's clocks."""
     key: str = ""
@@ -152,7 +152,7 @@ class AccessRecord:
     role: str
     """A `model.access.Role`. An unknown role from a newer version grants no permissions."""
     secret: str
-    """Hash of the secret, from `pki.token.hidden`."""
+    """Hash of the secret, from `pki.token.hash_secret`."""
     created_s: int
     expires_s: int
     """Unix seconds, by the cluster's clocks."""
