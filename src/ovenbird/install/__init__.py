@@ -1,1 +1,1 @@
-"""Creating and joining a cluster: the CA, tokens and preflight checks."""
+"""Host setup: creating and joining a cluster, preflight checks, and installation of packages and units."""
