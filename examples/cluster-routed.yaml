@@ -1,5 +1,5 @@
-# A cluster whose gateways share no layer 2 with the outside: they route, and tell their neighbors by BGP what they carry.
-# An ExternalNetwork on it is declared like any other, with `physnet: routed` and a `gateway` that nothing else has.
+# A cluster whose gateways use BGP instead of a shared layer 2 network. Each gateway advertises its active routers.
+# Declare an ExternalNetwork on it as usual, with `physnet: routed` and an otherwise unused `gateway` address.
 name: routed-example
 
 hosts:
@@ -7,7 +7,7 @@ hosts:
   - {name: central2, address: 10.0.0.2, roles: [central]}
   - {name: central3, address: 10.0.0.3, roles: [central]}
 
-  # `bgp` takes the place of `uplinks`. The legs to the neighbors are the host's own interfaces, set up as usual.
+  # `bgp` replaces `uplinks`. The links to the neighbors are ordinary host interfaces, which you configure yourself.
   - name: gateway1
     address: 10.0.0.11
     roles: [gateway]
@@ -22,7 +22,7 @@ hosts:
       asn: 64601
       physnets: [routed]
       neighbors: [{address: 10.98.2.1, asn: 64600}]
-      # BFD to the neighbors; without this line as between the hosts (`timers`).
+      # BFD timers for the neighbors. Without this line, the timers of the tunnels apply (`timers`).
       bfd: {min_rx_ms: 50, min_tx_ms: 50, mult: 3}
 
   - {name: compute1, address: 10.0.0.21, roles: [compute]}

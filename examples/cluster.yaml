@@ -1,30 +1,30 @@
-# A cluster of seven hosts. The same file lies in /etc/ovenbird/cluster.yaml on every host.
+# A static configuration for a cluster of seven hosts. Install the same file as /etc/ovenbird/cluster.yaml on each.
 name: example
 
-# Tunnels between hosts add 58 bytes to every packet; networks get an MTU of underlay_mtu - 58.
+# Geneve tunnels add 58 bytes to every packet, so networks get an MTU of underlay_mtu - 58.
 underlay_mtu: 1500
 
-# How long the databases wait before they elect another leader.
+# The Raft election timer: how long the databases wait before they elect a new leader.
 election_timer_ms: 1000
 
-# A gateway that is silent for min_rx_ms * mult is taken for dead, and its standby carries on.
+# A gateway that sends no BFD packet for min_rx_ms * mult is declared down, and a standby takes over.
 bfd: {min_rx_ms: 200, min_tx_ms: 200, mult: 3}
 
-# A gateway that was unfit must be good for hold_down_s, longer after each relapse; one that was away for lost_after_s
-# comes last in all lists. These are the values that hold without this line.
+# A failed gateway must be healthy for hold_down_s to count as recovered; this doubles with each new failure. A gateway
+# that has been down for lost_after_s gets the lowest priority for all routers. These values are the defaults.
 gateways: {hold_down_s: 10, longest_hold_down_s: 600, lost_after_s: 300}
 
 hosts:
-  # central: keeps the databases and elects the controller. 1, 3 or 5 hosts; three survive the loss of one.
+  # central: runs the databases and the controller. Use 1, 3 or 5 hosts; three tolerate the loss of one.
   - {name: central1, address: 10.0.0.1, roles: [central]}
   - {name: central2, address: 10.0.0.2, roles: [central]}
   - {name: central3, address: 10.0.0.3, roles: [central]}
 
-  # gateway: carries routers to physical networks. `uplinks` says which interface leads to which of them.
+  # gateway: connects routers to physical networks. `uplinks` maps each physical network to an interface.
   - {name: gateway1, address: 10.0.0.11, roles: [gateway], uplinks: {ext: eth1}}
   - {name: gateway2, address: 10.0.0.12, roles: [gateway], uplinks: {ext: eth1}}
 
-  # `zone: a` would put a host into an availability zone, by which routers may choose their gateways.
+  # Add `zone: a` to put a host into an availability zone. A router can restrict its gateways to certain zones.
 
   # compute: runs workloads. An uplink is needed only for distributed floating IPs.
   - {name: compute1, address: 10.0.0.21, roles: [compute], uplinks: {ext: eth1}}

@@ -1,17 +1,17 @@
-# The four ways in which gateways carry routers: one word, `gateways.mode`. docs/gateways.md says which to choose.
+# The four gateway modes, selected with `gateways.mode`. docs/gateways.md explains which to choose.
 
 kind: ExternalNetwork
 name: public
 spec: {physnet: ext, cidr: 172.16.0.0/24, gateway: 172.16.0.254, pool: [172.16.0.100-172.16.0.199]}
 ---
-# The default: one gateway carries the router, the others stand by in an order of the router's own.
+# The default: one gateway is active and the others are standbys, in a priority order specific to this router.
 kind: Router
 name: own
 spec:
   external: {network: public}
   gateways: {mode: active-standby}
 ---
-# One order for all shared routers of a physical network: they are always on the same gateway, and move together.
+# All shared routers on a physical network use one priority order, so they share a gateway and fail over together.
 kind: Router
 name: front
 spec:
@@ -24,14 +24,14 @@ spec:
   external: {network: public}
   gateways: {mode: shared}
 ---
-# A router of its own on one gateway, behind a transit switch. When that gateway dies, the controller moves it.
+# An OVN gateway router on one gateway, behind a transit switch. The controller moves it when that gateway fails.
 kind: Router
 name: pinned
 spec:
   external: {network: public}
   gateways: {mode: gateway-router}
 ---
-# Two gateways at the same time, each with an address of its own for SNAT; flows are spread over them.
+# Two gateways are active at the same time, each with its own SNAT address. ECMP spreads flows over them.
 kind: Router
 name: wide
 spec:

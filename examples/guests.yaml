@@ -1,8 +1,8 @@
-# Ports of virtual machines: a pair of databases that hand one address on, and limits for what they send and receive.
+# Ports for virtual machines: a database pair with a virtual IP, and QoS rate limits.
 #
 #   ovenbird apply -f examples/quickstart.yaml -f examples/guests.yaml --wait
 #
-# It stands on examples/quickstart.yaml: the networks "public" and "blue". How guests get these ports: docs/workloads.md.
+# Requires the networks "public" and "blue" from examples/quickstart.yaml. To attach guests, see docs/workloads.md.
 
 kind: Port
 name: db1
@@ -12,7 +12,7 @@ kind: Port
 name: db2
 spec: {network: blue, mac: "52:54:00:00:00:32"}
 ---
-# keepalived on db1 and db2 decides who has it.
+# A virtual IP. keepalived on db1 and db2 decides which of them holds it.
 kind: Port
 name: db
 spec: {network: blue, address: 192.168.1.50, holders: [db1, db2]}
@@ -26,5 +26,5 @@ name: backup
 spec:
   network: blue
   qos:
-    out: {rate_kbit_s: 100000}             # what it sends is limited,
-    dscp: 8                                # and marked as less urgent than everything else
+    out: {rate_kbit_s: 100000}             # rate limit for outbound traffic
+    dscp: 8                                # mark outbound traffic as low priority

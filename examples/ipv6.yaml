@@ -1,4 +1,5 @@
-# IPv6 beside IPv4. Upstream, 2001:db8:1::/64 is routed to r1's IPv6 address (`ovenbird describe router r1`).
+# Dual-stack networks with IPv4 and IPv6.
+# The upstream router must route 2001:db8:1::/64 to the IPv6 address of r1 (`ovenbird describe router r1`).
 kind: ExternalNetwork
 name: public
 spec:
@@ -7,7 +8,7 @@ spec:
   gateway: 172.16.0.254
   pool: [172.16.0.100-172.16.0.199]
   cidr6: 2001:db8::/64
-  gateway6: fe80::1                           # or an address of cidr6
+  gateway6: fe80::1                           # or an address in cidr6
 ---
 kind: Router
 name: r1
@@ -29,7 +30,7 @@ kind: LoadBalancer
 name: web
 spec: {network: public, address6: "2001:db8::150", ports: [{port: 80, targets: [{port: vm1, target_port: 8080}]}]}
 ---
-# Two gateways at the same time, each with an address of its own to which this private prefix is translated.
+# Two active gateways, each of which translates this private prefix to its own address (SNAT).
 kind: Router
 name: wide
 spec:

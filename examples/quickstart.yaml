@@ -1,27 +1,27 @@
-# Two private networks behind one router, with a way out and two addresses that the outside can reach.
+# Two private networks behind one router, with SNAT to an external network and two floating IPs.
 #
 #   ovenbird plan  -f examples/quickstart.yaml     shows what would change
-#   ovenbird apply -f examples/quickstart.yaml     makes it so; applying it again changes nothing
+#   ovenbird apply -f examples/quickstart.yaml     makes the changes; applying it again changes nothing
 #
 # A file holds any number of objects, separated by '---', in any order. Every object has a kind, a name and a spec.
 
-# The outside: a physical network that gateway hosts have an uplink to (`uplinks: {ext: eth1}` in cluster.yaml).
+# The external network: a physical network that the gateway hosts have an uplink to (`uplinks: {ext: eth1}`).
 kind: ExternalNetwork
 name: public
 spec:
   physnet: ext
   cidr: 172.16.0.0/24
-  gateway: 172.16.0.254                    # the upstream router; our routers' default route leads there
-  pool: [172.16.0.100-172.16.0.199]        # the addresses that we may use
+  gateway: 172.16.0.254                    # the upstream router, which is the routers' default gateway
+  pool: [172.16.0.100-172.16.0.199]        # the addresses that Ovenbird may allocate
 ---
-# A router with a leg in the outside. One gateway host carries that leg, the others stand by.
-# Its external address is taken from the pool, since none is given. Workloads reach the outside from it (SNAT).
+# A router with a gateway port on the external network. One gateway host is active and the others are standbys.
+# Its external address is allocated from the pool, because none is given. Workloads use that address for SNAT.
 kind: Router
 name: r1
 spec:
   external: {network: public}
 ---
-# The router gets 192.168.1.1 here, the first address. Workloads get theirs by DHCP.
+# The router gets the first address, 192.168.1.1. Workloads get their addresses by DHCP.
 kind: Network
 name: blue
 spec: {cidr: 192.168.1.0/24, router: r1}
@@ -30,12 +30,12 @@ kind: Network
 name: green
 spec: {cidr: 192.168.2.0/24, router: r1}
 ---
-# A port is where a workload is plugged in: `ovenbird port attach vm1 --node compute1`.
+# A port connects a workload to a network: `ovenbird port attach vm1 --node compute1`.
 kind: Port
 name: vm1
 spec: {network: blue, address: 192.168.1.11}
 ---
-# Without an address, it gets the lowest free one, and keeps it.
+# A port without an address gets the lowest free one and keeps it.
 kind: Port
 name: vm2
 spec: {network: blue}
@@ -44,13 +44,13 @@ kind: Port
 name: vm3
 spec: {network: green, address: 192.168.2.13}
 ---
-# An outside address for vm1, translated on the active gateway.
+# A floating IP for vm1. NAT runs on the active gateway.
 kind: FloatingIP
 name: vm1-public
 spec: {network: public, address: 172.16.0.101, port: vm1}
 ---
-# An outside address for vm3, translated on the host where vm3 runs: it works even when every gateway is down,
-# and needs an uplink to the physical network on that host.
+# A distributed floating IP for vm3. NAT runs on the host of vm3, so the address works even if all gateways are down.
+# That host needs an uplink to the physical network.
 kind: FloatingIP
 name: vm3-public
 spec: {network: public, port: vm3, distributed: true}

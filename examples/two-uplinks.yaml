@@ -1,4 +1,4 @@
-# A router with two external networks: the internet, and a partner behind a VLAN. Each has its own list of gateways.
+# A router with two external networks: the internet and a partner VLAN. Each has its own list of gateways.
 kind: ExternalNetwork
 name: internet
 spec: {physnet: ext, cidr: 172.16.0.0/24, gateway: 172.16.0.254, pool: [172.16.0.100-172.16.0.199]}
@@ -10,7 +10,7 @@ spec: {physnet: ext, vlan: 100, cidr: 10.9.0.0/24, gateway: 10.9.0.254, pool: [1
 kind: Router
 name: r1
 spec:
-  external: {network: internet}               # the default route leads here
+  external: {network: internet}               # this network has the default route
   further: [{network: partner}]
   routes: [{to: 10.50.0.0/16, via: 10.9.0.254}]
 ---

@@ -1,15 +1,15 @@
-# Networks that are VLANs of the physical network: between hosts their packets travel as the switches' own frames, not
-# in Geneve. Workloads get the full 1500 bytes, and machines outside of OVN can be on the same VLAN.
+# VLAN networks, which use VLANs of the physical network instead of Geneve tunnels.
+# Workloads get the full MTU of 1500 bytes, and machines outside OVN can be on the same VLAN.
 #
 # Every host with such a workload, and every gateway of the router, needs an uplink to the physical network, and the
-# switch ports behind those uplinks must carry VLANs 201 and 202 tagged and the external network untagged.
+# switch ports of those uplinks must carry VLANs 201 and 202 tagged and the external network untagged.
 
 kind: ExternalNetwork
 name: public
 spec: {physnet: ext, cidr: 172.16.0.0/24, gateway: 172.16.0.254, pool: [172.16.0.100-172.16.0.199]}
 ---
-# "bridged": hosts hand the active gateway what leaves over the external network itself (OVN's redirect-type).
-# Without it, that part of the way would be a tunnel, and workloads would be told of 1442 bytes.
+# "bridged": hosts send outbound traffic to the active gateway over the external network (OVN's redirect-type).
+# Without it, that hop would use a tunnel, and workloads would get an MTU of 1442 bytes.
 kind: Router
 name: rack
 spec:

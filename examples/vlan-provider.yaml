@@ -1,7 +1,7 @@
-# Two tenants, each on a VLAN of its own of the same physical network. The tenants may use the same private addresses:
-# they have different routers, and nothing leads from one to the other.
+# Two tenants, each with its own provider VLAN on the same physical network. They can use the same private addresses,
+# because they have separate routers with no route between them.
 #
-# The switch port behind each gateway's uplink must carry VLANs 101 and 102 tagged.
+# The switch port of each gateway's uplink must carry VLANs 101 and 102 tagged.
 
 kind: ExternalNetwork
 name: tenant-a-uplink
@@ -19,7 +19,7 @@ spec:
     network: tenant-a-uplink
     address: 10.101.0.5            # a router's own address may be outside the pool
   routes:
-    - {to: 10.50.0.0/16, via: 10.101.0.2}       # another site, behind another router of VLAN 101
+    - {to: 10.50.0.0/16, via: 10.101.0.2}       # another site, behind another router on VLAN 101
 ---
 kind: Network
 name: tenant-a-web
