@@ -28,10 +28,10 @@ class AddressChecks:
         subnet: Subnet,
         path: tuple[str | int, ...],
         *,
-        beside: frozenset[str] = frozenset(),
+        shared_with: frozenset[str] = frozenset(),
         address: str | None = None,
     ) -> None:
-        """Check an object's address in a network. Objects of the kinds in `beside` may share the address.
+        """Check an object's address in a network. Objects of the kinds in `shared_with` may share the address.
 
         `address` defaults to the object's first assigned address.
         """
@@ -40,7 +40,7 @@ class AddressChecks:
             return
         place = FieldRef(declared.key, path)
         if self.check_usable(address, subnet, str(space), place, FieldRef(space, ("cidr",))):
-            self.check_unused(declared.key, parse_address(address), place, space, beside=beside)
+            self.check_unused(declared.key, parse_address(address), place, space, shared_with=shared_with)
 
     def check_usable(self, address: str, subnet: Subnet, owner: str, *places: FieldRef) -> bool:
         """Check that an address is a usable host address of the subnet, and return whether it is."""
@@ -57,11 +57,17 @@ class AddressChecks:
         return False
 
     def check_unused(
-        self, key: Key, number: int, place: FieldRef, space: Key | None = None, *, beside: frozenset[str] = frozenset()
+        self,
+        key: Key,
+        number: int,
+        place: FieldRef,
+        space: Key | None = None,
+        *,
+        shared_with: frozenset[str] = frozenset(),
     ) -> None:
         """Check that no earlier object uses an address. Without `space`, it is the gateway of the network `key`."""
         claimants = self.view.address_owners(space or key, number)
-        owners = {owner for owner in claimants if owner == key or owner.kind not in beside}
+        owners = {owner for owner in claimants if owner == key or owner.kind not in shared_with}
         if len(owners) < 2 or (first := self.found.earliest(owners)) == key:
             return
         address = format_address(number)

@@ -69,8 +69,8 @@ class InboundChecks:
             self.found.missing(space, FieldRef(key, ("network",)))
             return
         # `_sharing` checks whether the address may be shared with these particular objects.
-        beside = frozenset(("LoadBalancer", "Router") if isinstance(spec, LoadBalancer) else ())
-        self.addresses.check(declared, space, parse_subnet(external.cidr), ("address",), beside=beside)
+        shared_with = frozenset(("LoadBalancer", "Router") if isinstance(spec, LoadBalancer) else ())
+        self.addresses.check(declared, space, parse_subnet(external.cidr), ("address",), shared_with=shared_with)
         if (
             spec.address
             and not self._is_router_address(declared, spec)

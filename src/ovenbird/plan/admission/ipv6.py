@@ -101,7 +101,7 @@ class Ipv6Checks:
         if external.cidr6 is None:
             self._lacks_prefix(key, path, space)
             return
-        self._address(key, spec.address6, external.cidr6, space, path, beside=frozenset(("LoadBalancer",)))
+        self._address(key, spec.address6, external.cidr6, space, path, shared_with=frozenset(("LoadBalancer",)))
         if spec.affinity == "client" and not self.capabilities.supports_ipv6_affinity:
             # The OpenFlow groups of older OVN hash the IPv4 fields, which IPv6 packets lack (ovs-ofctl dump-groups).
             message = 'affinity "client" does not work with IPv6: OVN before 25.03 sends all clients to one target'
@@ -196,7 +196,7 @@ class Ipv6Checks:
         self.found.problem(f"{space} has no IPv6 prefix", FieldRef(key, path), FieldRef(space, ("cidr6",)), hint=hint)
 
     def _address(
-        self, key: Key, address: str, prefix: str, space: Key, path: Path, *, beside: frozenset[str] = frozenset()
+        self, key: Key, address: str, prefix: str, space: Key, path: Path, *, shared_with: frozenset[str] = frozenset()
     ) -> None:
         place = FieldRef(key, path)
         if not is_within(address, prefix):
@@ -211,7 +211,7 @@ class Ipv6Checks:
             self.found.problem(f"{address} is reserved", place, hint=hint)
             return
         claimants = self.view.address_owners(space, address6_to_int(address))
-        owners = {owner for owner in claimants if owner == key or owner.kind not in beside}
+        owners = {owner for owner in claimants if owner == key or owner.kind not in shared_with}
         if len(owners) > 1 and (first := self.found.earliest(owners)) != key:
             message = f"{address} is already used by {first}{self.found.line_note(first)}"
             self.found.problem(message, place, FieldRef(space), hint="choose another address")

@@ -169,8 +169,8 @@ class ObjectChecks:
         if not external:
             self.found.missing(space, FieldRef(key, (*path, "network")))
             return
-        subnet, beside = parse_subnet(external.cidr), frozenset(("LoadBalancer",))
-        self.addresses.check(declared, space, subnet, (*path, "address"), beside=beside, address=address)
+        subnet, shared_with = parse_subnet(external.cidr), frozenset(("LoadBalancer",))
+        self.addresses.check(declared, space, subnet, (*path, "address"), shared_with=shared_with, address=address)
         if address:
             self.inbound.check_router_address(key, gateway_port.network, address)
         for at, chosen in enumerate(gateway_port.outgoing):

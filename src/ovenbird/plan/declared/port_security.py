@@ -34,9 +34,9 @@ def _without_local_subnet(to: str, network: Network) -> list[str]:
     """
     if ":" in to:
         whole6 = IPv6Network(to)
-        beside = [_LINK_LOCAL, *([IPv6Network(network.cidr6)] if network.cidr6 else [])]
+        excluded = [_LINK_LOCAL, *([IPv6Network(network.cidr6)] if network.cidr6 else [])]
         parts6 = [whole6]
-        for each in beside:
+        for each in excluded:
             parts6 = [part for one in parts6 for part in (one.address_exclude(each) if each.subnet_of(one) else (one,))]
         return [str(part) for part in sorted(parts6)]
     whole, own = IPv4Network(to), IPv4Network(network.cidr)
