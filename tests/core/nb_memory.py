@@ -1,7 +1,7 @@
-"""An NB of plain dicts that obeys the server's rules that matter to plans, to execute plans in core tests.
+"""An in-memory NB for executing plans in core tests. It enforces the server rules that matter to plans.
 
-Rules kept (RFC 7047): rows of non-root tables live only while a set holds them; a strong reference to a missing row
-refuses the transaction; weak ones are dropped; indexed names are unique; a UUID is inserted once.
+The rules (RFC 7047): a row of a non-root table exists only while a set contains it; a strong reference to a missing row
+fails the transaction; a weak one is dropped; indexed names are unique; a UUID can be inserted only once.
 """
 
 from __future__ import annotations
@@ -60,15 +60,15 @@ class NbMemory:
         self.index = NbIndex()
 
     def insert(self, table: str, uuid: str, **columns: Any) -> None:
-        """Insert a row as someone else would."""
+        """Insert a row as another client would."""
         self.execute(Plan((Insert(table, uuid, columns),)))
 
     def execute(self, plan: Plan) -> set[Any]:
-        """Commit a plan; returns the owners that the index says to look at."""
+        """Commit a plan, and return the objects that the index marks for reconciliation."""
         rows = {table: dict(content) for table, content in self.rows.items()}
         for step in plan.steps:
             self._step(rows, step)
-        self._check_strong(rows)  # before rows are collected, as the server does
+        self._check_strong(rows)  # before garbage collection, as the server does
         self._collect(rows)
         self._check(rows)
         return self._commit(rows)

@@ -1,4 +1,4 @@
-"""Facts as an agent writes them, and the same with something odd in some place of them."""
+"""A valid host report, and variants of it with an invalid value in one field."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ TOO_DEEP = "[" * 100_000
 
 
 def json_paths(inside: Any = FACTS, path: tuple[str | int, ...] = ()) -> Iterator[tuple[str | int, ...]]:
-    """Every place in the facts: of objects, lists, and what they hold."""
+    """Yield the path of every object, list and value in the report."""
     pairs: Any = inside.items() if isinstance(inside, dict) else enumerate(inside) if isinstance(inside, list) else ()
     for key, value in pairs:
         yield (*path, key)
@@ -85,7 +85,7 @@ def json_paths(inside: Any = FACTS, path: tuple[str | int, ...] = ()) -> Iterato
 
 
 def with_odd(path: Sequence[str | int], odd: Any) -> str:
-    """Return the facts as JSON with something odd in one place."""
+    """Return the report as JSON with an arbitrary value at one path."""
     facts = json.loads(json.dumps(FACTS))
     inside = facts
     for key in path[:-1]:
@@ -95,5 +95,5 @@ def with_odd(path: Sequence[str | int], odd: Any) -> str:
 
 
 ODD_TEXTS = st.builds(with_odd, st.sampled_from(list(json_paths())), ODD) | ODD.map(json.dumps) | st.text()
-"""What the column `facts` may hold."""
+"""Arbitrary contents of the `facts` column."""
 USUAL_ODDITIES = ("x", None, -1, 2**70, {"x": "x"})

@@ -1,4 +1,4 @@
-"""Records of runs as a drill would leave them, made by hand: one gateway crash, with knobs for what went wrong."""
+"""Synthetic drill run records: one gateway crash, with parameters for what went wrong."""
 
 from __future__ import annotations
 
@@ -47,20 +47,20 @@ DRILL = Drill(
 
 
 def at(ms: float) -> int:
-    """Unix nanoseconds of so many milliseconds after the load's start."""
+    """Return the Unix time in nanoseconds of an offset in milliseconds from the start of the load."""
     return START_NS + round(ms * NS_PER_MS)
 
 
 def stream(
-    name: str, *silences: tuple[int, int], kind: str = "icmp", end_ms: int = END_MS, spacing_ms: int = 5
+    name: str, *outages: tuple[int, int], kind: str = "icmp", end_ms: int = END_MS, spacing_ms: int = 5
 ) -> Record:
-    """A stream that delivers nothing of what is sent during the silences (milliseconds, ends not included)."""
+    """Return a stream that loses all packets sent during the outages (in milliseconds, bounds excluded)."""
     random = Random(name)
     times = list(enumerate(range(0, end_ms, spacing_ms), 1))
     received = [
         (number, at(ms + min(40.0, 0.35 + random.expovariate(3))))
         for number, ms in times
-        if not any(start < ms < end for start, end in silences)
+        if not any(start < ms < end for start, end in outages)
     ]
     return Record(
         name=name,
@@ -71,19 +71,19 @@ def stream(
     )
 
 
-def writes(*silences: tuple[int, int], end_ms: int = END_MS) -> list[Write]:
-    """Ten writes a second; those of a silence get no answer."""
+def writes(*outages: tuple[int, int], end_ms: int = END_MS) -> list[Write]:
+    """Return ten writes per second. Writes during an outage get no response."""
     found = []
     for number, ms in enumerate(range(50, end_ms, 100), 1):
-        silent = any(start < ms < end for start, end in silences)
+        is_lost = any(start < ms < end for start, end in outages)
         found.append(
             Write(
                 number=number,
                 object=f"drill-w{number}",
                 sent_ns=at(ms),
-                answered_ns=None if silent else at(ms + 20),
-                outcome="unknown" if silent else "acked",
-                detail="no answer within 2 s" if silent else "",
+                answered_ns=None if is_lost else at(ms + 20),
+                outcome="unknown" if is_lost else "acked",
+                detail="no answer within 2 s" if is_lost else "",
             )
         )
     return found
@@ -151,7 +151,7 @@ def final(written: Sequence[Write]) -> Final:
 def record(
     *streams: Record, written: Sequence[Write] | None = None, seed: int = 7, verified: bool = True, **meta: object
 ) -> RunRecord:
-    """A gateway crash with 650 ms of outage and 200 ms on return, unless streams or writes are given."""
+    """Return a gateway crash with outages of 650 ms and, at failback, 200 ms, unless streams or writes are given."""
     lost = ((FAULT_MS, FAULT_MS + 650), (BACK_MS, BACK_MS + 200))
     written = writes() if written is None else written
     streams = streams or (

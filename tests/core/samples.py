@@ -1,4 +1,4 @@
-"""Declared objects and the network that most core tests of compile and diff look at."""
+"""The sample network that most core tests of compilation and diffing use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Each build's version sorts after the previous one's: for dpkg, for pip and for the agents."""
+"""Each build's version sorts after the previous one for dpkg, pip and the agents."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def root(tmp_path: Path) -> Path:
     return made
 
 
-def test_later_commits_sort_later_also_in_the_same_second_or_with_a_clock_that_is_behind(root: Path):
+def test_later_commits_sort_later_even_in_the_same_second_or_with_a_slow_clock(root: Path):
     first = build_version(root)
     assert first == "0.1.0.20231114221320"
     later = [commit(root, TIME_S + offset_s) for offset_s in (0, 0, -3600, 1)]

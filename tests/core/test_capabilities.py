@@ -1,4 +1,4 @@
-"""What the OVN that runs can do, and who does the rest."""
+"""The capabilities of OVN versions, and which component provides each feature."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ DEBIAN12, DEBIAN13 = Capabilities("7.0.0"), Capabilities("7.11.0")
     ("here", "can"),
     [(Capabilities(), False), (DEBIAN12, False), (Capabilities("7.9.1"), False), (DEBIAN13, True)],
 )
-def test_a_newer_schema_is_a_newer_ovn(here: Capabilities, can: bool) -> None:
+def test_ipv6_affinity_depends_on_the_schema_version(here: Capabilities, can: bool) -> None:
     assert here.supports_ipv6_affinity is can
 
 
-def test_every_task_has_somebody_and_only_what_ovn_does_has_no_reason() -> None:
+def test_every_feature_has_a_provider_and_a_reason_unless_ovn_provides_it() -> None:
     for here in (DEBIAN12, DEBIAN13):
         done = list(feature_support(here))
-        assert [each.what for each in done] == [task.what for task in FEATURES]
+        assert [each.what for each in done] == [feature.what for feature in FEATURES]
         assert all(bool(each.why) == (each.by is not Provider.OVN) for each in done)
     assert {each.by for each in feature_support(DEBIAN12)} == {Provider.OVENBIRD, Provider.NOBODY}
     assert Provider.NOBODY not in {each.by for each in feature_support(DEBIAN13)}
 
 
-def test_nothing_is_told_before_nb_was_heard() -> None:
+def test_no_features_are_reported_before_nb_has_been_read() -> None:
     assert not list(feature_support(Capabilities()))
 
 

@@ -1,4 +1,4 @@
-"""`ovenbird graph`: who carries a router stands on its line, and a crowd of ports is one box."""
+"""`ovenbird graph`: a router's edge is labeled with its active gateway, and many ports collapse into one box."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ OBJECTS = [
     declared("FloatingIP", "web", "172.16.0.101", network="public", port="vm1"),
     declared("LoadBalancer", "lb", "172.16.0.9", network="public", ports=[{"port": 80, "targets": [{"port": "p3"}]}]),
 ]
-CARRIERS = {"r1": "g1", "r1_dmz": "g2", "spread_1": "g1", "spread_2": "g2"}
+ACTIVE_GATEWAYS = {"r1": "g1", "r1_dmz": "g2", "spread_1": "g1", "spread_2": "g2"}
 
 
-def test_the_drawing_has_active_gateways_and_what_leads_inward() -> None:
-    nodes, edges = build_graph(OBJECTS, CARRIERS, {"vm1": "n1"})
+def test_graph_shows_active_gateways_floating_ips_and_load_balancers() -> None:
+    nodes, edges = build_graph(OBJECTS, ACTIVE_GATEWAYS, {"vm1": "n1"})
     assert edges == [
         Edge("ExternalNetwork/public", "Router/r1", "g1"),
         Edge("ExternalNetwork/dmz", "Router/r1", "g2"),
@@ -46,12 +46,12 @@ def test_the_drawing_has_active_gateways_and_what_leads_inward() -> None:
     assert r'  "Port/vm1" [label="vm1\n192.168.1.11\non n1", shape=ellipse];' in dot(nodes, edges).splitlines()
 
 
-def test_nothing_declared_is_an_empty_drawing() -> None:
+def test_empty_state_gives_an_empty_graph() -> None:
     assert mermaid(*build_graph([], {}, {})) == "flowchart TD"
 
 
-def test_the_picture_has_every_box_and_label() -> None:
-    drawing = ElementTree.fromstring(svg(*build_graph(OBJECTS, CARRIERS, {"vm1": "n1"})))
+def test_svg_has_every_box_and_label() -> None:
+    drawing = ElementTree.fromstring(svg(*build_graph(OBJECTS, ACTIVE_GATEWAYS, {"vm1": "n1"})))
     texts = {each.text for each in drawing.iter("{http://www.w3.org/2000/svg}text")}
     assert texts >= {"public", "dmz", "r1", "spread", "inside", "blue", "on n1", "9 ports", "g1, g2", "172.16.0.9:80"}
     assert ElementTree.fromstring(svg([], [])) is not None

@@ -1,4 +1,4 @@
-"""Who asks over a unix socket: the user, and with sudo who has logged in."""
+"""Identifying the caller on a Unix socket: the user and, with sudo, the login user."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from pathlib import Path
 from ovenbird.api.local_users import User, peer_user
 
 
-def test_who_asks_and_who_has_logged_in(tmp_path: Path) -> None:
+def test_peer_user_and_login_user_are_identified(tmp_path: Path) -> None:
     here, there = socket.socketpair()
     with here, there:
         assert peer_user(there) == User(os.getpid(), os.getuid())
     with socket.socket() as elsewhere:
         assert peer_user(elsewhere) is None
     root, other = User(7, 0), next(each for each in pwd.getpwall() if each.pw_uid)
-    assert root.name(tmp_path) == "root", "the kernel notes no logins"
+    assert root.name(tmp_path) == "root", "the kernel does not record login UIDs"
     for login, expected in ((2**32 - 1, "root"), (0, "root"), (other.pw_uid, f"{other.pw_name} as root")):
         (tmp_path / "7").mkdir(exist_ok=True)
         (tmp_path / "7/loginuid").write_text(str(login))

@@ -1,4 +1,4 @@
-"""Labs for tests: bare ones (no agents), small, under a name of this test run."""
+"""Fixtures for small labs without agents, with names that are unique to this test run."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ def unique_name() -> str:
 
 
 def small(name: str) -> LabSpec:
-    """One node of each role: c1, g1, n1."""
+    """Return a spec with one node of each role: c1, g1 and n1."""
     return sized(name, central=1, gateways=1, computes=1)
 
 
 def hold_pid_file(node: Node, name: str) -> Process:
-    """Start a daemon in the node that locks its pid file for life, as Open vSwitch's do."""
+    """Start a daemon in the node that holds a lock on its pid file, as the Open vSwitch daemons do."""
     script = (
         f"import fcntl,os,time; f=open('/run/ovn/{name}.pid','w'); fcntl.lockf(f,fcntl.LOCK_EX);"
         "f.write(str(os.getpid())); f.flush(); time.sleep(600)"
@@ -45,7 +45,7 @@ def hold_pid_file(node: Node, name: str) -> Process:
 
 @pytest.fixture(scope="module")
 def shared_lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """A bare lab that the tests of a module share."""
+    """A lab without agents that the tests of a module share."""
     name = unique_name()
     root = tmp_path_factory.mktemp("labs")
     try:
@@ -56,7 +56,7 @@ def shared_lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 
 @pytest.fixture
 def lab(shared_lab: Lab) -> Iterator[Lab]:
-    """The shared lab, whole again after each test."""
+    """The shared lab, which is healed after each test."""
     yield shared_lab
     heal(shared_lab)
     shared_lab.up()
@@ -64,7 +64,7 @@ def lab(shared_lab: Lab) -> Iterator[Lab]:
 
 @pytest.fixture
 def root(tmp_path: Path) -> Iterator[Path]:
-    """A place for labs that a test makes itself; taken away whatever happens."""
+    """A directory for labs that a test creates itself. They are always removed afterwards."""
     place = tmp_path / "labs"
     yield place
     for path in sorted(place.glob("*")):

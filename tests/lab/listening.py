@@ -1,4 +1,4 @@
-"""A service on a TCP port of a node or workload, and whether somebody reaches it."""
+"""Test servers on a node or workload, and a check of whether a client can reach them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ while True:
     client.sendall(b"served")
     client.close()
 """
-_SILENT = """
+_UDP_SINK = """
 import signal, socket, sys
 listening = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
 listening.bind(("::", int(sys.argv[1])))
@@ -31,8 +31,8 @@ signal.pause()
 _CLIENT = """
 import socket, sys
 try:
-    with socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=2, source_address=(sys.argv[3], 0)) as asked:
-        print(asked.recv(6).decode())
+    with socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=2, source_address=(sys.argv[3], 0)) as conn:
+        print(conn.recv(6).decode())
 except OSError as error:
     print(error)
 """
@@ -40,21 +40,21 @@ except OSError as error:
 
 @contextmanager
 def serving(place: Node | Workload, address: str, port: int) -> Iterator[None]:
-    """Let a place answer on a port of one of its IPv4 addresses; "::" is all it has, of IPv6 as well."""
+    """Serve a TCP port on one IPv4 address of a node or workload, or on all its IPv4 and IPv6 addresses with "::"."""
     with _running(place, _SERVER, address, str(port)):
         yield
 
 
 @contextmanager
 def udp_sink(place: Node | Workload, port: int) -> Iterator[None]:
-    """Let somebody listen on a UDP port of all addresses of a place, who never answers."""
-    with _running(place, _SILENT, str(port)):
+    """Listen on a UDP port on all addresses of a node or workload, without ever replying."""
+    with _running(place, _UDP_SINK, str(port)):
         yield
 
 
 @contextmanager
 def _running(place: Node | Workload, program: str, *arguments: str) -> Iterator[None]:
-    """Run a program of Python that says when it is up, and end it."""
+    """Run a Python program, wait until it prints "up", and kill it on exit."""
     command = ["python3", "-c", program, *arguments]
     with place.popen(command, stdout=subprocess.PIPE, text=True, start_new_session=True) as started:
         try:
@@ -65,6 +65,6 @@ def _running(place: Node | Workload, program: str, *arguments: str) -> Iterator[
 
 
 def is_served(place: Node | Workload, address: str, port: int, *, source: str = "") -> bool:
-    """Whether a place reaches the service behind an address."""
+    """Whether a node or workload can reach the test server at an address."""
     command = ["python3", "-c", _CLIENT, address, str(port), source]
     return place.run(command, timeout_s=20).stdout.strip() == "served"

@@ -1,4 +1,4 @@
-"""Debian's Prometheus on a host of a lab, set up as docs/watch.md says, with pauses that a test can wait for."""
+"""Debian's Prometheus on a lab host, set up as docs/watch.md describes but with intervals short enough for a test."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ EXAMPLES = Path(__file__).parents[2] / "examples"
 SERVER = "http://127.0.0.1:9090"
 
 
-def configure(lab: Lab, watcher: Node, hastened: Callable[[str], str]) -> None:
-    """Lay out the steps' files with the lab's addresses; `hastened` shortens the times in the text of the alerts."""
+def configure(lab: Lab, watcher: Node, shorten: Callable[[str], str]) -> None:
+    """Write the example files with the lab's addresses. `shorten` shortens the durations in the alert rules."""
     directory = watcher.path("/etc/prometheus")
     directory.mkdir(exist_ok=True)
     for node in lab.nodes.values():
@@ -32,12 +32,12 @@ def configure(lab: Lab, watcher: Node, hastened: Callable[[str], str]) -> None:
     written = re.sub(r"targets: \[.*\]", f"targets: {targets}", written)
     (directory / "prometheus.yml").write_text(re.sub(r"_interval: \d+s", "_interval: 2s", written), encoding="utf-8")
     alerts = (EXAMPLES / "alerts.yaml").read_text(encoding="utf-8")
-    (directory / "ovenbird-alerts.yaml").write_text(hastened(alerts), encoding="utf-8")
+    (directory / "ovenbird-alerts.yaml").write_text(shorten(alerts), encoding="utf-8")
 
 
 @contextlib.contextmanager
 def prometheus(node: Node, log: Path) -> Iterator[None]:
-    """Run Prometheus, which remembers nothing of an earlier run."""
+    """Run Prometheus with an empty database."""
     shutil.rmtree(node.path("/tmp/prometheus"), ignore_errors=True)
     argv = [
         "prometheus",
@@ -56,19 +56,19 @@ def prometheus(node: Node, log: Path) -> Iterator[None]:
 
 
 def query_labels(node: Node, expression: str) -> list[dict[str, str]]:
-    """Return the labels of what Prometheus has."""
+    """Return the label sets of an instant query's result."""
     done = node.run(["promtool", "query", "instant", "--format=json", SERVER, expression], timeout_s=10)
     return [one["metric"] for one in json.loads(done.stdout)] if done.status == 0 else []
 
 
 def scrape_errors(node: Node) -> list[str]:
-    """Return why Prometheus has nothing of some that it asks."""
+    """Return the last error of each target whose scrape fails."""
     ask = "import sys, urllib.request; print(urllib.request.urlopen(sys.argv[1], timeout=5).read().decode())"
     done = node.run([sys.executable, "-c", ask, f"{SERVER}/api/v1/targets"], timeout_s=10).checked(subject="targets")
     return [one["lastError"] for one in json.loads(done.stdout)["data"]["activeTargets"] if one["lastError"]]
 
 
 def firing(node: Node) -> set[str]:
-    """Return the alerts that fire, each with the host that it names."""
+    """Return the firing alerts, each with its host label."""
     alerts = query_labels(node, 'ALERTS{alertstate="firing"}')
     return {" ".join(filter(None, (one["alertname"], one.get("host", "")))) for one in alerts}

@@ -1,4 +1,4 @@
-"""An undisturbed lab must stay HEALTHY beside CPU load: scripts/test-steady runs this module."""
+"""Checks that a lab without faults stays HEALTHY under CPU load. scripts/test-steady runs this module."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from ovenbird_lab.lab.readiness import wait_ready
 from ovenbird_lab.lab.spec import sized
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
-HOMES = {"vm1": "n1", "vm2": "n2", "vm3": "n2"}
+PORT_HOSTS = {"vm1": "n1", "vm2": "n2", "vm3": "n2"}
 EVERY_S = 1.0
 SERVER = """
 import socket, select
@@ -34,7 +34,7 @@ while True:
     for ready in select.select([udp, *tcp], [], [])[0]:
         udp.recv(99) if ready is udp else ready.accept()[0].close()
 """
-"""Listens wherever examples/load-balancer.yaml has a target."""
+"""Listens on every target port of examples/load-balancer.yaml."""
 
 
 def samples(lab: Lab, duration_s: float) -> Iterator[list[str]]:
@@ -78,9 +78,9 @@ def prepare(lab: Lab) -> None:
 
     wait_ready(lab, timeout_s=120, progress=lambda _line: None)
     cli("apply", "-f", str(EXAMPLES / "quickstart.yaml"), "--wait")
-    for port, node in HOMES.items():
+    for port, node in PORT_HOSTS.items():
         cli("port", "attach", port, "--node", node, "--wait")
-        # It ends with its node.
+        # The server exits when its node is removed.
         lab.node(node).workload(port).popen(["python3", "-c", SERVER], stdin=subprocess.DEVNULL)
     cli("apply", "-f", str(EXAMPLES / "load-balancer.yaml"), "--wait")
     cli("wait", "--for", "healthy", "--timeout", "60")
@@ -89,7 +89,7 @@ def prepare(lab: Lab) -> None:
 @click.command()
 @click.argument("seconds", type=click.IntRange(1), default=900)
 def main(seconds: int) -> None:
-    """Sample the status of an undisturbed lab under CPU load for SECONDS; exit with 1 unless it is always HEALTHY."""
+    """Sample the status of a fault-free lab under CPU load for SECONDS. Exit with 1 unless it is always HEALTHY."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     name, count, alarms = f"steady-{os.getpid()}", 0, 0
     try:

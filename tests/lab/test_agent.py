@@ -1,4 +1,4 @@
-"""The agent on chassis hosts, in a lab: real Open vSwitch, real tunnels; judged by pings between workloads."""
+"""The agent on chassis hosts in a lab, with real Open vSwitch and real tunnels, verified by pings between workloads."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ NB_DHCP = (
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    """One central, one gateway and two compute hosts with agents; network and ports are in NB and declared."""
+    """One central, one gateway and two compute hosts with agents. The network and ports are in NB and are declared."""
     name = f"agent-{os.getpid()}"
     try:
         made = Lab.create(sized(name, central=1, gateways=1, computes=2))
@@ -67,7 +67,7 @@ def chassis(lab: Lab) -> list[str]:
 
 @asynccontextmanager
 async def store(lab: Lab) -> AsyncIterator[Client]:
-    """The Ovenbird database, with the network and the ports declared."""
+    """Connect to the Ovenbird database and declare the network and the ports."""
     socket = lab.node("c1").path("/run/ovenbird/db.sock")
     async with Client("Ovenbird", [f"unix:{socket}"]) as client:
         await client.wait_connected(timeout_s=READY_S)
@@ -77,7 +77,7 @@ async def store(lab: Lab) -> AsyncIterator[Client]:
         for kind, name, spec, assigned in declared:
             row = {"kind": kind, "name": name, "spec": json.dumps(spec), "assigned": json.dumps(assigned)}
             txn.insert("Object", row, uuid=row_uuid("Object", f"{kind}/{name}"))
-        with suppress(DuplicateUuid):  # an earlier test did it
+        with suppress(DuplicateUuid):  # an earlier test has inserted them
             await client.transact(txn)
         try:
             yield client
@@ -89,7 +89,7 @@ async def store(lab: Lab) -> AsyncIterator[Client]:
 
 
 def leftovers(lab: Lab) -> list[str]:
-    """What is still there of workloads on the compute hosts."""
+    """Return the namespaces, links and OVS ports of workloads that remain on the compute hosts."""
     found: list[str] = []
     for node in (lab.node("n1"), lab.node("n2")):
         found += node.run(["ip", "netns", "list"]).stdout.split()
@@ -139,9 +139,9 @@ def restart_agent(lab: Lab, node: str) -> None:
     lab.up()
 
 
-async def test_daemons_come_before_the_agent_and_both_before_others_also_once_adopted(lab: Lab):
+async def test_daemons_and_agent_have_cpu_priority_also_after_adoption(lab: Lab):
     def precedence(node: str) -> dict[str, tuple[int, int]]:
-        """Niceness of each daemon: its session's, which counts among sessions, and its own, which counts within one."""
+        """Return each daemon's niceness: that of its autogroup (among sessions) and its own (within the session)."""
         return {
             name: (
                 int(Path(f"/proc/{one.pid}/autogroup").read_text().split()[-1]),
@@ -169,13 +169,13 @@ async def test_workloads_on_two_hosts_reach_each_other_and_leave_nothing_behind(
         await eventually(lambda: ping(lab, "n1", "vm1", "192.168.1.12"), within_s=10)
         await eventually(lambda: ping(lab, "n2", "vm2", "192.168.1.1"), within_s=10)
         link = lab.node("n1").workload("vm1").run(["cat", "/sys/class/net/eth0/mtu"]).stdout.strip()
-        assert link == "1400"  # as DHCP told
-        # The host's own stack must not be reachable behind Open vSwitch's back.
+        assert link == "1400"  # from DHCP
+        # A workload must not reach the host's own network stack by bypassing Open vSwitch.
         arping = ["arping", "-c", "2", "-w", "2", "-I", "eth0", address_of(lab, "n1")]
         assert "0 response" in lab.node("n1").workload("vm1").run(arping).stdout
 
 
-async def test_an_existing_interface_is_attached_and_given_back(lab: Lab):
+async def test_existing_interface_is_attached_and_released(lab: Lab):
     node = lab.node("n1")
     node.run(["ip", "link", "add", "tap0", "type", "veth", "peer", "name", "guest0"]).checked(subject="n1")
     try:
@@ -203,7 +203,7 @@ async def test_an_existing_interface_is_attached_and_given_back(lab: Lab):
         node.run(["ip", "link", "delete", "tap0"])
 
 
-async def test_an_agents_restart_changes_nothing(lab: Lab):
+async def test_agent_restart_changes_nothing(lab: Lab):
     node = lab.node("n1")
     async with store(lab) as client:
         await attach(client, "vm1", "n1", type="namespace", address="dhcp")
@@ -213,7 +213,7 @@ async def test_an_agents_restart_changes_nothing(lab: Lab):
         restart_agent(lab, "n1")
         await eventually(lambda: len(events(lab, "n1", "daemon.adopted")) == adopted + 3, within_s=10)
         lab.node("n1").run(["ovs-vsctl", "--timeout=5", "--no-wait", "get", "Open_vSwitch", ".", "cur_cfg"])
-        # Its report proves that it is through with everything that it does at a start.
+        # A new heartbeat proves that the agent has finished starting.
         async with Replica(
             client, {"Node": ["name", "heartbeat_s"]}, where={"Node": [("name", "==", "n1")]}
         ) as replica:
@@ -237,7 +237,7 @@ async def test_traffic_returns_after_vswitchd_is_killed(lab: Lab):
         await eventually(lambda: pids(lab, "n1").get("ovs-vswitchd") not in (None, before["ovs-vswitchd"]), within_s=5)
         await eventually(lambda: ping(lab, "n1", "vm1", "192.168.1.12"), within_s=10)
         assert pids(lab, "n1")["ovn-controller"] == before["ovn-controller"]
-        # Its tunnels stayed shut until it had its flows, and nothing of that is left.
+        # The tunnels were blocked until the flows were installed, and the block has been removed completely.
         assert events(lab, "n1", "switch.released")[-1]["flows"] > 0
         assert "6081" not in lab.node("n1").run(["ovs-ofctl", "dump-flows", "br-phy"]).stdout
         assert "flow-restore-wait" not in lab.node("n1").run(["ovs-vsctl", "get", "open", ".", "other_config"]).stdout
@@ -245,7 +245,7 @@ async def test_traffic_returns_after_vswitchd_is_killed(lab: Lab):
         assert address_of(lab, "n1") in addresses
 
 
-async def test_a_lost_conf_db_is_made_anew(lab: Lab):
+async def test_lost_conf_db_is_recreated(lab: Lab):
     node = lab.node("n1")
     async with store(lab) as client:
         await attach(client, "vm1", "n1", type="namespace", address="dhcp")
@@ -267,7 +267,7 @@ async def test_a_power_cycle_brings_the_workload_back(lab: Lab):
         await eventually(lambda: ping(lab, "n1", "vm1", "192.168.1.1"), within_s=15)
 
 
-async def test_a_row_deleted_while_the_agent_is_away_is_undone(lab: Lab):
+async def test_attachment_deleted_while_the_agent_is_down_is_cleaned_up(lab: Lab):
     async with store(lab) as client:
         await attach(client, "vm1", "n1", type="namespace", address="static")
         await attached(client, "vm1")
@@ -282,7 +282,7 @@ async def test_a_row_deleted_while_the_agent_is_away_is_undone(lab: Lab):
         await eventually(lambda: not leftovers(lab), within_s=10)
 
 
-async def test_a_database_that_was_made_anew_unplugs_nobody(lab: Lab):
+async def test_recreated_database_does_not_detach_workloads(lab: Lab):
     node = lab.node("n1")
     record = node.disk("/var/lib/ovenbird/attachments.json")
     async with store(lab) as client:
@@ -325,13 +325,13 @@ async def test_a_foreign_namespace_of_the_ports_name_is_not_touched(lab: Lab):
         node.run(["ip", "netns", "delete", "vm1"])
 
 
-async def test_a_restarted_gateway_draws_no_traffic_before_it_has_flows(lab: Lab):
-    """BFD of a restarted switch must stay down until ovn-controller has filled it."""
+async def test_restarted_gateway_attracts_no_traffic_before_it_has_flows(lab: Lab):
+    """BFD of a restarted switch must stay down until ovn-controller has installed its flows."""
     async with store(lab) as client:
         await attach(client, "vm1", "n1", type="namespace", address="static")
         await attached(client, "vm1")
         gateway, before = lab.node("g1"), len(events(lab, "g1", "switch.released"))
-        # Held flows cannot come: ovn-controller is stopped, so the tunnels must stay shut.
+        # While ovn-controller is stopped, no flows can be installed, so the tunnels must stay blocked.
         held = gateway.daemon("ovn-controller")
         held.signal(signal.SIGSTOP)
         try:

@@ -1,4 +1,4 @@
-"""Certificates of a running cluster: renewed without a restart, and a host comes back whose own has ended."""
+"""Certificates of a running cluster: renewal without restarts, recovery from expiry, RBAC, and CA rotation."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ ADDRESS = {"c1": "10.99.0.1", "n1": "10.99.0.2"}
 
 @pytest.fixture(scope="module")
 def pair() -> Iterator[Lab]:
-    """A central host and a compute, by `init` and `join`."""
+    """A central host and a compute host, set up with `init` and `join`."""
     name = f"ct-{os.getpid()}"
     try:
         lab = Lab.create(sized(name, central=1, gateways=0, computes=1), agents=False)
@@ -73,7 +73,7 @@ def authority(lab: Lab) -> CertificateAuthority:
 
 
 def certify(lab: Lab, node: Node, life_s: float) -> str:
-    """Give a host a certificate that ends after so long; return its serial number."""
+    """Give a host a certificate with this lifetime, and return its serial number."""
     key, signing = new_key(), authority(lab)
     life = timedelta(seconds=life_s)
     certificate = signing.sign(request(key, node.name), node.name, ADDRESS[node.name], life=life)
@@ -82,7 +82,7 @@ def certify(lab: Lab, node: Node, life_s: float) -> str:
 
 
 def present(node: Node) -> tuple[str, float]:
-    """Return serial number and days left of a host's certificate."""
+    """Return the serial number and the remaining days of a host's certificate."""
     found = read_certificate(node.path(f"{KEYS}/host.pem").read_text())
     return found.serial, ((found.ends_s or 0) - time.time()) / DAY_S
 
@@ -98,7 +98,7 @@ def daemons(lab: Lab) -> dict[str, Process]:
 
 
 def cut_all_connections(lab: Lab) -> None:
-    """End the database servers, which their host's agent starts again: every client has to connect anew."""
+    """Kill the database servers, which the agent restarts, so that every client must reconnect."""
     servers = [one for name, one in lab.node("c1").pids().items() if name in ("ovnnb_db", "ovnsb_db", "db")]
     assert len(servers) == 3
     for server in servers:
@@ -122,7 +122,7 @@ def apply(lab: Lab, text: str) -> None:
 
 @contextmanager
 def pinging(lab: Lab, other: str = "n1") -> Iterator[None]:
-    """Have a workload of c1 ping one of another host; at the end no packet may be lost."""
+    """Ping from a workload on c1 to one on another host, and check on exit that no packet was lost."""
     apply(lab, DECLARED)
     api = Client([lab.node("c1").path("/run/ovenbird/api.sock")])
     for port, host in (("vm1", "c1"), ("vm2", other)):
@@ -130,22 +130,24 @@ def pinging(lab: Lab, other: str = "n1") -> Iterator[None]:
         api.post("/v1/attachments", {"port": port, "node": host, "spec": spec})
     workload = lab.node("c1").workload
     eventually_sync(lambda: workload("vm1").run(["ping", "-c1", "-W1", "192.168.1.12"]).ok, within_s=30)
-    with tempfile.TemporaryFile("w+") as told:
+    with tempfile.TemporaryFile("w+") as output:
         words = ["ping", "-i", "0.05", "-w", "100", "192.168.1.12"]
-        pings = workload("vm1").popen(words, stdout=told, start_new_session=True)
+        pings = workload("vm1").popen(words, stdout=output, start_new_session=True)
         try:
             yield
         finally:
             os.killpg(pings.pid, signal.SIGINT)
             pings.wait(timeout=10)
-        told.seek(0)
-        answered = [int(number) for number in re.findall(r"icmp_seq=(\d+)", told.read())]
-    assert sorted(answered) == list(range(1, len(answered) + 1)), "none is missing but the one that was under way"
+        output.seek(0)
+        answered = [int(number) for number in re.findall(r"icmp_seq=(\d+)", output.read())]
+    assert sorted(answered) == list(range(1, len(answered) + 1)), (
+        "no packet is lost, except possibly the last one in flight"
+    )
 
 
 @contextmanager
 def busy(lab: Lab, prefix: str) -> Iterator[None]:
-    """Have workloads ping each other and changes be declared; at the end nothing of it may be lost."""
+    """Run pings and apply changes continuously, and check on exit that none was lost."""
     written, over = list[str](), Event()
 
     def write() -> None:
@@ -158,7 +160,9 @@ def busy(lab: Lab, prefix: str) -> Iterator[None]:
         writing = pool.submit(write)
         try:
             yield
-            eventually_sync(lambda: len(written) >= 20 or writing.done(), within_s=20)  # some of them afterwards
+            eventually_sync(
+                lambda: len(written) >= 20 or writing.done(), within_s=20
+            )  # some writes must follow the operation
         finally:
             over.set()
         writing.result()
@@ -169,7 +173,7 @@ def busy(lab: Lab, prefix: str) -> Iterator[None]:
 
 
 def written(node: Node, port: int, database: str, *operations: dict) -> str:
-    """Write to a database of c1 as who has a host's certificate; return why that failed, or ""."""
+    """Write to a database on c1 with a host's certificate. Return the error, or "" on success."""
     keys = [f"--private-key={KEYS}/host-key.pem", f"--certificate={KEYS}/host.pem", f"--ca-cert={KEYS}/ca.pem"]
     words = ["ovsdb-client", "--timeout=5", *keys, "transact", f"ssl:{ADDRESS['c1']}:{port}"]
     done = node.run([*words, json.dumps([database, *operations])])
@@ -182,7 +186,7 @@ def change(table: str, column: str, name: str, row: dict) -> dict:
 
 
 def reported(node: Node) -> set[str]:
-    """Return the hosts that the Ovenbird database has reports of."""
+    """Return the hosts that have a report in the Ovenbird database."""
     select = {"op": "select", "table": "Node", "where": [], "columns": ["name"]}
     words = ["ovsdb-client", "transact", "unix:/run/ovenbird/db.sock", json.dumps(["Ovenbird", select])]
     return {row["name"] for row in json.loads(node.run(words).checked(subject="select").stdout)[0]["rows"]}
@@ -214,24 +218,24 @@ def test_a_host_writes_only_its_own_rows(pair: Lab) -> None:
     eventually_sync(closed, within_s=10)
 
 
-def test_certificates_that_end_soon_are_renewed_by_themselves(pair: Lab) -> None:
+def test_expiring_certificates_are_renewed_automatically(pair: Lab) -> None:
     with busy(pair, "first"):
         before = daemons(pair)
         short = {name: certify(pair, node, 30) for name, node in pair.nodes.items()}
         for name, node in pair.nodes.items():
             eventually_sync(lambda: present(node)[0] != short[name], within_s=15)  # noqa: B023
             assert 360 < present(node)[1] < 366
-    assert daemons(pair) == before, "none was started anew"
+    assert daemons(pair) == before, "no daemon was restarted"
 
 
-def test_people_see_and_renew_certificates(pair: Lab) -> None:
-    told = asked(pair.node("c1"), "cert", "list")["certificates"]
-    assert {one["host"]: one["signs"] for one in told} == {"c1": True, "n1": False}
-    assert {one["issuer"] for one in told} == {"Ovenbird cluster blue"}
-    assert all(363 < one["days_left"] < 366 for one in told)
+def test_certificates_can_be_listed_and_renewed(pair: Lab) -> None:
+    output = asked(pair.node("c1"), "cert", "list")["certificates"]
+    assert {one["host"]: one["signs"] for one in output} == {"c1": True, "n1": False}
+    assert {one["issuer"] for one in output} == {"Ovenbird cluster blue"}
+    assert all(363 < one["days_left"] < 366 for one in output)
     before = {name: present(node)[0] for name, node in pair.nodes.items()}
-    told = asked(pair.node("c1"), "cert", "renew", "n1")["certificates"]
-    assert [one["host"] for one in told] == ["n1"]
+    output = asked(pair.node("c1"), "cert", "renew", "n1")["certificates"]
+    assert [one["host"] for one in output] == ["n1"]
     assert {name for name, node in pair.nodes.items() if present(node)[0] != before[name]} == {"n1"}
     wrong = ovenbird(pair.node("c1"), "cert", "renew", "n2")
     assert wrong.status == 2
@@ -239,7 +243,7 @@ def test_people_see_and_renew_certificates(pair: Lab) -> None:
 
 
 def make_older(lab: Lab) -> None:
-    """Leave the cluster as a version has made it that knew no rights of hosts, with its central agent off."""
+    """Put the cluster into the state of a version without RBAC, and leave the central host's agent stopped."""
     first = lab.node("c1")
     agent = first.pids()["agent"]
     agent.signal(signal.SIGTERM)
@@ -257,13 +261,13 @@ def make_older(lab: Lab) -> None:
     cut_all_connections(lab)
 
 
-def test_a_cluster_of_an_older_version_gets_there_by_itself(pair: Lab) -> None:
+def test_cluster_of_an_older_version_enables_rbac_automatically(pair: Lab) -> None:
     first, compute = pair.node("c1"), pair.node("n1")
     make_older(pair)
     start_agent(first)
     eventually_sync(lambda: is_healthy(pair, 2), within_s=30, every_s=0.5)
     others = change("Node", "name", "c1", {"boot_id": "x"})
-    # Its server may just be told to listen otherwise, and end connections for that.
+    # The server may be reconfiguring its listeners, which closes connections.
     eventually_sync(lambda: written(compute, 6661, "Ovenbird", others) == "", within_s=5)
     with pinging(pair):
         chassis = {name: one for name, one in daemons(pair).items() if "ovs-vswitchd" in name or "ovn-con" in name}
@@ -273,11 +277,11 @@ def test_a_cluster_of_an_older_version_gets_there_by_itself(pair: Lab) -> None:
 
 
 def reasons(lab: Lab) -> dict[str, dict]:
-    told = json.loads(ovenbird(lab.node("c1"), "status", "-o", "json").stdout)
-    return {one["rule"]: one for one in told.get("reasons", ())}
+    output = json.loads(ovenbird(lab.node("c1"), "status", "-o", "json").stdout)
+    return {one["rule"]: one for one in output.get("reasons", ())}
 
 
-def test_a_host_whose_certificate_has_ended_comes_back_with_all_it_has(pair: Lab) -> None:
+def test_host_with_an_expired_certificate_rejoins_with_its_state(pair: Lab) -> None:
     first, compute = pair.node("c1"), pair.node("n1")
     system = ["ovs-vsctl", "get", "Open_vSwitch", ".", "_uuid"]
     uuid, word = compute.run(system).checked(subject="n1").stdout, token(pair, "n1")
@@ -295,22 +299,22 @@ def test_a_host_whose_certificate_has_ended_comes_back_with_all_it_has(pair: Lab
 
     a_day_off = ["env", f"LD_PRELOAD={FAKETIME}", "FAKETIME=+1d", OVENBIRD, "join", word]
     assert re.search(r"clock is 8640\d s ahead", compute.run(a_day_off, timeout_s=60).stderr)
-    told = ovenbird(compute, "join", word).checked(subject="join")
-    assert "n1 has a new certificate of cluster blue" in told.stderr
+    output = ovenbird(compute, "join", word).checked(subject="join")
+    assert "n1 has a new certificate of cluster blue" in output.stderr
     eventually_sync(lambda: is_connected(compute) and is_healthy(pair, 2), within_s=30, every_s=0.5)
     assert compute.run(system).stdout == uuid
     assert "already" in ovenbird(compute, "join", word).stderr
 
 
-def test_nobody_is_certified_under_another_name(pair: Lab) -> None:
+def test_certificate_is_not_issued_for_another_host_name(pair: Lab) -> None:
     compute = pair.node("n1")
     own = ["--cert", f"{KEYS}/host.pem", "--key", f"{KEYS}/host-key.pem"]
 
     def refused(host: str, *shown: str) -> str:
         body = json.dumps({"host": host, "request": request(new_key(), host)})
         words = ["curl", "-sS", "--cacert", f"{KEYS}/ca.pem", *shown, "-d", body]
-        told = compute.run([*words, f"https://{ADDRESS['c1']}:6660/v1/certificate"]).checked(subject="curl").stdout
-        return str(json.loads(told)["error"]["message"])
+        output = compute.run([*words, f"https://{ADDRESS['c1']}:6660/v1/certificate"]).checked(subject="curl").stdout
+        return str(json.loads(output)["error"]["message"])
 
     assert refused("c1", *own) == "c1 has shown the certificate of n1"
     assert refused("n1") == "n1 has shown no certificate of this cluster"
@@ -324,7 +328,7 @@ def declare(lab: Lab, roles: str) -> None:
     lab.node("c1").run([OVENBIRD, "apply", "-f", "-"], stdin=declared).checked(subject="apply")
 
 
-def test_a_host_that_becomes_central_can_invite_hosts(pair: Lab) -> None:
+def test_host_that_becomes_central_can_issue_join_tokens(pair: Lab) -> None:
     second = pair.node("n1")
     key = second.path(AUTHORITY)
     assert not key.exists()
@@ -334,11 +338,11 @@ def test_a_host_that_becomes_central_can_invite_hosts(pair: Lab) -> None:
     assert read_ca(second.path(KEYS)) == authority(pair)
     eventually_sync(lambda: ovenbird(second, "host", "add", "n2").ok, within_s=60, every_s=0.5)
     eventually_sync(lambda: len(members(pair).get("ovenbird", ())) == 2, within_s=60, every_s=0.5)
-    certify(pair, second, -5)  # a central host helps itself, so that a cluster comes back that was off for long
+    certify(pair, second, -5)  # a central host renews its own, so a cluster recovers from a long shutdown
     eventually_sync(lambda: present(second)[1] > 360, within_s=20)
 
 
-def test_the_authority_is_replaced_while_everything_goes_on(pair: Lab) -> None:
+def test_ca_is_rotated_without_interruption(pair: Lab) -> None:
     first, second, old = pair.node("c1"), pair.node("n1"), authority(pair)
     declare(pair, "central, compute")
     eventually_sync(second.path(AUTHORITY).exists, within_s=60)
@@ -361,17 +365,17 @@ def test_the_authority_is_replaced_while_everything_goes_on(pair: Lab) -> None:
 
     remote, before = f"ssl:{ADDRESS['c1']}:6641", daemons(pair)
     monitor = ["ovsdb-client", *options("/etc/ovenbird/old"), "monitor", remote, "OVN_Northbound", "NB_Global"]
-    stranger = second.popen(monitor, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
-    assert stranger.stdout is not None
-    assert stranger.stdout.readline(), "it is let in by the old authority's certificate"
+    old_client = second.popen(monitor, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+    assert old_client.stdout is not None
+    assert old_client.stdout.readline(), "the certificate from the old CA is still accepted"
     ovenbird(first, "access", "add", "anna", "--role", "read").checked(subject="access")
     with busy(pair, "second"):
-        told = first.run(words, timeout_s=200).checked(subject="rotate-ca").stderr  # it goes on from there
-    assert "Prometheus" in told
-    assert "anna: whoever of them has not used the cluster meanwhile needs a new token" in told
-    assert stranger.wait(timeout=20) != 0, "its connection has ended"
-    stranger.stdout.close()
-    assert daemons(pair) == before, "none was started anew"
+        output = first.run(words, timeout_s=200).checked(subject="rotate-ca").stderr  # resumes the interrupted rotation
+    assert "Prometheus" in output
+    assert "anna: whoever of them has not used the cluster meanwhile needs a new token" in output
+    assert old_client.wait(timeout=20) != 0, "the connection with the old certificate is closed"
+    old_client.stdout.close()
+    assert daemons(pair) == before, "no daemon was restarted"
     new = authority(pair)
     assert new.certificate != old.certificate
     for node in pair.nodes.values():
@@ -383,28 +387,28 @@ def test_the_authority_is_replaced_while_everything_goes_on(pair: Lab) -> None:
         return second.run(["ovsdb-client", "--timeout=5", *options(keys), "list-dbs", remote]).stdout
 
     assert "OVN_Northbound" in databases(KEYS)
-    assert databases("/etc/ovenbird/old") == "", "who has only a certificate of the old authority is out"
+    assert databases("/etc/ovenbird/old") == "", "a certificate from the old CA is rejected"
     cut_all_connections(pair)
     eventually_sync(lambda: is_healthy(pair, 2), within_s=30, every_s=0.5)
 
 
-def test_a_host_that_is_not_central_any_more_gives_up_the_key(pair: Lab) -> None:
+def test_host_that_is_no_longer_central_deletes_the_ca_key(pair: Lab) -> None:
     declare(pair, "compute")
     eventually_sync(lambda: not pair.node("n1").path(AUTHORITY).exists(), within_s=60)
     assert authority(pair)
 
 
-def test_the_sites_own_authority_takes_its_place(pair: Lab) -> None:
+def test_ca_is_replaced_by_a_site_ca(pair: Lab) -> None:
     first = pair.node("c1")
     certificate, key = own_authority_of(first)[1::2]
     wrong = ovenbird(first, "cert", "rotate-ca", "--ca-cert", certificate, "--ca-key", f"{KEYS}/host-key.pem")
     assert (wrong.status, "the key is not that of the certificate" in wrong.stderr) == (2, True)
     unused = read_token(token(pair, "n2"))
     with pinging(pair):
-        told = asked(first, "cert", "rotate-ca", "--ca-cert", certificate, "--ca-key", key)["certificates"]
+        output = asked(first, "cert", "rotate-ca", "--ca-cert", certificate, "--ca-key", key)["certificates"]
     body = json.dumps({"host": "n2", "secret": unused.secret, "request": request(new_key(), "n2"), "settings": {}})
     joined = first.run(["curl", "-sSk", "-d", body, f"https://{ADDRESS['c1']}:6660/v1/join"]).checked(subject="curl")
     assert json.loads(joined.stdout)["error"]["code"] == "token_unknown"
-    assert {one["host"]: one["issuer"] for one in told} == {"c1": "O=Network", "n1": "O=Network"}
+    assert {one["host"]: one["issuer"] for one in output} == {"c1": "O=Network", "n1": "O=Network"}
     cut_all_connections(pair)
     eventually_sync(lambda: is_healthy(pair, 2), within_s=30, every_s=0.5)

@@ -1,4 +1,4 @@
-"""A cluster that a file describes, and that speaks plain TCP, is encrypted while it works."""
+"""Enabling TLS on a running cluster that is configured by a file and uses plain TCP."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ from ovenbird_lab.lab.spec import parse
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 LONGEST_S = 15.0
-"""For which a change may wait while a member or an API begins anew."""
+"""How long a write may be delayed while a database member or an API server restarts."""
 
 
 @pytest.fixture
 def plain() -> Iterator[Lab]:
-    """Three central hosts, two of them with workloads, and a compute; their databases speak plain TCP."""
+    """Three central hosts, two of them with workloads, and one compute host. The databases use plain TCP."""
     name = f"plain-{os.getpid()}"
     both = ["central", "compute"]
     roles = {"c1": both, "c2": both, "c3": ["central"], "n1": ["compute"]}
@@ -47,7 +47,7 @@ def plain() -> Iterator[Lab]:
 
 @contextmanager
 def changing(lab: Lab) -> Iterator[None]:
-    """Have networks declared all the time; none may be lost, nor wait for long."""
+    """Declare networks continuously, and check that no write is lost or delayed for long."""
     api = Client([lab.node(name).path("/run/ovenbird/api.sock") for name in ("c1", "c2", "c3")])
     written, over = list[str](), Event()
 
@@ -73,7 +73,7 @@ def changing(lab: Lab) -> Iterator[None]:
 
 
 def tried(api: Client, body: dict) -> bool:
-    """Declare something; whether an API has taken it. The same again is harmless."""
+    """Apply a manifest and return whether an API server accepted it. Repeating it is harmless."""
     try:
         api.post("/v1/apply", body, timeout_s=LONGEST_S)
     except (Unavailable, Timeout):
@@ -82,22 +82,22 @@ def tried(api: Client, body: dict) -> bool:
 
 
 def protocols(lab: Lab) -> dict[str, set[str]]:
-    """Return what each database's members speak by now."""
+    """Return the protocols that the members of each database currently use."""
     databases = asked(lab.node("c1"), "host", "list")["databases"]
     return {name: {one["address"].split(":")[0] for one in each["members"]} for name, each in databases.items()}
 
 
-def test_a_cluster_on_plain_tcp_is_encrypted_while_it_works(plain: Lab) -> None:
+def test_plain_tcp_cluster_is_encrypted_while_running(plain: Lab) -> None:
     first, compute = plain.node("c1"), plain.node("n1")
-    said = ovenbird(first, "cert", "encrypt", "--dry-run").stderr
-    assert "4 hosts would get keys, 3 of them encrypted databases" in said
+    output = ovenbird(first, "cert", "encrypt", "--dry-run").stderr
+    assert "4 hosts would get keys, 3 of them encrypted databases" in output
     with pinging(plain, "c2"), changing(plain):
-        # Whoever interrupts it types the same command again.
+        # After an interruption, the operator runs the same command again.
         with first.popen([OVENBIRD, "cert", "encrypt"], stderr=subprocess.PIPE, text=True) as begun:
             assert begun.stderr is not None
-            said = iter(begun.stderr.readline, "")
-            told = [*takewhile(lambda line: "database servers have keys" not in line, said)]
-            assert begun.poll() is None, told
+            output = iter(begun.stderr.readline, "")
+            lines = [*takewhile(lambda line: "database servers have keys" not in line, output)]
+            assert begun.poll() is None, lines
             begun.kill()
         assert protocols(plain) == {name: {"tcp"} for name in ("nb", "sb", "ovenbird")}
         plain.power_off("n1")
@@ -106,7 +106,7 @@ def test_a_cluster_on_plain_tcp_is_encrypted_while_it_works(plain: Lab) -> None:
     assert protocols(plain) == {name: {"ssl"} for name in ("nb", "sb", "ovenbird")}
     assert not first.run(["ovsdb-client", "--timeout=5", "list-dbs", "tcp:10.99.0.2:6642"]).ok
 
-    # A host that was off meanwhile finds them, whatever cluster file somebody has put there again.
+    # A host that was down during the conversion finds the databases, even if a cluster file has been put back.
     plain.power_on("n1")
     signed = {"c1": True, "c2": True, "c3": True, "n1": False}
     eventually_sync(lambda: is_signed(plain, signed), within_s=30, every_s=0.5)
@@ -114,7 +114,7 @@ def test_a_cluster_on_plain_tcp_is_encrypted_while_it_works(plain: Lab) -> None:
 
 
 def is_signed(lab: Lab, signs: dict[str, bool]) -> bool:
-    """Whether all hosts are heard, with certificates of the cluster's own authority. APIs may begin anew meanwhile."""
+    """Whether all hosts report certificates from the cluster's CA. API servers may be restarting in the meantime."""
     status, listed = (ovenbird(lab.node("c1"), *words, "-o", "json") for words in (("status",), ("cert", "list")))
     if not status.ok or not listed.ok:
         return False

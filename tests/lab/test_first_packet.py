@@ -1,4 +1,4 @@
-"""After `port attach --wait` the very first packet arrives, as scripts/demo demands. Needs a lab that is new."""
+"""The very first packet after `port attach --wait` arrives, as scripts/demo requires. This needs a fresh lab."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_no_first_ping_is_lost(site: Site) -> None:
     assert [ping(place, target) for place, target in paths] == [True] * len(paths)
 
 
-def test_a_tunnel_s_next_hop_is_resolved_again_when_its_entry_is_gone(site: Site) -> None:
+def test_tunnel_next_hop_is_resolved_again_after_a_neighbor_flush(site: Site) -> None:
     n1, n2 = site.lab.node("n1"), site.lab.node("n2")
     if "netdev" not in {row["datapath_type"] for row in site.vswitch("n1", "Bridge", "datapath_type")}:
         pytest.skip("the kernel queues packets while it resolves")
@@ -49,7 +49,7 @@ def test_a_tunnel_s_next_hop_is_resolved_again_when_its_entry_is_gone(site: Site
 
 
 @pytest.mark.parametrize(("paused", "status", "message"), [("n1", 75, "not_attached"), ("n2", 0, "not there yet: n2")])
-def test_the_wait_names_a_chassis_without_the_flows(site: Site, paused: str, status: int, message: str) -> None:
+def test_wait_names_the_chassis_without_flows(site: Site, paused: str, status: int, message: str) -> None:
     port = f"late-{paused}"
     declared = f"{{kind: Port, name: {port}, spec: {{network: blue}}}}"
     assert site.cli("apply", "-f", "-", "--wait", given=declared).status == 0

@@ -1,4 +1,4 @@
-"""Four gateways in two zones: where routers are put and go, and one that comes back takes nothing from the living."""
+"""Four gateways in two zones: placement, failover, and returning gateways that must not disturb the active ones."""
 
 from __future__ import annotations
 
@@ -74,25 +74,25 @@ class Four(Site):
     """The lab, with one central host."""
 
     declared: dict[str, list[str]]
-    """The gateways of each router in the moment in which it was declared."""
+    """The gateways of each router right after it was declared."""
 
     def central(self) -> Node:
-        """Return it."""
+        """Return the only central host."""
         return self.lab.node("c1")
 
     def orders(self) -> dict[str, list[str]]:
-        """Return the gateways of each router as SB has them, most wanted first."""
+        """Return the gateways of each router according to SB, highest priority first."""
         chassis = {row["_uuid"]: str(row["name"]) for row in self.sb("Chassis", "_uuid", "name")}
         members = {row["_uuid"]: row for row in self.sb("HA_Chassis", "_uuid", "chassis", "priority")}
         found: dict[str, list[str]] = {}
         for row in self.sb("HA_Chassis_Group", "name", "ha_chassis"):
-            assert members.keys() >= set(row["ha_chassis"]), "SB has changed meanwhile"
+            assert members.keys() >= set(row["ha_chassis"]), "SB changed between the queries"
             falling = sorted((members[uuid] for uuid in row["ha_chassis"]), key=lambda one: -one["priority"])
             found[str(row["name"]).partition("_")[0]] = [chassis[one["chassis"]] for one in falling]
         return {name: order for name, order in found.items() if name in ADDRESSES}
 
     def bound(self) -> dict[str, str]:
-        """Return who carries each router, by SB; "" for nobody."""
+        """Return the active gateway of each router according to SB, or "" if it has none."""
         chassis = {row["_uuid"]: str(row["name"]) for row in self.sb("Chassis", "_uuid", "name")}
         ports = self.sb("Port_Binding", "logical_port", "chassis", where=["type=chassisredirect"])
         found = {
@@ -102,23 +102,23 @@ class Four(Site):
         return {name: at for name, at in found.items() if name in ADDRESSES}
 
     def unreached(self) -> list[str]:
-        """Return the routers that do not answer the outside."""
+        """Return the routers that do not answer a ping from the upstream host."""
         return [name for name, address in ADDRESSES.items() if not ping(self.outside, address)]
 
-    def level(self) -> None:
-        """Spread the routers over all gateways again and wait for it."""
+    def rebalance(self) -> None:
+        """Rebalance the routers over all gateways and wait for the result."""
         eventually_sync(lambda: all(one["good"] for one in self.api.get("/v1/gateways")["gateways"]), within_s=40)
         done = self.cli("gateway", "rebalance", "--wait")
         assert done.status == 0, done.err
         eventually_sync(lambda: self.bound() == {name: order[0] for name, order in self.orders().items()}, within_s=20)
 
-    def told(self, node: str, event: str) -> int:
+    def count_events(self, node: str, event: str) -> int:
         """Return how often a node's agent has logged an event."""
         return self.lab.node(node).logs()["agent"].read_text().count(f'"{event}"')
 
 
 @pytest.fixture(scope="module")
-def whole() -> Iterator[Four]:
+def shared_site() -> Iterator[Four]:
     name = f"four-{os.getpid()}"
     try:
         site = Four(Lab.create(from_yaml(LAB_FILE, name=name)))
@@ -126,7 +126,7 @@ def whole() -> Iterator[Four]:
         site.apply(DECLARED)
         spec = {"type": "namespace", "address": "static"}
         site.api.post("/v1/attachments", {"port": "vm1", "node": "n1", "spec": spec})
-        # While the very first sessions come up, one by one, gateways claim in turn.
+        # While the first BFD sessions come up one by one, the gateways claim the router in turn.
         eventually_sync(lambda: ping(site.outside, FIRST), within_s=30)
         eventually_sync(lambda: all(one["good"] for one in site.api.get("/v1/gateways")["gateways"]), within_s=40)
         site.apply(ROUTERS)
@@ -139,31 +139,31 @@ def whole() -> Iterator[Four]:
 
 
 @pytest.fixture
-def site(whole: Four) -> Iterator[Four]:
-    """The lab, whole and level before and after the test."""
-    whole.level()
-    yield whole
-    heal(whole.lab)
-    whole.lab.up()
+def site(shared_site: Four) -> Iterator[Four]:
+    """The lab, rebalanced before the test and healed after it."""
+    shared_site.rebalance()
+    yield shared_site
+    heal(shared_site.lab)
+    shared_site.lab.up()
 
 
-def test_routers_are_spread_by_weight_and_stand_by_in_the_other_zone(site: Four) -> None:
+def test_routers_are_spread_by_weight_with_standbys_in_the_other_zone(site: Four) -> None:
     found = Counter(order[0] for order in site.declared.values())
-    # One more router is on some of them, and none may be fuller than another by more than one router.
+    # Allow a deviation of one router, because one more router is placed on these gateways.
     for gateway, weight in WEIGHTS.items():
         assert abs(found[gateway] / weight - len(ADDRESSES) / sum(WEIGHTS.values())) <= 1
     assert found["g3"] > max(found[gateway] for gateway in ("g1", "g2", "g4"))
     assert all(set(order) == set(ZONES) for order in site.declared.values())
     assert all(ZONES[order[0]] != ZONES[order[1]] for order in site.declared.values())
     for lost in ZONES:
-        # Whichever is lost, its routers are spread over those of the other zone, by weight.
+        # The routers of any failed gateway are spread by weight over the gateways of the other zone.
         second = Counter(order[1] for order in site.declared.values() if order[0] == lost)
-        whole = sum(WEIGHTS[gateway] for gateway in second)
+        total_weight = sum(WEIGHTS[gateway] for gateway in second)
         for gateway, routers in second.items():
-            assert abs(routers / WEIGHTS[gateway] - second.total() / whole) <= 1, (lost, second)
+            assert abs(routers / WEIGHTS[gateway] - second.total() / total_weight) <= 1, (lost, second)
 
 
-def test_a_router_has_as_many_gateways_as_it_wants_in_the_zones_that_it_names(site: Four) -> None:
+def test_router_honors_its_gateway_count_and_zones(site: Four) -> None:
     wanted = {"{zones: [b]}": (2, {"g3", "g4"}), "{zones: [a], count: 1}": (1, {"g1", "g2"})}
     try:
         for gateways, (count, among) in wanted.items():
@@ -183,7 +183,7 @@ def test_the_only_single_point_of_failure_is_named(site: Site) -> None:
     assert [(one["rule"], one["subject"]) for one in done.json["findings"]] == [("database.single", "c1")]
 
 
-def test_the_routers_of_a_lost_gateway_are_carried_in_the_other_zone_and_after_a_while_it_comes_last(
+def test_routers_of_a_lost_gateway_fail_over_to_the_other_zone_and_it_drops_to_last_priority(
     site: Four,
 ) -> None:
     before = site.orders()
@@ -191,23 +191,23 @@ def test_the_routers_of_a_lost_gateway_are_carried_in_the_other_zone_and_after_a
     PowerOff(lab=site.lab, node="g3").inject()
     lost = [name for name, order in before.items() if order[0] == "g3"]
 
-    def carried() -> bool:
+    def failed_over() -> bool:
         bound = site.bound()
         assert {name: bound[name] for name in lost} == {name: before[name][1] for name in lost}
         assert {ZONES[bound[name]] for name in lost if before[name] == site.declared[name]} == {"a"}
         return True
 
-    eventually_sync(carried, within_s=20)
+    eventually_sync(failed_over, within_s=20)
     eventually_sync(lambda: not site.unreached(), within_s=20)
     eventually_sync(lambda: {order[-1] for order in site.orders().values()} == {"g3"}, within_s=LOST_AFTER_S + 20)
-    assert time.monotonic() - lost_s >= LOST_AFTER_S, "one that is soon back keeps its place"
+    assert time.monotonic() - lost_s >= LOST_AFTER_S, "a gateway that returns soon keeps its priority"
 
     heal(site.lab)
     eventually_sync(lambda: gateway(site, "g3")["good"], within_s=60)
     at, second = site.bound(), site.orders()
-    assert "g3" not in at.values(), "it takes nothing back"
+    assert "g3" not in at.values(), "there is no failback"
     assert {order[-1] for order in second.values()} == {"g3"}
-    # The next failure: nobody counts upon the one that was away.
+    # In the next failure, no router fails over to the gateway that was lost.
     moved = {name: order[1] for name, order in second.items() if order[0] == at[name] == "g2"}
     assert moved and "g3" not in moved.values()
     PowerOff(lab=site.lab, node="g2").inject()
@@ -216,28 +216,28 @@ def test_the_routers_of_a_lost_gateway_are_carried_in_the_other_zone_and_after_a
 
 
 def gateway(site: Site, name: str) -> dict[str, object]:
-    """Return what the API says of a gateway."""
+    """Return the API's description of a gateway."""
     return next(one for one in site.api.get("/v1/gateways")["gateways"] if one["name"] == name)
 
 
-def test_one_that_was_cut_off_draws_nothing_and_says_nothing_for_what_others_carry(site: Four) -> None:
+def test_gateway_returning_from_isolation_sends_nothing_for_routers_active_elsewhere(site: Four) -> None:
     macs = [site.api.get(f"/v1/objects/Router/{name}")["assigned"]["mac"] for name in ADDRESSES]
-    before, wary = site.bound(), site.told("g1", "isolation.wary")
+    before, wary = site.bound(), site.count_events("g1", "isolation.wary")
     cut = Partition(lab=site.lab, nodes=("g1",), plane="data")
     cut.inject()
     cut.verify_injected()
-    # It misses the others one after the other, and for a moment takes what those carry that it misses first.
-    eventually_sync(lambda: site.told("g1", "isolation.wary") > wary, within_s=20)
+    # Its BFD sessions go down one by one, so it briefly claims the routers of the peers that it loses first.
+    eventually_sync(lambda: site.count_events("g1", "isolation.wary") > wary, within_s=20)
     eventually_sync(lambda: set(site.bound().values()) == {"g2", "g3", "g4"}, within_s=20)
     eventually_sync(lambda: not site.unreached(), within_s=10)
-    trusting = site.told("g1", "isolation.trusting")
-    with site.capture("g1", "eth1", "-Q", "out", " or ".join(f"ether src {mac}" for mac in macs)) as said:
+    trusting = site.count_events("g1", "isolation.trusting")
+    with site.capture("g1", "eth1", "-Q", "out", " or ".join(f"ether src {mac}" for mac in macs)) as captured:
         cut.heal()
-        # Whoever answers must be asked: broadcasts reach all gateways.
-        while site.told("g1", "isolation.trusting") == trusting:
+        # Provoke ARP replies: the broadcast requests reach all gateways.
+        while site.count_events("g1", "isolation.trusting") == trusting:
             site.outside.run(["ip", "neighbour", "flush", "all"])
-            assert len(site.unreached()) < len(ADDRESSES), "others carry them"
-        assert said.lines == []
+            assert len(site.unreached()) < len(ADDRESSES), "the routers are active on other gateways"
+        assert captured.lines == []
     eventually_sync(lambda: not site.unreached(), within_s=10)
     after = site.bound()
     assert {name: after[name] for name, at in before.items() if at != "g1"} == {
@@ -245,14 +245,14 @@ def test_one_that_was_cut_off_draws_nothing_and_says_nothing_for_what_others_car
     }
 
 
-def test_what_forwards_and_keeps_bfd_waits_for_nobody_and_nothing_else_is_so(site: Four) -> None:
+def test_only_forwarding_and_bfd_threads_have_realtime_priority(site: Four) -> None:
     def realtime(node: str) -> dict[str, int]:
         """Return the real-time priority of each thread of a host's daemons and agent that has one."""
         pids = [one.pid for one in site.lab.node(node).pids().values()]
         threads = [thread for pid in pids for thread in Path(f"/proc/{pid}/task").iterdir()]
         found = {}
         for thread in threads:
-            with contextlib.suppress(OSError):  # it has just ended
+            with contextlib.suppress(OSError):  # the thread has just exited
                 if os.sched_getscheduler(int(thread.name)) != os.SCHED_OTHER:
                     name = (thread / "comm").read_text(encoding="utf-8").strip().rstrip("0123456789")
                     found[name] = os.sched_getparam(int(thread.name)).sched_priority
@@ -262,7 +262,7 @@ def test_what_forwards_and_keeps_bfd_waits_for_nobody_and_nothing_else_is_so(sit
         eventually_sync(
             lambda node=node: quiet(lambda: realtime(node) == {"ovs-vswitchd": 1, "monitor": 1}), within_s=10
         )
-    # A new one is so, too.
+    # A restarted ovs-vswitchd gets the priority too.
     before = site.lab.node("n1").daemon("vswitchd").pid
     os.kill(before, signal.SIGKILL)
     eventually_sync(lambda: quiet(lambda: site.lab.node("n1").daemon("vswitchd").pid != before), within_s=20)
@@ -272,20 +272,20 @@ def test_what_forwards_and_keeps_bfd_waits_for_nobody_and_nothing_else_is_so(sit
 
 
 def order(site: Site, router: str) -> list[str]:
-    """Return the gateways of a router in NB, most wanted first."""
+    """Return the gateways of a router in NB, highest priority first."""
     shown = site.api.get("/v1/gateways")["routers"]
     return next((list(one["order"]) for one in shown if one["name"] == router), [])
 
 
-def at_home(site: Site, gateway: str) -> str:
-    """Return a router that a gateway carries, and to which it comes back."""
+def router_preferring(site: Site, gateway: str) -> str:
+    """Return a router whose active and preferred gateway is this one."""
     shown = site.api.get("/v1/gateways")["routers"]
     own = (one for one in shown if one["active"] == one["home"] == one["order"][0] == gateway)
     return next(str(one["name"]) for one in own if one["name"] in ADDRESSES)
 
 
-def test_nothing_goes_home_to_one_that_is_still_held(site: Four) -> None:
-    router = at_home(site, "g1")
+def test_no_failback_to_a_gateway_whose_switch_is_still_held(site: Four) -> None:
+    router = router_preferring(site, "g1")
     third = site.orders()[router][2]
     spec = f"{{external: {{network: public, address: {ADDRESSES[router]}}}, gateways: {{failback_delay_s: 1}}}}"
     site.apply(f"kind: Router\nname: {router}\nspec: {spec}\n")
@@ -316,11 +316,11 @@ def test_nothing_goes_home_to_one_that_is_still_held(site: Four) -> None:
     eventually_sync(lambda: not site.unreached(), within_s=20)
 
 
-def test_a_gateway_that_leaves_the_cluster_file_leaves_the_lists_and_comes_last_when_it_is_back(site: Four) -> None:
+def test_gateway_removed_from_the_cluster_file_leaves_all_groups_and_returns_with_last_priority(site: Four) -> None:
     before = site.orders()
     file = site.lab.node("c1").path("/etc/ovenbird/cluster.yaml")
-    whole = file.read_text()
-    cluster = parse_cluster(whole).cluster
+    original = file.read_text()
+    cluster = parse_cluster(original).cluster
     try:
         file.write_text(render_cluster(replace(cluster, hosts=tuple(h for h in cluster.hosts if h.name != "g4"))))
         restart_agent(site.lab, "c1")
@@ -330,7 +330,7 @@ def test_a_gateway_that_leaves_the_cluster_file_leaves_the_lists_and_comes_last_
         assert all(without[name][0] == order[0] for name, order in before.items() if order[0] != "g4")
         eventually_sync(lambda: not site.unreached(), within_s=20)
     finally:
-        file.write_text(whole)
+        file.write_text(original)
         restart_agent(site.lab, "c1")
     eventually_sync(
         lambda: site.orders() == {name: [*order, "g4"] for name, order in without.items()}, within_s=40, every_s=0.5
@@ -338,8 +338,8 @@ def test_a_gateway_that_leaves_the_cluster_file_leaves_the_lists_and_comes_last_
     eventually_sync(lambda: not site.unreached(), within_s=20)
 
 
-def test_one_that_fails_again_and_again_is_held_down_longer_each_time(site: Four) -> None:
-    router = at_home(site, "g2")
+def test_hold_down_of_a_flapping_gateway_grows(site: Four) -> None:
+    router = router_preferring(site, "g2")
     spec = f"{{external: {{network: public, address: {ADDRESSES[router]}}}, gateways: {{failback: %s}}}}"
     site.apply(f"kind: Router\nname: {router}\nspec: {spec % 'preempt'}\n")
     try:
@@ -347,23 +347,23 @@ def test_one_that_fails_again_and_again_is_held_down_longer_each_time(site: Four
         LinkFlap(lab=site.lab, node="g2", interface="eth1", times=FLAPS, down_s=0.6, up_s=0.3).inject()
         eventually_sync(lambda: site.bound()[router] != "g2", within_s=20)
         eventually_sync(lambda: site.bound()[router] == "g2", within_s=90)
-        told = site.api.get("/v1/gateways/history", query={"router": router})["changes"]
-        moves = [(one["to"], one["cause"]) for one in told if one["at_ms"] >= begin_ms]
-        assert len(moves) <= FLAPS, "there and back once, not with each flap"
+        messages = site.api.get("/v1/gateways/history", query={"router": router})["changes"]
+        moves = [(one["to"], one["cause"]) for one in messages if one["at_ms"] >= begin_ms]
+        assert len(moves) <= FLAPS, "the router does not move with every flap"
         fault = LinkDown(lab=site.lab, node="g2", interface="eth1")
         fault.inject()
         eventually_sync(lambda: site.bound()[router] != "g2", within_s=20)
         healed_s = time.monotonic()
         fault.heal()
         eventually_sync(lambda: site.bound()[router] == "g2", within_s=90)
-        assert time.monotonic() - healed_s >= 2 * HOLD_DOWN_S, "a relapse doubles it"
+        assert time.monotonic() - healed_s >= 2 * HOLD_DOWN_S, "a repeated failure doubles the hold-down"
         eventually_sync(lambda: not site.unreached(), within_s=20)
     finally:
         site.apply(f"kind: Router\nname: {router}\nspec: {spec % 'manual'}\n")
 
 
-def test_gateways_that_are_not_on_one_layer_2_are_named(site: Four) -> None:
-    """One sees another upstream router of the same address, as behind a switch that was cabled wrongly."""
+def test_gateways_on_different_layer_2_segments_are_reported(site: Four) -> None:
+    """One gateway sees a different upstream router with the same address, as if it were miscabled."""
     fabric = site.lab.fabric.require_init()
     (port,) = (cable.port for cable in site.lab.veth_pairs(site.lab.node("g2")) if cable.interface == "eth1")
 
@@ -379,8 +379,8 @@ def test_gateways_that_are_not_on_one_layer_2_are_named(site: Four) -> None:
 
         def named() -> bool:
             found = site.cli("check", "-o", "json").json["findings"]
-            told = {one["subject"]: one["message"] for one in found if one["rule"] == "gateway.not_one_l2"}
-            return f"g2 sees {mac}" in told.get("ExternalNetwork/public", "")
+            messages = {one["subject"]: one["message"] for one in found if one["rule"] == "gateway.not_one_l2"}
+            return f"g2 sees {mac}" in messages.get("ExternalNetwork/public", "")
 
         eventually_sync(lambda: quiet(named), within_s=20)
     finally:
@@ -403,8 +403,8 @@ while time.monotonic() < end_s:
 
 
 @contextlib.contextmanager
-def kept_waiting(site: Site, name: str) -> Iterator[None]:
-    """A host whose ovs-vswitchd now and then does not get its processor for a quarter of a second."""
+def cpu_starved(site: Site, name: str) -> Iterator[None]:
+    """Periodically deprive a host's ovs-vswitchd of its CPU for a quarter of a second."""
     pid = site.lab.node(name).daemon("vswitchd").pid
     before = os.sched_getaffinity(pid)
     one = max(before)
@@ -418,38 +418,38 @@ def kept_waiting(site: Site, name: str) -> Iterator[None]:
         allow(pid, before)
 
 
-def allow(pid: int, processors: set[int]) -> None:
-    """Let every thread of a process run on these alone."""
+def allow(pid: int, cpus: set[int]) -> None:
+    """Restrict every thread of a process to these CPUs."""
     for thread in Path(f"/proc/{pid}/task").iterdir():
-        with contextlib.suppress(ProcessLookupError):  # it has ended meanwhile
-            os.sched_setaffinity(int(thread.name), processors)
+        with contextlib.suppress(ProcessLookupError):  # the thread has exited
+            os.sched_setaffinity(int(thread.name), cpus)
 
 
-def test_bfd_is_slowed_for_a_host_that_is_too_busy_for_it_and_status_says_which(site: Four) -> None:
+def test_bfd_is_slowed_for_a_busy_host_and_status_names_it(site: Four) -> None:
     file = site.lab.node("c1").path("/etc/ovenbird/cluster.yaml")
-    whole = file.read_text()
-    fast = replace(parse_cluster(whole).cluster, timers=Timers.FAST)
+    original = file.read_text()
+    fast = replace(parse_cluster(original).cluster, timers=Timers.FAST)
 
     def interval_ms() -> int:
         (options,) = site.nb("NB_Global", "options")
         return int(options["options"]["bfd-min-rx"])
 
     def is_slowed() -> bool:
-        asked = interval_ms()
+        requested = interval_ms()
         tunnels = site.vswitch("g1", "Interface", "bfd", where=["type=geneve"])
-        assert {row["bfd"].get("min_rx") for row in tunnels if row["bfd"].get("enable") == "true"} == {str(asked)}
+        assert {row["bfd"].get("min_rx") for row in tunnels if row["bfd"].get("enable") == "true"} == {str(requested)}
         warned = site.status().get("warnings", ())
         assert any(one.startswith("BFD notices") and "g1 is so busy" in one for one in warned), warned
         assert any(one.startswith("BFD of g1") and "not the network" in one for one in warned), warned
-        return fast.bfd.min_rx_ms < asked <= 4 * fast.bfd.min_rx_ms
+        return fast.bfd.min_rx_ms < requested <= 4 * fast.bfd.min_rx_ms
 
     try:
         file.write_text(render_cluster(fast))
         restart_agent(site.lab, "c1")
         eventually_sync(lambda: interval_ms() <= 4 * fast.bfd.min_rx_ms, within_s=20)
-        with kept_waiting(site, "g1"):
+        with cpu_starved(site, "g1"):
             eventually_sync(lambda: quiet(is_slowed), within_s=30, every_s=0.2)
     finally:
-        file.write_text(whole)
+        file.write_text(original)
         restart_agent(site.lab, "c1")
     eventually_sync(lambda: not site.unreached(), within_s=30)

@@ -1,4 +1,4 @@
-"""Two gateways of a router behind which no other host has workloads: nobody else is there to be seen, and one dies."""
+"""One of two gateways fails while no other host has workloads behind the router, so the survivor has no BFD peer."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def lab() -> Iterator[Lab]:
         remove(name)
 
 
-def test_the_one_that_is_left_carries_the_router_and_the_dead_one_comes_back_as_its_standby(lab: Lab) -> None:
+def test_survivor_becomes_active_and_the_failed_gateway_returns_as_standby(lab: Lab) -> None:
     api = Client(lab.central_sockets())
     api.post("/v1/apply", {"documents": [{"file": "test", "text": DECLARED}], "dry_run": False})
     eventually_sync(lambda: active(api) and answered(lab), within_s=20)
@@ -72,20 +72,20 @@ def test_the_one_that_is_left_carries_the_router_and_the_dead_one_comes_back_as_
     assert causes[0] == "unpaired"
 
 
-def test_the_one_that_carries_the_router_goes_on_for_its_own_workloads_when_its_standby_dies(lab: Lab) -> None:
+def test_active_gateway_keeps_serving_its_own_workloads_when_the_standby_fails(lab: Lab) -> None:
     api = Client(lab.central_sockets())
     api.post("/v1/apply", {"documents": [{"file": "test", "text": DECLARED + BEHIND}], "dry_run": False})
     eventually_sync(lambda: len(order(api)) == 2 and active(api) == order(api)[0], within_s=60)
-    carrier, standby = order(api)
-    api.post("/v1/attachments", {"port": "vm", "node": carrier, "spec": {"type": "namespace"}})
-    eventually_sync(lambda: reaches_outside(lab, carrier), within_s=20)
+    first, standby = order(api)
+    api.post("/v1/attachments", {"port": "vm", "node": first, "spec": {"type": "namespace"}})
+    eventually_sync(lambda: reaches_outside(lab, first), within_s=20)
     fault = PowerOff(lab=lab, node=standby)
     fault.inject()
     eventually_sync(lambda: "gateway.apart" in rules(api), within_s=30)
-    eventually_sync(lambda: reaches_outside(lab, carrier), within_s=10)
+    eventually_sync(lambda: reaches_outside(lab, first), within_s=10)
     fault.heal()
-    eventually_sync(lambda: order(api) == [carrier, standby], within_s=60)
-    assert reaches_outside(lab, carrier)
+    eventually_sync(lambda: order(api) == [first, standby], within_s=60)
+    assert reaches_outside(lab, first)
 
 
 def reaches_outside(lab: Lab, node: str) -> bool:

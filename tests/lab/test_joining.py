@@ -1,4 +1,4 @@
-"""Hosts that know nothing of each other become one cluster: `init` on the first, a token for each other one."""
+"""Unconfigured hosts form a cluster: `init` on the first, and `join` with a token on each of the others."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ OVENBIRD = str(Path(sys.prefix) / "bin" / "ovenbird")
 
 @pytest.fixture(scope="module")
 def bare() -> Iterator[Lab]:
-    """Four hosts with nothing on them but packages."""
+    """Four hosts with only the packages installed."""
     name = f"joining-{os.getpid()}"
     try:
         lab = Lab.create(sized(name, central=3, gateways=1, computes=0), agents=False)
@@ -51,10 +51,10 @@ def asked(node: Node, *words: str) -> dict:
 
 
 def enter(node: Node, *words: str) -> dict:
-    """Type a command that makes a host part of a cluster; then start its agent, as systemd does on real hosts."""
-    told = asked(node, *words)
+    """Run `init` or `join` on a host and then start its agent, as systemd does on real hosts."""
+    result = asked(node, *words)
     start_agent(node)
-    return told
+    return result
 
 
 def token(lab: Lab, host: str) -> str:
@@ -65,7 +65,7 @@ def token(lab: Lab, host: str) -> str:
 
 
 def is_healthy(lab: Lab, hosts: int) -> bool:
-    """Whether so many chassis are there, and nothing is wrong except that two Raft members tolerate no failure."""
+    """Whether there are this many chassis and no problem, except that two Raft members tolerate no failure."""
     seen = status(lab)
     if len(seen.get("chassis", ())) != hosts:
         return False
@@ -82,12 +82,12 @@ def test_three_hosts_become_one_encrypted_cluster(bare: Lab) -> None:
     first, second, third = (bare.node(name) for name in ("c1", "c2", "c3"))
     assert "'EXT' is not a valid name" in str(why_not(bare.node("g1"), "init", "--uplink", "EXT=eth1")["problems"])
     own = own_authority_of(first)
-    told = enter(first, "init", "--cluster", "blue", "--address", "10.99.0.1", *own)
-    assert (told["cluster"], told["roles"]) == ("blue", ["central", "compute"])
+    result = enter(first, "init", "--cluster", "blue", "--address", "10.99.0.1", *own)
+    assert (result["cluster"], result["roles"]) == ("blue", ["central", "compute"])
     eventually_sync(lambda: is_healthy(bare, 1), within_s=60, every_s=0.5)
     for count, node in enumerate((second, third), start=2):
-        told = enter(node, "join", token(bare, node.name))
-        assert told["roles"] == ["central", "compute"]
+        result = enter(node, "join", token(bare, node.name))
+        assert result["roles"] == ["central", "compute"]
         eventually_sync(lambda: is_healthy(bare, count), within_s=60, every_s=0.5)  # noqa: B023
     members = asked(first, "host", "list")["databases"]
     assert {name: one["living"] for name, one in members.items()} == {"nb": 3, "sb": 3, "ovenbird": 3}
@@ -99,7 +99,7 @@ def test_three_hosts_become_one_encrypted_cluster(bare: Lab) -> None:
 
 
 def own_authority_of(node: Node) -> list[str]:
-    """Put the site's authority on a host; return the options that name it."""
+    """Copy the site's CA to a host, and return the options that refer to it."""
     files = {"--ca-cert": ("/run/site.pem", site().intermediate), "--ca-key": ("/run/site-key.pem", pem(RSA_KEY))}
     for path, text in files.values():
         node.path(path).write_text(text)
@@ -107,7 +107,7 @@ def own_authority_of(node: Node) -> list[str]:
 
 
 def why_not(node: Node, *words: str) -> dict:
-    """Return the error of a command that must fail, and see that it has left nothing behind."""
+    """Return the error of a command that must fail, and check that it left no files behind."""
     done = ovenbird(node, *words, "-o", "json")
     assert not done.ok, done.stdout
     assert node.run(["ls", "-A", "/etc/ovenbird", "/var/lib/ovenbird"]).stdout.split() == [
@@ -118,8 +118,8 @@ def why_not(node: Node, *words: str) -> dict:
 
 
 def test_a_token_is_for_one_host_and_one_use(bare: Lab) -> None:
-    gateway, void, good = bare.node("g1"), token(bare, "g1"), token(bare, "g1")
-    assert why_not(gateway, "join", void)["code"] == "token_unknown"
+    gateway, superseded, good = bare.node("g1"), token(bare, "g1"), token(bare, "g1")
+    assert why_not(gateway, "join", superseded)["code"] == "token_unknown"
     assert why_not(gateway, "join", good[:-9])["code"] == "bad_token"
     assert why_not(gateway, "join", token(bare, "g2"))["code"] == "another_host"
     assert "no interface nic9" in str(why_not(gateway, "join", good, "--uplink", "ext=nic9")["problems"])
@@ -127,18 +127,18 @@ def test_a_token_is_for_one_host_and_one_use(bare: Lab) -> None:
     assert "'EXT' is not a valid name" in str(why_not(gateway, "join", good, "--uplink", "EXT=eth1")["problems"])
     a_day_off = ["env", f"LD_PRELOAD={FAKETIME}", "FAKETIME=+1d", OVENBIRD, "join", good]
     assert re.search(r"clock is 8640\d s ahead", gateway.run(a_day_off, timeout_s=60).stderr)
-    for after_s in ("0.6", "0.9", "1.2"):  # wherever that was, the same command goes on from there
+    for after_s in ("0.6", "0.9", "1.2"):  # the same command resumes from wherever it was killed
         gateway.run(["timeout", "-s", "KILL", after_s, OVENBIRD, "join", good, "--uplink", "ext=eth1"])
-    told = enter(gateway, "join", good, "--uplink", "ext=eth1")
-    assert told["roles"] == ["compute", "gateway"]  # three hosts are central already
+    result = enter(gateway, "join", good, "--uplink", "ext=eth1")
+    assert result["roles"] == ["compute", "gateway"]  # three hosts are central already
     eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
     again = ovenbird(gateway, "join", good)
     assert again.ok
     assert "already" in again.stderr
 
 
-def test_a_used_or_expired_token_lets_nobody_in(bare: Lab) -> None:
-    """A host that was reinstalled needs a new one: its key is another one."""
+def test_used_or_expired_token_is_rejected(bare: Lab) -> None:
+    """A reinstalled host has a different key and needs a new token."""
     first, gateway = bare.node("c1"), bare.node("g1")
     agent = gateway.pids()["agent"]
     agent.signal(signal.SIGTERM)
@@ -165,17 +165,17 @@ def refused(node: Node, word: str) -> str:
     return json.loads(ovenbird(node, "join", word, "-o", "json").stdout)["error"]["code"]
 
 
-def test_settings_of_hosts_change_everywhere_by_one_command(bare: Lab) -> None:
+def test_host_settings_reach_all_hosts_with_one_apply(bare: Lab) -> None:
     first = bare.node("c1")
     spec = "{address: 10.99.0.4, roles: [gateway, compute], uplinks: {ext: eth1}, weight: 7}"
     declared = f"{{kind: Host, name: g1, spec: {spec}}}"
     first.run([OVENBIRD, "apply", "-f", "-"], stdin=declared).checked(subject="apply")
     files = [node.path("/var/lib/ovenbird/cluster.yaml") for node in bare.nodes.values()]
     eventually_sync(lambda: all("weight: 7" in file.read_text() for file in files), within_s=30)
-    assert {file.stat().st_mode & 0o777 for file in files} == {0o600}, "it may have BGP passwords"
+    assert {file.stat().st_mode & 0o777 for file in files} == {0o600}, "the file may contain BGP passwords"
     eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
     moved = first.run([OVENBIRD, "apply", "-f", "-", "-o", "json"], stdin=declared.replace("0.4", "0.44"))
-    assert "address of a host cannot change" in moved.stdout
+    assert "the address of a host that is not central cannot be changed" in moved.stdout
     deleted = ovenbird(first, "delete", "host", "g1", "-o", "json")
     assert "ovenbird host remove g1" in deleted.stdout
 
@@ -188,8 +188,8 @@ def test_an_uplink_that_the_host_does_not_have_is_refused(bare: Lab) -> None:
     assert ovenbird(first, "get", "host", "g1", "-o", "yaml").stdout == declared
 
 
-def test_hosts_with_certificates_of_another_ca_are_not_called_powered_off(bare: Lab) -> None:
-    """As after a snapshot from before `cert rotate-ca` was restored: a central host, and one that is not."""
+def test_hosts_with_certificates_of_another_ca_are_not_reported_as_powered_off(bare: Lab) -> None:
+    """Simulate restoring a snapshot from before `cert rotate-ca` on a central and a non-central host."""
     former, names = CertificateAuthority.new("blue"), ("c2", "g1")
     for name in names:
         node, key = bare.node(name), new_key()
@@ -203,7 +203,7 @@ def test_hosts_with_certificates_of_another_ca_are_not_called_powered_off(bare: 
     eventually_sync(lambda: titles() >= {f"{name} is off or cut off" for name in names}, within_s=30, every_s=0.5)
     for name in names:
         bare.power_on(name)
-        bare.node(name).disk("/etc/ovenbird/cluster.yaml").unlink()  # which labs give their nodes
+        bare.node(name).disk("/etc/ovenbird/cluster.yaml").unlink()  # the lab writes this file on power-on
         start_agent(bare.node(name))
     rejected = {f"{name} is reachable, but its certificate is rejected" for name in names}
 
@@ -215,14 +215,14 @@ def test_hosts_with_certificates_of_another_ca_are_not_called_powered_off(bare: 
     listed = asked(bare.node("c1"), "cert", "list")["certificates"]
     assert {one["host"] for one in listed if not one["current"]} == set(names)
 
-    for name in names:  # as the status and `join` advise
+    for name in names:  # follow the hints of `status` and `join`
         node, word = bare.node(name), token(bare, name)
         assert "--replace-ca" in ovenbird(node, "join", word).stderr
         ovenbird(node, "join", word, "--replace-ca").checked(subject="join")
     eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
 
 
-def test_a_host_that_missed_where_the_databases_went_asks_the_central_hosts(bare: Lab) -> None:
+def test_host_with_stale_database_addresses_fetches_the_configuration_from_central_hosts(bare: Lab) -> None:
     gateway = bare.node("g1")
     file = gateway.path("/var/lib/ovenbird/cluster.yaml")
     right = file.read_text()
@@ -232,12 +232,12 @@ def test_a_host_that_missed_where_the_databases_went_asks_the_central_hosts(bare
 
 
 def database_client(command: str) -> str:
-    """Return the start of a command by which a host asks SB with keys that it has put aside."""
+    """Return the start of a command that connects to SB with a saved copy of the host's keys."""
     keys = "--private-key=/run/old/host-key.pem --certificate=/run/old/host.pem --ca-cert=/run/old/ca.pem"
     return f"ovsdb-client --timeout=60 {keys} {command} ssl:10.99.0.1:6642 OVN_Southbound"
 
 
-def test_a_host_without_databases_leaves_and_nothing_of_it_stays(bare: Lab) -> None:
+def test_non_central_host_is_removed_completely(bare: Lab) -> None:
     first, gateway = bare.node("c1"), bare.node("g1")
     assert "would leave" in ovenbird(first, "host", "remove", "g1", "--dry-run").stdout
     gateway.run(["cp", "-rL", "/etc/ovenbird/tls", "/run/old"]).checked(subject="keys")
@@ -250,16 +250,18 @@ def test_a_host_without_databases_leaves_and_nothing_of_it_stays(bare: Lab) -> N
     assert sorted(chassis) == ["c1", "c2", "c3"]
     assert [one["name"] for one in asked(first, "get", "hosts")["objects"]] == ["c1", "c2", "c3"]
     eventually_sync(lambda: not gateway.run(["kill", "-0", pid]).ok, within_s=30)
-    assert not gateway.run(["sh", "-c", database_client("list-columns")]).ok, "its certificate still counts"
+    assert not gateway.run(["sh", "-c", database_client("list-columns")]).ok, (
+        "the address is blocked although the certificate is still valid"
+    )
     enter(gateway, "join", token(bare, "g1"), "--uplink", "ext=eth1")
     eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
 
 
 def members(lab: Lab) -> dict[str, list[str]]:
-    """Return the hosts that each database counts; nothing while the agent begins anew."""
+    """Return the member hosts of each database, or nothing while the agent is restarting."""
     done = ovenbird(lab.node("c1"), "host", "list", "-o", "json")
-    told = json.loads(done.stdout)["databases"] if done.ok else {}
-    return {name: sorted(one["host"] for one in database["members"]) for name, database in told.items()}
+    result = json.loads(done.stdout)["databases"] if done.ok else {}
+    return {name: sorted(one["host"] for one in database["members"]) for name, database in result.items()}
 
 
 def on_all(*hosts: str) -> dict[str, list[str]]:
@@ -269,7 +271,7 @@ def on_all(*hosts: str) -> dict[str, list[str]]:
 def declare_roles(lab: Lab, roles: str) -> None:
     spec = f"{{address: 10.99.0.4, roles: [{roles}], uplinks: {{ext: eth1}}}}"
     declared = f"{{kind: Host, name: g1, spec: {spec}}}"
-    # Refused while a member is missing, as it is for a moment after each change of hosts.
+    # This is refused while a member is missing, which happens briefly after each change to the hosts.
     eventually_sync(
         lambda: lab.node("c1").run([OVENBIRD, "apply", "-f", "-"], stdin=declared).ok, within_s=20, every_s=1
     )
@@ -282,16 +284,16 @@ def test_databases_grow_and_shrink_with_the_role_central(bare: Lab) -> None:
     eventually_sync(lambda: members(bare) == on_all("c1", "c2", "c3"), within_s=60, every_s=0.5)
     gateway = bare.node("g1")
     files = ["var/lib/ovn/ovnnb_db.db", "var/lib/ovn/ovnsb_db.db", "var/lib/ovenbird/ovenbird.db"]
-    aside = [gateway.path(f"/{file}") for file in files]
-    eventually_sync(lambda: not any(file.exists() for file in aside), within_s=30)
-    assert all(list(file.parent.glob(f"{file.name}.removed-*")) for file in aside), "nothing is deleted"
+    database_files = [gateway.path(f"/{file}") for file in files]
+    eventually_sync(lambda: not any(file.exists() for file in database_files), within_s=30)
+    assert all(list(file.parent.glob(f"{file.name}.removed-*")) for file in database_files), "nothing is deleted"
     eventually_sync(lambda: not {"ovn-northd", "ovnnb_db"} & gateway.pids().keys(), within_s=10)
     eventually_sync(lambda: is_healthy(bare, 4), within_s=60, every_s=0.5)
 
 
-def test_a_central_host_leaves_alive_and_another_one_dead(bare: Lab) -> None:
+def test_running_and_failed_central_hosts_can_be_removed(bare: Lab) -> None:
     first, third = bare.node("c1"), bare.node("c3")
-    # An election would be named first.
+    # Retry, because an election in progress would be reported first.
     eventually_sync(lambda: "cannot remove itself" in ovenbird(first, "host", "remove", "c1").stderr, within_s=30)
     done = ovenbird(first, "host", "remove", "c3").checked(subject="remove").stdout
     assert "3 of 3 members live, a majority is 2; after this step 2 of 2, a majority is 2" in done
@@ -311,7 +313,7 @@ def test_a_central_host_leaves_alive_and_another_one_dead(bare: Lab) -> None:
     eventually_sync(lambda: is_healthy(bare, 3), within_s=60, every_s=0.5)
 
 
-def test_the_last_central_host_recovers_and_one_that_was_given_up_leaves_by_itself(bare: Lab) -> None:
+def test_last_central_host_recovers_and_the_abandoned_host_leaves_automatically(bare: Lab) -> None:
     first, second = bare.node("c1"), bare.node("c2")
     bare.power_off("c2")
 
@@ -321,9 +323,9 @@ def test_the_last_central_host_recovers_and_one_that_was_given_up_leaves_by_itse
     assert eventually_sync(recovered, within_s=60, every_s=0.5) == ["nb", "sb", "ovenbird"]
     assert members(bare) == on_all("c1")
     bare.power_on("c2")  # with its old disk
-    second.disk("/etc/ovenbird/cluster.yaml").unlink()  # which labs give their nodes
+    second.disk("/etc/ovenbird/cluster.yaml").unlink()  # the lab writes this file on power-on
     eventually_sync(lambda: ovenbird(first, "host", "remove", "c2").ok, within_s=60, every_s=0.5)
-    start_agent(second)  # at once: its members can ask the others only until its address is blocked, after 10 s
+    start_agent(second)  # immediately: its members can reach the others only until its address is blocked after 10 s
 
     def hosts() -> list[str]:
         done = ovenbird(first, "get", "hosts", "-o", "json")

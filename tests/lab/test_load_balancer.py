@@ -1,4 +1,4 @@
-"""Load balancers by their result: who answers whom behind the outside address, through changes and lost gateways."""
+"""Load balancers end to end: which target answers which client, across changes and gateway failures."""
 
 from __future__ import annotations
 
@@ -104,7 +104,7 @@ def apply(lab: Lab, name: str, port: int, *targets: str, **fields: object) -> No
 
 
 def answers(client: Node | Workload, port: int, count: int = 12, address: str = VIP) -> list[str]:
-    """What so many new connections were answered: the workload's name, and who it thinks the client is."""
+    """Open new connections and return each response: the workload's name and the client address that it sees."""
     done = client.run(["python3", "-c", CLIENT, address, str(port), str(count)], timeout_s=60).checked()
     found: list[str] = json.loads(done.stdout)
     return found
@@ -151,11 +151,11 @@ def test_connections_from_outside_are_spread_over_all_targets(lab: Lab):
     eventually_sync(lambda: served_by(lab.outside, 80, "vm1", "vm2"), within_s=20)
     assert {answer.split()[1] for answer in answers(lab.outside, 80)} == {"172.16.0.254"}, "targets see the client"
     assert {answer.split()[0] for answer in answers(lab.outside, 8080, 3, "172.16.0.160")} == {"vm1"}, (
-        "a target's floating IP goes on leading to it alone"
+        "a target's floating IP still reaches only that target"
     )
 
 
-def test_workloads_of_the_router_reach_it_too_even_when_they_are_targets(lab: Lab):
+def test_workloads_behind_the_router_reach_it_even_when_they_are_targets(lab: Lab):
     apply(lab, "web", 80, "vm1", "vm2")
     for name in PLACES:
         eventually_sync(partial(served_by, workload(lab, name), 80, "vm1", "vm2"), within_s=20)
@@ -163,14 +163,14 @@ def test_workloads_of_the_router_reach_it_too_even_when_they_are_targets(lab: La
     eventually_sync(lambda: served_by(workload(lab, "vm1"), 81, "vm1"), within_s=20)
 
 
-def test_a_client_stays_with_one_target_if_that_is_wanted(lab: Lab):
+def test_client_affinity_keeps_a_client_on_one_target(lab: Lab):
     apply(lab, "sticky", 82, "vm1", "vm2", affinity="client")
     eventually_sync(lambda: "failed" not in " ".join(answers(lab.outside, 82, 1)), within_s=20)
     for client in (lab.outside, workload(lab, "vm3")):
         assert len(Counter(answers(client, 82, 16))) == 1
 
 
-def test_a_target_taken_out_gets_no_more_connections_and_running_udp_moves_on(lab: Lab):
+def test_removed_target_gets_no_new_connections_and_udp_flows_move(lab: Lab):
     apply(lab, "shrinking", 83, "vm1", "vm3")
     apply(lab, "dns", 53, "vm1", protocol="udp")
     eventually_sync(lambda: served_by(lab.outside, 83, "vm1", "vm3"), within_s=20)
@@ -199,13 +199,13 @@ def checked(lab: Lab, name: str) -> dict[str, bool | None]:
 
 
 def shown(lab: Lab, title: str) -> dict[str, str]:
-    """The states in a table of the web UI."""
+    """Return the states in a table of the web UI."""
     tables = Client(lab.central_sockets()).get("/v1/page")["tables"]
     return {row["name"]: row["state"] for table in tables if table["title"] == title for row in table["shown"]}
 
 
 def test_a_target_gets_connections_only_while_its_guest_runs(lab: Lab):
-    # With this many probes vm1 has no result during the test: it must get connections all the same.
+    # With this many required successes, vm1 has no result during the test but must still get connections.
     apply(lab, "pair", 84, "vm1", "late", health_check={"interval_s": 1, "successes": 100})
     eventually_sync(lambda: checked(lab, "pair") == {"vm1": None, "late": False}, within_s=10)
     eventually_sync(lambda: served_by(lab.outside, 84, "vm1"), within_s=20)
@@ -233,7 +233,7 @@ def test_new_connections_survive_the_active_gateway(lab: Lab):
     eventually_sync(lambda: served_by(lab.outside, 80, "vm1", "vm2"), within_s=20)
 
     def active() -> str:
-        # Between two gateways nobody is the active one for a moment.
+        # During a failover there is briefly no active gateway.
         return str(eventually_sync(lambda: cli_status(lab)["routers"][0]["active"], within_s=20))
 
     first = active()
@@ -245,8 +245,8 @@ def test_new_connections_survive_the_active_gateway(lab: Lab):
     assert lab.node(active()).is_up
 
 
-def test_targets_that_do_not_answer_are_left_out(lab: Lab):
-    targets = [{"port": "vm1"}, {"port": "vm2"}, {"port": "vm3", "target_port": 8081}]  # nobody listens there
+def test_unresponsive_targets_get_no_connections(lab: Lab):
+    targets = [{"port": "vm1"}, {"port": "vm2"}, {"port": "vm3", "target_port": 8081}]  # nothing listens on that port
     spec = {"network": "public", "address": VIP, "ports": [{"port": 8080, "targets": targets}], "health_check": {}}
     cli(lab, "apply", "-f", "-", given=json.dumps({"kind": "LoadBalancer", "name": "checked", "spec": spec}))
     eventually_sync(lambda: served_by(lab.outside, 8080, "vm1", "vm2"), within_s=20)

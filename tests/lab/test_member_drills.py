@@ -1,4 +1,4 @@
-"""Disks, files and whole central hosts are lost, as drills and `ovenbird lab fault` break them, all on one cluster."""
+"""Loss of disks, files and central hosts, injected as drills and `ovenbird lab fault` do, all on one cluster."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ FILE = "/var/lib/ovenbird/ovenbird.db"
 
 
 @pytest.fixture(scope="module")
-def whole(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     """Three central nodes, ready."""
     name, root = unique_name(), tmp_path_factory.mktemp("labs")
     try:
@@ -47,47 +47,47 @@ def declared(lab: Lab, host: str) -> set[str]:
     return {one["name"] for one in ask(lab, host, "get", "networks", "-o", "json").json["objects"]}
 
 
-def is_whole(lab: Lab) -> bool:
+def is_healthy(lab: Lab) -> bool:
     seen = ask(lab, "c1", "status", "-o", "json").json
     assert seen.get("verdict") == "healthy", seen
     return {one["counted"] for one in seen["databases"].values()} == {3}
 
 
-def test_with_one_disk_replaced_another_host_may_fail(whole: Lab) -> None:
-    declare(whole, "c1", 1)
-    fault = make_fault(whole, "disk-replaced", ["c2"])
+def test_with_one_disk_replaced_another_host_may_fail(cluster: Lab) -> None:
+    declare(cluster, "c1", 1)
+    fault = make_fault(cluster, "disk-replaced", ["c2"])
     fault.inject()
     fault.verify_injected()
     fault.heal()
-    eventually_sync(lambda: is_whole(whole), within_s=60)
-    whole.power_off("c3")
-    declare(whole, "c2", 2)
-    assert declared(whole, "c1") >= {"net1", "net2"}
-    whole.power_on("c3")
-    eventually_sync(lambda: is_whole(whole), within_s=60)
+    eventually_sync(lambda: is_healthy(cluster), within_s=60)
+    cluster.power_off("c3")
+    declare(cluster, "c2", 2)
+    assert declared(cluster, "c1") >= {"net1", "net2"}
+    cluster.power_on("c3")
+    eventually_sync(lambda: is_healthy(cluster), within_s=60)
 
 
-def test_with_one_host_at_a_new_address_another_one_may_fail(whole: Lab) -> None:
-    node = whole.node("c2")
+def test_with_one_host_at_a_new_address_another_one_may_fail(cluster: Lab) -> None:
+    node = cluster.node("c2")
     old = node.address
-    fault = make_fault(whole, "new-address", ["c2"])
+    fault = make_fault(cluster, "new-address", ["c2"])
     fault.inject()
     fault.verify_injected()
-    listed = ask(whole, "c1", "host", "list", "-o", "json").out
+    listed = ask(cluster, "c1", "host", "list", "-o", "json").out
     assert (listed.count(f":{node.address}:"), listed.count(f":{old}:")) == (3, 0)
-    whole.power_off("c3")
-    declare(whole, "c2", 7)
-    whole.power_on("c3")
-    eventually_sync(lambda: is_whole(whole), within_s=60)
-    heal(whole)
-    eventually_sync(lambda: is_whole(whole), within_s=60)
+    cluster.power_off("c3")
+    declare(cluster, "c2", 7)
+    cluster.power_on("c3")
+    eventually_sync(lambda: is_healthy(cluster), within_s=60)
+    heal(cluster)
+    eventually_sync(lambda: is_healthy(cluster), within_s=60)
     assert node.address == old
-    assert "net7" in declared(whole, "c2")
+    assert "net7" in declared(cluster, "c2")
 
 
-def test_a_command_waits_for_an_agent_that_starts_and_names_one_that_does_not_run(whole: Lab) -> None:
-    declare(whole, "c1", 6)
-    node = whole.node("c1")
+def test_command_waits_for_a_starting_agent_and_reports_a_stopped_one(cluster: Lab) -> None:
+    declare(cluster, "c1", 6)
+    node = cluster.node("c1")
     agent = node.daemon("agent")
     agent.signal(signal.SIGTERM)
     assert agent.wait_gone(timeout_s=10)
@@ -98,24 +98,24 @@ def test_a_command_waits_for_an_agent_that_starts_and_names_one_that_does_not_ru
     assert "systemctl status ovenbird" in without.stderr
 
 
-def test_one_host_is_left_and_becomes_the_cluster(whole: Lab) -> None:
-    declare(whole, "c3", 3)
-    make_fault(whole, "disk-replaced", ["c2", "c3"]).inject()
-    recovery = make_fault(whole, "recover", ["c1"])
+def test_cluster_is_recovered_from_the_last_host(cluster: Lab) -> None:
+    declare(cluster, "c3", 3)
+    make_fault(cluster, "disk-replaced", ["c2", "c3"]).inject()
+    recovery = make_fault(cluster, "recover", ["c1"])
     recovery.inject()
     recovery.verify_injected()
-    declare(whole, "c1", 4)
-    heal(whole)
-    eventually_sync(lambda: is_whole(whole), within_s=90)
-    assert declared(whole, "c2") >= {"net3", "net4"}
+    declare(cluster, "c1", 4)
+    heal(cluster)
+    eventually_sync(lambda: is_healthy(cluster), within_s=90)
+    assert declared(cluster, "c2") >= {"net3", "net4"}
 
 
-def test_a_file_that_is_deleted_everywhere_costs_nothing(whole: Lab) -> None:
+def test_database_file_deleted_on_all_hosts_loses_no_data(cluster: Lab) -> None:
     hosts = ["c1", "c2", "c3"]
-    declare(whole, "c1", 5)
-    make_fault(whole, "db-damage", hosts, daemon="ovenbird", how="delete").inject()
-    eventually_sync(lambda: all(whole.node(host).path(FILE).exists() for host in hosts), within_s=20)
-    make_fault(whole, "power-off", hosts).inject()
-    heal(whole)
-    eventually_sync(lambda: is_whole(whole), within_s=60)
-    assert "net5" in declared(whole, "c3")
+    declare(cluster, "c1", 5)
+    make_fault(cluster, "db-damage", hosts, daemon="ovenbird", how="delete").inject()
+    eventually_sync(lambda: all(cluster.node(host).path(FILE).exists() for host in hosts), within_s=20)
+    make_fault(cluster, "power-off", hosts).inject()
+    heal(cluster)
+    eventually_sync(lambda: is_healthy(cluster), within_s=60)
+    assert "net5" in declared(cluster, "c3")

@@ -1,4 +1,4 @@
-"""A node is a host of its own: what it sees, what it keeps, and what the machine sees of it."""
+"""Isolation of lab nodes: what a node sees, what it persists, and what is visible of it from the machine."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def pings(node: Node, address: str) -> bool:
     return node.run(["ping", "-c", "1", "-W", "1", address], timeout_s=10).ok
 
 
-def test_namespaces_are_the_nodes_own(lab: Lab) -> None:
+def test_each_node_has_its_own_namespaces(lab: Lab) -> None:
     for node in (*lab.nodes.values(), lab.outside):
         pid = node.require_init().pid
         for kind in ("net", "mnt", "uts", "ipc", "pid"):
@@ -56,21 +56,21 @@ def test_files_are_private(lab: Lab) -> None:
         assert not lab.nodes["g1"].run(["test", "-e", place]).ok, place
 
 
-def test_the_hosts_own_cluster_is_not_seen(lab: Lab) -> None:
+def test_open_vswitch_files_of_the_machine_are_not_visible(lab: Lab) -> None:
     assert lab.nodes["g1"].run(["ls", "-A", "/etc/openvswitch", "/var/lib/openvswitch"]).stdout.split() == [
         "/etc/openvswitch:",
         "/var/lib/openvswitch:",
     ]
 
 
-def test_only_its_own_processes_and_interfaces(lab: Lab) -> None:
+def test_node_sees_only_its_own_processes_and_interfaces(lab: Lab) -> None:
     node = lab.nodes["n1"]
     assert node.run(["sh", "-c", "ls -d /proc/[0-9]* | wc -l"]).stdout.strip() in {"3", "4", "5"}
     assert node.run(["ls", "/sys/class/net"]).stdout.split() == ["eth0", "eth1", "lo"]
     assert lab.nodes["c1"].run(["ls", "/sys/class/net"]).stdout.split() == ["eth0", "lo"]
 
 
-def test_underlay_and_outside(lab: Lab) -> None:
+def test_underlay_and_external_network_connectivity(lab: Lab) -> None:
     assert pings(lab.nodes["c1"], "10.99.0.2")
     assert pings(lab.nodes["n1"], "10.99.0.1")
     lab.nodes["g1"].run(["ip", "address", "replace", "172.16.0.9/24", "dev", "eth1"]).checked()
@@ -91,7 +91,7 @@ def test_exit_status_output_and_input(lab: Lab) -> None:
         done.checked()
 
 
-def test_a_deadline_ends_the_command_inside_the_node(lab: Lab) -> None:
+def test_timeout_kills_the_command_inside_the_node(lab: Lab) -> None:
     node = lab.nodes["c1"]
     before = {process.pid for process in node.processes()}
     with pytest.raises(Timeout, match="sleep 321"):
@@ -118,13 +118,13 @@ def test_a_daemon_is_found_by_the_lock_on_its_pid_file(lab: Lab) -> None:
         node.daemon("northd")
 
 
-def test_a_stale_pid_file_names_nobody(lab: Lab) -> None:
+def test_stale_pid_file_is_ignored(lab: Lab) -> None:
     node = lab.nodes["c1"]
     node.run(["sh", "-c", "mkdir -p /run/openvswitch; echo 1 > /run/openvswitch/ovs-vswitchd.pid"]).checked()
     assert "ovs-vswitchd" not in node.pids(), "pid 1 is our init, not a switch"
 
 
-def test_the_start_time_tells_two_processes_with_one_pid_apart() -> None:
+def test_start_time_distinguishes_processes_with_the_same_pid() -> None:
     with subprocess.Popen(["sleep", "60"]) as child:
         real = Process.find(child.pid)
         assert real is not None
@@ -137,7 +137,7 @@ def test_the_start_time_tells_two_processes_with_one_pid_apart() -> None:
         child.wait(timeout=5)
 
 
-def test_power_off_ends_everything_and_keeps_the_disk(lab: Lab) -> None:
+def test_power_off_kills_all_processes_and_keeps_the_disk(lab: Lab) -> None:
     node = lab.nodes["g1"]
     node.run(["sh", "-c", "echo kept > /var/lib/ovn/kept; echo kept > /etc/ovn/kept; echo gone > /run/gone"]).checked()
     mac = node.run(["cat", "/sys/class/net/eth0/address"]).stdout
@@ -157,10 +157,10 @@ def test_power_off_ends_everything_and_keeps_the_disk(lab: Lab) -> None:
     assert not node.run(["test", "-e", "/run/gone"]).ok
     assert pings(node, "10.99.0.1")
     assert node.run(["hostname"]).stdout == "g1\n"
-    assert node.run(["cat", "/sys/class/net/eth0/address"]).stdout == mac, "a network card keeps its address"
+    assert node.run(["cat", "/sys/class/net/eth0/address"]).stdout == mac, "a NIC keeps its MAC address"
 
 
-def test_the_permission_to_create_is_handed_out_once(lab: Lab) -> None:
+def test_bootstrap_flag_is_created_only_once(lab: Lab) -> None:
     node = lab.nodes["c1"]
     node.run(["mv", "/etc/ovenbird/bootstrap", "/etc/ovenbird/bootstrap.done"]).checked()
     lab.power_off("c1")

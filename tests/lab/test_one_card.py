@@ -1,9 +1,9 @@
-"""Hosts whose only interface leads to the outside as well, and has their own address.
+"""Single-NIC hosts, whose only interface has the host's address and is also the uplink.
 
     outside 172.16.0.254 --- eth0 of c1, h2, h3 (10.99.0.0/24), one network
 
-The address lies on the bridge `br-ext` meanwhile. On h3 everything that comes in by that bridge is dropped, as if a
-switch did not let the host speak by it.
+The host's address moves to the bridge `br-ext`. On h3, all input from that bridge is dropped, as if the physical switch
+blocked the host's traffic through it.
 """
 
 from __future__ import annotations
@@ -54,10 +54,10 @@ kind: FloatingIP
 name: web
 spec: {{network: public, port: vm2, address: {FLOATING}}}
 """
-DEAF = 'table inet deaf { chain input { type filter hook input priority -300; iifname "br-ext" drop; }; }'
+DROP_BRIDGE_INPUT = 'table inet deaf { chain input { type filter hook input priority -300; iifname "br-ext" drop; }; }'
 
 
-def homes(node: Node) -> list[str]:
+def address_interfaces(node: Node) -> list[str]:
     """Return the interfaces that have the host's own address."""
     assert node.spec is not None
     shown = node.run(["ip", "-brief", "-4", "address"], timeout_s=10).stdout
@@ -69,7 +69,7 @@ def site() -> Iterator[Site]:
     name = f"onecard-{os.getpid()}"
     try:
         site = Site(Lab.create(from_yaml(LAB_FILE, name=name), agents=False))
-        site.lab.node("h3").run(["nft", DEAF]).checked()
+        site.lab.node("h3").run(["nft", DROP_BRIDGE_INPUT]).checked()
         for node in site.lab.nodes.values():
             start_agent(node)
         eventually_sync(lambda: quiet(lambda: site.apply(DECLARED)), within_s=60, every_s=1)
@@ -80,26 +80,26 @@ def site() -> Iterator[Site]:
         remove(name)
 
 
-def test_workloads_hosts_and_the_outside_reach_each_other_by_one_card(site: Site) -> None:
+def test_workloads_hosts_and_upstream_reach_each_other_over_a_single_nic(site: Site) -> None:
     h2 = site.lab.node("h2")
     eventually_sync(lambda: ping(h2.workload("vm1"), OUTSIDE), within_s=60)
     assert ping(site.outside, FLOATING)
     assert ping(h2, site.lab.spec.nodes[0].address)
-    assert [homes(site.lab.node(name)) for name in ("c1", "h2")] == [["br-ext"], ["br-ext"]]
+    assert [address_interfaces(site.lab.node(name)) for name in ("c1", "h2")] == [["br-ext"], ["br-ext"]]
 
 
-def test_when_the_host_s_own_settings_are_applied_again_its_address_goes_back_to_the_bridge(site: Site) -> None:
+def test_address_returns_to_the_bridge_after_host_networking_is_reapplied(site: Site) -> None:
     h2 = site.lab.node("h2")
     assert h2.spec is not None
     h2.run(["ip", "address", "del", f"{h2.spec.address}/24", "dev", "br-ext"]).checked()
     h2.run(["ip", "address", "add", f"{h2.spec.address}/24", "dev", "eth0"]).checked()
-    eventually_sync(lambda: homes(h2) == ["br-ext"], within_s=20)
+    eventually_sync(lambda: address_interfaces(h2) == ["br-ext"], within_s=20)
     assert ping(h2, site.lab.spec.nodes[0].address)
     eventually_sync(lambda: ping(h2.workload("vm1"), OUTSIDE), within_s=20)
 
 
-def test_a_host_that_nobody_answers_any_more_gives_its_uplink_up(site: Site) -> None:
+def test_host_that_loses_connectivity_rolls_back_its_uplink(site: Site) -> None:
     h3 = site.lab.node("h3")
     eventually_sync(lambda: ping(h3, site.lab.spec.nodes[0].address), within_s=150, every_s=1)
-    assert "br-ext" not in homes(h3)
+    assert "br-ext" not in address_interfaces(h3)
     eventually_sync(lambda: "h3" in site.cli("status").out, within_s=20, every_s=0.5)

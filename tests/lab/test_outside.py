@@ -1,4 +1,4 @@
-"""The outside host answers on untagged and on tagged networks, without an 8021q module."""
+"""The upstream host answers on untagged and tagged networks without the 8021q module."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Active-backup databases under Pacemaker: whatever happens to the active host, never do two take changes.
+"""Active-backup databases under Pacemaker: no fault of the active host may let two hosts accept writes.
 
-Skipped where Pacemaker is not installed. `OVENBIRD_FAILOVERS=20` has the databases taken over so often.
+Skipped if Pacemaker is not installed. `OVENBIRD_FAILOVERS=20` sets the number of failovers.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ nodes:
 
 @dataclass(frozen=True)
 class Host:
-    """A node as `watched` sees a machine."""
+    """Adapts a lab node to the machine interface that `watched` expects."""
 
     node: Node
 
@@ -78,15 +78,15 @@ def lab() -> Iterator[Lab]:
 
 EVENTS: dict[str, tuple[Callable[[Lab, str], Fault], float]] = {
     "moved": (lambda lab, node: MoveLeader(lab=lab, node=node, limit_s=60), 5),
-    "stood still": (lambda lab, node: StandStill(lab=lab, node=node, limit_s=60), 10),
+    "frozen": (lambda lab, node: StandStill(lab=lab, node=node, limit_s=60), 10),
     "off": (lambda lab, node: PowerOff(lab=lab, node=node, limit_s=60), 15),
-    "cut off": (lambda lab, node: Partition(lab=lab, nodes=(node,), limit_s=60), 20),
+    "partitioned": (lambda lab, node: Partition(lab=lab, nodes=(node,), limit_s=60), 20),
     "without Corosync": (lambda lab, node: Kill(lab=lab, node=node, daemon="corosync"), 10),
 }
-"""What happens to the active host, and for how long."""
+"""The faults to inject into the active host, and their durations."""
 
 
-def test_never_do_two_hosts_take_changes_nor_is_the_address_without_them(lab: Lab) -> None:
+def test_no_split_brain_and_the_vip_follows_the_active_databases(lab: Lab) -> None:
     hosts = [Host(node) for node in lab.nodes.values()]
     for number in range(FAILOVERS):
         event = list(EVENTS)[number % len(EVENTS)]
@@ -101,13 +101,13 @@ def test_never_do_two_hosts_take_changes_nor_is_the_address_without_them(lab: La
             fault.heal()
             after = eventually_sync(lambda: active(lab), within_s=60, every_s=1)
             eventually_sync(lambda: seen.turns()[-1][0] == after, within_s=20)  # noqa: B023
-        print(f"{before} {event}: {after} is active, no changes for {seen.longest_wait_s():.1f} s")  # noqa: T201
+        print(f"{before} {event}: {after} is active, write outage {seen.longest_wait_s():.1f} s")  # noqa: T201
         assert not seen.both(), (event, seen.both())
         assert not seen.address_alone, (event, seen.address_alone)
 
 
 def active(lab: Lab) -> str:
-    """Return the host that has the databases, once all is well."""
+    """Return the active database host, or "" until the cluster is healthy."""
     status = next(filter(None, map(get_status, lab.central_sockets())), None)
     if status is None or status["verdict"] != "healthy":
         return ""

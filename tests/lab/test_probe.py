@@ -1,4 +1,4 @@
-"""The probe on the loopback interface of a network namespace of its own: all kinds of stream, and what ends them."""
+"""The traffic probe on the loopback interface of its own network namespace: every type of stream, and interruptions."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ KINDS = tuple(STREAMS)
 
 
 class Running:
-    """A probe whose streams all lead to itself."""
+    """A probe whose streams all target itself."""
 
     def __init__(self, directory: Path) -> None:
         self.output = directory / "out.jsonl"
@@ -77,13 +77,13 @@ def test_every_kind_of_stream_flows_and_loses_nothing(running: Running) -> None:
     assert running.stop() == 0
     for kind in KINDS:
         sent, received = dict(running.parts(kind, "sent")), dict(running.parts(kind, "received"))
-        assert len(sent.keys() - received.keys()) <= 2, f"{kind}: only the last may still be under way"
+        assert len(sent.keys() - received.keys()) <= 2, f"{kind}: only the last packets may still be in flight"
         assert received.keys() <= sent.keys()
         assert all(received[seq] >= sent[seq] for seq in received if kind != "tcp")
         assert running.parts(kind, "breaks") == []
 
 
-def test_a_connection_that_is_reset_is_a_break_and_a_new_one_goes_on(running: Running) -> None:
+def test_connection_reset_is_a_break_and_the_probe_reconnects(running: Running) -> None:
     eventually_sync(lambda: flowing(running) == set(KINDS), within_s=10)
     reset = "tcp flags & (fin|syn|rst) == 0 tcp dport 7007 counter reject with tcp reset"
     running.inside(
@@ -97,8 +97,8 @@ def test_a_connection_that_is_reset_is_a_break_and_a_new_one_goes_on(running: Ru
     assert running.parts("udp", "breaks") == []
 
 
-def test_silence_is_not_a_break(running: Running) -> None:
-    """What an outage does to a connection that lives through it: a gap, then everything that was under way."""
+def test_outage_is_not_a_break(running: Running) -> None:
+    """A connection that survives an outage sees a gap and then receives all data that was in flight."""
     eventually_sync(lambda: flowing(running) == set(KINDS), within_s=10)
     running.inside("ip", "link", "set", "lo", "down")
     count = len(running.parts("udp", "sent"))

@@ -1,4 +1,4 @@
-"""Two of three central hosts burn down: what is left becomes the cluster, and workloads notice nothing."""
+"""Two of three central hosts are permanently lost. The cluster is recovered from the third without a traffic outage."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
         remove(name, root=tmp_path)
 
 
-def test_traffic_goes_on_and_the_network_can_be_changed_again(lab: Lab) -> None:
+def test_traffic_continues_and_the_network_can_be_changed_again(lab: Lab) -> None:
     first = lab.node("c1")
 
     def ask(*words: str, given: str = "") -> Done:
@@ -44,28 +44,28 @@ def test_traffic_goes_on_and_the_network_can_be_changed_again(lab: Lab) -> None:
         return done
 
     def plug(port: str, number: int, node: str) -> None:
-        # ovn-controllers ask the hosts that are gone, too, each for some seconds.
+        # ovn-controller also tries the lost hosts, for a few seconds each.
         ask("apply", "-f", "-", "--wait", "--timeout", "120", given=PORT.format(port, number))
         ask("port", "attach", port, "--node", node, "--wait")
 
     def ping(number: int, count: int) -> int:
         command = ["ping", "-q", "-i", "0.1", "-W", "1", "-c", str(count), f"10.1.0.{number}"]
-        said = lab.node("n1").workload("web").run(command, timeout_s=120).stdout
-        return int(re.search(r"(\d+) received", said)[1])
+        output = lab.node("n1").workload("web").run(command, timeout_s=120).stdout
+        return int(re.search(r"(\d+) received", output)[1])
 
     ask("apply", "-f", "-", given="{kind: Network, name: blue, spec: {cidr: 10.1.0.0/24}}")
     plug("web", 11, "n1")
     plug("db", 12, "n2")
     eventually_sync(lambda: ping(12, 1) == 1, within_s=20)
-    with ThreadPoolExecutor(1) as beside:
-        answered = beside.submit(ping, 12, PINGS)
+    with ThreadPoolExecutor(1) as pool:
+        answered = pool.submit(ping, 12, PINGS)
         lab.power_off("c2")
         lab.power_off("c3")
 
         def recovered() -> list[str]:
             words = ["--without", "c2", "--without", "c3", "-o", "json"]
-            told = json.loads(first.run([OVENBIRD, "recover", *words], timeout_s=90).stdout)
-            return told.get("recovered", [])
+            result = json.loads(first.run([OVENBIRD, "recover", *words], timeout_s=90).stdout)
+            return result.get("recovered", [])
 
         assert eventually_sync(recovered, within_s=30) == ["nb", "sb", "ovenbird"]
         eventually_sync(lambda: ask("get", "ports"), within_s=30)

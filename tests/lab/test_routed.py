@@ -1,11 +1,11 @@
-"""An external network that gateways reach by routing: the way there moves with what carries the router.
+"""An external network that gateways reach by BGP: its routes follow the active gateway of each router.
 
     outside 192.0.2.1                                    BIRD, AS 64600
        | r-g1 10.98.1.0/30          | r-g2 10.98.2.0/30
       g1                           g2                    BIRD, AS 64601; no layer 2 between them
     net 172.20.0.0/24, next hop 172.20.0.254 on both     r1: blue vm1 (floating IP), vm2 (SNAT); r2: green vm3
 
-Judged by packets, and by the routes that the outside host's kernel has.
+The tests check packets and the kernel routes of the upstream host.
 """
 
 from __future__ import annotations
@@ -36,9 +36,9 @@ GATEWAYS = ("g1", "g2")
 FAR, NEXT_HOP = "192.0.2.1", "172.20.0.254"
 R1, R2, FLOATING, OTHER_FLOATING = "172.20.0.1", "172.20.0.2", "172.20.0.101", "172.20.0.102"
 OF_R1 = (R1, FLOATING)
-HOME = {"vm1": "n1", "vm2": "n1", "vm3": "n1"}
+PORT_HOSTS = {"vm1": "n1", "vm2": "n1", "vm3": "n1"}
 OUTAGE_LIMIT_MS = 5000
-"""Far above what a failover takes, far below an outage without any."""
+"""Far longer than a failover takes, and far shorter than an outage without failover."""
 LAB_FILE = f"""
 gateways: {{hold_down_s: 1}}
 routed: true
@@ -98,55 +98,55 @@ STREAMS = (
 
 
 class Routed(Site):
-    """The cluster, and what the outside host knows of it."""
+    """The cluster and the upstream host's view of it."""
 
     def central(self) -> Node:
-        """Return the only one."""
+        """Return the only central host."""
         return self.lab.node("c1")
 
     def workload(self, name: str) -> Workload:
         """Return a workload."""
-        return self.lab.node(HOME[name]).workload(name)
+        return self.lab.node(PORT_HOSTS[name]).workload(name)
 
-    def legs(self, address: str) -> set[str]:
-        """Return the gateways that tell the outside host by BGP that they carry an address."""
+    def advertisers(self, address: str) -> set[str]:
+        """Return the gateways that advertise an address to the upstream host by BGP."""
         shown = self.outside.run(["birdc", "show", "route", "for", f"{address}/32", "all"], timeout_s=10).stdout
         return set(re.findall(rf"^(?:{re.escape(address)}/32)?\s+unicast \[(\S+) ", shown, re.MULTILINE))
 
     def sent_by(self, address: str) -> str:
-        """Return the leg by which the outside host's kernel sends packets for an address; "" for none."""
+        """Return the gateway through which the upstream host's kernel routes an address, or ""."""
         words = self.outside.run(["ip", "route", "get", address], timeout_s=10).stdout.split()
         return words[words.index("dev") + 1].removeprefix("r-") if "dev" in words else ""
 
-    def led_to(self, gateway: str) -> bool:
-        """Whether everything of r1 is told and sent by one gateway's leg alone, and answers both ways."""
-        told = {address: (self.legs(address), self.sent_by(address)) for address in OF_R1}
-        assert told == dict.fromkeys(OF_R1, ({gateway}, gateway))
+    def is_routed_via(self, gateway: str) -> bool:
+        """Whether only this gateway advertises and receives the addresses of r1, and traffic flows both ways."""
+        routes = {address: (self.advertisers(address), self.sent_by(address)) for address in OF_R1}
+        assert routes == dict.fromkeys(OF_R1, ({gateway}, gateway))
         return self.flows()
 
     def flows(self) -> bool:
-        """Whether packets pass in every way there is."""
+        """Whether every stream can reach its target."""
         for stream in STREAMS:
             node = self.lab.node(stream.node)
             place = node.workload(stream.workload) if stream.workload else node
             assert ping(place, stream.target), stream.name
         return True
 
-    def good(self) -> bool:
-        """Whether all gateways are good and fit."""
+    def gateways_healthy(self) -> bool:
+        """Whether all gateways are healthy."""
         shown = {one["name"]: one for one in self.api.get("/v1/gateways")["gateways"]}
         assert all(shown[name]["good"] and not shown[name]["unfit"] for name in GATEWAYS), shown
         return True
 
-    def whole(self) -> bool:
-        """Whether the cluster is healthy and r1 is reached by whichever gateway carries it."""
+    def is_healthy(self) -> bool:
+        """Whether the cluster is healthy and r1 is reachable through its active gateway."""
         seen = self.status()
         assert seen["verdict"] == "healthy", [one["message"] for one in seen["reasons"]]
-        return self.good() and self.led_to(self.active("r1"))
+        return self.gateways_healthy() and self.is_routed_via(self.active("r1"))
 
     @contextmanager
     def traffic(self) -> Iterator[Load]:
-        """Let packets flow in every way."""
+        """Run all traffic streams."""
         with Load(self.lab, STREAMS) as load:
             eventually_sync(lambda: all(load.received(stream.name) for stream in STREAMS), within_s=20)
             yield load
@@ -159,7 +159,7 @@ def running() -> Iterator[Routed]:
         site = Routed(Lab.create(from_yaml(LAB_FILE, name=name)))
         wait_ready(site.lab, timeout_s=90, progress=lambda _line: None)
         site.apply(DECLARED)
-        for port, node in HOME.items():
+        for port, node in PORT_HOSTS.items():
             spec = {"type": "namespace", "address": "dhcp"}
             site.api.post("/v1/attachments", {"port": port, "node": node, "spec": spec})
         yield site
@@ -169,10 +169,10 @@ def running() -> Iterator[Routed]:
 
 @pytest.fixture
 def site(running: Routed) -> Routed:
-    """The cluster, whole; faults of the test before are healed."""
+    """The healthy cluster, with the faults of the previous test healed."""
     heal(running.lab)
     running.lab.up()
-    eventually_sync(lambda: quiet(running.whole), within_s=60, every_s=0.2)
+    eventually_sync(lambda: quiet(running.is_healthy), within_s=60, every_s=0.2)
     return running
 
 
@@ -180,16 +180,16 @@ def other(gateway: str) -> str:
     return next(name for name in GATEWAYS if name != gateway)
 
 
-def test_workloads_and_the_outside_reach_each_other_across_subnets(site: Routed) -> None:
+def test_workloads_and_upstream_reach_each_other_across_subnets(site: Routed) -> None:
     active = site.active("r1")
     with site.capture("outside", f"r-{active}", "icmp") as seen:
         assert ping(site.workload("vm2"), FAR)
         assert ping(site.workload("vm1"), FAR)
         for source in OF_R1:
             eventually_sync(lambda source=source: seen.matching(rf"{source} > {FAR}"), within_s=10)
-    assert not site.legs(NEXT_HOP), "the next hop is the gateways' own, and nobody's but theirs"
-    assert not site.legs("172.20.0.150"), "what nobody has is not told"
-    # What comes late to the one that carries it no more goes back upstream, and not the host's own ways.
+    assert not site.advertisers(NEXT_HOP), "the next hop is local to the gateways and is not advertised"
+    assert not site.advertisers("172.20.0.150"), "an unused address is not advertised"
+    # A late packet at the former active gateway is sent back upstream instead of following the host's own routes.
     late = ["ip", "route", "get", R1, "from", FAR, "iif", "eth2"]
     assert f"via {site.lab.spec.routed_links[GATEWAYS.index(other(active))].neighbor} " in (
         site.lab.node(other(active)).run(late, timeout_s=10).stdout
@@ -198,16 +198,18 @@ def test_workloads_and_the_outside_reach_each_other_across_subnets(site: Routed)
     assert all(re.search(rf"^{name}\b", shown, re.MULTILINE) for name in GATEWAYS), shown
 
 
-def test_workloads_reach_no_service_of_the_cluster_s_hosts_by_way_of_upstream(site: Routed) -> None:
-    """The outside host plays the central one, as an upstream router would that knows the way to it."""
+def test_workloads_cannot_reach_cluster_services_through_the_upstream_router(site: Routed) -> None:
+    """The upstream host takes the central host's address, to simulate an upstream router with a route to it."""
     central, database = site.lab.spec.nodes[0].address, 6642
     gateway = site.lab.node(site.active("r1"))
     site.outside.run(["ip", "address", "add", f"{central}/32", "dev", "lo"]).checked()
     try:
         with serving(site.outside, "0.0.0.0", database), serving(site.workload("vm1"), "0.0.0.0", 80):
-            assert is_served(site.workload("vm2"), FAR, database), "others are reached"
+            assert is_served(site.workload("vm2"), FAR, database), "other addresses are reachable"
             assert not is_served(site.workload("vm2"), central, database)
-            assert is_served(site.outside, FLOATING, 80, source=central), "but what that host has asked is answered"
+            assert is_served(site.outside, FLOATING, 80, source=central), (
+                "connections initiated by that host still get replies"
+            )
             gateway.run(["nft", "flush", "ruleset"]).checked()
             eventually_sync(lambda: "hook forward" in gateway.run(["nft", "list", "ruleset"]).stdout, within_s=10)
             assert not is_served(site.workload("vm2"), central, database)
@@ -215,8 +217,8 @@ def test_workloads_reach_no_service_of_the_cluster_s_hosts_by_way_of_upstream(si
         site.outside.run(["ip", "address", "del", f"{central}/32", "dev", "lo"]).checked()
 
 
-def test_routers_of_one_network_reach_each_other_wherever_they_are(site: Routed) -> None:
-    """Beside each other they share a bridge; on two gateways there is no layer 2 between them."""
+def test_routers_on_one_network_reach_each_other_on_any_gateways(site: Routed) -> None:
+    """On the same gateway they share a bridge. On different gateways there is no layer 2 between them."""
 
     def reach() -> bool:
         assert ping(site.workload("vm2"), OTHER_FLOATING), "by SNAT to the other's floating IP"
@@ -235,19 +237,19 @@ def test_a_drain_moves_the_route(site: Routed) -> None:
         start_ns = time.time_ns()
         done = site.cli("gateway", "drain", active, "--wait")
         assert done.status == 0, done
-        eventually_sync(lambda: quiet(lambda: site.led_to(standby)), within_s=20)
+        eventually_sync(lambda: quiet(lambda: site.is_routed_via(standby)), within_s=20)
         outages = outages_ms(load.stop()[0], start_ns, time.time_ns())
     assert site.cli("gateway", "undrain", active).status == 0
     print("outages_ms", outages)  # noqa: T201 - `pytest -rP` shows it
     assert all(outage < OUTAGE_LIMIT_MS for outage in outages.values()), outages
 
 
-@pytest.mark.parametrize("kind", ["vswitchd", "leg", "bird hangs", "power"])
-def test_when_the_active_gateway_fails_the_other_one_s_leg_leads_to_the_router(site: Routed, kind: str) -> None:
+@pytest.mark.parametrize("kind", ["vswitchd", "uplink", "bird hangs", "power"])
+def test_route_moves_to_the_standby_when_the_active_gateway_fails(site: Routed, kind: str) -> None:
     active, standby = site.active("r1"), other(site.active("r1"))
     fault: Fault = {
         "vswitchd": lambda: Kill(lab=site.lab, node=active, daemon="vswitchd"),
-        "leg": lambda: LinkDown(lab=site.lab, node=active, interface="eth2"),
+        "uplink": lambda: LinkDown(lab=site.lab, node=active, interface="eth2"),
         "bird hangs": lambda: Stop(lab=site.lab, node=active, daemon="bird"),
         "power": lambda: PowerOff(lab=site.lab, node=active),
     }[kind]()
@@ -255,19 +257,19 @@ def test_when_the_active_gateway_fails_the_other_one_s_leg_leads_to_the_router(s
         start_ns = time.time_ns()
         fault.inject()
         fault.verify_injected()
-        eventually_sync(lambda: quiet(lambda: site.led_to(standby)), within_s=20)
-        if kind == "leg":
+        eventually_sync(lambda: quiet(lambda: site.is_routed_via(standby)), within_s=20)
+        if kind == "uplink":
             eventually_sync(lambda: active in site.cli("status").out, within_s=10)
         outages = outages_ms(load.stop()[0], start_ns, time.time_ns())
     print(kind, "outages_ms", outages)  # noqa: T201 - `pytest -rP` shows it
     assert all(0 < outage < OUTAGE_LIMIT_MS for outage in outages.values()), outages
 
 
-def test_a_bird_that_is_killed_is_started_again_and_routes_come_back(site: Routed) -> None:
+def test_killed_bird_is_restarted_and_routes_return(site: Routed) -> None:
     active = site.active("r1")
     fault = Kill(lab=site.lab, node=active, daemon="bird")
     fault.inject()
     eventually_sync(fault.is_back, within_s=10)
-    eventually_sync(lambda: quiet(lambda: site.led_to(site.active("r1"))), within_s=30)
+    eventually_sync(lambda: quiet(lambda: site.is_routed_via(site.active("r1"))), within_s=30)
     status = Path(f"/proc/{site.lab.node(active).daemon('bird').pid}/status").read_text()
-    assert "0" not in re.search(r"^Uid:(.*)$", status, re.MULTILINE)[1].split(), "it needs no root"
+    assert "0" not in re.search(r"^Uid:(.*)$", status, re.MULTILINE)[1].split(), "BIRD does not run as root"

@@ -1,4 +1,4 @@
-"""A lab with routed legs, without agents: the outside host learns routes by BGP, and loses them by BFD."""
+"""A lab with routed uplinks and without agents: the upstream host learns routes by BGP and withdraws them by BFD."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ nodes:
   - {name: g1, roles: [gateway], uplink: false}
   - {name: g-2, roles: [gateway]}
 """
-CARRIED = "203.0.113.7"
+ADVERTISED = "203.0.113.7"
 GATEWAY = f"""
 protocol device {{ }}
 protocol bfd {{ interface "eth2" {{ min rx interval 200 ms; min tx interval 200 ms; multiplier 3; }}; }}
 protocol kernel {{ ipv4 {{ import none; export where source = RTS_BGP; }}; }}
-protocol static {{ ipv4; route {CARRIED}/32 unreachable; }}
+protocol static {{ ipv4; route {ADVERTISED}/32 unreachable; }}
 protocol bgp up {{
   local as 64601; neighbor 10.98.2.1 as 64600; bfd; connect delay time 0; connect retry time 1; error wait time 1, 1;
   ipv4 {{ import all; export where source = RTS_STATIC; }};
@@ -45,38 +45,38 @@ def routed() -> Iterator[Lab]:
         remove(name)
 
 
-def speak(node: Node) -> None:
-    """Start a BIRD on a gateway that says that it carries an address."""
+def start_bird(node: Node) -> None:
+    """Start BIRD on a gateway and advertise one address."""
     script = "mkdir -p /run/bird /run/ovenbird; cat > /run/bird/own.conf; bird -c /run/bird/own.conf"
     node.run(["sh", "-c", script], timeout_s=20, stdin=GATEWAY).checked()
 
 
 def route(node: Node, to: str) -> str:
-    """Return the interface by which a node's kernel reaches an address; "" for none."""
+    """Return the interface through which a node's kernel routes an address, or ""."""
     words = node.run(["ip", "route", "get", to], timeout_s=10).stdout.split()
     return words[words.index("dev") + 1] if "dev" in words else ""
 
 
-def test_routes_come_by_bgp_and_go_when_the_far_end_of_the_wire_loses_its_carrier(routed: Lab) -> None:
+def test_routes_are_learned_by_bgp_and_withdrawn_when_the_remote_link_goes_down(routed: Lab) -> None:
     outside, gateway = routed.outside, routed.node("g-2")
     assert gateway.run(["ping", "-c1", "-W5", "10.98.2.1"], timeout_s=10).ok
     assert routed.node("g1").run(["ping", "-c1", "-W5", "10.98.1.1"], timeout_s=10).ok
-    assert route(outside, CARRIED) == ""
-    speak(gateway)
-    eventually_sync(lambda: route(outside, CARRIED) == "r-g-2", within_s=20)
+    assert route(outside, ADVERTISED) == ""
+    start_bird(gateway)
+    eventually_sync(lambda: route(outside, ADVERTISED) == "r-g-2", within_s=20)
     eventually_sync(lambda: route(gateway, "198.51.100.1") == "eth2", within_s=20)
 
     fault = LinkDown(lab=routed, node="g-2", interface="eth2")
     fault.inject()
     fault.verify_injected()
-    eventually_sync(lambda: route(outside, CARRIED) == "", within_s=20)
+    eventually_sync(lambda: route(outside, ADVERTISED) == "", within_s=20)
     carrier = outside.path("/sys/class/net/r-g-2/carrier").read_text(encoding="ascii").strip()
-    assert carrier == "1", "only BFD could tell"
+    assert carrier == "1", "only BFD could detect the failure"
     fault.heal()
-    eventually_sync(lambda: route(outside, CARRIED) == "r-g-2", within_s=30)
+    eventually_sync(lambda: route(outside, ADVERTISED) == "r-g-2", within_s=30)
 
 
-def test_the_outside_host_s_bird_is_a_daemon_like_others_and_lab_up_starts_it_again(routed: Lab) -> None:
+def test_upstream_bird_can_be_killed_and_lab_up_restarts_it(routed: Lab) -> None:
     fault = Kill(lab=routed, node="outside", daemon="bird")
     fault.inject()
     fault.verify_injected()

@@ -1,4 +1,4 @@
-"""What status, wait and apply say in a real cluster, while it is well and while a gateway is gone."""
+"""The output of status, wait and apply in a real cluster, while it is healthy and while a gateway is down."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def lab(tmp_path):
         remove(name, root=tmp_path)
 
 
-def test_a_lost_gateway_is_seen_named_and_forgotten_when_it_is_back(lab):
+def test_lost_gateway_is_reported_until_it_returns(lab):
     [server] = lab.central_sockets()
 
     def run(*args: str, given: str = "") -> Done:
@@ -58,12 +58,15 @@ def test_a_lost_gateway_is_seen_named_and_forgotten_when_it_is_back(lab):
     attached = run("port", "attach", "vm1", "--node", "n1", "--wait", "-o", "json")
     assert attached.json["status"]["state"] == "attached"
 
-    well = eventually_sync(lambda: (one := run("status", "-o", "json")).status == 0 and one.json, within_s=30)
-    [router] = well["routers"]
+    healthy = eventually_sync(lambda: (one := run("status", "-o", "json")).status == 0 and one.json, within_s=30)
+    [router] = healthy["routers"]
     wanted, standby = (gateway["chassis"] for gateway in router["gateways"])
     assert (router["active"], {gateway["alive"] for gateway in router["gateways"]}) == (wanted, {True})
     assert {"host": wanted, "peer": "n1", "up": True}.items() <= {
-        key: value for one in well["bfd"] if (one["host"], one["peer"]) == (wanted, "n1") for key, value in one.items()
+        key: value
+        for one in healthy["bfd"]
+        if (one["host"], one["peer"]) == (wanted, "n1")
+        for key, value in one.items()
     }.items()
 
     assert run("gateway", "drain", standby).status == 0
@@ -73,14 +76,14 @@ def test_a_lost_gateway_is_seen_named_and_forgotten_when_it_is_back(lab):
     eventually_sync(lambda: rules() == set(), within_s=10)
 
     lab.power_off(wanted)
-    # Its peers know it by BFD, long before a heartbeat of its agent is missed.
+    # Its peers detect the failure by BFD long before its agent misses a heartbeat.
     eventually_sync(lambda: f"chassis.dead {wanted}" in rules(), within_s=5)
     expected = {"router.last_gateway r1", f"bfd.down {min(wanted, 'n1')}-{max(wanted, 'n1')}"}
-    # That it moved is said only until the failover is followed, which may be at once.
+    # The move itself is reported only until the controller has followed the failover, which may be immediate.
     eventually_sync(lambda: expected <= rules(), within_s=20)
-    hurt = run("status", "-o", "json")
-    assert (hurt.status, hurt.json["verdict"]) == (4, "degraded")
-    assert hurt.json["routers"][0]["active"] == standby
+    degraded = run("status", "-o", "json")
+    assert (degraded.status, degraded.json["verdict"]) == (4, "degraded")
+    assert degraded.json["routers"][0]["active"] == standby
     late = run("wait", "--timeout", "1")
     assert late.status == 75
     assert wanted in late.err
@@ -88,5 +91,7 @@ def test_a_lost_gateway_is_seen_named_and_forgotten_when_it_is_back(lab):
 
     lab.power_on(wanted)
     again = eventually_sync(lambda: (one := run("status", "-o", "json")).status == 0 and one.json, within_s=60)
-    assert again["routers"][0]["active"] in (wanted, standby), "it goes home by its own policy, which is not awaited"
+    assert again["routers"][0]["active"] in (wanted, standby), (
+        "failback follows the router's policy, and the test does not wait for it"
+    )
     assert run("wait", "--timeout", "20").status == 0

@@ -1,4 +1,4 @@
-"""All central hosts lose everything, and workloads go on until a backup is restored, and after that."""
+"""All central hosts lose their data. Workloads keep running before and after a backup is restored."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ kind: Port
 name: vm2
 spec: {network: blue, address: 192.168.1.12}
 """
-HOME = {"vm1": "n1", "vm2": "n2"}
+PORT_HOSTS = {"vm1": "n1", "vm2": "n2"}
 
 
 @pytest.fixture
@@ -42,7 +42,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
         made = Site(Lab.create(sized(name, central=1, gateways=0, computes=2), root=tmp_path))
         wait_ready(made.lab, timeout_s=60, progress=lambda _line: None)
         made.apply(DECLARED)
-        for port, node in HOME.items():
+        for port, node in PORT_HOSTS.items():
             made.api.post("/v1/attachments", {"port": port, "node": node, "spec": {"type": "namespace"}})
         yield made
     finally:
@@ -50,7 +50,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
 
 
 def has_new_southbound(site: Site) -> bool:
-    """Whether ovn-northd has begun to fill it: from then on ovn-controller may take it in."""
+    """Whether ovn-northd has started to populate the new SB, after which ovn-controller may use it."""
     try:
         return bool(site.sb("SB_Global", "nb_cfg"))
     except OvenbirdError:
@@ -72,6 +72,6 @@ def test_workloads_reach_each_other_before_and_after_the_backup_is_restored(site
 
     make_fault(site.lab, "restore", ["c1"]).inject()
     eventually_sync(lambda: site.status()["verdict"] == "healthy", within_s=60)
-    assert {row["name"] for row in site.sb("Chassis", "name")} == set(HOME.values())
-    assert {port: site.bound_to(port) for port in HOME} == HOME
+    assert {row["name"] for row in site.sb("Chassis", "name")} == set(PORT_HOSTS.values())
+    assert {port: site.bound_to(port) for port in PORT_HOSTS} == PORT_HOSTS
     eventually_sync(lambda: ping(first, "192.168.1.12"), within_s=30)

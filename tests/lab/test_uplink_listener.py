@@ -1,4 +1,4 @@
-"""Answers that arrive at an uplink are heard though the host itself drops all of it, and in a flood; nothing else."""
+"""The uplink listener receives only the relevant replies, even if the host drops all input or the link is flooded."""
 
 from __future__ import annotations
 
@@ -21,54 +21,54 @@ drop = "add table netdev t; add chain netdev t c { type filter hook ingress devi
 subprocess.run(["nft", drop], check=True)
 wire = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
 wire.bind(("wire", 0))
-ours, theirs, everybody = b"\\x0a\\0\\0\\0\\0\\1", b"\\2\\0\\0\\0\\0\\2", b"\\xff" * 6
+ours, theirs, broadcast = b"\\x0a\\0\\0\\0\\0\\1", b"\\2\\0\\0\\0\\0\\2", b"\\xff" * 6
 
 def frame(operation, ethertype=0x0806, tag=b"", to=ours, last=254):
     body = struct.pack("!HHBBH", 1, 0x0800, 6, 4, operation) + theirs + bytes([172, 16, 0, last]) + to + bytes(4)
     return (to + theirs + tag + struct.pack("!H", ethertype) + body).ljust(64, b"\\0")
 
-def hear(ear, count):
-    heard = []
-    while len(heard) < count and select.select([ear], [], [], 20)[0]:
-        heard += ear.replies()
-    return [[one.destination.hex(":"), one.who.address, one.who.vlan, one.ago_s < 20] for one in heard]
+def receive(listener, count):
+    received = []
+    while len(received) < count and select.select([listener], [], [], 20)[0]:
+        received += listener.replies()
+    return [[one.destination.hex(":"), one.responder.address, one.responder.vlan, one.ago_s < 20] for one in received]
 """
-HEARD = """
-ear = ArpSocket("up0", of=["172.16.0.254"])
+REPLIES = """
+listener = ArpSocket("up0", of=["172.16.0.254"])
 for each in (frame(1), frame(2, 0x0800), frame(2), frame(2, tag=struct.pack("!HH", 0x8100, 7))):
     wire.send(each)
-print(json.dumps(hear(ear, 2)))
+print(json.dumps(receive(listener, 2)))
 """
 FLOODED = """
-ear, asker = ArpSocket("up0", of=["172.16.0.253"]), ArpSocket("up0")
-ear.hear_also("172.16.0.254")
-for _ in range(3000):  # far more than a socket keeps
+listener, prober = ArpSocket("up0", of=["172.16.0.253"]), ArpSocket("up0")
+listener.add_source("172.16.0.254")
+for _ in range(3000):  # far more than the socket buffer holds
     wire.send(frame(2, last=1))
-    wire.send(frame(2, to=everybody))
+    wire.send(frame(2, to=broadcast))
 wire.send(frame(2))
-wire.send(frame(2, to=asker.own))
-print(json.dumps([hear(ear, 2), hear(asker, 1)]))
+wire.send(frame(2, to=prober.own))
+print(json.dumps([receive(listener, 2), receive(prober, 1)]))
 """
 NEIGHBORS = """
 from ipaddress import IPv6Address
 from ovenbird.host.wire.icmpv6 import unsolicited_advertisement
 
 both, old = ArpSocket("up0", ipv6=True), ArpSocket("up0")
-told = unsolicited_advertisement(theirs, IPv6Address("2001:db8::fe").packed)
-solicited = bytearray(told)
+packet = unsolicited_advertisement(theirs, IPv6Address("2001:db8::fe").packed)
+solicited = bytearray(packet)
 solicited[54] = 135
-for each in (told, both.own + solicited[6:], both.own + told[6:], frame(2, to=both.own), frame(1, to=both.own)):
+for each in (packet, both.own + solicited[6:], both.own + packet[6:], frame(2, to=both.own), frame(1, to=both.own)):
     wire.send(each)
-print(json.dumps([[one[1] for one in hear(each, count)] for each, count in ((both, 2), (old, 1))]))
+print(json.dumps([[one[1] for one in receive(each, count)] for each, count in ((both, 2), (old, 1))]))
 """
 ENDLESS = """
-ear = ArpSocket("up0", of=["172.16.0.254"])
+listener = ArpSocket("up0", of=["172.16.0.254"])
 SO_RCVBUFFORCE = 33
-with socket.socket(fileno=ear.fileno()) as same:
+with socket.socket(fileno=listener.fileno()) as same:
     same.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 64 * 1024 * 1024)
     for _ in range(3 * MAX_FRAMES):
         wire.send(frame(2))
-    print(json.dumps([len(ear.replies()) / MAX_FRAMES for _ in range(4)]))
+    print(json.dumps([len(listener.replies()) / MAX_FRAMES for _ in range(4)]))
     same.detach()
 """
 
@@ -83,19 +83,19 @@ def run(script: str) -> Any:
 ANSWER = ["0a:00:00:00:00:01", "172.16.0.254"]
 
 
-def test_replies_are_heard_before_the_switch_has_them_with_their_vlan_and_time() -> None:
-    assert run(HEARD) == [[*ANSWER, 0, True], [*ANSWER, 7, True]]
+def test_replies_are_received_before_the_switch_with_their_vlan_and_time() -> None:
+    assert run(REPLIES) == [[*ANSWER, 0, True], [*ANSWER, 7, True]]
 
 
-def test_an_answer_is_heard_in_a_flood_of_what_nobody_asked_for() -> None:
-    ear, asker = run(FLOODED)
-    assert ear[0] == [*ANSWER, 0, True]
-    assert [one[1:] for one in asker] == [["172.16.0.254", 0, True]]
+def test_reply_is_received_during_a_flood_of_unsolicited_frames() -> None:
+    listener, prober = run(FLOODED)
+    assert listener[0] == [*ANSWER, 0, True]
+    assert [one[1:] for one in prober] == [["172.16.0.254", 0, True]]
 
 
-def test_answers_of_both_families_are_heard_where_both_are_asked() -> None:
+def test_ipv6_replies_are_received_only_if_enabled() -> None:
     assert run(NEIGHBORS) == [["2001:db8::fe", "172.16.0.254"], ["172.16.0.254"]]
 
 
-def test_a_flood_of_answers_is_read_a_part_at_a_time() -> None:
+def test_flood_of_replies_is_read_in_batches() -> None:
     assert run(ENDLESS) == [1, 1, 1, 0]

@@ -1,4 +1,4 @@
-"""Admission: each rule, with the line that it points at; what is assigned; what may be deleted."""
+"""Admission: each rule and the line that it reports, address allocation, and deletion."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ BROKEN = [
         "a pool outside",
         document("ExternalNetwork", "e", "physnet: ext", "cidr: 10.0.0.0/24", "pool:", "- 10.0.0.9-10.0.1.9"),
         7,
-        "reaches outside 10.0.0.0/24",
+        "extends outside 10.0.0.0/24",
         "10.0.0.1-10.0.0.254",
     ),
     (
@@ -119,7 +119,7 @@ BROKEN = [
         "",
     ),
     ("a broadcast gateway", document("Network", "n", "cidr: 10.0.0.0/24", "gateway: 10.0.0.255"), 5, "broadcast", ""),
-    ("a huge MTU", document("Network", "n", "cidr: 10.0.0.0/24", "mtu: 1443"), 5, "underlay's 1500", "at most 1442"),
+    ("a huge MTU", document("Network", "n", "cidr: 10.0.0.0/24", "mtu: 1443"), 5, "underlay MTU 1500", "at most 1442"),
     (
         "an address outside",
         document("Port", "p", "network: blue", "address: 192.168.2.5"),
@@ -133,7 +133,7 @@ BROKEN = [
         "the gateway's address",
         document("Port", "p", "network: blue", "address: 192.168.1.1"),
         5,
-        "192.168.1.1 is the gateway of Network/blue",
+        "192.168.1.1 is the gateway address of Network/blue",
         "another address",
     ),
     ("a used address", document("Port", "p", "network: blue", "address: 192.168.1.11"), 5, "used by Port/vm1", ""),
@@ -156,7 +156,7 @@ BROKEN = [
         "the external gateway",
         document("Router", "r", "external:", "  network: public", "  address: 172.16.0.254"),
         6,
-        "is the gateway of ExternalNetwork/public",
+        "is the gateway address of ExternalNetwork/public",
         "",
     ),
     (
@@ -178,28 +178,28 @@ BROKEN = [
         document("FloatingIP", "f", "network: public", "port: vm1"),
         5,
         "Port/vm1 already has FloatingIP/f1",
-        "at most one",
+        "only one",
     ),
     (
         "an FIP without a router",
         document("FloatingIP", "f", "network: public", "port: alone1"),
         5,
-        "Port/alone1 is in Network/alone, which is attached to no router",
+        "Port/alone1 is in Network/alone, which is not attached to a router",
         "set 'router' of Network/alone",
     ),
     (
         "an FIP behind another external network",
         document("FloatingIP", "f", "network: dmz", "port: vm2"),
         5,
-        "Port/vm2 is behind Router/r1, which leads to 'public', not to 'dmz'",
+        "Port/vm2 is behind Router/r1, which is connected to 'public', not to 'dmz'",
         "from 'public'",
     ),
     (
-        "an FIP behind a router that leads nowhere",
+        "an FIP behind a router without an external network",
         document("FloatingIP", "f", "network: dmz", "port: inner1"),
         5,
         "Router/inner, which has no external network",
-        "give Router/inner 'external'",
+        "add 'external' to Router/inner",
     ),
     (
         "overlapping networks on a router",
@@ -223,10 +223,10 @@ BROKEN = [
         "",
     ),
     (
-        "a route to nowhere",
+        "an unreachable next hop",
         document("Router", "r1", "external: {network: public}", "routes:", "- to: 10.0.0.0/8", "  via: 10.1.1.1"),
         7,
-        "route via 10.1.1.1 leads nowhere",
+        "next hop 10.1.1.1 is unreachable",
         "Network/blue 192.168.1.0/24",
     ),
     (
@@ -240,7 +240,7 @@ BROKEN = [
         "a second default route",
         document("Router", "r1", "external: {network: public}", "routes:", "- {to: 0.0.0.0/0, via: 172.16.0.1}"),
         6,
-        "default route already leads to the external network's gateway 172.16.0.254",
+        "already has a default route via the external network's gateway 172.16.0.254",
         "remove this route",
     ),
     (
@@ -253,13 +253,13 @@ BROKEN = [
         "",
     ),
     (
-        "an address that wanders outside its network",
+        "a virtual IP outside its network",
         document("Port", "vip", "network: blue", "address: 192.168.9.9", "holders: [vm1, vm2]"),
         5,
         "192.168.9.9 is outside Network/blue",
         "",
     ),
-    # Changes that would break what is there already, by name.
+    # Changes that would break an existing object, which the problem names.
     (
         "a cidr that leaves a port outside",
         document("Network", "alone", "dhcp: true", "cidr: 192.168.9.0/24"),
@@ -275,13 +275,19 @@ BROKEN = [
         "",
     ),
     (
-        "taking away an FIP's router",
+        "removing an FIP's router",
         document("Network", "blue", "cidr: 192.168.1.0/24"),
         3,
-        "FloatingIP/f1: Port/vm1 is in Network/blue, which is attached to no router",
+        "FloatingIP/f1: Port/vm1 is in Network/blue, which is not attached to a router",
         "",
     ),
-    ("taking away the outside", document("Router", "r1", "routes: []"), 3, "FloatingIP/f1: Port/vm1 is behind", ""),
+    (
+        "removing the external network",
+        document("Router", "r1", "routes: []"),
+        3,
+        "FloatingIP/f1: Port/vm1 is behind",
+        "",
+    ),
     (
         "an external cidr that leaves a router outside",
         document("ExternalNetwork", "dmz", "physnet: dmz", "cidr: 10.77.0.0/24"),
@@ -315,20 +321,20 @@ def full() -> Inventory:
 
 
 @pytest.mark.parametrize(("text", "line", "message", "hint"), [each[1:] for each in BROKEN], ids=[e[0] for e in BROKEN])
-def test_a_broken_rule_is_explained_at_its_line(full: Inventory, text: str, line: int, message: str, hint: str):
+def test_violated_rule_is_reported_at_its_line(full: Inventory, text: str, line: int, message: str, hint: str):
     (problem,) = refused(full, text)
     assert message in problem.message
     assert hint in problem.hint
     assert (problem.file, problem.line) == ("f.yaml", line)
 
 
-def test_both_kinds_of_network_share_their_names(full: Inventory):
+def test_network_and_external_network_cannot_share_a_name(full: Inventory):
     (problem,) = refused(full, "\nkind: Network\nname: public\nspec: {cidr: 10.9.0.0/24}\n")
-    assert (problem.line, problem.message) == (4, "there is ExternalNetwork/public already")
+    assert (problem.line, problem.message) == (4, "ExternalNetwork/public already exists")
 
 
 def test_every_problem_of_a_file_is_reported_at_once(full: Inventory):
-    # Documents that change the same object twice, or make another's mistake moot, would hide one another.
+    # Skip documents that change an existing object: they would mask each other's problems.
     texts, seen = [], set[str]()
     for at, (_, text, *_rest) in enumerate(BROKEN):
         kind, name = (line.split(": ")[1] for line in text.splitlines()[:2])
@@ -340,16 +346,16 @@ def test_every_problem_of_a_file_is_reported_at_once(full: Inventory):
     assert [each.line for each in found] == sorted(each.line for each in found)
 
 
-def test_the_pool_is_exhausted_by_name():
+def test_exhausted_network_is_named():
     base = applied(
         "{kind: Network, name: n, spec: {cidr: 10.0.0.0/30}}\n---\n{kind: Port, name: a, spec: {network: n}}"
     )
     (problem,) = refused(base, document("Port", "b", "network: n"))
     assert problem.line == 3
-    assert "no address is free in Network/n: all 2 of 10.0.0.1-10.0.0.2 are used" in problem.message
+    assert "Network/n has no free address: all 2 in 10.0.0.1-10.0.0.2 are in use" in problem.message
 
 
-def test_what_is_assigned():
+def test_addresses_and_macs_are_assigned():
     base = applied(BASE)
     assert the(base, "Router", "r1").assigned.address == "172.16.0.100"
     assert the(base, "Network", "blue").assigned.address == "192.168.1.1"
@@ -361,7 +367,7 @@ def test_what_is_assigned():
     assert the(base, "ExternalNetwork", "public").assigned.mac == ""
 
 
-def test_free_addresses_are_taken_lowest_first_in_the_order_of_names():
+def test_lowest_free_addresses_are_allocated_in_natural_name_order():
     ports = "\n---\n".join(f"{{kind: Port, name: vm{at}, spec: {{network: n}}}}" for at in (10, 2, 1))
     used = "{kind: Port, name: zz, spec: {network: n, address: 10.0.0.3}}"
     base = applied(f"{{kind: Network, name: n, spec: {{cidr: 10.0.0.0/24}}}}\n---\n{ports}\n---\n{used}")
@@ -372,7 +378,7 @@ def test_free_addresses_are_taken_lowest_first_in_the_order_of_names():
     ]
 
 
-def test_what_was_assigned_stays():
+def test_assignments_survive_an_update():
     base = applied(BASE, MORE)
     was = the(base, "Port", "vm2").assigned
     base.remove(Key("FloatingIP", "f1"))
@@ -384,7 +390,7 @@ def test_what_was_assigned_stays():
     assert change.to_json()["fields"] == {"port_security": [None, False]}
 
 
-def test_a_port_that_moves_to_another_network_gets_an_address_there():
+def test_port_moved_to_another_network_gets_a_new_address():
     base = applied(BASE, MORE)
     (change,) = ask(base, document("Port", "vm2", "network: alone")).changes
     assert change.new
@@ -392,7 +398,7 @@ def test_a_port_that_moves_to_another_network_gets_an_address_there():
     assert change.fields["assigned.address"] == ("192.168.1.2", "192.168.3.3")
 
 
-def test_an_address_is_given_anew_only_when_its_network_moved_away():
+def test_addresses_are_reallocated_when_the_subnet_changes():
     base = applied(BASE.replace(", address: 172.16.0.101", "").replace("address: 192.168.1.11, ", ""))
     moved = (
         BASE.replace("192.168.1.0", "192.168.5.0")
@@ -408,7 +414,7 @@ def test_an_address_is_given_anew_only_when_its_network_moved_away():
     assert new["FloatingIP/f1"] == "172.17.0.101"
 
 
-def test_a_smaller_pool_takes_nobodys_address_away():
+def test_shrinking_a_pool_keeps_allocated_addresses():
     base = applied(BASE.replace(", address: 172.16.0.101", ""))
     smaller = BASE.replace("172.16.0.100-", "172.16.0.105-").replace("address: 172.16.0.101", "distributed: true")
     smaller = smaller.replace("{external:", "{gateways: {count: 2}, external:")
@@ -417,7 +423,7 @@ def test_a_smaller_pool_takes_nobodys_address_away():
         assert new[key] == the(base, *key.split("/")).assigned
 
 
-def test_a_mac_stays_when_it_is_no_longer_asked_for():
+def test_mac_is_kept_when_removed_from_the_spec():
     base = applied(BASE)
     (change,) = ask(base, document("Port", "vm1", "network: blue")).changes
     assert change.new
@@ -433,7 +439,7 @@ def test_two_ports_swap_their_addresses_in_one_file():
     assert base.address_owner(Key("Network", "blue"), "192.168.1.21") == Key("Port", "b")
 
 
-def test_a_network_moves_with_all_its_ports_in_one_file():
+def test_network_and_its_ports_are_renumbered_in_one_file():
     base = applied(BASE)
     moved = BASE.replace("192.168.1.", "192.168.5.")
     actions = {str(change.key): change.action for change in ask(base, moved).changes}
@@ -441,7 +447,7 @@ def test_a_network_moves_with_all_its_ports_in_one_file():
     assert actions["FloatingIP/f1"] == "unchanged"
 
 
-def test_the_same_again_changes_nothing():
+def test_reapplying_changes_nothing():
     base = applied(BASE)
     again = ask(base, BASE)
     assert not again
@@ -449,7 +455,7 @@ def test_the_same_again_changes_nothing():
     assert [change.new.revision for change in again.changes if change.new] == [1] * 5
 
 
-def test_the_later_of_two_claimants_in_one_file_is_told_where_the_first_is():
+def test_duplicate_address_reports_the_line_of_the_first_use():
     text = "\n---\n".join(
         f"{{kind: Port, name: {name}, spec: {{network: blue, address: 192.168.1.5}}}}" for name in "ba"
     )
@@ -465,10 +471,10 @@ def test_the_same_object_in_two_files_is_refused():
     assert "first at a.yaml:1" in caught.value.problems[0].message
 
 
-def test_an_mtu_that_the_outside_cannot_carry_is_warned_about():
+def test_mtu_above_the_external_mtu_gives_a_warning():
     text = BASE.replace("pool:", "mtu: 1400, pool:")
     (warning,) = ask(Inventory(), text).warnings
-    assert "its mtu 1442 is more than the 1400" in warning.message
+    assert "mtu 1442 exceeds the MTU 1400" in warning.message
     assert (warning.kind, warning.name, warning.line) == ("Network", "blue", 11)
 
 
@@ -503,13 +509,13 @@ def delete_refused(base: Inventory, what: Iterable[str]) -> tuple[Problem, ...]:
         ("Port/vm1", "is used by FloatingIP/f1"),
     ],
 )
-def test_what_is_in_use_stays_and_says_by_what(full: Inventory, what: str, message: str):
+def test_deleting_an_object_in_use_names_its_dependents(full: Inventory, what: str, message: str):
     (problem,) = delete_refused(full, [what])
     assert problem.message == message
     assert f"{problem.kind}/{problem.name}" == what
 
 
-def test_users_and_used_go_together_users_first(full: Inventory):
+def test_dependent_objects_are_deleted_first(full: Inventory):
     everything = sorted(str(each.key) for each in full)
     admission = admit_delete(full, keys(*everything))
     order = [change.key.kind for change in admission.changes]
@@ -518,7 +524,7 @@ def test_users_and_used_go_together_users_first(full: Inventory):
     assert len(admission.changes) == len(full)
 
 
-def test_a_network_that_a_route_leads_through_stays():
+def test_network_with_a_next_hop_cannot_be_deleted():
     routed = BASE.replace("{external: {network: public}}", "{routes: [{to: 10.0.0.0/8, via: 192.168.7.9}]}")
     base = applied(
         routed.partition("---\nkind: Port")[0]
@@ -526,18 +532,18 @@ def test_a_network_that_a_route_leads_through_stays():
         + document("Network", "n", "cidr: 192.168.7.0/24", "router: r1")
     )
     (problem,) = delete_refused(base, ["Network/n"])
-    assert problem.message.startswith("is used by Router/r1: route via 192.168.7.9")
+    assert problem.message.startswith("is used by Router/r1: next hop 192.168.7.9")
     (change,) = admit_delete(base, keys("Network/blue")).changes
     assert change.old
 
 
-def test_many_users_are_counted():
+def test_long_list_of_dependents_is_truncated():
     ports = "\n---\n".join(f"{{kind: Port, name: p{at}, spec: {{network: blue}}}}" for at in range(7))
     (problem,) = delete_refused(applied(BASE, ports), ["Network/blue"])
     assert problem.message == "is used by Port/p0, Port/p1, Port/p2, Port/p3, Port/p4 and 3 more"
 
 
-def test_what_is_not_there_cannot_be_deleted(full: Inventory):
+def test_deleting_a_missing_object_fails(full: Inventory):
     with pytest.raises(UserError) as caught:
         admit_delete(full, keys("Port/vm11"))
     assert caught.value.code == "not_found"

@@ -1,4 +1,4 @@
-"""Admission of load balancers: each rule with the line that it points at, shared addresses, and what may be deleted."""
+"""Admission of load balancers: each rule and the line that it reports, shared addresses, and deletion."""
 
 from __future__ import annotations
 
@@ -72,10 +72,10 @@ BROKEN = [
     ),
     ("a missing target", balancer(*on("vm1", "wm2")), 9, "Port/wm2 does not exist", "'vm2'"),
     (
-        "a target behind no router",
+        "a target without a router",
         balancer(*on("alone1")),
         8,
-        "Network/alone, which is attached to no router",
+        "Network/alone, which is not attached to a router",
         "'router'",
     ),
     (
@@ -83,7 +83,7 @@ BROKEN = [
         balancer(*on("vm1", "vm2", "red1")),
         10,
         "Port/red1 is behind Router/r2, but Port/vm1 is behind Router/r1",
-        "a load balancer for each",
+        "one load balancer per router",
     ),
     (
         "a target with a distributed floating IP",
@@ -92,33 +92,39 @@ BROKEN = [
         "FloatingIP/f3",
         "'distributed: false'",
     ),
-    ("a target given twice", balancer(*on("vm1", "vm2", "vm1")), 10, "Port/vm1 is given twice", "keep one"),
+    ("a target given twice", balancer(*on("vm1", "vm2", "vm1")), 10, "Port/vm1 is given twice", "remove the duplicate"),
     (
         "a port given twice",
         balancer(*on("vm1"), "- port: 443", "  targets: [{port: vm2}]"),
         9,
         "tcp port 443 is given twice",
-        "in one place",
+        "in one entry",
     ),
     ("a floating IP's address", balancer("address: 172.16.0.101", *on("vm1")), 5, "used by FloatingIP/f1", ""),
-    ("the upstream router's", balancer("address: 172.16.0.254", *on("vm1")), 5, "is the gateway of", ""),
+    (
+        "the upstream router's address",
+        balancer("address: 172.16.0.254", *on("vm1")),
+        5,
+        "is the gateway address of",
+        "",
+    ),
     ("outside the pool", balancer("address: 172.16.0.9", *on("vm1")), 5, "outside the pool of", "172.16.0.100-"),
     ("outside the network", balancer("address: 10.0.0.9", *on("vm1")), 5, "10.0.0.9 is outside ExternalNetwork/", ""),
     (
-        "protocol and port of another",
+        "the protocol and port of another load balancer",
         balancer("address: 172.16.0.109", "ports: [{port: 80, targets: [{port: vm1}]}]"),
         6,
         "172.16.0.109 tcp port 80 is already used by LoadBalancer/web",
         "another port",
     ),
     (
-        "an address of another router's",
+        "the address of a load balancer on another router",
         balancer("address: 172.16.0.109", *on("red1")),
         5,
         "172.16.0.109 is already used by LoadBalancer/web on Router/r1, not on Router/r2",
-        "only load balancers of one router",
+        "only load balancers on the same router",
     ),
-    # Changes that would break a load balancer that is there already.
+    # Changes that would break an existing load balancer.
     (
         "a floating IP on its address",
         document("FloatingIP", "f", "network: public", "port: vm2", "address: 172.16.0.109"),
@@ -145,15 +151,21 @@ BROKEN = [
         "a network that leaves its router",
         document("Network", "blue", "cidr: 192.168.1.0/24"),
         3,
-        "LoadBalancer/web: Port/vm1 is in Network/blue, which is attached to no router",
+        "LoadBalancer/web: Port/vm1 is in Network/blue, which is not attached to a router",
         "",
     ),
-    ("a router that loses its outside", document("Router", "r1", "routes: []"), 3, "LoadBalancer/web: Port/vm1", ""),
+    (
+        "a router that loses its external network",
+        document("Router", "r1", "routes: []"),
+        3,
+        "LoadBalancer/web: Port/vm1",
+        "",
+    ),
 ]
 
 
 @pytest.mark.parametrize(("text", "line", "message", "hint"), [each[1:] for each in BROKEN], ids=[e[0] for e in BROKEN])
-def test_rule(base: Inventory, text: str, line: int, message: str, hint: str):
+def test_violated_rule_is_reported_at_its_line(base: Inventory, text: str, line: int, message: str, hint: str):
     problems = [problem for problem in refused(base, text) if message in problem.message]
     assert [(problem.file, problem.line) for problem in problems] == [("f.yaml", line)], refused(base, text)
     assert hint in problems[0].hint
@@ -169,7 +181,7 @@ def test_rule(base: Inventory, text: str, line: int, message: str, hint: str):
         ("{network: public, protocol: sctp, ports: [{port: 1, targets: [{port: a}]}]}", "must be 'tcp' or 'udp', not"),
     ],
 )
-def test_malformed(base: Inventory, spec: str, message: str):
+def test_malformed_spec_is_rejected(base: Inventory, spec: str, message: str):
     with pytest.raises(UserError) as caught:
         ask(base, f"kind: LoadBalancer\nname: lb\nspec: {spec}\n")
     assert message in caught.value.problems[0].message
@@ -187,7 +199,7 @@ def test_an_address_is_allocated_and_kept(base: Inventory):
     "fields",
     [["ports: [{port: 81, targets: [{port: vm1}]}]"], ["protocol: udp", "ports: [{port: 80, targets: [{port: vm1}]}]"]],
 )
-def test_an_address_serves_several_protocols_and_ports_of_one_router(base: Inventory, fields: list[str]):
+def test_address_is_shared_across_protocols_and_ports_on_one_router(base: Inventory, fields: list[str]):
     change = ask(base, balancer("address: 172.16.0.109", *fields)).changes[0]
     assert change.new
     assert change.new.assigned.address == "172.16.0.109"
@@ -198,7 +210,7 @@ def test_one_port_on_two_target_ports_is_two_backends(base: Inventory):
     assert ask(base, balancer(f"ports: [{{port: 82, targets: {targets}}}]"))
 
 
-def test_targets_and_network_cannot_be_deleted_before_it(base: Inventory):
+def test_target_cannot_be_deleted_before_its_load_balancer(base: Inventory):
     with pytest.raises(Refused) as caught:
         admit_delete(base, [Key("Port", "vm2")])
     assert "is used by LoadBalancer/web" in caught.value.problems[0].message
@@ -219,7 +231,7 @@ def test_a_load_balancer_may_have_its_own_routers_address_inside_or_outside_the_
 def test_a_load_balancer_may_not_have_another_routers_address(base: Inventory):
     address = the(base, "Router", "r2").assigned.address
     (problem,) = refused(base, balancer(f"address: {address}", *on("vm1")))
-    assert f"{address} is the address of Router/r2, but its targets are behind Router/r1" in problem.message
+    assert f"{address} is the address of Router/r2, but the targets are behind Router/r1" in problem.message
 
 
 def test_a_router_may_not_take_the_address_of_another_routers_load_balancer(base: Inventory):

@@ -1,4 +1,4 @@
-"""Admission, whatever is asked for: nothing is given twice, order does not matter, a refusal leaves nothing."""
+"""Properties of admission for any input: addresses are unique, order is irrelevant, and a rejection has no effect."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ def ask(base: Inventory, documents: list[Document]) -> Admission | None:
 
 
 def grow(files: list[list[Document]]) -> Inventory:
-    """Apply file after file, leaving out what does not fit: whole files, then single documents."""
+    """Apply each file as a whole and then document by document, skipping whatever is rejected."""
     base = Inventory()
     for file in files:
         for part in [file, *([document] for document in sorted(file, key=depth))]:
@@ -102,7 +102,7 @@ SOUND = [
     document("b", Port(network="a", address="10.0.0.3")),
     document("a", FloatingIP(network="a", port="a")),
 ]
-"""Something to change: from nothing, random documents seldom make a floating IP that fits."""
+"""A valid starting state. Random documents alone rarely produce a valid floating IP."""
 GROWN = st.builds(
     lambda start, files: grow([start, *files]), st.sampled_from([[], SOUND, SOUND]), st.lists(DOCUMENTS, max_size=3)
 )
@@ -113,7 +113,7 @@ def state(base: Inventory) -> dict[Key, Declared]:
 
 
 @given(GROWN)
-def test_what_is_declared_always_holds_together(base: Inventory):
+def test_desired_state_is_always_consistent(base: Inventory):
     addresses = Counter(claim for each in base if (claim := claimed_address(each)))
     macs = Counter(each.assigned.mac for each in base if each.assigned.mac)
     assert not [claim for claim, count in addresses.items() if count > 1]
@@ -149,7 +149,7 @@ def test_the_order_of_documents_does_not_matter(base: Inventory, orders: tuple[l
 
 
 @given(GROWN, DOCUMENTS)
-def test_admission_leaves_the_base_alone_and_what_it_admits_is_then_unchanged(base: Inventory, file: list[Document]):
+def test_admission_does_not_modify_the_base_and_is_idempotent(base: Inventory, file: list[Document]):
     before = state(base)
     admission = ask(base, file)
     assert state(base) == before
@@ -165,17 +165,17 @@ def test_admission_leaves_the_base_alone_and_what_it_admits_is_then_unchanged(ba
 
 
 @given(GROWN)
-def test_what_is_declared_can_be_declared_again_from_nothing(base: Inventory):
+def test_desired_state_can_be_applied_to_an_empty_cluster(base: Inventory):
     documents = [Document(each.kind, each.name, each.spec) for each in base]
     try:
         admit(Inventory(), documents, physnets=frozenset({"ext", "dmz"}), underlay_mtu=1500, revision=1)
     except UserError as error:
-        # A pool that was made smaller still has users outside it, who find no place in it from nothing.
-        assert all("no address is free" in problem.message for problem in error.problems)
+        # A shrunken pool can have users outside it, which do not fit into it when allocated from scratch.
+        assert all("has no free address" in problem.message for problem in error.problems)
 
 
 @given(GROWN, st.sets(st.builds(Key, st.sampled_from(["Port", "Network", "Router", "ExternalNetwork"]), NAMES)))
-def test_deletion_never_leaves_a_reference_behind(base: Inventory, keys: set[Key]):
+def test_deletion_never_leaves_a_dangling_reference(base: Inventory, keys: set[Key]):
     before = state(base)
     try:
         admission = admit_delete(base, keys)
@@ -185,6 +185,6 @@ def test_deletion_never_leaves_a_reference_behind(base: Inventory, keys: set[Key
         return
     for change in admission.changes:
         base.remove(change.key)
-        # Users go first, so that a reader who sees half of it never sees a dangling reference.
+        # Dependents are deleted first, so a reader of a partial result never sees a dangling reference.
         assert all(base.get(target) for each in base for target in references(each))
     assert state(base).keys() == before.keys() - keys

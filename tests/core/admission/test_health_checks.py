@@ -1,4 +1,4 @@
-"""Load balancers that ask their targets: the addresses that they do it from, which are nobody else's."""
+"""The source addresses of load balancer health checks, which nothing else may use."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ spec:
 WEB_KEY = Key("LoadBalancer", "web")
 
 
-def test_there_is_one_address_in_each_network_for_all_load_balancers() -> None:
+def test_load_balancers_share_one_source_address_per_network() -> None:
     inventory = applied(SITE, WEB, WEB.replace("name: web", "name: other").replace("::80", "::81"))
     assert the(inventory, *WEB_KEY).assigned.others == ("blue 192.168.1.3", "green 192.168.2.3")
     assert the(inventory, "LoadBalancer", "other").assigned.others == the(inventory, *WEB_KEY).assigned.others
@@ -42,19 +42,19 @@ def test_there_is_one_address_in_each_network_for_all_load_balancers() -> None:
     assert "192.168.1.3 is already used by LoadBalancer/" in problem.message
 
 
-def test_each_target_is_asked_by_both_families() -> None:
+def test_targets_are_probed_over_ipv4_and_ipv6() -> None:
     inventory = applied(SITE, WEB)
     balancer, *others = compile_object(WEB_KEY, inventory, CONTEXT)
     checks = {row.columns["vip"]: row.columns["options"] for row in others if row.table == "Load_Balancer_Health_Check"}
     assert checks.keys() == balancer.columns["vips"].keys()
     assert checks["[2001:db8::80]:80"]["interval"] == "5"
-    asked = balancer.columns["ip_port_mappings"]
-    assert asked["192.168.1.2"] == "vm1:192.168.1.3"
-    assert asked["[fd00:1::800:ff:fe00:11]"] == "vm1:[fd00:1::c0a8:103]"
-    assert len(asked) == 4
+    mappings = balancer.columns["ip_port_mappings"]
+    assert mappings["192.168.1.2"] == "vm1:192.168.1.3"
+    assert mappings["[fd00:1::800:ff:fe00:11]"] == "vm1:[fd00:1::c0a8:103]"
+    assert len(mappings) == 4
 
 
-def test_a_target_that_moves_is_asked_from_its_new_network() -> None:
+def test_moved_target_is_probed_from_its_new_network() -> None:
     inventory = applied(SITE, WEB)
     moved = ask(inventory, "{kind: Port, name: vm1, spec: {network: green}}")
     assert [str(change.key) for change in moved.changes if change.action == "update"] == ["Port/vm1", str(WEB_KEY)]
@@ -64,7 +64,7 @@ def test_a_target_that_moves_is_asked_from_its_new_network() -> None:
     assert there.assigned.others == ("green 192.168.2.3",)
 
 
-def test_a_full_network_is_named() -> None:
+def test_exhausted_network_is_named() -> None:
     full = "---\n".join(f"{{kind: Port, name: p{n}, spec: {{network: blue}}}}\n" for n in range(4))
     (problem,) = refused(applied(SITE, full), WEB)
-    assert "no address is free in Network/blue" in problem.message
+    assert "Network/blue has no free address" in problem.message

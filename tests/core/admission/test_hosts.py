@@ -1,4 +1,4 @@
-"""Which central hosts may get a new address: one at a time, and never the only one."""
+"""Address changes of central hosts: one at a time, and never the only central host."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ovenbird.model.objects import Declared, Host
 
 
 def declared(centrals: int) -> DeclaredState:
-    """So many central hosts, and a compute host."""
+    """Return a state with this many central hosts and one compute host."""
     state = DeclaredState()
     state.inventory.put(Declared(kind="Cluster", name="blue", spec=Settings()))
     for number in range(1, centrals + 2):
@@ -26,7 +26,7 @@ def declared(centrals: int) -> DeclaredState:
 
 
 def change(centrals: int, addresses: dict[str, str]) -> str:
-    """Declare addresses; return what is wrong with them."""
+    """Apply new addresses and return the problems as text."""
     state = declared(centrals)
     described = Described(name="h1", address="10.0.0.1", roles=frozenset({Role.CENTRAL}))
     cluster = Cluster(name="blue", hosts=(described,), declared=True)
@@ -49,11 +49,16 @@ def test_one_central_host_gets_a_new_address() -> None:
 @pytest.mark.parametrize(
     ("centrals", "addresses", "why"),
     [
-        (1, {"h1": "10.0.0.11"}, "the only central host keeps its address, 10.0.0.1: `ovenbird host add"),
-        (3, {"h1": "10.0.0.11", "h2": "10.0.0.22"}, "h1, h2 cannot change their addresses at once"),
+        (
+            1,
+            {"h1": "10.0.0.11"},
+            "the only central host cannot change its address, which is 10.0.0.1: first add another central host with "
+            "`ovenbird host add",
+        ),
+        (3, {"h1": "10.0.0.11", "h2": "10.0.0.22"}, "h1, h2 cannot change their addresses at the same time"),
         (3, {"h2": "10.0.0.3"}, "10.0.0.3"),
-        (3, {"h4": "10.0.0.44"}, "the address of a host cannot change; it is 10.0.0.4: `ovenbird host remove h4`"),
+        (3, {"h4": "10.0.0.44"}, "cannot be changed; it is 10.0.0.4: run `ovenbird host remove h4`"),
     ],
 )
-def test_what_would_cost_the_quorum_is_refused(centrals: int, addresses: dict[str, str], why: str) -> None:
+def test_unsafe_address_change_is_refused(centrals: int, addresses: dict[str, str], why: str) -> None:
     assert why in change(centrals, addresses)

@@ -21,7 +21,7 @@ ROUTER = "{kind: Router, name: r, spec: {external: {network: ext}}}"
 WRITTEN = "{kind: Router, name: r, spec: {external: {network: ext, address: 172.18.0.1}}}"
 FLOATING = "{kind: FloatingIP, name: f, spec: {network: ext, port: vm}}"
 BALANCER = "{kind: LoadBalancer, name: b, spec: {network: ext, ports: [{port: 80, targets: [{port: vm}]}]}}"
-TWO_LEGS = "{kind: Router, name: r, spec: {external: {network: ext}, gateways: {mode: active-active}}}"
+ACTIVE_ACTIVE = "{kind: Router, name: r, spec: {external: {network: ext}, gateways: {mode: active-active}}}"
 
 
 def admitted(probed: ProbeResults, *texts: str, base: Inventory | None = None) -> Admission:
@@ -41,8 +41,8 @@ def external(admission: Admission) -> set[str]:
     return {address for each in assigned for address in (each.address, *each.others) if address.startswith("172.18.")}
 
 
-@pytest.mark.parametrize("texts", [(ROUTER,), (TWO_LEGS,), (WRITTEN, FLOATING), (WRITTEN, BALANCER)])
-def test_a_chosen_address_is_probed_first_with_spares(texts: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("texts", [(ROUTER,), (ACTIVE_ACTIVE,), (WRITTEN, FLOATING), (WRITTEN, BALANCER)])
+def test_selected_address_and_spares_are_probed_first(texts: tuple[str, ...]) -> None:
     with pytest.raises(ProbeRequired) as caught:
         admitted(ProbeResults(), *texts)
     (wanted,) = caught.value.wanted
@@ -51,24 +51,24 @@ def test_a_chosen_address_is_probed_first_with_spares(texts: tuple[str, ...]) ->
 
 
 def test_taken_addresses_are_skipped_with_a_warning() -> None:
-    admission = admitted(taken(1, 3), TWO_LEGS, FLOATING)
+    admission = admitted(taken(1, 3), ACTIVE_ACTIVE, FLOATING)
     assert external(admission) == {"172.18.0.2", "172.18.0.4", "172.18.0.5"}
     assert [each.name for each in admission.warnings] == ["ext"]
 
 
-def test_a_written_or_kept_address_is_not_probed() -> None:
+def test_explicit_or_existing_address_is_not_probed() -> None:
     assert external(admitted(taken(1), WRITTEN)) == external(admitted(ProbeResults(), WRITTEN)) == {"172.18.0.1"}
     base = Inventory(change.new for change in admitted(taken(), ROUTER).changes if change.new)
     assert admitted(ProbeResults(), ROUTER.replace("ext}", "ext, snat: false}"), base=base).effective
 
 
-def test_a_pool_that_others_fill_is_exhausted() -> None:
+def test_pool_filled_by_other_machines_is_exhausted() -> None:
     with pytest.raises(UserError) as caught:
         admitted(taken(1, 2, 3, 4, 5), ROUTER)
     assert "5 of them by other machines" in caught.value.problems[0].message
 
 
 @pytest.mark.parametrize(("why", "warnings"), [("no gateway", 1), ("", 0)])
-def test_what_cannot_be_probed_is_allocated(why: str, warnings: int) -> None:
+def test_address_is_allocated_when_probing_is_impossible(why: str, warnings: int) -> None:
     admission = admitted(ProbeResults(given_up={"ext": why}), ROUTER)
     assert (external(admission), len(admission.warnings)) == ({"172.18.0.1"}, warnings)

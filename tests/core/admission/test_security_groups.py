@@ -1,4 +1,4 @@
-"""Security groups and who names them: unknown ones are refused, and so is the end of one that is in use."""
+"""References to security groups: unknown groups are rejected, and a group in use cannot be deleted."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ GROUPS = """\
 """
 
 
-def test_unknown_groups_are_named_all_at_once() -> None:
+def test_all_unknown_groups_are_reported_at_once() -> None:
     text = """\
 kind: SecurityGroup
 name: db
@@ -48,7 +48,7 @@ spec:
     assert "'web'" in problems[0].hint
 
 
-def test_a_group_in_use_is_refused_by_name_and_its_own_rules_do_not_count() -> None:
+def test_group_in_use_cannot_be_deleted_but_self_references_do_not_count() -> None:
     inventory = applied(BASE, GROUPS)
     web, db, vm2 = Key("SecurityGroup", "web"), Key("SecurityGroup", "db"), Key("Port", "vm2")
     with pytest.raises(Refused) as caught:
@@ -60,7 +60,7 @@ def test_a_group_in_use_is_refused_by_name_and_its_own_rules_do_not_count() -> N
     assert [change.key for change in admit_delete(inventory, [web, db, vm2]).changes] == [vm2, web, db]
 
 
-def test_a_network_whose_names_let_something_past_its_rules_is_told_once() -> None:
+def test_domain_with_security_groups_gives_one_warning() -> None:
     text = """\
 kind: Network
 name: green
@@ -74,11 +74,11 @@ spec:
 """
     (warning,) = ask(applied(BASE, GROUPS), text).warnings
     assert (warning.name, warning.line) == ("green", 5)
-    assert "UDP packets from port 53 reach its workloads" in warning.message
+    assert "UDP packets from port 53 reach the workloads" in warning.message
     assert not ask(applied(BASE, GROUPS), text.replace("  domain: green.example\n", "")).warnings
 
 
-def test_a_network_uses_its_groups_too() -> None:
+def test_group_used_by_a_network_cannot_be_deleted() -> None:
     network = "{kind: Network, name: green, spec: {cidr: 10.0.0.0/24, security_groups: [db]}}"
     inventory = applied(BASE, GROUPS, network, "{kind: Port, name: vm2, spec: {network: blue}}")
     with pytest.raises(Refused, match="SecurityGroup/db cannot be deleted"):

@@ -1,4 +1,4 @@
-"""Similar names are suggested where that helps, and never cost the time of a change."""
+"""Similar names are suggested where that helps, without slowing down a change."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from ovenbird.plan.declared.inventory import Inventory
 
 @pytest.fixture
 def searches(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
-    """The words for which similar ones were looked for."""
+    """Record the words for which a similarity search runs."""
     words: list[str] = []
     real = difflib.get_close_matches
 
@@ -30,14 +30,14 @@ def searches(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
     return words
 
 
-def test_among_very_many_words_no_similar_one_is_looked_for(searches: list[str]) -> None:
+def test_similarity_search_is_skipped_for_very_many_names(searches: list[str]) -> None:
     many = [f"port-{number}" for number in range(MAX_SUGGESTION_CANDIDATES + 1)]
     assert did_you_mean("port_7", many[:50]) == "did you mean 'port-7'?"
-    assert did_you_mean("port_7", many) == f"there are {len(many)} others"
+    assert did_you_mean("port_7", many) == f"{len(many)} other names exist"
     assert searches == ["port_7"]
 
 
-def test_deleting_many_that_are_gone_beside_many_that_exist_is_refused_soon(searches: list[str]) -> None:
+def test_deleting_many_missing_objects_runs_few_searches(searches: list[str]) -> None:
     inventory = Inventory()
     for number in range(1500):
         inventory.put(declared(f"web-{number}", Port(network="blue")))
@@ -48,10 +48,10 @@ def test_deleting_many_that_are_gone_beside_many_that_exist_is_refused_soon(sear
     assert len(searches) < 10
 
 
-def test_an_error_about_very_many_objects_can_be_read() -> None:
+def test_error_about_very_many_objects_is_short() -> None:
     with pytest.raises(UserError) as error:
         admit_delete(Inventory(), [Key("Port", f"web{number}") for number in range(1500)])
-    told = rendered(error.value)
-    assert "Port/web1000 and 1495 more does not exist" in told
-    assert "and 1490 more like it" in told
-    assert len(told) < 1000
+    text = rendered(error.value)
+    assert "Port/web1000 and 1495 more does not exist" in text
+    assert "and 1490 more like it" in text
+    assert len(text) < 1000

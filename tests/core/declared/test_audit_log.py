@@ -1,4 +1,4 @@
-"""Who changed what: one line for each change, and room for the latest alone."""
+"""The audit log: one line per change, and retention of only the latest events."""
 
 from __future__ import annotations
 
@@ -33,17 +33,17 @@ EVENT = EventRecord(at_ms=0, host="c1", kind="change", subject="", text="", by="
 ANNA = Requester(name="anna", address="10.0.0.7")
 
 
-def test_a_change_is_told_in_a_line():
+def test_change_is_summarized_in_one_line():
     new = [Change(action="create", key=Key("Port", f"p{number}")) for number in range(7)]
     gone = Change(action="delete", key=Key("Network", "blue"))
-    told = summarize([*new, gone], 12)
-    assert told == ChangeSummary(
+    entry = summarize([*new, gone], 12)
+    assert entry == ChangeSummary(
         text="created Port/p0, Port/p1, Port/p2, Port/p3, Port/p4 and 2 more; deleted Network/blue", revision=12
     )
     assert summarize([gone], 13) == ChangeSummary(text="deleted Network/blue", subject="Network/blue", revision=13)
 
 
-def test_the_oldest_events_make_room():
+def test_oldest_events_are_deleted():
     there = [replace(EVENT, at_ms=at_ms) for at_ms in range(MAX_CHANGE_EVENTS + 2, 0, -1)]
     for known, expected in ((there[3:], []), (there[2:], [1]), (there, [3])):
         txn = Transaction()
@@ -55,11 +55,11 @@ def test_the_oldest_events_make_room():
         ]
 
 
-def test_what_happens_by_itself_takes_no_room_of_what_people_did():
-    people = [replace(EVENT, at_ms=at_ms) for at_ms in range(MAX_CHANGE_EVENTS)]
+def test_system_events_do_not_displace_user_events():
+    by_users = [replace(EVENT, at_ms=at_ms) for at_ms in range(MAX_CHANGE_EVENTS)]
     others = [replace(EVENT, at_ms=at_ms, kind="host.lost") for at_ms in range(MAX_OTHER_EVENTS)]
     txn = Transaction()
-    append(txn, [system_event("host.back", "g1", "g1 is back", "c1", 1)] * 2, [*people, *others])
+    append(txn, [system_event("host.back", "g1", "g1 is back", "c1", 1)] * 2, [*by_users, *others])
     *inserts, delete = txn.operations(SCHEMA)
     assert len(inserts) == 2
     assert delete["where"] == [["at_ms", "<=", 1], ["kind", "!=", "change"]]
@@ -72,7 +72,7 @@ def reader() -> Iterator[None]:
     current_requester.reset(before)
 
 
-def test_who_may_only_read_is_told_no_passwords(reader: None) -> None:
+def test_read_only_user_does_not_see_passwords(reader: None) -> None:
     bgp = {
         "asn": 65001,
         "physnets": ["ext"],

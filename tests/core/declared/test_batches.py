@@ -1,4 +1,4 @@
-"""What is declared is the objects' rows with the batches laid over them, in whatever order and pieces both are told."""
+"""The desired state is the Object rows overlaid with the batches, regardless of how updates are ordered and grouped."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def vm(name: str, host: int, revision: int) -> Declared:
 
 
 def unpacked(rows: Rows, batch: Batch) -> Rows:
-    """Return the rows after a batch was unpacked, as the database would have them."""
+    """Return the database rows after a batch has been unpacked."""
     after = {where: row for where, row in rows.items() if where != ("Batch", batch.uuid)}
     for entry in batch.entries:
         where = ("Object", object_uuid(entry.key))
@@ -48,7 +48,7 @@ def difference(before: Rows, after: Rows) -> list[tuple[str, Mapping[str, Any] |
 
 
 def declared_by(rows: Rows) -> dict[Key, Declared]:
-    """Say what rows declare, in the plainest way: unpack everything, read every row."""
+    """Compute the desired state in the simplest way: unpack every batch and read every row."""
     for (table, _), row in sorted(rows.items(), key=lambda each: (each[0][0], each[1]["revision"])):
         if table == "Batch":
             rows = unpacked(rows, read_batch(row))
@@ -63,7 +63,7 @@ def change(old: Declared | None, new: Declared | None) -> Change:
 
 @st.composite
 def histories(draw: st.DrawFn) -> list[Rows]:
-    """Every content that a database has had: changes great and small, batches unpacked part by part, or thrown away."""
+    """Generate successive database states: large and small changes, and batches that are unpacked or discarded."""
     rows: Rows = {("Object", object_uuid(BLUE.key)): object_row(BLUE)}
     history = [rows]
     for revision in range(2, draw(st.integers(3, 9))):
@@ -99,11 +99,11 @@ def shown(state: DeclaredState) -> dict[Key, Declared]:
 
 
 @given(histories(), st.data())
-def test_unpacking_changes_nothing_and_any_pieces_end_the_same(history: list[Rows], data: st.DataObject) -> None:
+def test_unpacking_and_grouping_of_updates_do_not_change_the_state(history: list[Rows], data: st.DataObject) -> None:
     state, before = DeclaredState(), Rows()
-    # One who lags is told several transactions as one.
-    told = sorted({*data.draw(st.sets(st.integers(0, len(history) - 1))), len(history) - 1})
-    for position in told:
+    # A lagging client receives several transactions as one update.
+    received = sorted({*data.draw(st.sets(st.integers(0, len(history) - 1))), len(history) - 1})
+    for position in received:
         rows = history[position]
         version, present = state.inventory.version, shown(state)
         noticed = state.feed(data.draw(st.permutations(difference(before, rows))))
@@ -132,7 +132,7 @@ def _only_unpacked(before: Rows, after: Rows) -> bool:
     return before == after
 
 
-def test_what_its_writer_sees_come_back_is_what_it_wrote() -> None:
+def test_writer_reuses_its_own_objects_when_the_update_arrives() -> None:
     state, new = DeclaredState(), vm("vm1", 2, 2)
     batches = pack([change(None, new)], 2)
     state.expect({}, batches)
@@ -144,7 +144,7 @@ def test_what_its_writer_sees_come_back_is_what_it_wrote() -> None:
     assert (noticed.objects, state.inventory.version, len(state.batches)) == ({}, version, 0)
 
 
-def test_a_batch_is_read_as_it_was_packed() -> None:
+def test_batch_round_trips() -> None:
     changes = [change(None, vm("vm1", 2, 5)), change(vm("vm2", 3, 4), vm("vm2", 4, 5)), change(vm("vm3", 5, 4), None)]
     packed = pack(changes, 5, part_objects=2)
     assert [batch.id for batch in packed] == [(5, 0), (5, 1)]
@@ -153,7 +153,7 @@ def test_a_batch_is_read_as_it_was_packed() -> None:
 
 
 @pytest.mark.parametrize("line", ["insert\tPort\tvm1", "merge\tPort\tvm1\t{}\t{}", ""])
-def test_a_batch_of_another_version_keeps_this_one_from_acting(line: str) -> None:
+def test_batch_in_an_unknown_format_is_marked_unreadable(line: str) -> None:
     state = DeclaredState()
     row = {"revision": 2, "part": 0, "objects": f"insert\tPort\tvm0\t{{}}\t{{}}\n{line}"}
     state.feed([("Batch", None, row)])
@@ -171,7 +171,7 @@ def test_a_batch_of_another_version_keeps_this_one_from_acting(line: str) -> Non
         pytest.param(("row", "batch", "unpack"), id="updated"),
     ],
 )
-def test_an_object_that_cannot_be_read_is_unpacked_all_the_same(steps: Sequence[str]) -> None:
+def test_unreadable_object_is_still_unpacked(steps: Sequence[str]) -> None:
     state, key, row = DeclaredState(), Key("Teleport", "x"), None
     spec = '{"to": "moon"}'
     operation = "update" if "row" in steps else "insert"
@@ -189,7 +189,7 @@ def test_an_object_that_cannot_be_read_is_unpacked_all_the_same(steps: Sequence[
         assert "unknown kind" in state.unreadable[key]
 
 
-def test_packing_keeps_what_a_row_would_say() -> None:
+def test_batch_entry_equals_the_object_row() -> None:
     new = Declared(kind="Network", name="odd", spec=Network(cidr="10.9.0.0/24", dns=("192.0.2.1",)), revision=3)
     (batch,) = pack([change(None, new)], 3)
     with pytest.raises(UnreadableRow):

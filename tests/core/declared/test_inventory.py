@@ -1,4 +1,4 @@
-"""The inventory's indexes: whatever the order of changes, they say what the objects say."""
+"""The inventory's indexes match its objects, regardless of the order of changes."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ VM1 = declared("vm1", Port(network="blue", address="192.168.1.11", mac="0A:00:00
 FIP = declared("f1", FloatingIP(network="public", port="vm1"), address="172.16.0.101")
 
 
-def test_every_index_answers():
+def test_every_index_returns_the_right_objects():
     inventory = Inventory([PUBLIC, R1, BLUE, VM1, FIP])
     blue, public = Key("Network", "blue"), Key("ExternalNetwork", "public")
     assert inventory.users(public) == {R1.key, FIP.key}
@@ -115,7 +115,7 @@ DELTAS = st.lists(OBJECTS | OBJECTS.map(lambda each: each.key), max_size=12)
 
 
 def answers(view: Inventory | Draft) -> dict[str, object]:
-    """Every question on the small universe of OBJECTS."""
+    """Run every query on the small universe of OBJECTS."""
     kinds = ("ExternalNetwork", "Network", "Router", "Port", "FloatingIP")
     keys = [Key(kind, name) for kind in kinds for name in "ab"]
     spaces = [key for key in keys if key.kind in ("Network", "ExternalNetwork")]
@@ -133,8 +133,8 @@ def answers(view: Inventory | Draft) -> dict[str, object]:
     }
 
 
-def carry(view: dict[str, object], objects: dict[Key, Declared]) -> None:
-    """Which physical networks carry what."""
+def add_physnets(view: dict[str, object], objects: dict[Key, Declared]) -> None:
+    """Fill in the expected results of the queries about physical networks."""
     carried = [each for each in objects.values() if getattr(each.spec, "physnet", None)]
     for name, vlan in view["networks_on"]:  # type: ignore[attr-defined]
         there = {each.key for each in carried if (each.spec.physnet, each.spec.vlan) == (name, vlan)}  # type: ignore[attr-defined]
@@ -145,7 +145,7 @@ def carry(view: dict[str, object], objects: dict[Key, Declared]) -> None:
 
 
 def oracle(objects: dict[Key, Declared]) -> dict[str, object]:
-    """The same answers, by looking at every object."""
+    """Compute the same results by scanning every object."""
     view = answers(Inventory())
     users: dict[Key, set[Key]] = view["users"]  # type: ignore[assignment]
     addresses: dict[tuple[Key, int], set[Key]] = view["addresses"]  # type: ignore[assignment]
@@ -164,7 +164,7 @@ def oracle(objects: dict[Key, Declared]) -> dict[str, object]:
             network = objects.get(Key("Network", port.spec.network)) if port else None  # type: ignore[attr-defined]
             if network:
                 view["floating_ips_of"][network.spec.router].append(each)  # type: ignore[index, attr-defined]
-    carry(view, objects)
+    add_physnets(view, objects)
     for space in view["free"]:  # type: ignore[attr-defined]
         free = [at for at in range(1, 5) if not addresses[space, at]]
         view["free"][space] = parse_address("10.0.0.0") + free[0] if free else None  # type: ignore[index]
@@ -181,7 +181,7 @@ def change(view: Inventory | Draft, objects: dict[Key, Declared], delta: Declare
 
 
 @given(DELTAS)
-def test_after_any_deltas_the_indexes_say_what_the_objects_say(deltas: list[Declared | Key]):
+def test_indexes_match_the_objects_after_any_changes(deltas: list[Declared | Key]):
     inventory, objects = Inventory(), dict[Key, Declared]()
     for delta in deltas:
         change(inventory, objects, delta)
@@ -189,7 +189,7 @@ def test_after_any_deltas_the_indexes_say_what_the_objects_say(deltas: list[Decl
 
 
 @given(DELTAS, DELTAS)
-def test_a_draft_answers_as_the_changed_inventory_would_and_leaves_the_base_alone(
+def test_draft_matches_a_changed_inventory_and_does_not_modify_the_base(
     before: list[Declared | Key], after: list[Declared | Key]
 ):
     base, objects = Inventory(), dict[Key, Declared]()

@@ -1,4 +1,4 @@
-"""Stored objects are read back as they were written, and what cannot be understood is said, never guessed."""
+"""Stored objects round-trip, and an unreadable row is reported instead of guessed at."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NETWORK = Declared(kind="Network", name="blue", spec=Network(cidr="10.0.0.0/24",
 
 
 @pytest.mark.parametrize("declared", [PORT, NETWORK])
-def test_what_is_stored_is_read_back(declared: Declared) -> None:
+def test_stored_object_round_trips(declared: Declared) -> None:
     assert read_object(object_row(declared)) == declared
 
 
@@ -26,11 +26,11 @@ def test_what_is_stored_is_read_back(declared: Declared) -> None:
     "column",
     [{"kind": "Teleport"}, {"spec": "{"}, {"spec": '{"network": "blue", "newer": 1}'}, {"assigned": '{"newer": 1}'}],
 )
-def test_what_cannot_be_understood_is_an_error_of_that_row(column: dict[str, str]) -> None:
+def test_unknown_content_makes_the_row_unreadable(column: dict[str, str]) -> None:
     with pytest.raises(UnreadableRow):
         read_object({**object_row(PORT), **column})
 
 
-def test_an_attachment_with_strange_json_has_no_details() -> None:
+def test_attachment_with_invalid_json_has_empty_details() -> None:
     row = {"port": "vm1", "node": "h1", "spec": "[1]", "status": ""}
     assert (read_attachment(row).spec, read_attachment(row).status) == ({}, {})

@@ -1,4 +1,4 @@
-"""BGP in the cluster file: what is read, rendered and refused, each mistake at its line."""
+"""BGP in the cluster file: parsing, rendering, and errors with their line numbers."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_a_gateway_may_route_to_one_network_and_have_an_interface_in_another():
     assert parse_cluster(render_cluster(read.cluster)).cluster == read.cluster
 
 
-def test_without_timers_of_its_own_nothing_is_written_of_them():
+def test_absent_bfd_timers_are_not_rendered():
     cluster = parse_cluster(with_line(13, "")).cluster
     bgp = cluster.hosts[0].bgp
     assert bgp is not None
@@ -60,7 +60,7 @@ def test_without_timers_of_its_own_nothing_is_written_of_them():
     assert parse_cluster(render_cluster(cluster)).cluster == cluster
 
 
-def test_a_gateway_that_only_routes_has_a_way_out():
+def test_gateway_with_only_bgp_gives_no_warning():
     assert parse_cluster(with_line(6, "")).warnings == ()
 
 
@@ -74,21 +74,21 @@ def test_a_gateway_that_only_routes_has_a_way_out():
         (with_line(8, "    asn: AS64601"), 8, "'hosts[0].bgp.asn'"),
         (with_line(8, ""), 7, "'hosts[0].bgp.asn' is missing"),
         (with_line(8, "    as: 1\n    asn: 64601"), 8, "unknown field 'as'"),
-        (with_line(9, "    physnets: []"), 9, "names no physnet"),
-        (with_line(9, "    physnets: [routed, routed]"), 9, "routed is named twice"),
-        (with_line(9, "    physnets: [ext]"), 9, "an uplink to ext and routes to it as well"),
+        (with_line(9, "    physnets: []"), 9, "lists no physical network"),
+        (with_line(9, "    physnets: [routed, routed]"), 9, "routed is listed twice"),
+        (with_line(9, "    physnets: [ext]"), 9, "lists ext in both 'uplinks' and 'bgp'"),
         (with_line(11, "    - {address: 10.0.0.1, asn: 64600}"), 11, "is a itself"),
-        (with_line(12, "    - {address: 10.98.1.1, asn: 64600}"), 12, "10.98.1.1 is named twice"),
+        (with_line(12, "    - {address: 10.98.1.1, asn: 64600}"), 12, "10.98.1.1 is listed twice"),
         (with_line(11, "    - {address: 10.98.1, asn: 64600}"), 11, "'10.98.1' is not an IPv4 address"),
         (
             with_line(11, '    - {address: "2001:db8::1", asn: 64600}'),
             11,
-            "'2001:db8::1' is an IPv6 address; here goes an IPv4 one",
+            "'2001:db8::1' is an IPv6 address; this field takes IPv4",
         ),
         (with_line(11, "    - {address: 10.98.1.1}"), 11, "'hosts[0].bgp.neighbors[0].asn' is missing"),
         (with_line(13, "    bfd: {mult: 0}"), 13, "'hosts[0].bgp.bfd.mult' must be at least 1"),
-        (with_line(5, "  roles: [central, compute]"), 7, "a has bgp, and is no gateway"),
-        (GOOD + "  uplinks: {routed: eth1}\n", 9, "a routes to routed, and b has an uplink to it"),
+        (with_line(5, "  roles: [central, compute]"), 7, "a has 'bgp' but is not a gateway"),
+        (GOOD + "  uplinks: {routed: eth1}\n", 9, "a routes to routed, but b has an uplink to it"),
     ],
 )
 def test_a_mistake_is_explained_at_its_line(text: str, line: int, message: str):
@@ -100,7 +100,7 @@ def test_a_mistake_is_explained_at_its_line(text: str, line: int, message: str):
     assert message in found[0][1]
 
 
-def test_nobody_to_tell_is_a_mistake():
+def test_empty_neighbor_list_is_rejected():
     text = GOOD.replace(GOOD[GOOD.index("    neighbors:") : GOOD.index("    bfd:")], "    neighbors: []\n")
     with pytest.raises(UserError) as caught:
         parse_cluster(text)
@@ -110,14 +110,14 @@ def test_nobody_to_tell_is_a_mistake():
     assert "64600" in problem.hint
 
 
-def test_every_mistake_is_told_at_once():
+def test_every_mistake_is_reported_at_once():
     text = with_line(9, "    physnets: [ext, ext]").replace("10.98.1.5", "10.98.1.1")
     with pytest.raises(UserError) as caught:
         parse_cluster(text)
     assert [problem.line for problem in caught.value.problems] == [9, 9, 9, 12]
 
 
-def test_a_session_may_have_a_password_which_no_error_shows():
+def test_session_password_is_supported_and_never_shown_in_errors():
     text = with_line(11, "    - {address: 10.98.1.1, asn: 64600, password: 'so secret'}")
     cluster = parse_cluster(text).cluster
     bgp = cluster.hosts[0].bgp

@@ -1,4 +1,4 @@
-"""The cluster file: what is read, rendered, warned about and refused."""
+"""The cluster file: parsing, rendering, warnings and errors."""
 
 from __future__ import annotations
 
@@ -48,12 +48,12 @@ def test_defaults_are_those_of_the_model():
 @pytest.mark.parametrize(
     ("text", "line", "message", "hint"),
     [
-        ("", 1, "one YAML mapping", ""),
-        ("a: 1\n---\nb: 1\n", 1, "one YAML mapping", ""),
-        ("name: [", 2, "not YAML", ""),
+        ("", 1, "single YAML mapping", ""),
+        ("a: 1\n---\nb: 1\n", 1, "single YAML mapping", ""),
+        ("name: [", 2, "invalid YAML", ""),
         (with_line(1, "name: C_1"), 1, "'C_1' is not a valid name", "'c-1'"),
         (with_line(1, "nme: c\nname: c"), 1, "unknown field 'nme'", "'name'"),
-        ("name: c\n", 1, "'hosts' is missing", "cluster's hosts"),
+        ("name: c\n", 1, "'hosts' is missing", "hosts of the cluster"),
         ("name: c\nhosts: []\n", 2, "no host has the role central", "1, 3 or 5"),
         (with_line(3, "- name: a@b"), 3, "'a@b' is not a valid host name", "chassis name"),
         (with_line(3, "- name: Host_1"), 3, "'Host_1' is not a valid host name", "'host-1'"),
@@ -63,16 +63,16 @@ def test_defaults_are_those_of_the_model():
         (with_line(5, "  roles: []"), 5, "host a has no role", "central"),
         (with_line(5, "  roles: central"), 5, "'hosts[0].roles' must be a list", ""),
         (with_line(5, "  roles: [gateway]"), 2, "no host has the role central", "1, 3 or 5"),
-        (with_line(6, "  uplinks: {ext: eth/1}"), 6, "not a network interface's name", ""),
+        (with_line(6, "  uplinks: {ext: eth/1}"), 6, "not a valid network interface name", ""),
         (
             with_line(6, "  uplinks:\n    ext: eth1\n    dmz: eth1"),
             8,
-            "'eth1' is the uplink of dmz and also ext's",
-            "own",
+            "'eth1' is the uplink of both dmz and ext",
+            "separate interface",
         ),
         (GOOD + "underlay_mtu: 100\n", 8, "at least 1280", ""),
-        (GOOD + "tls: keys\n", 8, "'keys' is not a directory as daemons take it", ""),
-        (GOOD + "tls: /etc/../keys\n", 8, "not a directory as daemons take it", ""),
+        (GOOD + "tls: keys\n", 8, "'keys' is not a valid directory", ""),
+        (GOOD + "tls: /etc/../keys\n", 8, "not a valid directory", ""),
         (GOOD + "datapath: kernel\n", 8, "'auto', 'system' or 'netdev', not 'kernel'", ""),
         (GOOD + "bfd: {mult: 0}\n", 8, "'bfd.mult' must be at least 1", ""),
         (GOOD + "gateways: {lost_after_s: 5}\n", 8, "'gateways.lost_after_s' must be at least 10", ""),
@@ -80,16 +80,16 @@ def test_defaults_are_those_of_the_model():
         (
             GOOD + "gateways:\n  lost_after_s: 60\n  hold_down_s: 900\n",
             10,
-            "the longest hold-down, 600 s, is less than the first one",
-            "900 s (hold_down_s) or more",
+            "longest_hold_down_s (600 s) is less than hold_down_s",
+            "at least 900 s",
         ),
         (
             GOOD + "- {name: a, address: 10.0.0.2, roles: [compute]}\n",
             8,
-            "the name a is given to two hosts",
-            "own name",
+            "two hosts have the name a",
+            "unique name",
         ),
-        (GOOD + "- {name: b, address: 10.0.0.1, roles: [compute]}\n", 8, "first on line 4", "own address"),
+        (GOOD + "- {name: b, address: 10.0.0.1, roles: [compute]}\n", 8, "the first is on line 4", "unique address"),
     ],
 )
 def test_a_mistake_is_explained_at_its_line(text: str, line: int, message: str, hint: str):
@@ -122,7 +122,7 @@ def test_an_even_number_of_members_is_warned_about(count: int):
     assert any(f"{count} central hosts" in message for message in messages)
 
 
-def test_what_cannot_reach_the_outside_is_warned_about():
+def test_missing_gateways_or_uplinks_and_too_fast_bfd_give_warnings():
     bare = parse_cluster("{name: c, hosts: [{name: a, address: 10.0.0.1, roles: [central]}]}")
     assert "no host has the role gateway" in bare.warnings[0].message
     blind = parse_cluster(with_line(6, "  uplinks: {}"))
@@ -164,5 +164,5 @@ HOSTS = st.builds(
         | st.builds(Bfd, min_rx_ms=st.integers(10, 60000), min_tx_ms=st.integers(10, 60000), mult=st.integers(1, 255)),
     )
 )
-def test_what_is_rendered_reads_back_the_same(cluster: Cluster):
+def test_cluster_file_round_trips(cluster: Cluster):
     assert parse_cluster(render_cluster(cluster)).cluster == cluster

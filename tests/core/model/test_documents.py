@@ -1,4 +1,4 @@
-"""Documents: what is read, and that every mistake is found, at its line, in words that help."""
+"""Manifests: parsing, and a helpful message with the line number for every mistake."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def problems_of(text: str) -> tuple[Problem, ...]:
     return caught.value.problems
 
 
-def test_documents_know_their_place():
+def test_documents_record_their_line_numbers():
     first, second = parse_documents("# a comment\n---\n" + NETWORK + "---\n# nothing\n---\n" + PORT, "f.yaml")
     assert (first.key, first.line, first.spec) == (("Network", "n"), 3, Network(cidr="10.0.0.0/24"))
     assert (second.key, second.line, second.spec) == (("Port", "p"), 10, Port(network="n"))
@@ -49,7 +49,7 @@ def test_documents_know_their_place():
 
 
 @pytest.mark.parametrize("text", ["", "# only a comment\n", "---\n---\n", "null"])
-def test_nothing_declared_is_no_mistake(text: str):
+def test_empty_manifest_is_valid(text: str):
     assert parse_documents(text) == ()
 
 
@@ -58,7 +58,7 @@ def test_json_is_read_too():
     assert parse_documents(text)[0].spec == Router(routes=(Route(to="10.0.0.0/8", via="10.1.1.1"),))
 
 
-def test_words_that_old_yaml_takes_for_something_else_are_text():
+def test_yaml_1_1_booleans_and_sexagesimals_are_strings():
     documents = parse_documents(
         "{kind: Port, name: no, spec: {network: on, mac: 10:20:30:40:50:58}}\n---\n{kind: Router, name: '7'}"
     )
@@ -68,8 +68,8 @@ def test_words_that_old_yaml_takes_for_something_else_are_text():
 
 
 MISTAKES = [
-    ("kind: Network\nname: n\nspec: {cidr: [}\n", 3, "not YAML", "this line"),
-    ("kind: Network\n\tname: n\n", 2, "not YAML", "not tabs"),
+    ("kind: Network\nname: n\nspec: {cidr: [}\n", 3, "invalid YAML", "this line"),
+    ("kind: Network\n\tname: n\n", 2, "invalid YAML", "not tabs"),
     ("kind: Router\nname: \x07r\n", 2, "control character", "remove"),
     ("kind: Router\nname: \ud800\n", 2, "surrogate", "remove"),
     ("kind: Port\nname: p\nspec: {network: n, hosts: [a, b, c]}\n", 3, "'hosts' must have at most 2 items, not 3", ""),
@@ -79,51 +79,56 @@ MISTAKES = [
     ("kind: Netwrok\nname: n\nspec: {}\n", 1, "unknown kind 'Netwrok'", "'Network'"),
     ("kind: Subnet\nname: n\nspec: {}\n", 1, "unknown kind 'Subnet'", "'Network'"),
     ("kind: Nonsense\nname: n\n", 1, "unknown kind", "Router"),
-    ("kind: 5\nname: n\n", 1, "'kind' must be text", "Router"),
+    ("kind: 5\nname: n\n", 1, "'kind' must be a string", "Router"),
     ("name: n\nspec: {}\n", 1, "'kind' is missing", "Router"),
     ("kind: Router\nspec: {}\n", 1, "'name' is missing", "unique"),
     ("kind: Router\nname: Big_One\n", 2, "not a valid name", "'big-one'"),
     ("kind: Router\nname: Z\u00fcrich-1\n", 2, "not a valid name", "'zurich-1'"),
-    ("name: a\nhosts:\n- {name: c1, address: 10.0.0.1}\n", 1, "this is a cluster file, no declaration", "cluster.yaml"),
-    ("nodes:\n- {name: c1, roles: [central]}\n", 1, "this is a lab file, no declaration", "`ovenbird lab up --file`"),
-    ("kind: Router\nname: 12\n", 2, "'name' must be text", '"12"'),
-    ("kind: Router\nname: \u0441ore\n", 2, "not a valid name", "cyrillic small letter es, no Latin letter"),
-    ("kind: Router\nname:\u00a0r\nspec: {}\n", 3, "not YAML", "line 2: '\\xa0' is U+00A0, no-break space"),
-    ("kind: Router\nname: 007\n", 2, "'name' must be text", '"007"'),
-    ("kind: Router\nname: 1.10\n", 2, "'name' must be text", '"1.10"'),
-    ("kind: Port\nname: p\nspec:\n  network: 010\n", 4, "'network' must be text, not 010", '"010"'),
+    ("name: a\nhosts:\n- {name: c1, address: 10.0.0.1}\n", 1, "this is a cluster file, not a manifest", "cluster.yaml"),
+    ("nodes:\n- {name: c1, roles: [central]}\n", 1, "this is a lab file, not a manifest", "`ovenbird lab up --file`"),
+    ("kind: Router\nname: 12\n", 2, "'name' must be a string", '"12"'),
+    ("kind: Router\nname: \u0441ore\n", 2, "not a valid name", "cyrillic small letter es, not a Latin letter"),
+    ("kind: Router\nname:\u00a0r\nspec: {}\n", 3, "invalid YAML", "line 2: '\\xa0' is U+00A0, no-break space"),
+    ("kind: Router\nname: 007\n", 2, "'name' must be a string", '"007"'),
+    ("kind: Router\nname: 1.10\n", 2, "'name' must be a string", '"1.10"'),
+    ("kind: Port\nname: p\nspec:\n  network: 010\n", 4, "'network' must be a string, not 010", '"010"'),
     ("kind: Port\nname: p\nspec: {network: a}\nrevision: 7\n", 4, "unknown field 'revision'", "get -o yaml"),
-    ("kind: Router\nname: true\n", 2, "'name' must be text", '"true"'),
-    ("kind: Router\nname: [r]\n", 2, "'name' must be text", ""),
+    ("kind: Router\nname: true\n", 2, "'name' must be a string", '"true"'),
+    ("kind: Router\nname: [r]\n", 2, "'name' must be a string", ""),
     ("kind: Router\nname: r\nspec: [a]\n", 3, "'spec' must be a mapping", "field: value"),
-    ("kind: Router\nname: r\nmetadata: {a: b}\n", 3, "unknown field 'metadata'", "name: ..."),
-    ("kind: Network\nname: n\ndhcp: true\nspec: {cidr: 10.0.0.0/8}\n", 3, "unknown field 'dhcp'", "into 'spec'"),
+    ("kind: Router\nname: r\nmetadata: {a: b}\n", 3, "unknown field 'metadata'", "'name' at the top level"),
+    ("kind: Network\nname: n\ndhcp: true\nspec: {cidr: 10.0.0.0/8}\n", 3, "unknown field 'dhcp'", "under 'spec'"),
     ("kind: Router\nname: r\nspce: {}\n", 3, "unknown field 'spce'", "'spec'"),
-    ("kind: Router\nname: r\nname: s\n", 3, "'name' is given twice; first on line 2", "keep one"),
+    ("kind: Router\nname: r\nname: s\n", 3, "'name' is given twice; first on line 2", "remove the duplicate"),
     ("kind: Router\nname: r\nspec: &x {}\n", 3, "anchors", "write the value"),
     ("kind: Router\nname: r\nspec: *x\n", 3, "aliases", "write the value"),
     ("kind: Router\nname: !!python/name:os.system r\n", 2, "tags", "remove"),
-    ("kind: Router\nname: r\nspec:\n  ? [a]\n  : b\n", 4, "field's name must be text", ""),
-    ("kind: Router\nname: r\n---\nkind: Router\nname: r\n", 5, "declared twice; first on line 1", "keep one"),
-    ("kind: Network\nname: n\nspec:\n  dhcp: true\n", 3, "'cidr' is missing", "addresses"),
+    ("kind: Router\nname: r\nspec:\n  ? [a]\n  : b\n", 4, "field name must be a string", ""),
+    (
+        "kind: Router\nname: r\n---\nkind: Router\nname: r\n",
+        5,
+        "declared twice; first on line 1",
+        "remove the duplicate",
+    ),
+    ("kind: Network\nname: n\nspec:\n  dhcp: true\n", 3, "'cidr' is missing", "subnet"),
     (NETWORK + "  dcp: true\n", 5, "unknown field 'dcp'", "'dhcp'"),
     (NETWORK + "  dhcp: yes\n", 5, "'dhcp' must be true or false, not 'yes'", ""),
     (NETWORK + "  dhcp: 'true'\n", 5, "'dhcp' must be true or false", "without quotes"),
-    (NETWORK + "  mtu: '1400'\n", 5, "'mtu' must be a whole number, not '1400'", "without quotes"),
-    (NETWORK + "  mtu: 1400.5\n", 5, "'mtu' must be a whole number, not 1400.5", ""),
+    (NETWORK + "  mtu: '1400'\n", 5, "'mtu' must be an integer, not '1400'", "without quotes"),
+    (NETWORK + "  mtu: 1400.5\n", 5, "'mtu' must be an integer, not 1400.5", ""),
     (NETWORK + "  mtu: 9\n", 5, "'mtu' must be at least 576, not 9", ""),
     (NETWORK + "  mtu: 99999\n", 5, "'mtu' must be at most 9216, not 99999", ""),
     (NETWORK + "  dns: 1.1.1.1\n", 5, "'dns' must be a list, not '1.1.1.1'", "- "),
-    (NETWORK + "  gateway: 10.0.0.1/24\n", 5, "has a prefix length; here goes one address: 10.0.0.1", ""),
+    (NETWORK + "  gateway: 10.0.0.1/24\n", 5, "takes a single address; write 10.0.0.1", ""),
     (NETWORK + "  dns:\n    - 1.1.1.1\n    - 1.1.1\n", 7, "'dns[1]': '1.1.1' is not an IPv4 address", ""),
-    (NETWORK + "  router: {name: r}\n", 5, "'router' must be text, not a mapping", ""),
+    (NETWORK + "  router: {name: r}\n", 5, "'router' must be a string, not a mapping", ""),
     (NETWORK + "  gateway: 10.0.0.256\n", 5, "'10.0.0.256' is not an IPv4 address", ""),
-    (NETWORK + "  gateway: fe80::1\n", 5, "here goes an IPv4 one", ""),
-    ("kind: Network\nname: n\nspec: {cidr: 'fd00::/64'}\n", 3, "here goes an IPv4 one", ""),
+    (NETWORK + "  gateway: fe80::1\n", 5, "this field takes IPv4", ""),
+    ("kind: Network\nname: n\nspec: {cidr: 'fd00::/64'}\n", 3, "this field takes IPv4", ""),
     (
         "kind: Network\nname: n\nspec: {cidr: 10.0.0.5/24}\n",
         3,
-        "host bits set; the network of that address is 10.0.0.0/24",
+        "host bits set; the network address is 10.0.0.0/24",
         "",
     ),
     ("kind: Network\nname: n\nspec: {cidr: 10.0.0.0}\n", 3, "no prefix length, e.g. 10.0.0.0/24", ""),
@@ -160,7 +165,7 @@ MISTAKES = [
     (PORT + "  ip: 10.0.0.1\n", 5, "unknown field 'ip'", "'address'"),
     (PORT + "  address: 10.0.0.010\n", 5, "'10.0.0.010' has leading zeros", "write 10.0.0.10"),
     (PORT + "  mac: \u201c0a:00:00:00:00:01\u201d\n", 5, "is not a MAC address", "left double quotation mark"),
-    ("kind: Router\nname: a\u2013b\n", 2, "not a valid name", "U+2013, en dash; type the plain hyphen -"),
+    ("kind: Router\nname: a\u2013b\n", 2, "not a valid name", "U+2013, en dash; replace it with the ASCII hyphen -"),
     ("kind: Network\nname: n\nspec: {cidr: 10.0.010.0/24}\n", 3, "leading zeros", "write 10.0.10.0/24"),
     (
         "kind: Router\nname: r\nspec:\n  external:\n    network: e\n    nat: true\n",
@@ -191,17 +196,17 @@ def test_every_problem_of_a_file_is_reported_at_once_in_the_order_of_lines():
 
 
 def is_yaml(text: str) -> bool:
-    """Whether a text is readable YAML, so that more documents may follow it."""
+    """Whether a text is well-formed YAML, so that more documents can follow it."""
     return not any(mark in text for mark in ("\x07", "\ud800", "[[[", "- - ", "{cidr: [}", "\t", "\u00a0"))
 
 
-def test_a_text_without_end_is_refused(monkeypatch: pytest.MonkeyPatch):
+def test_oversized_input_is_rejected(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("ovenbird.model.located_yaml.MAX_CHARACTERS", 10)
     assert "longer than 10 characters" in problems_of("# " + "x" * 10)[0].message
 
 
 @given(st.text(max_size=60) | st.text(alphabet="[]{}:-?&*!|>'\"#%@`, \nkindamespc:0", max_size=80))
-def test_whatever_the_text_only_a_user_error_comes_out(text: str):
+def test_arbitrary_text_raises_only_user_errors(text: str):
     try:
         parse_documents(text)
     except UserError as error:
@@ -257,7 +262,7 @@ class Written:
 
 
 @given(st.lists(st.builds(Written, NAMES, SPECS), max_size=5, unique_by=lambda each: (each.kind, each.name)))
-def test_what_is_rendered_reads_back_the_same(objects: list[Written]):
+def test_manifest_round_trips(objects: list[Written]):
     read = parse_documents(render_documents(objects))
     assert [(each.kind, each.name, each.spec) for each in read] == [
         (each.kind, each.name, each.spec) for each in objects
@@ -265,13 +270,13 @@ def test_what_is_rendered_reads_back_the_same(objects: list[Written]):
 
 
 @pytest.mark.parametrize("name", ["08", "1.5e3", "1234", "0.5", "true"])
-def test_text_that_could_be_read_as_something_else_is_put_in_quotes(name: str):
+def test_ambiguous_strings_are_quoted(name: str):
     (read,) = parse_documents(render_documents([Written(name, Router())]))
     assert read.name == name
 
 
 @given(st.builds(Written, NAMES, SPECS))
-def test_what_the_parser_accepts_the_schema_accepts(written: Written):
+def test_schema_accepts_valid_documents(written: Written):
     document = {"kind": written.kind, "name": written.name, "spec": written.spec.model_dump(mode="json")}
     jsonschema.validate(document, SCHEMA)
 
@@ -279,7 +284,7 @@ def test_what_the_parser_accepts_the_schema_accepts(written: Written):
 SCHEMA = json_schema()
 
 
-def test_the_schema_is_one_and_accepts_the_examples():
+def test_schema_is_valid_and_accepts_the_examples():
     import yaml
 
     jsonschema.Draft202012Validator.check_schema(SCHEMA)
@@ -300,7 +305,7 @@ def test_the_schema_is_one_and_accepts_the_examples():
         {"kind": "Router", "name": "r", "spec": {"external": {"network": "e", "nat": True}}},
     ],
 )
-def test_the_schema_refuses_what_the_parser_refuses(document: dict[str, object]):
+def test_schema_and_parser_reject_the_same_documents(document: dict[str, object]):
     with pytest.raises(jsonschema.ValidationError):
         jsonschema.validate(document, SCHEMA)
     problems_of(json.dumps(document))
@@ -314,7 +319,7 @@ def test_every_field_of_the_schema_is_described():
 
 
 @pytest.mark.parametrize("name", ["08", "012", "0", "10", "1.5", "08.5", "no", "1e3"])
-def test_a_name_that_looks_like_a_number_reads_back_as_itself(name: str) -> None:
+def test_name_that_looks_like_a_number_round_trips(name: str) -> None:
     written = Written(name, ExternalNetwork(physnet=name, cidr="10.0.0.0/24"))
     (read,) = parse_documents(render_documents([written]))
     assert (read.name, read.spec) == (name, written.spec)

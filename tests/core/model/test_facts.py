@@ -1,4 +1,4 @@
-"""One host's odd facts are unknown; nobody who reads them stops, and what other hosts tell counts."""
+"""Invalid values in one host's report count as unknown. No reader fails, and other hosts' reports still count."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ ROW: Mapping[str, Any] = {
 
 
 class Synced(Store):
-    """A store that was never connected: its state is what a test feeds it."""
+    """A store that never connects. Its state is what the test feeds it."""
 
     synced = True  # type: ignore[assignment]
 
 
-def told(facts: Mapping[str, Any]) -> HostFacts:
+def parsed(facts: Mapping[str, Any]) -> HostFacts:
     return read_facts(json.dumps(facts))
 
 
@@ -53,22 +53,22 @@ EVENTS = Events("c1")
 STORE = Synced(CLUSTER, EVENTS)
 STORE.state.feed(("Node", None, row(name, json.dumps(FACTS))) for name in ("c1", "g1", "g2", "h1"))
 SIGHT = GatewayView(CLUSTER, STORE, SbWatch(CLUSTER, EVENTS), lambda _name: 0.0)
-"""What a controller sees of hosts with which all is well; the tests change what g1 tells."""
+"""A controller's view of healthy hosts. The tests change the report of g1."""
 
 
 @given(ODD_TEXTS)
-def test_whatever_one_host_tells_nobody_stops_and_the_others_count(facts: str) -> None:
-    everybody_reads(facts)
+def test_arbitrary_report_breaks_no_reader_and_does_not_affect_other_hosts(facts: str) -> None:
+    run_all_readers(facts)
 
 
-def test_the_usual_oddities_in_any_place_stop_nobody() -> None:
+def test_common_invalid_values_in_any_field_break_no_reader() -> None:
     for place in json_paths():
         for odd in USUAL_ODDITIES:
-            everybody_reads(with_odd(place, odd))
+            run_all_readers(with_odd(place, odd))
 
 
-def everybody_reads(facts: str) -> None:
-    """Have all who read facts look at what g1 tells, and check what they make of the others."""
+def run_all_readers(facts: str) -> None:
+    """Run every reader of host reports on this report of g1, and check their results for the other hosts."""
     STORE.state.feed([("Node", row("g1", ""), row("g1", facts))])
     seen, nodes = SIGHT, STORE.state.nodes
     assert {host: strain.waited_ms for host, strain in seen.cpu_pressure().items()} | {"g1": 0} == {
@@ -85,13 +85,13 @@ def everybody_reads(facts: str) -> None:
     fitness.evaluate(STORE.state, 0.0, anew=True)
     fitness.evaluate(STORE.state, 10.0, anew=True)
     assert gateway_measurements(CLUSTER, nodes, NOW_S)[1].physnets["ext"]["uplink"].evidence == "eth1: no carrier"
-    told = nodes["g1"].facts.acting
-    problems_in(told)
-    fitness.failed_checks(STORE.state, told.unfit if told else {})
+    acting = nodes["g1"].facts.acting
+    problems_in(acting)
+    fitness.failed_checks(STORE.state, acting.unfit if acting else {})
     assert observed_workload_state(STORE.state, (), NOW_S, "vm1") is State.OK
-    told_by_one = nodes["g1"].facts
-    assert read_facts(told_by_one.to_text()) == told_by_one
-    claim, released_ms = told_by_one.outside.claims.get(MAC), told_by_one.outside.released.get(MAC)
+    report = nodes["g1"].facts
+    assert read_facts(report.to_text()) == report
+    claim, released_ms = report.outside.claims.get(MAC), report.outside.released.get(MAC)
     for cause in ("failover", "drain", "preempted"):
         when = {"at_ms": 1000 * NOW_S, "before": "g2", "cause": cause, "detect_ms": 600}
         found = estimate(FailoverEvidence(claim=claim, released_ms=released_ms, **when))  # type: ignore[arg-type]
@@ -99,59 +99,59 @@ def everybody_reads(facts: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "null", "[1]", "{", "NaN", TOO_DEEP, '{"a": ' * 100_000])
-def test_a_text_without_an_object_has_no_facts(text: str) -> None:
+def test_text_that_is_not_an_object_gives_an_empty_report(text: str) -> None:
     assert read_node(row("g1", text)).facts == NO_FACTS
 
 
-def test_what_nobody_could_work_with_is_left_out_and_the_rest_counts() -> None:
+def test_unusable_values_are_dropped_and_the_rest_is_kept() -> None:
     text = f'{{"a": NaN, "b": [1, Infinity, {2**70}, 2], "c": {{"d": -1e999}}, "e": "\\ud800", "f": true, "g": null}}'
     assert untrusted_json.read_object(text) == {"b": [1, 2], "c": {}, "e": "\ufffd", "f": True, "g": None}
     deep = untrusted_json.read_object('{"a": ' * 50 + "1" + "}" * 50)
     assert str(deep).count("a") == untrusted_json.MAX_DEPTH - 1
 
 
-def test_a_flap_that_cannot_be_read_is_left_out_and_the_others_count() -> None:
+def test_invalid_flap_is_dropped_and_the_others_are_kept() -> None:
     good = {"peer": "h1", "at_s": NOW_S, "waited_ms": 150}
     odd: list[Any] = [
         {**good, "at_s": "x"}, {**good, "at_s": True}, {**good, "waited_ms": -5}, {**good, "peer": None}, [], "flap",
     ]  # fmt: skip
-    strain = told({"strain": {"waited_ms": "75", "flaps": [*odd, good]}}).strain
+    strain = parsed({"strain": {"waited_ms": "75", "flaps": [*odd, good]}}).strain
     assert (strain.waited_ms, strain.flaps) == (0, (Flap(peer="h1", at_s=NOW_S, waited_ms=150),))
 
 
-def test_a_host_that_claims_to_wait_for_ever_slows_bfd_no_more_than_a_busy_one() -> None:
-    strain = told({"strain": {"waited_ms": 10**12}}).strain
+def test_absurd_scheduling_delay_does_not_slow_bfd_beyond_the_limit() -> None:
+    strain = parsed({"strain": {"waited_ms": 10**12}}).strain
     assert bfd_timers(CLUSTER, {"g1": strain}, NOW_S).detect_ms <= 4 * CLUSTER.bfd.detect_ms
 
 
-def test_booleans_are_no_numbers() -> None:
-    assert told({"databases": {"nb": {"term": True}, "sb": {"term": 4}}}).terms == {Database.SB: 4}
-    assert told({"outside": {"released": {"a": True, "b": 5}}}).outside.released == {"b": 5}
+def test_booleans_are_not_numbers() -> None:
+    assert parsed({"databases": {"nb": {"term": True}, "sb": {"term": 4}}}).terms == {Database.SB: 4}
+    assert parsed({"outside": {"released": {"a": True, "b": 5}}}).outside.released == {"b": 5}
 
 
-def test_a_claim_keeps_what_is_right_of_it() -> None:
+def test_claim_keeps_its_valid_fields() -> None:
     claim = {"taken_ms": "now", "state": "lost", "answered_ms": 8, "lost": {"g1": -1, "g2": 4}, "address": "172.16.0.1"}
-    found = told({"outside": {"claims": {MAC: claim, "b": 7}}}).outside.claims
+    found = parsed({"outside": {"claims": {MAC: claim, "b": 7}}}).outside.claims
     assert found == {MAC: ClaimReport(answered_ms=8, lost={"g2": 4}, address="172.16.0.1")}
 
 
-def test_what_is_measured_of_a_host_counts_on_each_of_its_wires() -> None:
+def test_host_wide_findings_apply_to_every_physnet() -> None:
     fitness = {"host": {"bridge": {"state": "ok"}}, "physnets": {"ext": {"uplink": {"state": "fine"}}, "lab": 3}}
-    assert told({"fitness": fitness}).fitness.by_physnet() == {
+    assert parsed({"fitness": fitness}).fitness.by_physnet() == {
         "ext": {"bridge": Finding(State.OK), "uplink": Finding(State.UNKNOWN)}
     }
 
 
-def test_facts_of_the_first_version_are_read_whole_and_written_as_it_reads_them() -> None:
-    written = json.loads(told(FACTS).to_text())
+def test_report_of_the_first_version_round_trips() -> None:
+    written = json.loads(parsed(FACTS).to_text())
     assert FACTS["databases"]["nb"].items() <= written.pop("databases")["nb"].items()
-    assert written.pop("leaving") is False  # a section that the first version passes over
+    assert written.pop("leaving") is False  # a field that the first version ignores
     assert written == {section: facts for section, facts in FACTS.items() if section != "databases"}
 
 
-def test_what_is_not_known_is_written_in_the_words_of_the_first_version() -> None:
+def test_unknown_values_are_written_as_the_first_version_expects() -> None:
     facts = {"daemons": {"ovn-northd": {"pid": 7, "alive": "unknown"}}, "held": "unknown"}
-    known = told(facts)
+    known = parsed(facts)
     assert (known.held, known.daemons["ovn-northd"].alive) == (None, None)
     assert facts.items() <= json.loads(known.to_text()).items()
-    assert told({}).held is False
+    assert parsed({}).held is False

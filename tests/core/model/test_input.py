@@ -1,4 +1,4 @@
-"""Files as people and their programs save them: the clean file's result, or a message that names the cause."""
+"""Files as editors and other tools save them either parse like a clean file or give an error that names the cause."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def problem_of(text: str) -> Problem:
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
-def test_every_marked_encoding_and_line_end_reads_the_same(encoding: str, line_end: str) -> None:
+def test_all_supported_encodings_and_line_endings_parse_the_same(encoding: str, line_end: str) -> None:
     text = f"# Büro\n{PORT}".replace("\n", line_end)
     assert read(decoded(text.encode(encoding))) == CLEAN
 
@@ -44,12 +44,12 @@ def test_every_marked_encoding_and_line_end_reads_the_same(encoding: str, line_e
 @pytest.mark.parametrize(
     ("data", "line", "message"),
     [
-        (b"kind: Port\n# B\xfcro\n", 2, "byte 0xFC here is not UTF-8 text"),
-        (PORT.encode("utf-16-le"), 1, "zero bytes, as UTF-16 without its mark does"),
-        (b"\xff\xfek", 0, "it begins like UTF-16, and is not"),
+        (b"kind: Port\n# B\xfcro\n", 2, "byte 0xFC is not valid UTF-8"),
+        (PORT.encode("utf-16-le"), 1, "may be UTF-16 without a byte order mark"),
+        (b"\xff\xfek", 0, "has a UTF-16 byte order mark but cannot be decoded"),
     ],
 )
-def test_an_encoding_that_cannot_be_told_is_not_guessed(data: bytes, line: int, message: str) -> None:
+def test_undetectable_encoding_is_not_guessed(data: bytes, line: int, message: str) -> None:
     with pytest.raises(UserError) as caught:
         decoded(data, "f.yaml")
     (problem,) = caught.value.problems
@@ -75,20 +75,20 @@ ONE, TWO = ({"kind": "Port", "name": name, "spec": {"network": "blue"}} for name
     ],
     ids=[
         "array",
-        "printed array",
+        "pretty-printed array",
         "lines",
-        "printed values",
+        "pretty-printed values",
         "List",
         "List in YAML",
-        "joined files with marks",
+        "concatenated files with BOMs",
         "Markdown",
     ],
 )
-def test_several_objects_in_the_forms_of_other_tools(text: str) -> None:
+def test_list_formats_of_other_tools_are_accepted(text: str) -> None:
     assert read(text) == BOTH
 
 
-def test_mistakes_in_a_list_have_their_lines() -> None:
+def test_mistakes_in_a_list_have_line_numbers() -> None:
     text = "kind: List\nitems:\n- kind: Port\n  name: a\n  spec:\n    netwrk: b\n    network: 010\n"
     with pytest.raises(UserError) as caught:
         parse_documents(text, "f.yaml")
@@ -103,7 +103,7 @@ def test_kinds_are_read_in_any_case(kind: str) -> None:
     assert read(PORT.replace("Port", kind, 1)) == CLEAN
 
 
-def test_further_words_of_a_kind() -> None:
+def test_kind_may_contain_dashes() -> None:
     text = "kind: floating-ip\nname: a\nspec: {network: b, port: c}"
     assert read(text)[0][0] == "FloatingIP"
 
@@ -121,7 +121,7 @@ def test_further_words_of_a_kind() -> None:
         "|\n    02:ab:00:00:00:11",
     ],
 )
-def test_macs_as_other_systems_print_them(mac: str) -> None:
+def test_common_mac_notations_are_accepted(mac: str) -> None:
     (port,) = parse_documents(f"kind: Port\nname: p\nspec:\n  network: n\n  mac: {mac}\n")
     assert port.spec == Port(network="n", mac="02:ab:00:00:00:11")
 
@@ -129,11 +129,11 @@ def test_macs_as_other_systems_print_them(mac: str) -> None:
 @pytest.mark.parametrize(
     "mac", ["02:ab-00:00:00:11", "02ab.0000-0011", "2:ab:0:0:11", "02ab0000001", "02:ab:00:00:00:11x"]
 )
-def test_what_is_nearly_a_mac_is_none(mac: str) -> None:
+def test_malformed_mac_is_rejected(mac: str) -> None:
     assert "is not a MAC address" in problem_of(f"kind: Port\nname: p\nspec: {{network: n, mac: '{mac}'}}").message
 
 
-def test_line_breaks_around_a_value_are_not_part_of_it() -> None:
+def test_line_breaks_around_a_value_are_stripped() -> None:
     text = "kind: Port\nname: |\n  vm1\nspec:\n  network: >\n    blue\n"
     assert read(text) == CLEAN
     cluster = parse_cluster(
@@ -144,11 +144,11 @@ def test_line_breaks_around_a_value_are_not_part_of_it() -> None:
 
 
 @pytest.mark.parametrize("name", ["a\nb", "a\n.", "\x1b[2J", "a "])
-def test_line_breaks_and_codes_inside_a_name_are_refused(name: str) -> None:
+def test_name_with_control_characters_is_rejected(name: str) -> None:
     assert "is not a valid name" in problem_of(json.dumps({**ONE, "name": name})).message
 
 
-def test_a_prefix_length_with_zeros_is_stored_without() -> None:
+def test_leading_zeros_in_a_prefix_length_are_normalized() -> None:
     (network,) = parse_documents("kind: Network\nname: n\nspec: {cidr: 10.0.0.0/024}")
     assert network.spec == Network(cidr="10.0.0.0/24")
     huge = problem_of(f"kind: Network\nname: n\nspec: {{cidr: 10.0.0.0/{'9' * 5000}}}")
@@ -159,26 +159,26 @@ NAMES = st.from_regex(r"\A[a-z0-9]([a-z0-9.-]{0,8}[a-z0-9])?\Z") | st.from_regex
 
 
 @given(st.lists(NAMES, min_size=1, max_size=20, unique=True))
-def test_any_name_that_is_printed_reads_back_as_itself(names: list[str]) -> None:
-    """By our reader, and by those of YAML 1.1."""
+def test_any_printed_name_round_trips(names: list[str]) -> None:
+    """With Ovenbird's parser and with a YAML 1.1 parser."""
     text = yaml_documents({"kind": "Port", "name": name, "spec": {"network": name}} for name in names)
     assert read(text) == [("Port", name, Port(network=name)) for name in names]
     assert [each["name"] for each in yaml.safe_load_all(text)] == names
 
 
 @pytest.mark.parametrize("name", ["1e3", "0o17"])
-def test_what_only_other_readers_take_for_a_number_is_put_in_quotes(name: str) -> None:
+def test_strings_that_other_parsers_read_as_numbers_are_quoted(name: str) -> None:
     assert yaml_text({"name": name}) == f"name: '{name}'\n"
 
 
 @given(NAMES)
-def test_any_name_of_a_cluster_and_its_physical_networks_reads_back_as_itself(name: str) -> None:
+def test_any_cluster_host_or_physnet_name_round_trips(name: str) -> None:
     host = Host(name=name, address="10.0.0.1", roles=frozenset(Role), uplinks={name: "eth1"}, zone=name)
     cluster = Cluster(name=name, hosts=(host,))
     assert parse_cluster(render_cluster(cluster)).cluster == cluster
 
 
-def test_like_problems_are_counted_and_others_are_shown() -> None:
+def test_similar_problems_are_collapsed_and_others_are_shown() -> None:
     lines = "".join(
         f"---\nkind: Port\nname: p{number}\nspec: {{netwrok: n{number}, network: n}}\n" for number in range(5000)
     )

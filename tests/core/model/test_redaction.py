@@ -1,4 +1,4 @@
-"""Secrets are taken out of texts, and what is left is still what it was."""
+"""Redaction removes secrets and leaves the rest of the text intact."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ovenbird.process.local_secrets import local_secrets
 KEY = "-----BEGIN EC PRIVATE KEY-----\nMHcCAQEEIB\nAwEHoUQD\n-----END EC PRIVATE KEY-----"
 
 
-def test_json_and_yaml_stay_so():
+def test_json_and_yaml_stay_valid():
     data = {"neighbors": [{"address": "10.0.0.1", "password": 'a "b", c', "asn": 1}], "token": 12345, "kind": "x"}
     assert set(secrets_in(data)) == {'a "b", c', "12345"}
     hidden = {"neighbors": [{"address": "10.0.0.1", "password": HIDDEN, "asn": 1}], "token": HIDDEN, "kind": "x"}
@@ -39,12 +39,12 @@ def test_json_and_yaml_stay_so():
         "it is said that MHcCAQEEIB opens it",
     ],
 )
-def test_nothing_is_left_of_a_secret(text: str):
+def test_secret_is_removed_completely(text: str):
     assert "MHcCAQEEIB" not in redacted(text, {"MHcCAQEEIB"} if "opens" in text else ())
     assert "AwEHoUQD" not in redacted(text)
 
 
-def test_what_is_no_secret_stays():
+def test_text_without_secrets_is_unchanged():
     text = '{"event": "database.planned_work", "host": "c1", "took_ms": 3}\n-----BEGIN CERTIFICATE-----\nabc\n'
     assert redacted(text, {"c1", ""}) == text
 
@@ -82,10 +82,10 @@ def test_a_password_that_looks_like_json_changes_only_its_field(password: str):
 @given(st.text(min_size=MIN_SECRET_LENGTH).filter(lambda text: len(text.strip()) >= MIN_SECRET_LENGTH))
 @example("65001")
 @example('say "a\\b"')
-def test_any_password_is_hidden_within_a_string_of_json(password: str):
-    said = json.loads(redacted(json.dumps([f"<{password}>"]), {password}))[0]
-    assert HIDDEN in said
-    assert password not in said.replace(HIDDEN, "\0") or "\0" in password
+def test_any_password_is_redacted_within_a_json_string(password: str):
+    clean = json.loads(redacted(json.dumps([f"<{password}>"]), {password}))[0]
+    assert HIDDEN in clean
+    assert password not in clean.replace(HIDDEN, "\0") or "\0" in password
 
 
 @pytest.mark.parametrize(
@@ -105,7 +105,7 @@ def test_no_part_of_a_password_is_left_in_plain_text(text: str, known: set[str],
     assert redacted(text, known) == clean
 
 
-def test_passwords_of_the_cluster_file_are_known_as_they_are_written(tmp_path: Path):
+def test_passwords_in_the_cluster_file_are_collected_verbatim(tmp_path: Path):
     layout = Layout(tmp_path)
     layout.cluster_file.parent.mkdir(parents=True)
     layout.cluster_file.write_text("neighbors: [{password: 0123}, {password: true}, {password: 1.50}]")

@@ -1,4 +1,4 @@
-"""Compile: which rows exist for each kind, and the traps of OVN that they must avoid."""
+"""Compilation: the rows of each kind, and the OVN pitfalls that they must avoid."""
 
 from __future__ import annotations
 
@@ -47,17 +47,17 @@ def test_row_uuid_is_uuid5():
         assert row_uuid("NAT", identity) == str(uuid.uuid5(NAMESPACE, f"NAT:{identity}"))
 
 
-def test_every_row_is_marked_hangs_under_its_parent_and_is_watched():
+def test_every_row_has_an_owner_tag_a_valid_parent_and_monitored_columns():
     inventory = Inventory(SAMPLE)
     rows = [row for item in SAMPLE for row in compile_object(item.key, inventory, CONTEXT)]
     assert len({row.uuid for row in rows}) == len(rows)
     by_uuid = {row.uuid: row for row in rows}
     for row in rows:
         assert ActualRow(row.table, row.uuid, row.columns).owner == row.owner
-        marks = dict(row.columns.get("external_ids", {OWNER: str(row.owner)}))
-        home = marks.pop(PREFERRED_KEY, None)
-        assert home == ("gw1" if row.table == "HA_Chassis_Group" else None)
-        assert marks == {OWNER: str(row.owner)}
+        tags = dict(row.columns.get("external_ids", {OWNER: str(row.owner)}))
+        preferred = tags.pop(PREFERRED_KEY, None)
+        assert preferred == ("gw1" if row.table == "HA_Chassis_Group" else None)
+        assert tags == {OWNER: str(row.owner)}
         assert row.columns.keys() <= set(WATCHED_COLUMNS[row.table])
         if row.parent:
             assert by_uuid[row.parent.uuid].table == row.parent.table
@@ -115,14 +115,14 @@ def test_no_snat_unless_the_router_translates(external: RouterExternal | None):
     assert "NAT" not in tables(rows_of(PUBLIC, router, BLUE, key=BLUE.key))
 
 
-def test_router_and_network_of_one_name_have_ports_of_different_names():
+def test_router_and_network_with_the_same_name_have_distinct_port_names():
     router = declared("blue", Router())
     network = declared("blue", Network(cidr="192.168.1.0/24", router="blue"))
     rows = rows_of(router, network, key=network.key)
     assert only(rows, "Logical_Router_Port").columns["name"] != only(rows, "Logical_Switch_Port").columns["name"]
 
 
-def test_external_leg_is_a_distributed_gateway_port():
+def test_external_port_is_a_distributed_gateway_port():
     rows = rows_of(*SAMPLE, key=R1.key)
     group = only(rows, "HA_Chassis_Group", name="r1")
     members = [row for row in rows if row.table == "HA_Chassis"]
@@ -138,10 +138,10 @@ def test_external_leg_is_a_distributed_gateway_port():
     assert (route.columns["ip_prefix"], route.columns["nexthop"]) == ("0.0.0.0/0", "172.16.0.254")
     assert route.columns["output_port"] == "r1_public"
     router = only(rows, "Logical_Router")
-    assert "chassis" not in router.columns["options"], "with a group it makes northd skip the gateway port"
+    assert "chassis" not in router.columns["options"], "options:chassis makes ovn-northd skip the gateway port"
 
 
-def test_without_gateways_there_is_no_leg_at_all():
+def test_no_gateway_port_without_gateways():
     rows = rows_of(*SAMPLE, key=R1.key, context=replace(CONTEXT, placement=Placement()))
     assert tables(rows) == ["Load_Balancer_Group", "Logical_Router"]
 
@@ -152,30 +152,37 @@ def test_declared_default_route_replaces_the_implied_one():
     assert only(rows, "Logical_Router_Static_Route").columns["nexthop"] == "172.16.0.253"
 
 
-def test_equal_prefixes_by_different_ways_are_different_rows():
+def test_routes_with_different_next_hops_are_different_rows():
     routes = (Route(to="10.0.0.0/8", via="192.168.1.5"), Route(to="10.0.0.0/8", via="192.168.1.6"))
     rows = rows_of(declared("r1", Router(routes=routes)), key=R1.key)
     assert len({row.uuid for row in rows if row.table == "Logical_Router_Static_Route"}) == 2
 
 
 @pytest.mark.parametrize(
-    ("underlay", "external_mtu", "network_mtu", "told", "external_check", "internal_check"),
+    ("underlay", "external_mtu", "network_mtu", "advertised", "external_check", "internal_check"),
     [
-        (1500, 1500, None, "1442", "1442", None),  # big packets from outside do not fit the tunnel
-        (1558, 1500, None, "1500", None, None),  # the underlay makes room: nothing to check
-        (9000, 1500, None, "8942", "1500", None),  # jumbo inside: big packets from inside do not fit the provider
+        (1500, 1500, None, "1442", "1442", None),  # large inbound packets do not fit the tunnel
+        (1558, 1500, None, "1500", None, None),  # the underlay is large enough, so no check is needed
+        (
+            9000,
+            1500,
+            None,
+            "8942",
+            "1500",
+            None,
+        ),  # jumbo underlay: large outbound packets do not fit the provider network
         (1500, 1400, None, "1442", "1400", None),
         (1500, 1500, 1400, "1400", "1442", "1400"),  # a small network needs its own check
-        (1500, 1500, 9000, "1442", "1442", None),  # cannot have more than the tunnel carries
+        (1500, 1500, 9000, "1442", "1442", None),  # capped at the tunnel MTU
     ],
 )
-def test_mtu(*, underlay, external_mtu, network_mtu, told, external_check, internal_check):
+def test_mtu(*, underlay, external_mtu, network_mtu, advertised, external_check, internal_check):
     public = declared("public", ExternalNetwork(physnet="ext", cidr="172.16.0.0/24", mtu=external_mtu))
     blue = declared("blue", Network(cidr="192.168.1.0/24", router="r1", mtu=network_mtu))
     context = replace(CONTEXT, underlay_mtu=underlay)
     network = rows_of(public, R1, blue, key=blue.key, context=context)
     router = rows_of(public, R1, blue, key=R1.key, context=context)
-    assert only(network, "DHCP_Options").columns["options"]["mtu"] == told
+    assert only(network, "DHCP_Options").columns["options"]["mtu"] == advertised
     assert only(router, "Logical_Router_Port").columns["options"].get("gateway_mtu") == external_check
     assert only(network, "Logical_Router_Port").columns["options"].get("gateway_mtu") == internal_check
 
@@ -187,7 +194,7 @@ def test_port_security_is_optional():
     assert second.columns["port_security"] == frozenset()
 
 
-def test_a_host_that_is_named_twice_is_one():
+def test_duplicate_host_is_listed_once():
     for hosts, options in (
         (("h1", "h1"), {"requested-chassis": "h1"}),
         (("h1", "h2"), {"requested-chassis": "h1,h2", "activation-strategy": "rarp"}),
@@ -198,7 +205,7 @@ def test_a_host_that_is_named_twice_is_one():
         assert row.columns["options"] == options
 
 
-def test_floating_ip_distributed_and_centralised():
+def test_floating_ip_distributed_and_centralized():
     distributed = only(rows_of(*SAMPLE, key=FIP1.key), "NAT", type="dnat_and_snat")
     assert distributed.columns["logical_ip"] == "192.168.1.11"
     assert (distributed.columns["external_mac"], distributed.columns["logical_port"]) == ("0a:00:00:00:00:21", "vm1")
@@ -206,7 +213,7 @@ def test_floating_ip_distributed_and_centralised():
     assert (central.columns["external_mac"], central.columns["logical_port"]) == (None, None)
 
 
-def test_load_balancer_hangs_in_its_routers_group_which_all_of_the_routers_networks_share():
+def test_load_balancer_is_in_a_group_shared_by_its_router_and_networks():
     row = only(rows_of(*SAMPLE, key=WEB.key), "Load_Balancer")
     assert row.columns["vips"] == {
         "172.16.0.150:80": "192.168.1.12:8080,192.168.1.12:8081",
@@ -221,7 +228,7 @@ def test_load_balancer_hangs_in_its_routers_group_which_all_of_the_routers_netwo
     assert only(rows_of(*SAMPLE, key=BLUE.key), "Logical_Switch").members == shared
 
 
-def test_udp_load_balancer_flushes_connections_and_affinity_chooses_by_client():
+def test_udp_load_balancer_flushes_conntrack_and_affinity_selects_by_client():
     spec = WEB.spec.model_copy(update={"protocol": "udp", "affinity": "client"})
     row = only(rows_of(*SAMPLE[:-1], replace(WEB, spec=spec), key=WEB.key), "Load_Balancer")
     assert row.columns["protocol"] == "udp"
@@ -229,7 +236,7 @@ def test_udp_load_balancer_flushes_connections_and_affinity_chooses_by_client():
     assert row.columns["selection_fields"] == {"ip_src", "ip_dst"}
 
 
-def test_targets_that_cannot_be_reached_are_left_out():
+def test_unreachable_targets_are_omitted():
     r2 = declared("r2", Router(external=RouterExternal(network="public")), address="172.16.0.2")
     green = declared("green", Network(cidr="192.168.1.0/24", router="r2"))
     there = declared("there", Port(network="green"), address="192.168.1.30")
@@ -257,6 +264,6 @@ DEPENDENTS = {(FIP1.key, R1), (FIP1.key, BLUE), (FIP1.key, VM1), (Key("FloatingI
 }
 
 
-def test_unassigned_objects_wait_for_their_address():
+def test_object_without_an_address_has_no_rows():
     port = declared("vm9", Port(network="blue"))
     assert rows_of(BLUE, port, key=port.key) == []

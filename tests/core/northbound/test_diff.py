@@ -1,4 +1,4 @@
-"""Diff: only differences, each in the right place, nothing foreign touched, nothing that the server would refuse."""
+"""Diffing: plans are minimal, never modify foreign rows, and contain nothing that the server would reject."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def with_spec(item: Declared, **changes) -> Declared:
     return replace(item, spec=item.spec.model_copy(update=changes))
 
 
-def test_from_empty_only_inserts_with_children_folded_in(nb):
+def test_empty_nb_needs_only_inserts_that_include_children(nb):
     plan = plan_for(NbMemory(), *SAMPLE)
     assert {type(step) for step in plan.steps} == {Insert}
     switch = next(step for step in plan.steps if step.uuid == network_switch("blue"))
@@ -52,7 +52,7 @@ def test_from_empty_only_inserts_with_children_folded_in(nb):
     assert audit(Inventory(SAMPLE), CONTEXT, nb.index) == Plan()
 
 
-def test_nothing_changed_is_an_empty_plan_and_any_order_gives_the_same_plan(nb):
+def test_no_change_gives_an_empty_plan_and_order_is_irrelevant(nb):
     assert not plan_for(nb, *SAMPLE)
     assert plan_for(NbMemory(), *SAMPLE) == plan_for(NbMemory(), *reversed(SAMPLE))
 
@@ -64,7 +64,7 @@ def test_a_changed_port_is_one_update_of_the_changed_columns(nb):
     assert plan.steps == (Update("Logical_Switch_Port", vm1_uuid(), columns, "Port/vm1: addresses, port_security"),)
 
 
-def test_a_new_port_is_an_insert_and_its_parents_set(nb):
+def test_new_port_is_an_insert_and_a_parent_mutation(nb):
     port = declared("vm3", Port(network="blue"), address="192.168.1.13", mac="0a:00:00:00:00:13")
     plan = plan_for(nb, *SAMPLE, port, owners=[port.key])
     insert, mutate = plan.steps
@@ -78,7 +78,7 @@ def test_a_new_port_is_an_insert_and_its_parents_set(nb):
     )
 
 
-def test_removal_is_by_the_parents_set_and_by_delete_for_roots(nb):
+def test_children_are_removed_by_mutation_and_roots_by_delete(nb):
     gone = plan_for(nb, owners=[VM1.key, FIP1.key])
     assert {(type(step), step.table) for step in gone.steps} == {
         (Mutate, "Logical_Switch"),
@@ -87,7 +87,9 @@ def test_removal_is_by_the_parents_set_and_by_delete_for_roots(nb):
     nb.execute(gone)
     assert nb.index.row("Logical_Switch_Port", vm1_uuid()) is None
     everything = plan_for(nb, owners=[item.key for item in SAMPLE])
-    assert {type(step) for step in everything.steps} == {Delete, Update}, "the port lets go of its group first"
+    assert {type(step) for step in everything.steps} == {Delete, Update}, (
+        "the port's reference to its group is cleared first"
+    )
     nb.execute(everything)
     assert not any(nb.rows.values())
 
@@ -100,7 +102,7 @@ def test_a_port_moves_to_another_network(nb):
     assert vm1_uuid() not in nb.rows["Logical_Switch"][network_switch("blue")]["ports"]
 
 
-def test_a_child_that_someone_took_out_is_made_again(nb):
+def test_deleted_child_row_is_recreated(nb):
     out = Mutate("Logical_Router", logical_router("r1"), "nat", delete=frozenset({row_uuid("NAT", "Network/blue")}))
     touched = nb.execute(Plan((out,)))
     assert touched >= {BLUE.key}
@@ -110,7 +112,7 @@ def test_a_child_that_someone_took_out_is_made_again(nb):
     assert not plan_for(nb, *SAMPLE)
 
 
-def test_a_lost_mark_and_foreign_keys_beside_it(nb):
+def test_lost_owner_tag_is_restored_and_foreign_keys_are_kept(nb):
     keys = {"someone": "else"}
     nb.execute(Plan((Update("Logical_Switch", network_switch("blue"), {"external_ids": keys}),)))
     plan = plan_for(nb, *SAMPLE, owners=[BLUE.key])
@@ -121,7 +123,7 @@ def test_a_lost_mark_and_foreign_keys_beside_it(nb):
     assert not plan_for(nb, *SAMPLE)
 
 
-def test_rows_of_ours_with_other_uuids_are_replaced(nb):
+def test_owned_rows_with_other_uuids_are_replaced(nb):
     """`ovsdb-client restore` gives every row a new UUID."""
     mark = {"external_ids": {"ovenbird-owner": "Network/blue"}}
     copy = NbMemory()
@@ -136,13 +138,13 @@ def test_rows_of_ours_with_other_uuids_are_replaced(nb):
     assert copy.rows == nb.rows
 
 
-def test_audit_removes_what_no_declared_object_wants(nb):
+def test_audit_removes_rows_of_undeclared_objects(nb):
     nb.execute(audit(Inventory([PUBLIC, R1]), CONTEXT, nb.index))
     assert set(nb.index.owners()) == {PUBLIC.key, R1.key}
     assert audit(Inventory([PUBLIC, R1]), CONTEXT, nb.index) == Plan()
 
 
-def test_gateways_that_go_take_the_leg_with_them(nb):
+def test_gateway_port_is_removed_with_the_last_gateway(nb):
     nowhere = replace(CONTEXT, placement=Placement())
     nb.execute(plan_for(nb, *SAMPLE, owners=[R1.key], context=nowhere))
     assert not nb.rows["HA_Chassis_Group"]
@@ -150,7 +152,7 @@ def test_gateways_that_go_take_the_leg_with_them(nb):
     assert [row["name"] for row in nb.rows["Logical_Router_Port"].values()] == ["r1_blue"]
 
 
-def test_foreign_children_stay_and_hold_their_parent(nb):
+def test_foreign_child_is_kept_and_prevents_deleting_its_parent(nb):
     switch, foreign = network_switch("blue"), FOREIGN.format(1)
     nb.execute(
         Plan(
@@ -171,7 +173,7 @@ def test_foreign_children_stay_and_hold_their_parent(nb):
 
 
 @pytest.mark.parametrize("table", ["Logical_Switch_Port", "Logical_Router_Port"])
-def test_a_foreign_row_with_our_name_is_a_conflict_and_the_rest_goes_on(table):
+def test_name_conflict_with_a_foreign_row_does_not_block_other_rows(table):
     nb = NbMemory()
     root = "Logical_Switch" if table == "Logical_Switch_Port" else "Logical_Router"
     port = Insert(table, FOREIGN.format(1), {"name": "vm1"})
@@ -183,7 +185,7 @@ def test_a_foreign_row_with_our_name_is_a_conflict_and_the_rest_goes_on(table):
     assert {row["name"] for row in nb.rows["Logical_Switch_Port"].values()} >= {"vm2", "public_localnet"}
 
 
-def test_a_foreign_group_with_our_name_costs_that_leg_only():
+def test_name_conflict_with_a_foreign_group_blocks_only_that_gateway_port():
     nb = NbMemory()
     nb.insert("HA_Chassis_Group", FOREIGN.format(1), name="r1")
     plan = plan_for(nb, *SAMPLE)
@@ -193,8 +195,8 @@ def test_a_foreign_group_with_our_name_costs_that_leg_only():
     assert [row["name"] for row in nb.rows["Logical_Router_Port"].values()] == ["r1_blue"]
 
 
-def test_two_objects_that_want_one_name():
-    """A Network and an ExternalNetwork of one name on one router."""
+def test_two_objects_with_the_same_row_name_conflict():
+    """A Network and an ExternalNetwork with the same name on one router."""
     twin = declared("public", Network(cidr="10.7.0.0/24", router="r1"))
     nb = NbMemory()
     plan = plan_for(nb, *SAMPLE, twin)
@@ -208,7 +210,7 @@ def test_a_missing_parent_is_a_conflict():
     assert [conflict.kind for conflict in plan.conflicts] == [ConflictKind.MISSING_ROW]
 
 
-def test_our_row_in_a_foreign_set(nb):
+def test_owned_row_in_a_foreign_set_is_a_conflict(nb):
     nb.insert("Logical_Switch", FOREIGN.format(1), ports=frozenset({vm1_uuid()}))
     plan = plan_for(nb, *SAMPLE)
     assert plan.steps == ()
@@ -217,7 +219,7 @@ def test_our_row_in_a_foreign_set(nb):
     assert [conflict.kind for conflict in gone.conflicts] == [ConflictKind.FOREIGN_HOLDER]
 
 
-def test_our_group_used_by_a_foreign_port_stays(nb):
+def test_owned_group_used_by_a_foreign_port_is_kept(nb):
     port = Insert("Logical_Router_Port", FOREIGN.format(1), {"name": "x", "ha_chassis_group": gateway_group("r1")})
     nb.execute(Plan((Insert("Logical_Router", FOREIGN.format(2), {"ports": frozenset({port.uuid})}), port)))
     plan = plan_for(nb, owners=[item.key for item in SAMPLE])
@@ -226,13 +228,13 @@ def test_our_group_used_by_a_foreign_port_stays(nb):
     assert gateway_group("r1") in nb.rows["HA_Chassis_Group"]
 
 
-def test_a_row_renamed_by_hand_gets_its_name_back(nb):
+def test_manually_renamed_row_gets_its_name_back(nb):
     nb.execute(Plan((Update("Logical_Switch_Port", vm1_uuid(), {"name": "mine"}),)))
     plan = plan_for(nb, *SAMPLE, owners=[VM1.key])
     assert [step.columns for step in plan.steps] == [{"name": "vm1"}]
 
 
-def test_index_says_whom_a_change_concerns(nb):
+def test_index_returns_the_owners_affected_by_a_change(nb):
     switch = network_switch("blue")
     assert nb.index.apply("Logical_Switch", switch, None) >= {BLUE.key, VM1.key}
     assert nb.index.apply("ACL", "x", {}) == frozenset()
@@ -249,20 +251,20 @@ def test_a_router_that_loses_its_external_network(nb):
     assert not nb.rows["HA_Chassis_Group"]
 
 
-def test_a_child_of_a_row_that_goes_is_a_conflict_not_a_loss_in_silence(nb):
+def test_desired_child_of_a_deleted_row_is_a_conflict(nb):
     rows = compile_object(VM1.key, Inventory(SAMPLE), CONTEXT)
     plan = diff([BLUE.key, VM1.key], {VM1.key: rows}, nb.index)
     assert [(conflict.kind, conflict.owner) for conflict in plan.conflicts] == [(ConflictKind.MISSING_ROW, VM1.key)]
 
 
-def test_a_column_that_this_server_lacks_is_no_difference_while_we_want_nothing_of_it(nb):
+def test_column_missing_from_the_schema_is_ignored_while_its_value_is_empty(nb):
     for uuid, row in list(nb.index.rows("Logical_Switch_Port").items()):
         columns = {column: value for column, value in row.columns.items() if column != "port_security" or value}
         nb.index.apply("Logical_Switch_Port", uuid, columns)
     assert not plan_for(nb, *SAMPLE)
 
 
-def test_a_name_and_a_group_that_others_let_go_are_free_again(nb):
+def test_name_and_group_released_by_a_foreign_row_are_available_again(nb):
     port = Insert("Logical_Router_Port", FOREIGN.format(1), {"name": "vm9", "ha_chassis_group": gateway_group("r1")})
     nb.execute(Plan((Insert("Logical_Router", FOREIGN.format(2), {"ports": frozenset({port.uuid})}), port)))
     nb.execute(Plan((Update(port.table, port.uuid, {"name": "else", "ha_chassis_group": None}),)))
@@ -271,7 +273,7 @@ def test_a_name_and_a_group_that_others_let_go_are_free_again(nb):
     assert plan_for(nb, owners=[R1.key]).conflicts == ()
 
 
-def test_a_load_balancer_comes_and_goes_with_its_row_and_leaves_foreign_ones_in_the_group(nb):
+def test_deleting_and_recreating_a_load_balancer_keeps_foreign_ones_in_the_group(nb):
     group, row = load_balancer_group("r1"), row_uuid("Load_Balancer", "web")
     theirs = Insert("Load_Balancer", FOREIGN.format(1), {"name": "theirs"})
     hung = Mutate("Load_Balancer_Group", group, "load_balancer", insert=frozenset({theirs.uuid}))
@@ -286,7 +288,7 @@ def test_a_load_balancer_comes_and_goes_with_its_row_and_leaves_foreign_ones_in_
     assert nb.rows["Load_Balancer_Group"][group]["load_balancer"] == {theirs.uuid, row}
 
 
-def test_switch_and_router_share_the_group_beside_foreign_groups(nb):
+def test_load_balancer_group_coexists_with_foreign_groups(nb):
     group, theirs = load_balancer_group("r1"), Insert("Load_Balancer_Group", FOREIGN.format(1), {"name": "theirs"})
     switch = Holder("Logical_Switch", network_switch("blue"), "load_balancer_group")
     nb.execute(Plan((theirs, Mutate(*switch, insert=frozenset({theirs.uuid}), delete=frozenset({group})))))
@@ -299,13 +301,13 @@ def test_switch_and_router_share_the_group_beside_foreign_groups(nb):
     assert nb.rows["Logical_Router"][logical_router("r1")]["load_balancer_group"] == {group}
 
 
-def test_a_routers_group_goes_with_it_unless_a_foreign_switch_uses_it(nb):
+def test_load_balancer_group_is_deleted_with_its_router_unless_a_foreign_switch_uses_it(nb):
     group = load_balancer_group("r1")
     theirs = Insert("Logical_Switch", FOREIGN.format(1), {"name": "theirs", "load_balancer_group": frozenset({group})})
     nb.execute(Plan((theirs,)))
     held = plan_for(nb, owners=[R1.key, BLUE.key, VM1.key, VM2.key, FIP1.key, WEB.key, Key("FloatingIP", "fip2")])
     assert [(conflict.kind, conflict.uuid) for conflict in held.conflicts] == [(ConflictKind.FOREIGN_HOLDER, group)]
     nb.execute(Plan((Delete("Logical_Switch", theirs.uuid),)))
-    nb.execute(plan_for(nb, owners=[R1.key]))  # the switch of Network/blue still refers to it, and is ours
+    nb.execute(plan_for(nb, owners=[R1.key]))  # the switch of Network/blue still refers to it, but is not foreign
     assert nb.rows["Load_Balancer_Group"] == {}
     assert nb.rows["Logical_Switch"][network_switch("blue")]["load_balancer_group"] == frozenset()

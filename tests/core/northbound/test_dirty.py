@@ -1,4 +1,4 @@
-"""Dirty: exactly the objects whose rows differ after one thing has changed, and few others."""
+"""The dirty set contains every object whose rows differ after a change, and few others."""
 
 from __future__ import annotations
 
@@ -71,13 +71,15 @@ def with_changes(item: Declared, changes: dict[str, object]) -> Declared:
     return replace(item, spec=item.spec.model_copy(update=spec), assigned=assigned)
 
 
-def said(value: object) -> str:
-    """Name a test by what it is given: the same in every process, which a set's own order is not."""
+def case_id(value: object) -> str:
+    """Return a test ID that is the same in every process, unlike the iteration order of a set."""
     return " ".join(sorted(map(str, value))) if isinstance(value, set) else str(getattr(value, "key", value))
 
 
-@pytest.mark.parametrize(("item", "changes", "expected"), CHANGES, ids=said)
-def test_one_change_either_way(item: Declared, changes: dict[str, object], expected: set[Key] | None):
+@pytest.mark.parametrize(("item", "changes", "expected"), CHANGES, ids=case_id)
+def test_dirty_set_of_one_change_in_both_directions(
+    item: Declared, changes: dict[str, object], expected: set[Key] | None
+):
     before, after = Inventory(OBJECTS), Inventory(OBJECTS)
     if changes:
         after.put(with_changes(item, changes))
@@ -100,13 +102,13 @@ def test_an_object_that_did_not_change_is_not_dirty():
     assert dirty([item.key for item in OBJECTS], inventory, Inventory(OBJECTS)) == frozenset()
 
 
-def test_a_port_more_in_a_network_of_many_is_one_object():
+def test_adding_a_port_to_a_large_network_dirties_only_that_port():
     many = [declared(f"p{number}", Port(network="blue"), address="192.168.1.50", mac="") for number in range(100)]
     new = Inventory([*OBJECTS, *many])
     assert dirty([many[0].key], Inventory([*OBJECTS, *many[1:]]), new) == {many[0].key}
 
 
-def test_placement():
+def test_placement_change_dirties_the_affected_routers():
     one, two = (("gw1", 100),), (("gw2", 100),)
     old, new = Placement(routers={"r1": one, "r2": one}), Placement(routers={"r1": one, "r2": two, "r3": two})
     assert dirty_by_placement(old, new) == {Key("Router", "r2"), Key("Router", "r3")}

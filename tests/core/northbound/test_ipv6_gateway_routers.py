@@ -1,4 +1,4 @@
-"""IPv6 through gateway routers: what they have outside, what leads to them and back, and what they announce."""
+"""IPv6 with gateway routers: external addresses, routes in both directions, and announcements."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ from ovenbird.plan.northbound.dirty import dirty
 
 ORDER = (("gw1", 100), ("gw2", 90))
 PLACED = CompileContext(placement=Placement(routers=dict.fromkeys(("r1", "r1_1", "r1_2"), ORDER)))
-HOME, FAR6 = "fd00:1::9", "2001:db8:9::/48"
-"""A next hop in a network behind the router, and what is behind that."""
+INNER_HOP, FAR6 = "fd00:1::9", "2001:db8:9::/48"
+"""A next hop in a network behind the router, and the prefix that is routed to it."""
 
 
 VIP6 = "2001:db8::150"
@@ -59,7 +59,7 @@ def routes(found: list[NbRow], router: str) -> set[tuple[str, str, str | None]]:
     }
 
 
-def test_a_gateway_router_has_ipv6_outside_and_over_its_transit_switch() -> None:
+def test_gateway_router_has_ipv6_on_the_external_and_transit_networks() -> None:
     objects = {**DUAL, R1.key: in_mode("gateway-router"), FIP1.key: changed(FIP1_6, distributed=False)}
     found = all_rows(objects)
     assert named(found, "r1_gw_public").columns["networks"] == {"172.16.0.1/24", f"{R1_ADDRESS}/64"}
@@ -82,9 +82,9 @@ def test_a_gateway_router_has_ipv6_outside_and_over_its_transit_switch() -> None
     assert announced == f"0a:00:00:00:00:01 {R1_ADDRESS} 2001:db8::101 2001:db8::102"
 
 
-def test_each_gateway_router_of_several_translates_to_an_address_of_its_own_and_announces_it() -> None:
-    asked = RouterExternal(network="public", snat6=True, address6="2001:db8::9")
-    router = in_mode("active-active", external=asked, routes=(Route(to=FAR6, via=HOME),))
+def test_each_active_gateway_router_has_and_announces_its_own_snat_address() -> None:
+    requested = RouterExternal(network="public", snat6=True, address6="2001:db8::9")
+    router = in_mode("active-active", external=requested, routes=(Route(to=FAR6, via=INNER_HOP),))
     objects = {**DUAL, R1.key: router, FIP1.key: changed(FIP1_6, distributed=False)}
     found = all_rows(objects)
     second = next(each for each in gateway_ports_of(router) if each.number == 2)
@@ -92,13 +92,13 @@ def test_each_gateway_router_of_several_translates_to_an_address_of_its_own_and_
     snats = {row.columns["external_ip"] for row in found if row.table == "NAT" and row.columns["logical_ip"] == BLUE6}
     assert snats == {"2001:db8::9", other}
     hops = {"fd6f:7665:6e62:40::2", "fd6f:7665:6e62:40::3"}
-    assert {hop for to, hop, _port in routes(found, "r1") if to == "::/0"} == hops, "one route over each"
-    assert (FAR6, HOME, None) in routes(found, "r1")
-    for leg in ("r1_1_gw", "r1_2_gw"):
-        assert (FAR6, "fd6f:7665:6e62:40::1", None) in routes(found, leg)
-    announced = [named(found, f"public_to_{leg}_gw").columns["external_ids"][ANNOUNCED6] for leg in ("r1_1", "r1_2")]
+    assert {hop for to, hop, _port in routes(found, "r1") if to == "::/0"} == hops, "one route via each gateway router"
+    assert (FAR6, INNER_HOP, None) in routes(found, "r1")
+    for name in ("r1_1_gw", "r1_2_gw"):
+        assert (FAR6, "fd6f:7665:6e62:40::1", None) in routes(found, name)
+    announced = [named(found, f"public_to_{name}_gw").columns["external_ids"][ANNOUNCED6] for name in ("r1_1", "r1_2")]
     assert announced[0].split()[1] == "2001:db8::9" and announced[1].split()[1] == other
-    # What comes in by one of them is answered there: floating IPs are on one, and so is what their port sends.
+    # Replies use the gateway router that has the floating IP, because the port's traffic is pinned to it.
     pins = {row.columns["match"]: row.columns["nexthops"] for row in found if row.table == "Logical_Router_Policy"}
     for floating, inside in (
         ("2001:db8::101", VM1_ADDRESS),
@@ -107,21 +107,21 @@ def test_each_gateway_router_of_several_translates_to_an_address_of_its_own_and_
         number = next(at for at, text in enumerate(announced, start=1) if floating in text.split())
         assert pins[f"ip6.src == {inside}"] == {f"fd6f:7665:6e62:40::{number + 1}"}
         assert [floating in text for text in announced].count(True) == 1
-    # Traffic between what is behind the router is not led out by that.
+    # Internal traffic is exempt from pinning.
     assert pins[f"ip6.dst == {BLUE6}"] == frozenset() == pins[f"ip6.dst == {FAR6}"]
 
 
-def test_load_balancers_are_on_the_first_of_several_and_their_targets_answer_there() -> None:
+def test_load_balancer_and_its_replies_use_the_first_gateway_router() -> None:
     objects = {**DUAL, R1.key: in_mode("active-active"), WEB.key: WEB_6}
     del objects[FIP2.key]
     found = all_rows(objects)
-    announced = [named(found, f"public_to_{leg}_gw").columns["external_ids"][ANNOUNCED6] for leg in ("r1_1", "r1_2")]
+    announced = [named(found, f"public_to_{name}_gw").columns["external_ids"][ANNOUNCED6] for name in ("r1_1", "r1_2")]
     assert [VIP6 in text.split() for text in announced] == [True, False]
     pins = {row.columns["match"]: row.columns["nexthops"] for row in found if row.table == "Logical_Router_Policy"}
     assert pins[f"ip6.src == {VM2_ADDRESS}"] == {"fd6f:7665:6e62:40::2"}
 
 
-def test_declared_routes_outward_leave_by_the_gateway_router() -> None:
+def test_external_static_routes_use_the_gateway_router() -> None:
     hops = (Route(to=FAR6, via="2001:db8::fd"), Route(to="::/0", via="2001:db8::fc"))
     found = all_rows({**DUAL, R1.key: in_mode("gateway-router", routes=hops)})
     assert routes(found, "r1") == {(to, "fd6f:7665:6e62:40::2", "r1__transit") for to in (FAR6, "::/0", PUBLIC6)}
@@ -132,7 +132,7 @@ def test_declared_routes_outward_leave_by_the_gateway_router() -> None:
 
 
 @pytest.mark.parametrize("mode", ["gateway-router", "active-active"])
-def test_a_gateway_router_without_ipv6_outside_has_none_at_all(mode: str) -> None:
+def test_gateway_router_has_no_ipv6_without_an_external_prefix(mode: str) -> None:
     plain = changed(in_mode(mode), external=RouterExternal(network="public"))
     found = all_rows({**DUAL, PUBLIC.key: PUBLIC, R1.key: plain, FIP1.key: FIP1, FIP2.key: FIP2})
     six = [row for row in found if row.owner in (R1.key, BLUE.key) and "fd6f" in str(row.columns)]
@@ -142,9 +142,9 @@ def test_a_gateway_router_without_ipv6_outside_has_none_at_all(mode: str) -> Non
 
 @pytest.mark.parametrize("snat6", [True, False])
 @pytest.mark.parametrize("mode", ["gateway-router", "active-active"])
-def test_every_way_from_one_state_of_gateway_routers_to_another_is_seen(mode: str, snat6: bool) -> None:
+def test_dirty_set_covers_all_gateway_router_changes(mode: str, snat6: bool) -> None:
     outward = RouterExternal(network="public", snat6=snat6)
-    router = in_mode(mode, external=outward, routes=(Route(to=FAR6, via=HOME),))
+    router = in_mode(mode, external=outward, routes=(Route(to=FAR6, via=INNER_HOP),))
     objects = {**DUAL, R1.key: router, FIP1.key: changed(FIP1_6, distributed=False), WEB.key: WEB_6}
     both = Inventory(objects.values())
     opposite = changed(router, external=RouterExternal(network="public", snat6=not snat6))

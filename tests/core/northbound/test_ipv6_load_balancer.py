@@ -1,4 +1,4 @@
-"""Load balancers with an IPv6 address: what they lead to, who announces it, what is refused."""
+"""Load balancers with an IPv6 address: targets, announcements, and invalid configurations."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def balancer(name: str, address6: str, port: int = 80, target: str = "vm1", more
     )
 
 
-def test_it_leads_to_the_same_targets_by_both_families() -> None:
+def test_both_families_use_the_same_targets() -> None:
     (row,) = rows(WEB.key, BALANCED)
     assert row.columns["vips"] == {
         "172.16.0.150:80": "192.168.1.12:8080,192.168.1.12:8081",
@@ -40,7 +40,7 @@ def test_it_leads_to_the_same_targets_by_both_families() -> None:
     assert VIP6 in named(rows(R1.key, BALANCED), "public_to_r1").columns["external_ids"][ANNOUNCED6].split()
 
 
-def test_whatever_depends_on_it_is_compiled_again() -> None:
+def test_dirty_set_covers_all_dependents() -> None:
     both = Inventory(BALANCED.values())
     other_mac = replace(VM2, assigned=replace(VM2.assigned, mac="0a:00:00:00:00:99"))
     for other in (WEB, BLUE, PUBLIC, R1, VM2, other_mac, changed(VM2, network="nowhere")):
@@ -55,17 +55,20 @@ def test_whatever_depends_on_it_is_compiled_again() -> None:
     ("text", "words"),
     [
         (balancer("web", "2001:db8:1::5"), "2001:db8:1::5 is outside"),
-        (balancer("web", "2001:db8::5", more=", affinity: client"), "leads all clients to one target"),
+        (balancer("web", "2001:db8::5", more=", affinity: client"), "sends all clients to one target"),
         (balancer("web", "2001:db8::7"), "2001:db8::7 is already used by FloatingIP/f7"),
-        (balancer("web", "2001:db8::aff:ff:fe00:1"), "may not be chosen"),
-        (balancer("web", "2001:db8::5", target="four"), "address6 leads nowhere: Port/four has no IPv6 address"),
+        (balancer("web", "2001:db8::aff:ff:fe00:1"), "is reserved"),
+        (balancer("web", "2001:db8::5", target="four"), "address6 cannot be forwarded: Port/four has no IPv6 address"),
         (balancer("web", "2001:db8::8"), "2001:db8::8 tcp port 80 is already used by LoadBalancer/old"),
         (FLOATING.format(name="f1", port="vm1", address="2001:db8::8"), "already used by LoadBalancer/old"),
         ("{kind: Router, name: r1, spec: {external: {network: public, address6: '2001:db8::8'}}}", "LoadBalancer/old"),
-        ("{kind: Network, name: blue, spec: {cidr: 192.168.1.0/24, router: r1}}", "leads nowhere: Port/vm8 has no"),
+        (
+            "{kind: Network, name: blue, spec: {cidr: 192.168.1.0/24, router: r1}}",
+            "cannot be forwarded: Port/vm8 has no",
+        ),
     ],
 )
-def test_what_cannot_work_is_refused_with_the_reason(text: str, words: str) -> None:
+def test_invalid_configuration_is_rejected_with_the_reason(text: str, words: str) -> None:
     there = (
         "{kind: Port, name: vm7, spec: {network: blue}}\n---\n{kind: Port, name: vm8, spec: {network: blue}}\n---\n"
         "{kind: Network, name: only-four, spec: {cidr: 10.0.0.0/24, router: r1}}\n---\n"
@@ -77,7 +80,7 @@ def test_what_cannot_work_is_refused_with_the_reason(text: str, words: str) -> N
     assert any(words in problem.message for problem in problems), problems
 
 
-def test_a_newer_ovn_keeps_ipv6_clients_at_one_target() -> None:
+def test_newer_ovn_supports_ipv6_affinity() -> None:
     sticky = balancer("web", "2001:db8::5", more=", affinity: client")
     (change,) = ask(applied(SIX), sticky, here=Capabilities("7.11.0")).changes
     assert change.new
@@ -85,7 +88,7 @@ def test_a_newer_ovn_keeps_ipv6_clients_at_one_target() -> None:
     assert row.columns["selection_fields"] == {"ip_src", "ip_dst", "ipv6_src", "ipv6_dst"}
 
 
-def test_two_of_one_router_share_an_address_by_their_ports_or_protocols() -> None:
+def test_load_balancers_on_one_router_share_an_address_by_port_or_protocol() -> None:
     base = applied(SIX, balancer("old", "2001:db8::8"))
     assert not ask(base, balancer("other", "2001:db8::8", port=81)).warnings
     assert not ask(base, balancer("other", "2001:db8::8", more=", protocol: udp")).warnings

@@ -1,4 +1,4 @@
-"""Other people's keys in NB's maps stay, ours are kept as declared, and an operator's value of a default wins."""
+"""Keys of NB maps: foreign keys are kept, owned keys are reconciled, and an operator can override a default."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def rows() -> list[NbRow]:
     return [row for each in SAMPLE for row in compile_object(each.key, inventory, CONTEXT)]
 
 
-def test_whatever_others_add_to_any_map_of_a_row_of_ours_stays():
+def test_foreign_keys_in_any_map_are_kept():
     nb, inventory = NbMemory(), Inventory(SAMPLE)
     nb.execute(audit(inventory, CONTEXT, nb.index))
     added = 0
@@ -35,7 +35,7 @@ def test_whatever_others_add_to_any_map_of_a_row_of_ours_stays():
     assert not audit(inventory, CONTEXT, nb.index)
 
 
-def test_every_key_that_is_compiled_is_known_as_ours():
+def test_every_compiled_key_is_listed_as_owned():
     for row in rows():
         for column, value in row.columns.items():
             if isinstance(value, Mapping) and column != "vips":
@@ -44,29 +44,29 @@ def test_every_key_that_is_compiled_is_known_as_ours():
                 assert all(key.startswith(PREFIX) if column == IDS else key in known for key in value), place
 
 
-def test_a_key_of_ours_is_put_right_and_goes_when_it_is_no_longer_wanted():
+def test_owned_key_is_reconciled_and_removed_when_obsolete():
     assert merged(*LR, {}, {"chassis": "g9", "theirs": "1"}) == {"theirs": "1"}
     assert merged(*LR, {"chassis": "g1"}, {"chassis": "g9"}) == {"chassis": "g1"}
-    marks = {"ovenbird-owner": "Router/r1", "ovenbird-preempts": "true", "theirs": "1"}
-    assert merged("Logical_Switch_Port", IDS, {"ovenbird-owner": "Router/r1"}, marks) == {
+    tags = {"ovenbird-owner": "Router/r1", "ovenbird-preempts": "true", "theirs": "1"}
+    assert merged("Logical_Switch_Port", IDS, {"ovenbird-owner": "Router/r1"}, tags) == {
         "ovenbird-owner": "Router/r1",
         "theirs": "1",
     }
 
 
-def test_an_operators_value_of_a_default_wins_and_stays():
+def test_operator_override_of_a_default_is_kept():
     key, ours = next(iter(DEFAULTS[LR].items()))
     assert merged(*LR, {key: ours}, {}) == {key: ours}
     assert merged(*LR, {key: ours}, {key: "another"}) == {key: "another"}
     assert merged(*LR, {}, {key: "another"}) == {key: "another"}
-    assert merged(*LR, {}, {key: ours}) == {}, "it was ours, and is not wanted any more"
+    assert merged(*LR, {}, {key: ours}) == {}, "the default value is removed when no longer needed"
 
 
-def test_what_a_map_declares_as_a_whole_has_no_foreign_keys():
+def test_fully_owned_map_has_no_foreign_keys():
     assert merged("Load_Balancer", "vips", {"172.16.0.9:80": ""}, {"172.16.0.8:80": ""}) == {"172.16.0.9:80": ""}
 
 
-def test_a_lost_mark_is_the_only_thing_written():
+def test_only_the_lost_owner_tag_is_written():
     nb, inventory = NbMemory(), Inventory(SAMPLE)
     nb.execute(audit(inventory, CONTEXT, nb.index))
     (switch,) = [row for row in compile_object(PUBLIC.key, inventory, CONTEXT) if row.table == "Logical_Switch"]

@@ -1,4 +1,4 @@
-"""Routers with several external networks: what each leg is assigned, what its rows are, and what is refused."""
+"""Routers with several external networks: the addresses and rows of each gateway port, and invalid configurations."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ PLACED = CompileContext(
 
 
 def addresses(inventory: Inventory, name: str = "r1") -> dict[str, str]:
-    return {leg.network: leg.address for leg in gateway_ports_of(the(inventory, "Router", name))}
+    return {port.network: port.address for port in gateway_ports_of(the(inventory, "Router", name))}
 
 
 def rows(inventory: Inventory, kind: str, name: str, table: str) -> list[NbRow]:
@@ -63,18 +63,18 @@ def columns(found: list[NbRow], *names: str) -> set[tuple[Any, ...]]:
     return {tuple(row.columns[name] for name in names) for row in found}
 
 
-def test_each_leg_gets_an_address_of_its_network_and_keeps_it():
+def test_each_gateway_port_gets_and_keeps_an_address_in_its_network():
     inventory = applied(NETWORKS, TWO)
     assert addresses(inventory) == {"public": "172.16.0.100", "partner": "10.9.0.10"}
-    asked = TWO.replace("{network: partner}", "{network: partner, address: 10.9.0.7}")
-    assert addresses(applied(NETWORKS, asked))["partner"] == "10.9.0.7"
-    # Another one takes the next; the order may change, addresses stay with their networks.
+    requested = TWO.replace("{network: partner}", "{network: partner, address: 10.9.0.7}")
+    assert addresses(applied(NETWORKS, requested))["partner"] == "10.9.0.7"
+    # A second router takes the next addresses. Reordering the networks keeps each address with its network.
     swapped = "{kind: Router, name: r1, spec: {external: {network: partner}, further: [{network: public}]}}"
     assert addresses(applied(NETWORKS, TWO, TWO.replace("r1", "r2"), swapped)) == addresses(inventory)
     assert addresses(applied(NETWORKS, TWO, ONE)) == {"public": "172.16.0.100"}
 
 
-def test_a_second_leg_changes_no_row_of_the_first():
+def test_second_gateway_port_changes_no_row_of_the_first():
     one, two = (
         applied(NETWORKS, ONE, BEHIND, FLOATING.split("---", maxsplit=1)[0]),
         applied(NETWORKS, ONE, BEHIND, FLOATING.split("---", maxsplit=1)[0], TWO),
@@ -86,7 +86,7 @@ def test_a_second_leg_changes_no_row_of_the_first():
     assert len(rows(two, "Router", "r1", "Logical_Router_Port")) == 2
 
 
-def test_each_leg_has_its_own_list_of_gateways_and_the_first_has_the_default_route():
+def test_each_gateway_port_has_its_own_gateways_and_the_first_has_the_default_route():
     inventory = applied(NETWORKS, TWO, BEHIND)
     needs = {need.name: need.physnet for need in router_needs(inventory)}
     assert needs == {"r1": "ext", "r1_partner": "dmz"}
@@ -107,12 +107,12 @@ def test_each_leg_has_its_own_list_of_gateways_and_the_first_has_the_default_rou
     }
 
 
-def test_without_an_upstream_router_the_main_leg_leaves_the_default_route_to_the_next():
+def test_default_route_uses_the_first_network_with_an_upstream_router():
     inventory = applied(NETWORKS.replace("gateway: 172.16.0.254,\n", ""), TWO)
     assert columns(rows(inventory, "Router", "r1", "Logical_Router_Static_Route"), "nexthop") == {("10.9.0.254",)}
 
 
-def test_what_a_floating_ip_of_a_further_network_answers_leaves_through_that_network():
+def test_replies_of_a_floating_ip_leave_through_its_own_network():
     inventory = applied(NETWORKS, TWO, BEHIND, FLOATING)
     inside = the(inventory, "Port", "vm2").assigned.address
     (policy,) = rows(inventory, "FloatingIP", "f2", "Logical_Router_Policy")
@@ -121,7 +121,7 @@ def test_what_a_floating_ip_of_a_further_network_answers_leaves_through_that_net
     assert rows(inventory, "FloatingIP", "f1", "Logical_Router_Policy") == []
 
 
-def test_a_changed_upstream_router_compiles_the_floating_ips_of_the_other_networks_again():
+def test_changed_upstream_router_dirties_floating_ips_of_other_networks():
     old = applied(NETWORKS, TWO, BEHIND, FLOATING)
     new = applied(NETWORKS, TWO, BEHIND, FLOATING, NETWORKS.replace("gateway: 172.16.0.254,\n", "").split("---")[0])
     changed = Key("ExternalNetwork", "public")
@@ -136,12 +136,12 @@ def test_a_changed_upstream_router_compiles_the_floating_ips_of_the_other_networ
 
 REFUSED = [
     ("no such network", TWO.replace("partner", "nowhere"), "ExternalNetwork/nowhere does not exist"),
-    ("twice the same", TWO.replace("partner", "public"), "ExternalNetwork/public is given twice"),
-    ("without a main one", TWO.replace("external: {network: public}, ", ""), "further has no meaning without external"),
+    ("the same network twice", TWO.replace("partner", "public"), "ExternalNetwork/public is given twice"),
+    ("further without external", TWO.replace("external: {network: public}, ", ""), "further requires external"),
     (
         "gateway routers",
         TWO.replace("further:", "gateways: {mode: active-active}, further:"),
-        'further has no meaning with mode "active-active"',
+        'further cannot be combined with mode "active-active"',
     ),
     (
         "an address outside",
@@ -151,42 +151,42 @@ REFUSED = [
     (
         "an address that is taken",
         TWO.replace("{network: partner}", "{network: partner, address: 10.9.0.254}"),
-        "10.9.0.254 is the gateway of ExternalNetwork/partner",
+        "10.9.0.254 is the gateway address of ExternalNetwork/partner",
     ),
 ]
 
 
 @pytest.mark.parametrize(("text", "message"), [each[1:] for each in REFUSED], ids=[each[0] for each in REFUSED])
-def test_what_cannot_be_is_refused_with_the_reason(text: str, message: str):
+def test_invalid_configuration_is_rejected_with_the_reason(text: str, message: str):
     with pytest.raises(UserError) as caught:
         ask(applied(NETWORKS), text)
     assert message in caught.value.problems[0].message
 
 
-def test_an_exhausted_pool_names_the_further_network():
+def test_exhausted_additional_network_is_named():
     inventory = applied(NETWORKS, TWO.replace("partner", "tiny"))
     (problem,) = refused(inventory, TWO.replace("r1", "r2").replace("partner", "tiny"))
-    assert "no address is free in ExternalNetwork/tiny" in problem.message
+    assert "ExternalNetwork/tiny has no free address" in problem.message
 
 
 BALANCER = document("LoadBalancer", "lb", "network: public", "ports: [{port: 80, targets: [{port: vm1}]}]")
 
 
-def test_load_balancers_are_refused_where_ovn_has_none_from_either_side():
+def test_load_balancer_with_several_external_networks_is_rejected_in_either_order():
     (problem,) = refused(applied(NETWORKS, TWO, BEHIND), BALANCER)
-    assert "Router/r1 leads to 2 external networks: OVN cannot balance there" in problem.message
+    assert "Router/r1 has 2 external networks, and OVN does not support load balancers" in problem.message
     (problem,) = refused(applied(NETWORKS, ONE, BEHIND, BALANCER), TWO)
-    assert "LoadBalancer/lb: Router/r1 leads to 2 external networks" in problem.message
+    assert "LoadBalancer/lb: Router/r1 has 2 external networks" in problem.message
 
 
 @pytest.mark.parametrize(
     ("gateways", "message"),
     [
-        ({"ext": 2, "dmz": 0}, "no gateway has an uplink to dmz: nothing of Router/r1 gets to ExternalNetwork/partner"),
-        ({"ext": 1, "dmz": 2}, "only one gateway has an uplink to ext: nobody can take Router/r1 over"),
+        ({"ext": 2, "dmz": 0}, "no gateway has an uplink to dmz, so Router/r1 cannot reach ExternalNetwork/partner"),
+        ({"ext": 1, "dmz": 2}, "only one gateway has an uplink to ext, so Router/r1 cannot fail over"),
     ],
 )
-def test_a_leg_that_nobody_carries_or_takes_over_is_warned_of(gateways: dict[str, int], message: str):
+def test_gateway_port_without_a_gateway_or_standby_gives_a_warning(gateways: dict[str, int], message: str):
     admission = admit(
         applied(NETWORKS),
         parse_documents(TWO, "f.yaml"),
@@ -198,7 +198,7 @@ def test_a_leg_that_nobody_carries_or_takes_over_is_warned_of(gateways: dict[str
     assert [warning.message for warning in admission.warnings] == [message]
 
 
-def test_a_list_of_external_networks_is_short_for_the_main_one_and_further_ones():
+def test_external_list_is_shorthand_for_external_and_further():
     short = "{kind: Router, name: r1, spec: {external: [{network: public}, {network: partner, snat: false}]}}"
     long = TWO.replace("{network: partner}", "{network: partner, snat: false}")
     assert parse_documents(short)[0].spec == parse_documents(long)[0].spec
@@ -218,9 +218,12 @@ def test_a_list_of_external_networks_is_short_for_the_main_one_and_further_ones(
         parse_documents(TWO.replace("external: {network: public}", "external: [{network: public}]"))
 
 
-def test_a_network_that_something_needs_is_not_taken_from_a_router():
+def test_external_network_in_use_cannot_be_removed_from_a_router():
     (problem,) = refused(applied(NETWORKS, TWO, BEHIND, FLOATING), ONE)
-    assert "FloatingIP/f2: Port/vm2 is behind Router/r1, which leads to 'public', not to 'partner'" in problem.message
+    assert (
+        "FloatingIP/f2: Port/vm2 is behind Router/r1, which is connected to 'public', not to 'partner'"
+        in problem.message
+    )
     routed = TWO.replace("further:", "routes: [{to: 10.50.0.0/16, via: 10.9.0.254}], further:")
     inventory = applied(NETWORKS, routed)
     assert ("10.50.0.0/16", "10.9.0.254") in columns(
@@ -228,4 +231,4 @@ def test_a_network_that_something_needs_is_not_taken_from_a_router():
     )
     without = routed.replace(", further: [{network: partner}]", "")
     (problem,) = refused(inventory, without)
-    assert "route via 10.9.0.254 leads nowhere" in problem.message
+    assert "next hop 10.9.0.254 is unreachable" in problem.message

@@ -1,4 +1,4 @@
-"""Names of workloads in NB: a row for each port of a network with a domain, and what DHCP tells."""
+"""Internal DNS in NB: one row for each port of a network with a domain, and the DHCP options."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def named(**changes: object) -> tuple[Declared, ...]:
     return tuple(blue if item is BLUE else item for item in SAMPLE)
 
 
-def test_a_workload_is_found_by_its_name_and_its_addresses() -> None:
+def test_workload_has_forward_and_reverse_records() -> None:
     _, row = compile_object(VM1.key, Inventory(named(cidr6="fd00:1::/64")), CONTEXT)
     assert row.columns["records"] == {
         "vm1.blue.example": "192.168.1.11 fd00:1::800:ff:fe00:11",
@@ -31,7 +31,7 @@ def test_a_workload_is_found_by_its_name_and_its_addresses() -> None:
     }
 
 
-def test_a_name_more_changes_no_other() -> None:
+def test_adding_a_record_changes_no_other() -> None:
     nb = NbMemory()
     nb.execute(audit(Inventory(named()), CONTEXT, nb.index))
     port = declared("vm3", Port(network="blue"), address="192.168.1.13", mac="0a:00:00:00:00:13")
@@ -48,30 +48,30 @@ def test_a_name_more_changes_no_other() -> None:
     assert switch["dns_records"] == {row_uuid("DNS", name) for name in ("vm1", "vm2", "vm3")}
     plan = diff([port.key], {port.key: ()}, nb.index)
     (list_of_names,) = (step for step in plan.steps if isinstance(step, Mutate) and step.column == "dns_records")
-    assert list_of_names.delete == {row_uuid("DNS", "vm3")}, "not left to the server: see diff.py"
+    assert list_of_names.delete == {row_uuid("DNS", "vm3")}, "the reference is removed explicitly: see diff.py"
     nb.execute(audit(Inventory(SAMPLE), CONTEXT, nb.index))
     assert nb.rows["DNS"] == {}
 
 
-def test_dhcp_tells_the_domain() -> None:
+def test_dhcp_advertises_the_domain() -> None:
     rows = compile_object(BLUE.key, Inventory(named()), CONTEXT)
     (options,) = [row.columns["options"] for row in rows if row.table == "DHCP_Options"]
     assert (options["domain_name"], options["dns_server"]) == ('"blue.example"', "{10.9.9.9, 10.9.9.8}")
 
 
-def test_a_domain_without_a_server_to_ask() -> None:
+def test_domain_requires_a_dns_server() -> None:
     (problem,) = problems_of("kind: Network\nname: n\nspec: {cidr: 10.0.0.0/24, domain: blue.example}\n")
-    assert "domain needs dns" in problem.message
+    assert "domain requires dns" in problem.message
 
 
 @pytest.mark.parametrize("domain", ["Blue", "blue.", "blue..example", "-a", "a_b", "a" * 64, "'a b'"])
-def test_what_is_no_domain(domain: str) -> None:
+def test_invalid_domain_is_rejected(domain: str) -> None:
     (problem,) = problems_of(f"kind: Network\nname: n\nspec:\n  cidr: 10.0.0.0/24\n  domain: {domain}\n")
     assert problem.line == 5
-    assert "is no domain: write words of a-z" in problem.message
+    assert "is not a valid domain; use labels of a-z" in problem.message
 
 
-def test_a_domain_leaves_room_for_names() -> None:
+def test_domain_length_leaves_space_for_port_names() -> None:
     long = ".".join(["a" * 62] * 3) + ".a"
     (problem,) = problems_of(f"kind: Network\nname: n\nspec: {{cidr: 10.0.0.0/24, domain: {long}}}\n")
-    assert "a domain of 190 characters is too long" in problem.message
+    assert "the domain is too long: 190 characters" in problem.message

@@ -1,4 +1,4 @@
-"""Addresses outside that are chosen for networks and ports of a router: who gets them, and what is refused."""
+"""Outgoing (SNAT) addresses for specific networks and ports of a router: NAT rows and invalid configurations."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def translations(inventory: Inventory) -> dict[str, str]:
     return {row.columns["logical_ip"]: row.columns["external_ip"] for row in rows}
 
 
-def test_a_network_and_one_of_its_ports_have_their_own() -> None:
+def test_network_and_port_get_separate_snat_addresses() -> None:
     before, after = applied(BASE, VM2), applied(BASE, VM2, BOTH)
     assert translations(after) == {"192.168.1.0/24": "172.16.0.150", "192.168.1.12": "172.16.0.151"}
     for old, new in ((before, after), (after, before)):
@@ -45,14 +45,14 @@ def test_a_network_and_one_of_its_ports_have_their_own() -> None:
         (router("{address: 10.9.9.9, networks: [blue]}"), "10.9.9.9 is outside ExternalNetwork/public"),
         (router("{address: 172.16.0.150, networks: [bleu]}"), "Network/bleu does not exist"),
         (router("{address: 172.16.0.150, networks: [other]}"), "Network/other is attached to no router"),
-        (router("{address: 172.16.0.150}"), "nobody has 172.16.0.150"),
-        (router("{address: 172.16.0.150, networks: [blue]}", mode="gateway-router"), "outgoing has no meaning"),
+        (router("{address: 172.16.0.150}"), "nothing uses the outgoing address 172.16.0.150"),
+        (router("{address: 172.16.0.150, networks: [blue]}", mode="gateway-router"), "outgoing cannot be combined"),
     ],
 )
-def test_what_cannot_be_is_refused(text: str, message: str) -> None:
+def test_invalid_configuration_is_rejected(text: str, message: str) -> None:
     assert message in " ".join(problem.message for problem in refused(applied(BASE, OTHER), text))
 
 
-def test_nobody_else_gets_the_address() -> None:
+def test_outgoing_address_cannot_be_used_by_another_object() -> None:
     taken = "{kind: FloatingIP, name: f2, spec: {network: public, port: vm2, address: 172.16.0.150}}"
     assert "already used by Router/r1" in refused(applied(BASE, VM2, BOTH), taken)[0].message

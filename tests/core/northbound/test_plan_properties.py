@@ -1,7 +1,7 @@
-"""Properties of dirty, compile and diff together, over random networks and random damage to NB.
+"""Properties of dirty tracking, compilation and diffing together, with random networks and random damage to NB.
 
-The objects are random, with dangling references, unassigned addresses and clashing names: compile and diff must cope
-with whatever they are given.
+The random objects have dangling references, unassigned addresses and conflicting names, because compilation and diffing
+must cope with any input.
 """
 
 from __future__ import annotations
@@ -102,10 +102,10 @@ security_groups = st.builds(lambda rules: SecurityGroup.model_validate({"in": ru
 
 
 def routers_of(*modes: str, outgoing: st.SearchStrategy[Any]) -> st.SearchStrategy[Router]:
-    leg = st.builds(RouterExternal, network=name, snat=st.booleans(), qos=limits, outgoing=outgoing)
+    external = st.builds(RouterExternal, network=name, snat=st.booleans(), qos=limits, outgoing=outgoing)
     routes = [(), (Route(to="0.0.0.0/0", via="10.0.0.9"),), (Route(to="10.9.0.0/16", via="10.0.0.9"),)]
     gateways = st.builds(RouterGateways, mode=st.sampled_from(modes))
-    return st.builds(Router, external=st.none() | leg, gateways=gateways, routes=st.sampled_from(routes))
+    return st.builds(Router, external=st.none() | external, gateways=gateways, routes=st.sampled_from(routes))
 
 
 routers = st.one_of(
@@ -152,12 +152,12 @@ def desired_of(inventory: Inventory, context: CompileContext) -> dict[Key, Any]:
 
 
 def marked_rows(nb: NbMemory) -> dict[str, dict[str, Any]]:
-    """Return every row that says whose it is."""
+    """Return every row that has an owner."""
     return {uuid: row for table in TABLES for uuid, row in nb.rows[table].items() if ActualRow(table, uuid, row).owner}
 
 
 def foreign_rows(nb: NbMemory, wanted: Collection[str]) -> dict[str, Any]:
-    """Return every row that is not ours. Its references to rows of ours are not its own: the server drops weak ones."""
+    """Return every foreign row, ignoring its references to owned rows, because the server drops weak references."""
     ours = marked_rows(nb).keys() | set(wanted)
     return {
         uuid: {
@@ -172,7 +172,7 @@ def foreign_rows(nb: NbMemory, wanted: Collection[str]) -> dict[str, Any]:
 
 
 def assert_converges(nb: NbMemory, inventory: Inventory, context: CompileContext) -> None:
-    """Audit, execute, and see that all is as it should be, or said not to be, and nothing foreign was touched."""
+    """Audit and execute, then check that every row is correct or has a conflict, and that no foreign row changed."""
     wanted = {row.uuid: row for rows in desired_of(inventory, context).values() for row in rows}
     foreign = foreign_rows(nb, wanted)
     plan = audit(inventory, context, nb.index)
@@ -188,7 +188,7 @@ def assert_converges(nb: NbMemory, inventory: Inventory, context: CompileContext
         for uuid, row in wanted.items():
             for column, value in row.columns.items():
                 there = marked[uuid][column]
-                # Beside our keys a map may hold other people's.
+                # A map may also contain foreign keys.
                 assert value.items() <= there.items() if isinstance(value, Mapping) else value == there
             for column, members in row.members.items():
                 assert {uuid for uuid in marked[row.uuid][column] if uuid in marked} == members
@@ -214,12 +214,12 @@ BASE = (
         address="172.16.0.13",
     ),
 )
-"""A network in which every object has users, so that a forgotten dependency shows."""
+"""A network in which every object has dependents, so that a missing dependency is detected."""
 
 
 @st.composite
 def steps_from_base(draw: st.DrawFn) -> Declared | Key:
-    """One object of BASE gone, or with one thing about it changed."""
+    """Generate the deletion of one object of BASE, or a change to one of its fields."""
     item = draw(st.sampled_from(BASE))
     if draw(st.integers(0, 3)) == 0:
         return item.key
@@ -234,7 +234,7 @@ def steps_from_base(draw: st.DrawFn) -> Declared | Key:
 @given(
     st.lists(steps_from_base(), max_size=1), st.lists(steps_from_base(), min_size=1, max_size=2), placements, placements
 )
-def test_diff_of_the_dirty_equals_diff_of_everything(first, changes, before, after):
+def test_diff_of_the_dirty_set_equals_the_full_diff(first, changes, before, after):
     was, now = CompileContext(placement=before), CompileContext(placement=after)
     old, new = Inventory(BASE), Inventory(BASE)
     for view, steps in ((old, first), (new, first), (new, changes)):
@@ -256,7 +256,7 @@ def test_diff_of_the_dirty_equals_diff_of_everything(first, changes, before, aft
 
 
 @given(inventories, inventories, placements)
-def test_from_any_network_to_any_other(old, new, placement):
+def test_any_state_converges_to_any_other(old, new, placement):
     context = CompileContext(placement=placement)
     nb = NbMemory()
     assert_converges(nb, old, context)
@@ -264,7 +264,7 @@ def test_from_any_network_to_any_other(old, new, placement):
 
 
 @given(inventories, inventories, placements, st.data())
-def test_whatever_people_do_to_nb_it_is_mended_and_theirs_is_left(old, new, placement, data):
+def test_manual_nb_changes_are_reconciled_and_foreign_rows_are_kept(old, new, placement, data):
     context = CompileContext(placement=placement)
     nb = NbMemory()
     nb.execute(audit(old, context, nb.index))
@@ -274,7 +274,7 @@ def test_whatever_people_do_to_nb_it_is_mended_and_theirs_is_left(old, new, plac
 
 
 def damage(nb: NbMemory, number: int, data: Any) -> None:
-    """Do one thing that a person with ovn-nbctl might do, if the server accepts it."""
+    """Make one change that an operator might make with ovn-nbctl, if the server accepts it."""
     rows = [ActualRow(table, uuid, row) for table in TABLES for uuid, row in sorted(nb.rows[table].items())]
     parents = [row for row in rows if row.table in ("Logical_Switch", "Logical_Router")]
     fresh = f"00000000-0000-0000-0000-{number:012}"
@@ -317,7 +317,7 @@ def hang(parent: ActualRow, other: ActualRow) -> list[Any]:
 
 
 def balance(parent: ActualRow, fresh: str) -> list[Any]:
-    """Put a load balancer of one's own beside ours, in a group of one's own and, where there is one, in ours."""
+    """Add a foreign load balancer to a foreign group, and to Ovenbird's group if there is one."""
     balancer, group = Insert("Load_Balancer", fresh, {"name": "theirs"}), fresh.replace("0000-", "1111-", 1)
     return [
         balancer,

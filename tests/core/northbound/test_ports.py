@@ -1,4 +1,4 @@
-"""Ports in use: what port security lets through, which interfaces may be taken, what a change means for workloads."""
+"""Attached ports: port security, which interfaces may be attached, and how changes affect workloads."""
 
 from __future__ import annotations
 
@@ -36,19 +36,19 @@ def routed(*routes: tuple[str, str]) -> Declared:
 
 
 def security(*objects: Declared, port: Declared = VM1) -> list[str]:
-    """Return what port security lets a port use, beside its MAC address."""
+    """Return the addresses and prefixes that port security allows for a port."""
     row = next(row for row in compile_object(port.key, Inventory(objects), CONTEXT))
     (only,) = row.columns["port_security"]
     return str(only).split()[1:]
 
 
-def test_a_next_hop_may_forward_exactly_what_is_routed_to_it():
+def test_next_hop_may_forward_exactly_the_routed_prefixes():
     router = routed(("10.20.0.0/16", "192.168.1.11"), ("10.30.0.0/16", "192.168.1.12"), ("2001:db8:7::/48", VM1_6))
     assert security(router, BLUE6, VM1) == ["192.168.1.11", VM1_6, "10.20.0.0/16", "2001:db8:7::/48"]
     assert security(R1, BLUE6, VM1) == ["192.168.1.11", VM1_6]
 
 
-def test_a_default_route_does_not_lead_to_neighbours():
+def test_default_route_does_not_allow_spoofing_neighbors():
     router = routed(("0.0.0.0/0", "192.168.1.11"), ("::/0", VM1_6))
     prefixes = [ip_network(text) for text in security(router, BLUE6, VM1)[2:]]
 
@@ -59,14 +59,14 @@ def test_a_default_route_does_not_lead_to_neighbours():
     assert [passes(each) for each in ("192.168.1.1", "192.168.1.12", "fd00:1::1", "fe80::1")] == [False] * 4
 
 
-def test_without_port_security_ovn_sends_there_what_nobody_else_has():
+def test_port_without_port_security_receives_unknown_destinations():
     row = next(row for row in compile_object(VM2.key, Inventory([R1, BLUE, VM2]), CONTEXT))
     assert row.columns["addresses"] == {"0a:00:00:00:00:12 192.168.1.12", "unknown"}
     assert row.columns["port_security"] == frozenset()
 
 
 @pytest.mark.parametrize("via", ["192.168.1.11", VM1_6])
-def test_a_changed_route_concerns_the_ports_that_it_leads_to(via: str):
+def test_changed_route_dirties_its_next_hop_ports(via: str):
     to = "2001:db8:7::/48" if ":" in via else "10.20.0.0/16"
     before, after = Inventory([R1, BLUE6, VM1, VM2]), Inventory([routed((to, via)), BLUE6, VM1, VM2])
     for old, new in ((before, after), (after, before)):
@@ -91,21 +91,21 @@ def test_a_changed_route_concerns_the_ports_that_it_leads_to(via: str):
         (None, "None is not the name of an interface"),
     ],
 )
-def test_which_interfaces_may_be_a_workloads(name: object, why: str):
+def test_which_interfaces_may_be_attached(name: object, why: str):
     assert why_not_interface(name, HOST) == why
 
 
-def test_a_port_cannot_move_where_its_host_does_not_reach():
+def test_port_cannot_move_to_a_network_that_its_host_cannot_reach():
     racks = declared("racks", Network(cidr="192.168.9.0/24", physnet="racks", vlan=9))
     moved = replace(VM1, spec=Port(network="racks"))
     old, new = Inventory([PUBLIC, R1, BLUE, racks, VM1]), Inventory([PUBLIC, R1, BLUE, racks, moved])
     there, document = PortLocation(host=HOST, node="h1", interface=""), Document("Port", "vm1", moved.spec, line=3)
     (problem,) = misplaced_ports([change_of(VM1.key, VM1, moved)], [document], {"vm1": there}.get, new)
-    assert problem.message.startswith("is attached to h1 and cannot be there any more: h1 has no uplink to racks")
+    assert problem.message.startswith("is attached to h1, where it would no longer work: h1 has no uplink to racks")
     assert not list(misplaced_ports([change_of(VM1.key, VM1, VM1)], [document], {"vm1": there}.get, old))
 
 
-def test_people_are_told_what_a_machine_must_take_of_a_changed_network():
+def test_changed_network_warns_about_machines_to_reconfigure():
     wider = declared("blue", Network(cidr="192.168.1.0/24", router="r1", gateway="192.168.1.254", mtu=1400))
     old, new = Inventory([R1, BLUE, VM1, VM2]), Inventory([R1, wider, VM1, VM2])
     where = {
@@ -115,12 +115,12 @@ def test_people_are_told_what_a_machine_must_take_of_a_changed_network():
     (warning,) = manual_change_warnings([change_of(BLUE.key, BLUE, wider)], where.get, old, new, 1500)
     assert (warning.kind, warning.name) == BLUE.key
     assert warning.message == (
-        "the machine behind tap7 on h1 (Port/vm1) must take the gateway 192.168.1.254 (it has 192.168.1.1), "
-        "the MTU 1400 (it has 1442)"
+        "the machine behind tap7 on h1 (Port/vm1) needs the gateway 192.168.1.254 (currently 192.168.1.1), the "
+        "MTU 1400 (currently 1442)"
     )
 
 
-def test_settings_survive_being_told_and_odd_ones_are_none():
+def test_settings_round_trip_and_invalid_ones_are_none():
     settings = declared_settings("vm1", Inventory([R1, BLUE, VM1]), 1500)
     assert settings == PortSettings(
         network="blue", mac=VM1.assigned.mac, address="192.168.1.11/24", gateway="192.168.1.1", mtu=1442, prefix6=""
@@ -131,7 +131,7 @@ def test_settings_survive_being_told_and_odd_ones_are_none():
     assert declared_settings("vm9", Inventory([R1, BLUE]), 1500) is None
 
 
-def test_a_chassis_is_done_when_its_workloads_are():
+def test_chassis_is_not_realised_while_a_workload_lags():
     def state(**known: object) -> Realised:
         facts = ChassisFacts(name="n1", registered=True, nb_cfg=5, workloads_behind=("vm1 lacks something",), **known)
         verdict = evaluate_realised(5, SouthboundFacts(sb_cfg=5, waiting_s=1), [facts])

@@ -1,4 +1,4 @@
-"""Limits in NB: on the switch that the packets pass, for the right port and addresses, in each mode of gateways."""
+"""QoS rows in NB: on the right switch, for the right port and addresses, in each gateway mode."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def having(declared: Declared, **fields: object) -> Declared:
     return replace(declared, spec=spec)
 
 
-def test_a_port_has_limits_both_ways_and_marks_what_it_sends() -> None:
+def test_port_has_limits_in_both_directions_and_marks_outbound_traffic() -> None:
     assert rules(having(VM2, qos=BOTH)) == {
         'inport == "vm2" && ip': ({"rate": 1000, "burst": 9}, {"dscp": 46}),
         'outport == "vm2" && ip': ({"rate": 8000, "burst": 2000}, {}),
@@ -36,9 +36,9 @@ def test_a_port_has_limits_both_ways_and_marks_what_it_sends() -> None:
 
 
 @pytest.mark.parametrize(("mode", "peer"), [("active-standby", "public_to_r1"), ("gateway-router", "public_to_r1_gw")])
-def test_a_floating_ip_and_its_router_are_limited_where_the_outside_begins(mode: str, peer: str) -> None:
-    leg = RouterExternal(network="public", qos=BOTH)
-    router = having(R1, external=leg, gateways=RouterGateways(mode=mode))
+def test_floating_ip_and_router_are_limited_on_the_external_switch(mode: str, peer: str) -> None:
+    external = RouterExternal(network="public", qos=BOTH)
+    router = having(R1, external=external, gateways=RouterGateways(mode=mode))
     context = replace(CONTEXT, placement=Placement(routers={"r1": (("gw1", 100),)}))
     assert set(rules(router, context=context)) == {f'inport == "{peer}" && ip', f'outport == "{peer}" && ip'}
     assert set(rules(having(FIP2, qos=BOTH), router, context=context)) == {
@@ -47,6 +47,6 @@ def test_a_floating_ip_and_its_router_are_limited_where_the_outside_begins(mode:
     }
 
 
-def test_limits_that_say_nothing_are_refused() -> None:
-    with pytest.raises(ValidationError, match="qos says nothing"):
+def test_empty_qos_is_rejected() -> None:
+    with pytest.raises(ValidationError, match="qos is empty"):
         Qos.model_validate({})

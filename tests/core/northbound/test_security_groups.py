@@ -1,4 +1,4 @@
-"""Security groups in NB: a port group with its ACLs; ports join by themselves, and foreign ones are left alone."""
+"""Security groups in NB: a port group with ACLs. Ports add themselves, and foreign groups are left unchanged."""
 
 from __future__ import annotations
 
@@ -62,12 +62,12 @@ def acls(item: Declared) -> set[tuple[str, int, str, str]]:
         ),
     ],
 )
-def test_each_sort_of_rule(rule: dict[str, object], matches: list[str]) -> None:
+def test_match_for_each_type_of_rule(rule: dict[str, object], matches: list[str]) -> None:
     allowed = {("to-lport", 1002, f"outport == @sg_web_1 && {match}", "allow-related") for match in matches}
     assert acls(group("web-1", **{"in": [rule]})) == {ANYTHING_OUT, NOTHING_ELSE_IN, *allowed}
 
 
-def test_rules_for_out_leave_only_dhcp_and_what_they_allow() -> None:
+def test_egress_rules_drop_everything_else_except_dhcp() -> None:
     found = acls(group("web-1", out=[{"protocol": "tcp", "to": ["10.0.0.0/8"]}]))
     outward = {(priority, match, action) for direction, priority, match, action in found if direction == "from-lport"}
     assert found - {NOTHING_ELSE_IN} == {("from-lport", *each) for each in outward}
@@ -95,7 +95,7 @@ def members(nb: NbMemory, uuid: str = port_group("web-1")) -> set[str]:
     return {nb.rows["Logical_Switch_Port"][port]["name"] for port in nb.rows["Port_Group"][uuid]["ports"]}
 
 
-def test_a_port_more_is_one_row_and_its_place_in_the_group(nb: NbMemory) -> None:
+def test_new_port_is_one_insert_and_a_group_mutation(nb: NbMemory) -> None:
     port = declared("vm3", Port(network="blue"), address="192.168.1.13", mac="0a:00:00:00:00:13")
     plan = plan_for(nb, *OBJECTS, port, owners=[port.key])
     assert [(type(step), step.table) for step in plan.steps] == [
@@ -107,11 +107,11 @@ def test_a_port_more_is_one_row_and_its_place_in_the_group(nb: NbMemory) -> None
     assert members(nb) == {"vm1", "vm2", "vm3"}
 
 
-def test_a_ports_own_list_takes_the_place_of_its_networks(nb: NbMemory) -> None:
+def test_groups_of_a_port_override_those_of_its_network(nb: NbMemory) -> None:
     own = replace(VM1, spec=VM1.spec.model_copy(update={"security_groups": ()}))
     (step,) = plan_for(nb, *(own if item is VM1 else item for item in OBJECTS), owners=[VM1.key]).steps
     assert step == Mutate(
-        "Port_Group", port_group("web-1"), "ports", delete=frozenset({vm1()}), reason="0 to hold, 1 to let go"
+        "Port_Group", port_group("web-1"), "ports", delete=frozenset({vm1()}), reason="add 0, remove 1"
     )
 
 
@@ -119,7 +119,7 @@ def vm1() -> str:
     return row_uuid("Logical_Switch_Port", "vm1")
 
 
-def test_a_port_whose_group_cannot_be_made_is_not_left_open() -> None:
+def test_port_is_not_created_without_its_group() -> None:
     nb = NbMemory()
     nb.insert("Port_Group", FOREIGN, name="sg_web_1")
     plan = audit(Inventory(OBJECTS), CONTEXT, nb.index)
@@ -131,7 +131,7 @@ def test_a_port_whose_group_cannot_be_made_is_not_left_open() -> None:
     assert vm1() not in nb.rows["Logical_Switch_Port"]
 
 
-def test_port_groups_and_acls_of_others_stay_as_they_are(nb: NbMemory) -> None:
+def test_foreign_port_groups_and_acls_are_unchanged(nb: NbMemory) -> None:
     acl = FOREIGN.replace("1", "2")
     nb.execute(
         Plan(
@@ -149,14 +149,14 @@ def test_port_groups_and_acls_of_others_stay_as_they_are(nb: NbMemory) -> None:
     assert nb.rows["ACL"].keys() == {acl}
 
 
-def test_what_others_do_to_a_group_of_ours_is_put_right(nb: NbMemory) -> None:
+def test_drift_in_an_owned_group_is_reconciled(nb: NbMemory) -> None:
     touched = nb.execute(Plan((Mutate("Port_Group", port_group("web-1"), "ports", delete=frozenset({vm1()})),)))
     assert touched == {WEB.key, VM1.key}
     nb.execute(plan_for(nb, *OBJECTS, owners=sorted(touched)))
     assert members(nb) == {"vm1", "vm2"}
 
 
-def test_only_rules_that_are_written_down_have_a_meter_and_names() -> None:
+def test_only_logged_rules_have_a_meter_and_a_name() -> None:
     rules = {"in": [{"protocol": "icmp"}, {"protocol": "tcp", "log": True}], "log_dropped": True}
     item = declared("web-1", SecurityGroup.model_validate(rules))
     rows = compile_object(item.key, Inventory([item]), CONTEXT)
@@ -168,7 +168,7 @@ def test_only_rules_that_are_written_down_have_a_meter_and_names() -> None:
     assert not {row.table for row in compile_object(WEB.key, Inventory([WEB]), CONTEXT)} & {"Meter", "Meter_Band"}
 
 
-def test_every_acl_of_a_rule_is_known_by_its_name_and_what_always_works_by_none() -> None:
+def test_rule_acls_have_labels_and_built_in_acls_do_not() -> None:
     rules = {"in": [{"protocol": "tcp"}, {"from": ["10.0.0.0/8", "fe80::/10"]}, {"protocol": "tcp"}], "out": [{}]}
     item = declared("web-1", SecurityGroup.model_validate(rules))
     rows = {row.uuid: row.columns for row in compile_object(item.key, Inventory([item]), CONTEXT) if row.table == "ACL"}

@@ -1,4 +1,4 @@
-"""Addresses that wander: what their holders may do, who is looked at after a change, and what is refused."""
+"""Virtual IPs: port security of the holders, dirty tracking, and invalid configurations."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ def test_holders_may_use_the_address_and_its_mac() -> None:
     assert "unknown" in port("vm2", inventory).columns["addresses"]
     virtual = port("vrrp", inventory).columns
     assert (virtual["type"], virtual["options"]["virtual-parents"]) == ("virtual", "vm2")
-    assert "00:00:5e:00:01:07" not in str(virtual["addresses"]), "frames for it would be led to nobody"
+    assert "00:00:5e:00:01:07" not in str(virtual["addresses"]), "its frames would go to a port without a workload"
 
 
-def test_a_route_by_the_address_is_a_route_by_its_holders() -> None:
+def test_route_via_a_virtual_ip_extends_the_port_security_of_its_holders() -> None:
     routed = (
         "{kind: Router, name: r1, spec: {external: {network: public}, routes: [{to: 10.9.0.0/16, via: 192.168.1.50}]}}"
     )
@@ -48,7 +48,7 @@ def test_a_route_by_the_address_is_a_route_by_its_holders() -> None:
     assert {Key("Port", "vm1"), Key("Port", "vm2")} <= dirty([Key("Router", "r1")], before, after)
 
 
-def test_holders_are_looked_at_when_the_address_changes() -> None:
+def test_changed_virtual_ip_dirties_its_holders() -> None:
     old, new = applied(BASE, VM2), applied(BASE, VM2, PLAIN)
     for before, after in ((old, new), (new, old)):
         assert dirty([Key("Port", "db")], before, after) >= {Key("Port", "vm1"), Key("Port", "vm2")}
@@ -58,16 +58,16 @@ def test_holders_are_looked_at_when_the_address_changes() -> None:
     ("documents", "message"),
     [
         ([PLAIN], "Port/vm2 does not exist"),
-        ([VM2, PLAIN, OF_DB], "Port/db has no workload of its own that could hold of-db's address"),
+        ([VM2, PLAIN, OF_DB], "Port/db is itself a virtual IP, so it cannot hold the address of of-db"),
         ([RED, IN_RED, PLAIN], "Port/vm2 is in Network/red, not in Network/blue"),
-        ([PLAIN.replace("[vm1, vm2]", "[vm1], qos: {dscp: 1}")], "qos has no meaning with holders"),
+        ([PLAIN.replace("[vm1, vm2]", "[vm1], qos: {dscp: 1}")], "qos cannot be combined with holders"),
     ],
 )
-def test_what_cannot_hold_it_is_refused(documents: list[str], message: str) -> None:
+def test_invalid_holder_is_rejected(documents: list[str], message: str) -> None:
     assert message in " ".join(problem.message for problem in refused(applied(BASE), "\n---\n".join(documents)))
 
 
-def test_vrrp_groups_of_two_networks_may_have_one_mac() -> None:
+def test_vrrp_groups_in_two_networks_may_share_a_mac() -> None:
     red = f"{RED}\n---\n{IN_RED.replace('vm2', 'vm5')}"
     other = VRRP.replace("name: vrrp", "name: other").replace("[vm2]", "[vm5]").replace("address: 192.168.1.51, ", "")
     inventory = applied(BASE, VM2, VRRP, red)

@@ -1,4 +1,4 @@
-"""Networks that a VLAN of a physical network carries: what is refused, what is compiled, who may carry their router."""
+"""VLAN networks: invalid configurations, compiled rows, and eligible gateways and hosts."""
 
 from __future__ import annotations
 
@@ -70,11 +70,11 @@ def refused(text: str) -> tuple[Problem, ...]:
 @pytest.mark.parametrize(
     ("text", "line", "message"),
     [
-        ("kind: Network\nname: n\nspec:\n  cidr: 10.0.0.0/24\n  vlan: 7\n", 3, "vlan has no meaning without physnet"),
+        ("kind: Network\nname: n\nspec:\n  cidr: 10.0.0.0/24\n  vlan: 7\n", 3, "vlan requires physnet"),
         (
             "kind: Network\nname: n\nspec:\n  cidr: 10.0.0.0/24\n  physnet: ext\n",
             3,
-            "physnet has no meaning without vlan",
+            "physnet requires vlan",
         ),
         (
             "kind: Network\nname: n\nspec:\n  cidr: 10.0.0.0/24\n  physnet: rack\n  vlan: 7\n",
@@ -84,56 +84,56 @@ def refused(text: str) -> tuple[Problem, ...]:
         (
             "kind: Network\nname: n\nspec:\n  cidr: 10.0.0.0/24\n  physnet: racks\n  vlan: 201\n",
             6,
-            "physnet 'racks' VLAN 201 carries Network/red already",
+            "physnet 'racks' VLAN 201 is already used by Network/red",
         ),
         (
             "kind: Network\nname: n\nspec:\n  cidr: 10.0.0.0/24\n  physnet: ext\n  vlan: 100\n",
             6,
-            "physnet 'ext' VLAN 100 carries ExternalNetwork/tagged already",
+            "physnet 'ext' VLAN 100 is already used by ExternalNetwork/tagged",
         ),
         (
             "kind: ExternalNetwork\nname: e\nspec:\n  cidr: 10.0.0.0/24\n  physnet: racks\n  vlan: 201\n",
             6,
-            "carries Network/red already",
+            "is already used by Network/red",
         ),
         (
             "kind: Network\nname: n\nspec:\n  cidr: 10.0.0.0/24\n  router: r1\n",
             3,
-            'Router/r1 has redirect "bridged", and what comes back to this network needs a tunnel',
+            'Router/r1 has redirect "bridged", which supports only VLAN networks',
         ),
         (
             "kind: Network\nname: n\nspec:\n  cidr: 10.0.0.0/24\n  physnet: racks\n  vlan: 7\n  router: r2\n"
             "  mtu: 1500\n"
             "---\nkind: Router\nname: r2\nspec: {external: {network: public}}\n",
             8,
-            "mtu 1500 plus Geneve's 58 does not fit the underlay's 1500",
+            "mtu 1500 plus 58 bytes of Geneve overhead exceeds the underlay MTU 1500",
         ),
         (
             "kind: Router\nname: r\nspec:\n  gateways: {redirect: bridged}\n",
             4,
-            "has no meaning without an external leg",
+            'redirect "bridged" requires an external network',
         ),
         (
             "kind: Router\nname: r\nspec:\n  external: [{network: public}, {network: tagged}]\n"
             "  gateways: {redirect: bridged}\n",
             3,
-            "OVN does so for one external network only",
+            "OVN supports for only one external network",
         ),
         (
             "kind: Router\nname: r\nspec:\n  external: {network: public}\n"
             "  gateways: {redirect: bridged, mode: gateway-router}\n",
             3,
-            'redirect has no meaning with mode "gateway-router"',
+            'redirect "bridged" cannot be combined with mode "gateway-router"',
         ),
     ],
 )
-def test_what_is_refused_and_where(text: str, line: int, message: str):
+def test_invalid_configuration_is_reported_at_its_line(text: str, line: int, message: str):
     (problem,) = refused(text)
     assert message in problem.message
     assert problem.line == line
 
 
-def test_a_network_may_take_the_vlan_that_another_leaves_in_the_same_file():
+def test_network_may_take_a_vlan_released_in_the_same_file():
     after = admitted(
         admitted(Inventory(), BASE),
         "{kind: Network, name: red, spec: {cidr: 192.168.7.0/24, router: r1, physnet: racks, vlan: 202}}\n---\n"
@@ -142,7 +142,7 @@ def test_a_network_may_take_the_vlan_that_another_leaves_in_the_same_file():
     assert after.networks_on("racks", 201) == {Key("Network", "new")}
 
 
-def test_its_switch_has_a_port_to_the_physical_network():
+def test_switch_has_a_localnet_port():
     row = the(compiled(RED.key, PUBLIC, OVERLAY, RED), "Logical_Switch_Port", type="localnet")
     assert (row.columns["options"], row.columns["tag"]) == ({"network_name": "racks_vlans"}, 201)
     assert row.parent is not None
@@ -150,18 +150,18 @@ def test_its_switch_has_a_port_to_the_physical_network():
 
 
 @pytest.mark.parametrize(("router", "redirect", "mtu"), [(OVERLAY, None, "1442"), (BRIDGED, "bridged", "1500")])
-def test_only_where_nothing_takes_a_tunnel_the_full_mtu_is_told(router: Declared, redirect: str | None, mtu: str):
-    leg = the(compiled(router.key, PUBLIC, router, RED), "Logical_Router_Port", mac="0a:00:00:00:00:01")
-    assert leg.columns["options"].get("redirect-type") == redirect
-    assert leg.columns["options"].get("gateway_mtu") == (None if redirect else "1442")
+def test_full_mtu_is_advertised_only_without_tunnels(router: Declared, redirect: str | None, mtu: str):
+    port = the(compiled(router.key, PUBLIC, router, RED), "Logical_Router_Port", mac="0a:00:00:00:00:01")
+    assert port.columns["options"].get("redirect-type") == redirect
+    assert port.columns["options"].get("gateway_mtu") == (None if redirect else "1442")
     assert the(compiled(RED.key, PUBLIC, router, RED), "DHCP_Options").columns["options"]["mtu"] == mtu
 
 
-def test_how_the_gateway_is_reached_changes_what_the_networks_are_told():
+def test_changed_redirect_type_dirties_the_networks():
     assert dirty([BRIDGED.key], Inventory([PUBLIC, OVERLAY, RED]), Inventory([PUBLIC, BRIDGED, RED])) >= {RED.key}
 
 
-def test_its_routers_gateways_have_an_uplink_to_both_physical_networks():
+def test_gateways_need_uplinks_to_both_physical_networks():
     (need,) = router_needs(Inventory([PUBLIC, OVERLAY, RED]))
     hosts = [
         Gateway(name="g1", physnets=frozenset({"ext"})),
@@ -177,7 +177,7 @@ def host(*roles: Role, **uplinks: str) -> Host:
     return Host(name="h", address="10.0.0.1", roles=frozenset(roles), uplinks=uplinks)
 
 
-def test_a_workloads_host_needs_the_uplinks_that_its_packets_take():
+def test_workload_host_needs_the_uplinks_on_its_path():
     racks, both = host(Role.COMPUTE, racks="e1"), host(Role.COMPUTE, racks="e1", ext="e2")
     overlay, bridged = Inventory([PUBLIC, OVERLAY, RED, VM]), Inventory([PUBLIC, BRIDGED, RED, VM])
     assert attachment_blocker(host(Role.COMPUTE, ext="e2"), "vm", overlay) == (
@@ -187,7 +187,7 @@ def test_a_workloads_host_needs_the_uplinks_that_its_packets_take():
     assert attachment_blocker(racks, "vm", overlay) is None
     assert (attachment_blocker(racks, "vm", bridged) or ("",))[0] == "h has no uplink to ext"
     assert attachment_blocker(both, "vm", bridged) is None
-    # With the mapping that a standby gateway lacks, its workloads would speak with the active gateway's address.
+    # A standby gateway has no chassis MAC mapping, so its workloads would send with the active gateway's address.
     assert (attachment_blocker(host(Role.GATEWAY, Role.COMPUTE, racks="e1", ext="e2"), "vm", bridged) or ("",))[
         0
     ] == "h is a gateway"

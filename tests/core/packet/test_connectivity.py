@@ -1,4 +1,4 @@
-"""Which pings are chosen, and how hosts are told."""
+"""The selection of connectivity probes, and the request that is sent to hosts."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def port(number: int, network: str = "blue") -> object:
     return declared(f"vm{number}", Port(network=network), address=address, mac=f"0a:00:00:00:01:{number:02x}")
 
 
-def test_of_many_workloads_every_network_on_every_host_has_one() -> None:
+def test_sample_covers_every_network_on_every_host() -> None:
     many = {f"vm{number}": f"n{number % 3}" for number in range(1, 100)}
     view = Inventory([BLUE, GREEN, *(port(number) for number in range(1, 99)), port(99, "green")])  # type: ignore[list-item]
     found = sample_ports(many, view)
@@ -31,7 +31,7 @@ def test_of_many_workloads_every_network_on_every_host_has_one() -> None:
     assert {many[name] for name in found[:4]} == {"n0", "n1", "n2"}
 
 
-def test_a_ping_prefers_another_host_and_has_the_size_of_the_narrower_network() -> None:
+def test_ping_prefers_another_host_and_uses_the_smaller_mtu() -> None:
     places = {"vm1": "n1", "vm2": "n1", "vm3": "n2", "vm4": "n2"}
     view = Inventory([PUBLIC, R1, BLUE, GREEN, FIP1, *map(port, (1, 2, 3)), port(4, "green")])  # type: ignore[list-item]
     pings = [ping for ping in pings_of(sorted(places), places, view, CompileContext()) if ping.source.key.name == "vm1"]  # type: ignore[union-attr]
@@ -45,13 +45,13 @@ def test_a_ping_prefers_another_host_and_has_the_size_of_the_narrower_network() 
 @pytest.mark.parametrize(
     ("prefix", "upstream", "snat6", "asked"),
     [
-        ("fd00:1::/64", "2001:db8::fe", False, False),  # nobody outside leads back
+        ("fd00:1::/64", "2001:db8::fe", False, False),  # no return route to a unique local prefix
         ("fd00:1::/64", "2001:db8::fe", True, True),
         ("2001:db8:1::/64", "2001:db8::fe", False, True),
         ("2001:db8:1::/64", "fe80::1", True, False),
     ],
 )
-def test_by_ipv6_the_outside_is_asked_where_it_could_answer(
+def test_upstream_router_is_pinged_over_ipv6_only_if_it_can_reply(
     prefix: str, upstream: str, snat6: bool, asked: bool
 ) -> None:
     public = ExternalNetwork(physnet="ext", cidr="172.16.0.0/24", cidr6="2001:db8::/64", gateway6=upstream)
@@ -65,10 +65,10 @@ def test_by_ipv6_the_outside_is_asked_where_it_could_answer(
     assert found == [("network", near), *([("outside", upstream)] if asked else [])]
 
 
-def test_an_order_is_read_as_it_was_written_and_anything_else_is_none() -> None:
+def test_request_round_trips_and_invalid_text_is_none() -> None:
     echo = Echo(
         number=1, host="n1", port="vm1", from_mac="a", to_mac="b", source="1.1.1.1", target="2.2.2.2", sizes=(84, 1442)
     )
-    order = EchoBatchRequest(id="x", until_s=5, echoes=(echo,))
-    assert read_request(EchoBatchRequest, order.to_text()) == order
+    request = EchoBatchRequest(id="x", until_s=5, echoes=(echo,))
+    assert read_request(EchoBatchRequest, request.to_text()) == request
     assert [read_request(EchoBatchRequest, text) for text in ("", "{}", '{"id": 3}', "null")] == [None] * 4

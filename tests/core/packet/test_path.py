@@ -1,4 +1,4 @@
-"""What OVN's tracer prints, in the words of what is declared; the texts are as OVN 23.03 and newer ones print them."""
+"""Converting ovn-trace output to a path of declared objects. The samples are from OVN 23.03 and newer."""
 
 from __future__ import annotations
 
@@ -56,21 +56,21 @@ TO_WEB = Flow(
 
 
 @pytest.mark.parametrize("text", [DROPPED_23_03, DROPPED_LATER])
-def test_a_drop_by_rules_names_group_and_rules(text: str) -> None:
+def test_acl_drop_names_the_group_and_its_rules(text: str) -> None:
     steps = parse_trace(text)
     assert bindings_of(steps) == {"vm1", "web"}
-    way = packet_path(steps, TO_WEB, Bindings({"vm1": "n1", "web": "n2"}), VIEW)
-    assert way.verdict is TraceResult.DROPPED
-    assert way.why == DropReason(
+    path = packet_path(steps, TO_WEB, Bindings({"vm1": "n1", "web": "n2"}), VIEW)
+    assert path.verdict is TraceResult.DROPPED
+    assert path.why == DropReason(
         "security_group",
-        "no rule of SecurityGroup/web-servers lets Port/web receive tcp 22 from 192.168.1.11: "
-        "it may receive tcp 80, 8000-8010 with ops",
-        "a rule {protocol: tcp, ports: [22]} in `in` of the group would",
+        "no rule of SecurityGroup/web-servers allows Port/web to receive tcp 22 from 192.168.1.11: the port may "
+        "receive tcp 80, 8000-8010 with ops",
+        "to allow it, add the rule {protocol: tcp, ports: [22]} to `in` of the group",
     )
-    assert [(hop.name, hop.host) for hop in way.hops] == [("Port/vm1", "n1"), ("Network/blue", "n1")]
+    assert [(hop.name, hop.host) for hop in path.hops] == [("Port/vm1", "n1"), ("Network/blue", "n1")]
 
 
-def test_an_acl_of_others_is_not_taken_for_a_group() -> None:
+def test_foreign_acl_is_not_attributed_to_a_group() -> None:
     text = DROPPED_23_03.replace("@sg_web_servers && ip", '"web" && tcp.dst == 22')
     why = packet_path(parse_trace(text), TO_WEB, Bindings({"vm1": "n1", "web": "n2"}), VIEW).why
     assert why is not None
@@ -78,28 +78,28 @@ def test_an_acl_of_others_is_not_taken_for_a_group() -> None:
 
 
 def test_a_dead_host_drops_a_packet_before_a_later_rule_does() -> None:
-    places = Bindings({"vm1": "n1", "web": "n2"}, away={"n1": "its agent is silent for 30 s"})
-    way = packet_path(parse_trace(DROPPED_23_03), TO_WEB, places, VIEW)
-    assert way.why is not None
-    assert (way.why.rule, len(way.hops)) == ("host_dead", 1)
+    places = Bindings({"vm1": "n1", "web": "n2"}, away={"n1": "no heartbeat for 30 s"})
+    path = packet_path(parse_trace(DROPPED_23_03), TO_WEB, places, VIEW)
+    assert path.why is not None
+    assert (path.why.rule, len(path.hops)) == ("host_dead", 1)
 
 
-def test_what_the_tracer_does_not_follow_is_never_called_delivered() -> None:
+def test_empty_trace_is_not_reported_as_delivered() -> None:
     assert packet_path([], TO_WEB, Bindings({}), VIEW).verdict is TraceResult.DROPPED
 
 
-def test_an_address_is_that_of_the_senders_own_network() -> None:
-    """vm2 and far have the same one, in networks that don't meet."""
+def test_address_resolves_in_the_network_of_the_sender() -> None:
+    """vm2 and far have the same address in unconnected networks."""
     vm1 = resolve_source("vm1", VIEW)
     assert resolve_target("192.168.1.12", vm1, VIEW) == Endpoint(Key("Port", "vm2"), "192.168.1.12")
     stop = flow_of(vm1, resolve_target("far", vm1, VIEW), Protocol(), VIEW)
     assert isinstance(stop, DropReason)
     assert stop.rule == "same_addresses"
-    with pytest.raises(UserError, match="2 networks have an address"):
+    with pytest.raises(UserError, match="is used in 2 networks"):
         resolve_source("192.168.1.12", VIEW)
 
 
-def test_from_outside_a_port_is_reached_by_its_floating_ip() -> None:
+def test_external_source_reaches_a_port_by_its_floating_ip() -> None:
     target = resolve_target("vm1", resolve_source("8.8.8.8", VIEW), VIEW)
     flow = flow_of(Endpoint(None, "8.8.8.8"), target, Protocol("tcp", 80), VIEW)
     assert isinstance(flow, Flow)
@@ -111,15 +111,15 @@ def test_from_outside_a_port_is_reached_by_its_floating_ip() -> None:
 
 
 @pytest.mark.parametrize(
-    ("source", "target", "said"),
+    ("source", "target", "message"),
     [
-        ("vm9", "vm1", "is called vm9"),
+        ("vm9", "vm1", "is named vm9"),
         ("192.168.1.99", "vm1", "no port of Network/blue has the address"),
-        ("172.16.0.1", "vm1", "sends nothing by itself"),
+        ("172.16.0.1", "vm1", "does not originate packets"),
         ("1.1.1.1", "8.8.8.8", "neither 1.1.1.1 nor 8.8.8.8"),
-        ("vm1", "Network/blue", "has no place here"),
+        ("vm1", "Network/blue", "cannot be used as this endpoint"),
     ],
 )
-def test_ends_that_cannot_be_are_refused(source: str, target: str, said: str) -> None:
-    with pytest.raises(UserError, match=said):
+def test_invalid_endpoints_are_rejected(source: str, target: str, message: str) -> None:
+    with pytest.raises(UserError, match=message):
         resolve_target(target, resolve_source(source, VIEW), VIEW)

@@ -1,4 +1,4 @@
-"""Which tunnel is blamed for a failed ping."""
+"""Which tunnel explains a failed ping."""
 
 from __future__ import annotations
 
@@ -16,6 +16,6 @@ def test_a_path_crosses_a_tunnel_where_its_host_changes_except_on_an_external_ne
 @pytest.mark.parametrize(
     ("path_mtu", "is_small", "rule"), [(0, False, "tunnel_down"), (1400, True, "tunnel_mtu"), (1400, False, None)]
 )
-def test_a_small_mtu_does_not_excuse_a_guest_that_answers_nothing(path_mtu: int, is_small: bool, rule: str) -> None:
+def test_small_mtu_does_not_explain_a_total_loss(path_mtu: int, is_small: bool, rule: str) -> None:
     stop = find_failing_tunnel([("n1", "g1"), ("g1", "n2")], {("g1", "n2"): path_mtu}, 1500, is_small=is_small)
     assert (stop and stop.rule) == rule

@@ -1,4 +1,4 @@
-"""What comes from another NB, what stays there, and what is in the way."""
+"""Importing another NB: which rows are imported, which are skipped, and what blocks the import."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def nb(**tables: dict[str, dict[str, Any]]) -> Content:
     return Content(SCHEMA, tables)
 
 
-def in_the_way(theirs: Content, ours: Content) -> dict[str, str]:
+def blockers(theirs: Content, ours: Content) -> dict[str, str]:
     with pytest.raises(Refused) as refused:
         plan_import(theirs, ours)
     return {f"{one.kind}/{one.name}": one.message for one in refused.value.problems}
@@ -45,7 +45,7 @@ def switch(name: str, *ports: str, **more: Any) -> dict[str, Any]:
     return {"name": name, "ports": ["set", [["uuid", port] for port in ports]], **more}
 
 
-def test_rows_come_as_they_are_and_those_of_the_server_stay():
+def test_rows_are_imported_unchanged_except_server_tables():
     theirs = nb(
         NB_Global={"g": {"nb_cfg": 7}},
         Logical_Switch={"s": switch("old", "p")},
@@ -59,26 +59,28 @@ def test_rows_come_as_they_are_and_those_of_the_server_stay():
     assert (found.coming, found.here) == ({"Logical_Switch": 1, "Logical_Switch_Port": 1}, 0)
 
 
-def test_a_row_that_is_here_is_left_alone_and_gets_what_is_missing_in_its_set():
+def test_existing_row_is_kept_and_gets_its_missing_set_members():
     theirs = nb(
         Logical_Switch={"s": switch("old", "p", "q")}, Logical_Switch_Port={"p": {"name": "a"}, "q": {"name": "b"}}
     )
     ours = nb(Logical_Switch={"s": switch("renamed", "p")}, Logical_Switch_Port={"p": {"name": "a"}})
-    insert, hang = plan_import(theirs, ours).operations
+    insert, mutation = plan_import(theirs, ours).operations
     assert (insert["op"], insert["uuid"]) == ("insert", "q")
-    assert hang["mutations"] == [["ports", "insert", ["set", [["uuid", "q"]]]]]
+    assert mutation["mutations"] == [["ports", "insert", ["set", [["uuid", "q"]]]]]
     assert plan_import(ours, ours).operations == ()
 
 
-def test_rows_of_another_ovenbird_stay_there_and_must_be_declared_here_where_others_hang_on_them():
+def test_rows_of_another_ovenbird_are_skipped_and_must_be_declared_if_referenced():
     port = {"p": {"name": "by-hand"}}
     theirs = nb(Logical_Switch={"b": switch("blue", "p", **OVENBIRD)}, Logical_Switch_Port=port)
-    assert in_the_way(theirs, nb()) == {"Network/blue": "rows of others hang on it, and it is not declared here"}
+    assert blockers(theirs, nb()) == {
+        "Network/blue": "imported rows depend on it, but it is not declared in this cluster"
+    }
     found = plan_import(theirs, nb(Logical_Switch={"b": switch("blue", **OVENBIRD)}))
     assert (found.left_out, found.coming, len(found.operations)) == (1, {"Logical_Switch_Port": 1}, 2)
 
 
-def test_everything_in_the_way_is_told_at_once():
+def test_all_blockers_are_reported_at_once():
     key = ["map", [["requested-tnl-key", "5"]]]
     theirs = nb(
         Logical_Switch={"1": {"name": "blue", "other_config": key, "novel": 1}},
@@ -92,7 +94,7 @@ def test_everything_in_the_way_is_told_at_once():
         Logical_Router_Port={"7": {"name": "r1-net"}},
         Address_Set={"8": {"name": "pg_ip4"}},
     )
-    found = in_the_way(theirs, ours)
+    found = blockers(theirs, ours)
     assert found.keys() == {
         "NB/Logical_Switch.novel",
         "NB/Logical_Switch_Port.type=vtep",
@@ -102,7 +104,7 @@ def test_everything_in_the_way_is_told_at_once():
         "Address_Set/pg_ip4",
         "requested-tnl-key/5",
     }
-    assert "Network/blue, which is declared here" in found["Logical_Switch/blue"]
+    assert "the declared object Network/blue" in found["Logical_Switch/blue"]
 
 
 @pytest.mark.parametrize(
@@ -115,13 +117,13 @@ def test_everything_in_the_way_is_told_at_once():
         ("router", "router"),
     ],
 )
-def test_a_port_keeps_the_mac_address_that_its_northd_chose(addresses, wanted):
+def test_port_keeps_its_dynamic_mac_address(addresses, wanted):
     port = {"name": "vm", "addresses": addresses, "dynamic_addresses": "0a:00:00:00:00:01 10.0.0.2"}
     (insert,) = plan_import(nb(Logical_Switch_Port={"p": port}), nb()).operations
     assert insert["row"]["addresses"] == wanted
 
 
-def test_hosts_and_uplinks_that_are_missing_are_told():
+def test_missing_hosts_and_uplinks_are_reported():
     options = ["map", [["network_name", "physnet1"]]]
     found = plan_import(
         nb(
