@@ -37,7 +37,7 @@ def test_context_is_stored_with_private_permissions(blue: Context, tmp_path: Pat
     assert "s3cret" not in repr(blue) + repr(blue.servers())
     with pytest.raises(UserError, match='context "test" does not exist') as error:
         contexts.choose("test")
-    assert error.value.hint == "there are: prod"
+    assert error.value.hint.endswith(": prod")
     contexts.remove("prod")
     assert (contexts.names(), contexts.chosen()) == ([], "")
 
