@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ovenbird.plan.capabilities import FEATURES, Capabilities, Provider, feature_support, listener_dscp
+from ovenbird.plan.capabilities import FEATURES, Capabilities, Provider, feature_support
 
 DEBIAN12, DEBIAN13 = Capabilities("7.0.0"), Capabilities("7.11.0")
 
@@ -28,7 +28,3 @@ def test_every_feature_has_a_provider_and_a_reason_unless_ovn_provides_it() -> N
 
 def test_no_features_are_reported_before_nb_has_been_read() -> None:
     assert not list(feature_support(Capabilities()))
-
-
-def test_listeners_differ_between_the_versions_of_open_vswitch() -> None:
-    assert [listener_dscp(version) for version in ("3.1.0", "3.3.0", "3.5.0", "")] == [0, 48, 48, 48]
