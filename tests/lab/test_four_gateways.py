@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import math
 import os
 import signal
 import subprocess
@@ -289,30 +288,32 @@ def test_no_failback_to_a_gateway_whose_switch_is_still_held(site: Four) -> None
     third = site.orders()[router][2]
     spec = f"{{external: {{network: public, address: {ADDRESSES[router]}}}, gateways: {{failback_delay_s: 1}}}}"
     site.apply(f"kind: Router\nname: {router}\nspec: {spec}\n")
-    # It is held until it sees all others, or they may be expected no more: one of them it does not see.
+    before = serving(site, "g1")[0]
+    # The agent holds a restarted switch until BFD is up with all other gateways, or until that wait times out.
+    # Cutting one peer off keeps the switch held while the other peers already see it.
     cut = Partition(lab=site.lab, nodes=("g1",), peers=(third,), plane="data")
     cut.inject()
-    killed_s, before = -math.inf, serving(site, "g1")[0]
+    # While the agent is stopped, nothing restarts the switch, however long the controller takes to follow the failover.
+    agent = site.lab.node("g1").daemon("agent")
+    agent.signal(signal.SIGSTOP)
+    try:
+        Kill(lab=site.lab, node="g1", daemon="vswitchd").inject()
+        eventually_sync(lambda: order(site, router)[0] != "g1", within_s=20)
+    finally:
+        agent.signal(signal.SIGCONT)
 
-    def left() -> bool:
-        """Whether the router has left: on a busy machine a hold may be over before the controller follows."""
-        nonlocal killed_s
-        if time.monotonic() - killed_s > 15:
-            Kill(lab=site.lab, node="g1", daemon="vswitchd").inject()
-            killed_s = time.monotonic()
-        return order(site, router)[0] != "g1"
+    def first_event() -> str:
+        # Read the order first: a release is final, so a switch that is still held afterwards was held at that time.
+        has_failed_back = order(site, router)[0] == "g1"
+        if serving(site, "g1")[0] != before:
+            return "released"
+        return "failed back" if has_failed_back else ""
 
-    eventually_sync(left, within_s=20, every_s=0.01)
-    seen, end_s, is_cut = set(), time.monotonic() + 90, True
-    while not seen and time.monotonic() < end_s:
-        if order(site, router)[0] == "g1":
-            # Asked in this order: one that was let go stays so.
-            seen.add(serving(site, "g1")[0])
-        elif is_cut and serving(site, "g1")[0] != before:
-            # Two that work and do not see each other are kept apart, the longer the more often they were.
-            cut.heal()
-            is_cut = False
-    assert seen == {str(site.lab.node("g1").daemon("vswitchd").inner_pid)}
+    assert eventually_sync(first_event, within_s=30) == "released"
+    # Partitioned gateways are kept out of each other's groups, so heal the partition before waiting for the failback.
+    cut.heal()
+    eventually_sync(lambda: order(site, router)[0] == "g1", within_s=30)
+    assert serving(site, "g1")[0] == str(site.lab.node("g1").daemon("vswitchd").inner_pid)
     eventually_sync(lambda: not site.unreached(), within_s=20)
 
 
